@@ -130,6 +130,22 @@ fn a_state_comes_back_as_the_first_of_another_cluster() {
     assert_eq!(restored.applied, (1, 1));
 }
 
+/// Leases are written 1,024 at a time, those with negative ids last: a step may end among either, or between them.
+#[test]
+fn every_lease_is_in_a_backup_once_wherever_a_step_ends() {
+    for (positive, negative) in [(2500, 0), (0, 2500), (1023, 3), (1024, 1024), (1025, 3)] {
+        let mut state = State::first(&cluster("one"));
+        let ids: Vec<LeaseId> = (-negative..0).chain(1..=positive).map(LeaseId).collect();
+        for id in &ids {
+            state.leases.grant(*id, 100).expect("a new id");
+        }
+        let contents = read(&file(&state, 1)).expect("it was just written");
+        let restored = contents.into_state(&cluster("two")).expect("it was a state");
+        let leases = restored.leases.view();
+        assert!(leases.iter().map(|lease| lease.id).eq(ids), "{positive} positive, {negative} negative");
+    }
+}
+
 #[test]
 fn memory_that_changed_is_noticed_while_a_backup_is_made() {
     let damage = |change| {

@@ -279,6 +279,30 @@ fn a_hot_key_is_written_over_several_sections() {
 }
 
 #[test]
+fn many_leases_are_written_in_pieces_of_some_64_kib() {
+    let mut state = empty();
+    let ids = (-3000..3000).filter(|id| *id != 0);
+    apply(&mut state, ids.map(|id| Command::LeaseGrant { id: LeaseId(id), ttl_secs: 60 }));
+    let pieces = pieces(&state);
+    assert!(pieces.len() < 10, "{} pieces for 200 kB", pieces.len());
+    assert!(pieces.iter().all(|piece| piece.len() < 65 * 1024));
+    let (_, found) = read(&pieces.concat(), 100_000).expect("what was written is read");
+    assert_same(&found, &state);
+}
+
+/// Otherwise all that follows a damaged length would be kept in memory, as the rest of its section.
+#[test]
+fn a_section_of_more_than_a_gigabyte_is_refused_by_its_length_alone() {
+    for (length, is_refused) in [(1 << 30, false), ((1 << 30) + 1, true), (u32::MAX, true)] {
+        let begun =
+            [&super::MAGIC[..], &1_u32.to_le_bytes(), &[super::section::HEADER], &length.to_le_bytes()]
+                .concat();
+        let problem = Reader::new().push(&begun).err().map(|error| error.problem);
+        assert_eq!(problem, is_refused.then(|| format!("a section of {length} bytes")));
+    }
+}
+
+#[test]
 fn every_truncation_is_an_error() {
     let bytes = write(&small());
     for length in
