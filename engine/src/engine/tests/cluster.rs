@@ -283,6 +283,8 @@ impl Cluster {
         let state = engine.state();
         if !state.is_joining() {
             let (index, hash) = (state.applied().0, state.hash());
+            let was_reported = self.hashes.contains_key(&index) || self.damaged.contains(&id);
+            assert!(was_reported, "member {id} has applied index {index}, and nobody has reported its hash");
             self.check_hash(id, index, hash);
         }
     }
