@@ -84,6 +84,7 @@ mod tests {
         let (before, at_three) = (at(&store, 4).expect("is there"), at(&store, 3).expect("is there"));
         store.compact(3).expect("was reached");
         assert_eq!(at(&store, 2), Err(RevisionError::Compacted));
+        assert_eq!(at(&store, -3).map(|hash| hash.crc), Ok(empty.crc), "whatever a compaction has left");
         // Both of what is seen at 3 is hashed as before.
         assert_eq!(at(&store, 3), Ok(KvHash { compacted_revision: 3, ..at_three }));
         let after = at(&store, 4).expect("is there");

@@ -5,4 +5,5 @@ mod model;
 mod random;
 mod rebuild;
 mod script;
+mod small_range;
 mod sort;
