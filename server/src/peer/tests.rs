@@ -77,6 +77,14 @@ fn what_waits_is_bounded_by_its_bytes() {
     drop(first);
     assert!(room(&bytes, 10 * most).is_some(), "one larger than all room is let in alone");
 }
+
+#[test]
+fn all_that_six_members_may_have_on_its_way_has_room() {
+    let bytes = Arc::new(Semaphore::new(WAITING_BYTES_MAX));
+    let waiting: Option<Vec<_>> = (0..6).map(|_| room(&bytes, 4 << 20)).collect();
+    assert!(waiting.is_some());
+}
+
 #[tokio::test]
 async fn messages_that_find_no_room_are_lost_and_those_that_were_taken_make_some() {
     let (mut inbox, mut arrived) = inbox(1, &[]);

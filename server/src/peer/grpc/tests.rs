@@ -2,14 +2,17 @@
 
 use super::*;
 use crate::clock::RealClock;
+use crate::clock::tests::{Hasty, Standing, in_time};
 use crate::peer::pb::peer_server::PeerServer;
 use crate::peer::tests::{Arrived, inbox, message};
+use detcd_engine::frame;
 use detcd_engine::input::Input;
 use detcd_engine::peer_message::PeerBody;
 use detcd_engine::time::Time;
 use prometheus::TextEncoder;
 use tokio::io::AsyncReadExt;
 use tokio::net::TcpListener;
+use tokio::sync::oneshot;
 use tonic::transport::Server;
 use tonic::transport::server::TcpIncoming;
 
@@ -47,9 +50,13 @@ fn member(id: u64, urls: &[&str]) -> Member {
 
 /// Member 1's way to the others, and what its inbox and its metrics are told of it.
 fn transport() -> (GrpcTransport, Arrived) {
+    transport_by(Arc::new(RealClock::start()), Arc::new(DialPlain))
+}
+
+fn transport_by(clock: Arc<dyn Clock>, dialer: Arc<dyn Dial>) -> (GrpcTransport, Arrived) {
     let (inbox, arrived) = inbox(1, &[member(1, &[DEAD])]);
     let metrics = Arc::clone(&arrived.metrics.peers);
-    let transport = GrpcTransport::new(Arc::new(RealClock::start()), Arc::new(DialPlain), metrics);
+    let transport = GrpcTransport::new(clock, dialer, metrics);
     transport.attach(inbox);
     (transport, arrived)
 }
@@ -176,4 +183,65 @@ async fn whoever_is_no_member_is_answered_where_it_says_that_it_is() {
         transport.send(message(1, 2, expected));
         assert_eq!(eventually("the answer", || number(&mut other)).await, expected);
     }
+}
+
+#[tokio::test]
+async fn a_stream_that_breaks_is_counted_for_its_sender() {
+    let (url, other) = served(2);
+    let cluster = inbox(1, &[]).0.cluster();
+    let too_large = vec![0; 5 << 20];
+    let frames = [frame::encode(&message(1, 2, 0), cluster), too_large];
+    let frames = frames.map(|frame| Frame { frame: frame.into(), urls: Vec::new() });
+    let mut client = PeerClient::new(DialPlain.dial_lazily(&url).expect("a URL"));
+    client.messages(tokio_stream::iter(frames)).await.expect_err("tonic takes 4 MiB unless it is told more");
+    assert_eq!(measured(&other, "etcd_network_peer_received_failures_total{From=\"1\"}"), 1);
+}
+
+/// Hands over each attempt to connect, which fails when it is dropped.
+#[derive(Debug)]
+struct Unanswered(mpsc::UnboundedSender<oneshot::Sender<Channel>>);
+
+impl Dial for Unanswered {
+    fn dial(&self, _: &str) -> BoxFuture<'static, Option<Channel>> {
+        let (attempt, connected) = oneshot::channel();
+        drop(self.0.send(attempt));
+        Box::pin(async { connected.await.ok() })
+    }
+
+    fn dial_lazily(&self, _: &str) -> Option<Channel> {
+        None
+    }
+}
+
+#[tokio::test]
+async fn a_member_that_is_away_is_dialed_ever_less_often_down_to_once_a_second() {
+    let (clock, (dialed, mut attempts)) = (Hasty::default(), mpsc::unbounded_channel());
+    let (transport, _told) = transport_by(Arc::new(clock.clone()), Arc::new(Unanswered(dialed)));
+    transport.set_members(&[member(2, &[DEAD])]);
+    for expected_ms in [0, 50, 150, 350, 750, 1550, 2550, 3550] {
+        let _attempt = in_time(attempts.recv()).await;
+        assert_eq!(clock.now().as_ms(), expected_ms);
+    }
+}
+
+#[tokio::test]
+async fn few_strangers_are_dialed_at_a_time_and_each_of_them_once() {
+    let (dialed, mut attempts) = mpsc::unbounded_channel();
+    let (transport, _told) = transport_by(Arc::new(Standing::default()), Arc::new(Unanswered(dialed)));
+    let inbox = transport.peers().inbox.clone().expect("it is attached");
+    let mut attempts_to_answer = async |strangers: Vec<u64>| {
+        // Attempts that were dropped end.
+        tokio::task::yield_now().await;
+        for id in strangers {
+            inbox.addresses.note(MemberId(id), vec![DEAD.to_owned()]);
+            transport.send(message(1, id, 0));
+        }
+        tokio::task::yield_now().await;
+        std::iter::from_fn(|| attempts.try_recv().ok()).collect::<Vec<_>>()
+    };
+    let first = attempts_to_answer(vec![2, 2, 2]).await;
+    let others = attempts_to_answer((2..30).collect()).await;
+    assert_eq!((first.len(), others.len()), (1, STRANGERS_MAX - 1));
+    drop(first);
+    assert_eq!(attempts_to_answer(vec![40, 41]).await.len(), 1, "in the place of the one that has ended");
 }
