@@ -15,6 +15,7 @@ mod initial_flags;
 mod leaderless;
 mod leases;
 mod log_lines;
+mod long_reads;
 mod maintenance;
 mod members;
 mod metrics;

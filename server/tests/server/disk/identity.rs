@@ -1,7 +1,8 @@
 //! Who a member is and who the others are: what its directory says once there is one, and not what it is told.
 
-use super::recovery::deps_on;
+use super::recovery::{config_in, deps_on};
 use super::{files, real_disk};
+use crate::processes::PATIENCE;
 use detcd::clock::BoxFuture;
 use detcd::disk::data_dir::DataDir;
 use detcd::member::{self, Member, MemberConfig, StartError};
@@ -70,6 +71,25 @@ async fn a_restart_goes_by_what_is_stored_whatever_it_is_told() {
     let data_dir = DataDir::lock(&real_disk(), dir.path()).await.unwrap();
     let meta = data_dir.read_meta().await.unwrap().unwrap();
     assert_eq!((meta.cluster, meta.member, meta.boot), (cluster, me, 4));
+}
+
+/// By it the others tell a member that has started again from one that has lost its disk.
+#[tokio::test]
+async fn the_incarnation_that_a_member_publishes_lasts_as_long_as_its_directory() {
+    let dir = TempDir::new().unwrap();
+    let published = async |seed| {
+        let deps = deps_on(real_disk(), Arc::new(Recording::default()));
+        let member = member::start(config_in(dir.path()), deps, seed).await.unwrap();
+        let handle = member.handle();
+        assert!(tokio::time::timeout(PATIENCE, handle.serves()).await.expect("it serves in time"));
+        let incarnation = handle.members().await.unwrap()[&handle.member_id()].incarnation;
+        member.stop().await;
+        incarnation.unwrap()
+    };
+    let first = published(7).await;
+    assert_eq!(published(8).await, first);
+    std::fs::remove_dir_all(dir.path()).unwrap();
+    assert_ne!(published(9).await, first);
 }
 
 /// A member whose directory is all that it is told.
