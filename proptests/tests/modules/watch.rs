@@ -5,6 +5,7 @@ use crate::cases;
 use crate::mvcc::{Step, steps, write_reference, write_store};
 use crate::watch_model::WatchModel;
 use detcd_engine::ids::{StreamId, WatchId};
+use detcd_engine::key_range::KeyRange;
 use detcd_engine::mvcc::Store;
 use detcd_engine::time::Time;
 use detcd_engine::watch::Hub;
@@ -97,12 +98,13 @@ impl ReferenceStateMachine for Model {
     fn transitions(Model(store): &Model) -> BoxedStrategy<Transition> {
         let scene = Scene { revision: store.revision(), compacted: store.compacted() };
         let steps = steps(scene);
+        let shares = prop_oneof![2 => 1_usize..1000, 1 => Just(1000)];
         prop_oneof![
             10 => steps.clone().prop_map(Transition::Write),
             2 => strategies::compactions(scene).prop_map(Transition::Compact),
             1 => vec(steps, 0..4).prop_map(Transition::Restore),
             10 => (streams(), asks(scene)).prop_map(|(stream, input)| Transition::Input(stream, input)),
-            4 => (streams(), 1_usize..=1000).prop_map(|(stream, share)| Transition::Drain(stream, share)),
+            4 => (streams(), shares).prop_map(|(stream, share)| Transition::Drain(stream, share)),
             6 => Just(Transition::Pump),
             2 => select(&[1_u64, 999, 1_000, 1_100, 5_000][..]).prop_map(Transition::Pass),
             2 => Just(Transition::Settle),
@@ -230,4 +232,29 @@ prop_state_machine! {
 
     #[test]
     fn every_watcher_gets_what_it_is_owed(sequential 1..60 => Module);
+}
+
+/// What counts is whether the stream had room when it asked.
+#[test]
+fn a_full_stream_is_owed_no_progress_even_if_it_is_drained_right_after() {
+    let (stream, model) = (StreamId(1), Model(Reference::default()));
+    let create = WatchCreate {
+        id: None,
+        range: KeyRange::One("a".into()),
+        start_revision: 0,
+        progress_notify: false,
+        no_put: false,
+        no_delete: false,
+        prev_kv: false,
+        fragment: false,
+    };
+    let story = [
+        Transition::Input(stream, WatchInput::Create(create)),
+        Transition::Write(vec![Step::Put("a".into(), vec![0; 2 * FRAGMENT_BYTES].into(), 0)]),
+        Transition::Pump,
+        Transition::Input(stream, WatchInput::Progress),
+        Transition::Drain(stream, 1000),
+        Transition::Settle,
+    ];
+    story.into_iter().fold(Module::init_test(&model), |module, next| Module::apply(module, &model, next));
 }

@@ -41,6 +41,8 @@ struct Asked {
     input: WatchInput,
     revision: i64,
     compacted: i64,
+    /// Its client had read all that it was sent.
+    was_drained: bool,
 }
 
 #[derive(Debug, Default)]
@@ -70,7 +72,8 @@ impl WatchModel {
             WatchInput::Open { .. } => {}
             WatchInput::Create(_) | WatchInput::Cancel(_) | WatchInput::Progress => {
                 let (revision, compacted) = (store.revision(), store.compacted());
-                stream.asked.push_back(Asked { input: input.clone(), revision, compacted });
+                let was_drained = stream.undrained_bytes == 0;
+                stream.asked.push_back(Asked { input: input.clone(), revision, compacted, was_drained });
             }
             WatchInput::Drained { bytes } => stream.undrained_bytes -= bytes,
             WatchInput::Close => {
@@ -134,7 +137,7 @@ impl WatchModel {
             for asked in std::mem::take(&mut stream.asked) {
                 let needs_no_answer = match asked.input {
                     WatchInput::Cancel(id) => !stream.is_taken(id.0),
-                    WatchInput::Progress => !stream.must_tell_progress(asked.revision),
+                    WatchInput::Progress => !stream.must_tell_progress(&asked),
                     _ => false,
                 };
                 assert!(needs_no_answer, "no answer to {asked:?} by {stream:?}");
@@ -169,7 +172,7 @@ impl Stream {
                 }
                 (WatchInput::Cancel(_), _) => {}
                 (WatchInput::Progress, _) => {
-                    assert!(!self.must_tell_progress(asked.revision), "no progress told by {self:?}");
+                    assert!(!self.must_tell_progress(&asked), "no progress told by {self:?}");
                 }
                 (other, _) => unreachable!("{other:?} is not kept"),
             }
@@ -229,7 +232,7 @@ impl Stream {
             let asked = self.asked.pop_front().expect("nobody asked for progress");
             match asked.input {
                 WatchInput::Progress if asked.revision == revision => break,
-                WatchInput::Progress => assert!(!self.must_tell_progress(asked.revision)),
+                WatchInput::Progress => assert!(!self.must_tell_progress(&asked)),
                 WatchInput::Cancel(id) => {
                     assert!(!self.is_taken(id.0), "{id:?} is still there")
                 }
@@ -241,10 +244,13 @@ impl Stream {
         self.watchers.values().for_each(|watcher| watcher.assert_synced(revision, store));
     }
 
-    /// Whether all of the watchers are known to be synced and past their start, and nothing waits to be drained.
-    fn must_tell_progress(&self, revision: i64) -> bool {
+    /// Whether all of the watchers are known to be synced and past their start, and nothing waited to be drained: neither
+    /// what had come when it was asked, nor what was on its way then.
+    fn must_tell_progress(&self, asked: &Asked) -> bool {
+        let Asked { revision, was_drained, .. } = *asked;
         let is_synced = |watcher: &Watcher| watcher.floor > revision && watcher.start <= revision;
-        self.undrained_bytes == 0
+        was_drained
+            && self.undrained_bytes == 0
             && self.compacted_ids.is_empty()
             && !self.watchers.is_empty()
             && self.watchers.values().all(is_synced)
