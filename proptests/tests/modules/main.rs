@@ -22,5 +22,7 @@ use proptest::test_runner::Config;
 /// So many cases of a property, for each 256 that are asked for.
 fn cases(of_256: u32) -> Config {
     let default = Config::default();
-    Config { cases: (default.cases * of_256 / 256).max(1), ..default }
+    let cases = (default.cases * of_256 / 256).max(1);
+    // Those that a property passes over grow in number with those that it takes.
+    Config { cases, max_global_rejects: default.max_global_rejects.max(cases), ..default }
 }
