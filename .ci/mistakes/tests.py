@@ -60,7 +60,8 @@ class Tests:
         process = subprocess.Popen(
             [program, "--exact", "--test-threads=1", *(name for _, name in tests)],
             cwd=self.programs[program],
-            env={**os.environ, "RUST_BACKTRACE": "0", **env},
+            # A case that proptest kept would be asked of all later mistakes: one that fails without any would notice them all.
+            env={**os.environ, "RUST_BACKTRACE": "0", "PROPTEST_DISABLE_FAILURE_PERSISTENCE": "true", **env},
             stdin=subprocess.DEVNULL,
             stdout=subprocess.DEVNULL,
             stderr=subprocess.DEVNULL,
