@@ -238,16 +238,7 @@ prop_state_machine! {
 #[test]
 fn a_full_stream_is_owed_no_progress_even_if_it_is_drained_right_after() {
     let (stream, model) = (StreamId(1), Model(Reference::default()));
-    let create = WatchCreate {
-        id: None,
-        range: KeyRange::One("a".into()),
-        start_revision: 0,
-        progress_notify: false,
-        no_put: false,
-        no_delete: false,
-        prev_kv: false,
-        fragment: false,
-    };
+    let create = WatchCreate::of(KeyRange::One("a".into()));
     let story = [
         Transition::Input(stream, WatchInput::Create(create)),
         Transition::Write(vec![Step::Put("a".into(), vec![0; 2 * FRAGMENT_BYTES].into(), 0)]),
