@@ -8,6 +8,7 @@ pub(crate) mod connection;
 pub(crate) mod ctl;
 pub(crate) mod dial;
 pub(crate) mod discovery;
+pub(crate) mod dns;
 pub(crate) mod door;
 pub(crate) mod fetch;
 pub(crate) mod first_bytes;

@@ -7,23 +7,18 @@
 //!   --discovery-endpoints   service ── registry ──┘
 //! ```
 
-mod dns;
 mod registry;
 mod service;
 mod srv;
 
+use super::dns::{Dns, DnsError};
 use super::flags::{DiscoveryService, FirstMembers, Settings};
 use super::tls::TlsError;
 use detcd::config::{ConfigError, InitialClusterState, ServerConfig, sorted_texts};
 use detcd::url::Url;
-use dns::{Dns, DnsError};
 use registry::RegistryError;
 use service::{Service, WAITS};
 use srv::SrvError;
-
-#[cfg(test)]
-#[path = "../../../tests/server/processes/dns_server.rs"]
-mod dns_server;
 
 /// Why nobody knows who the members are.
 #[derive(Debug, thiserror::Error)]

@@ -4,7 +4,7 @@
 //! Members are known by the URLs that the records make, so founders agree that see the same records. Where etcd would found
 //! clusters whose members never agree, or found one without those whose address it cannot find just then, this differs.
 
-use super::dns::{Dns, DnsError, Place};
+use crate::process::dns::{Dns, DnsError, Place};
 use detcd::config::{InitialClusterState, ServerConfig};
 use detcd::url::{Place as UrlPlace, Url};
 use std::collections::{BTreeMap, BTreeSet};
@@ -139,8 +139,8 @@ fn texts<'a>(urls: impl IntoIterator<Item = &'a Url>) -> String {
 
 #[cfg(test)]
 mod tests {
-    use super::super::dns_server::serve;
     use super::*;
+    use crate::process::dns::dns_server::serve;
     use crate::process::flags::{self, Invocation};
 
     /// The initial cluster of a member `m` that advertises these URLs, by these records with TLS and without.

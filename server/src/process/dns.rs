@@ -20,8 +20,8 @@ const DATAGRAM_BYTES_MAX: usize = 4096;
 
 /// Whom to ask, and how often.
 #[derive(Debug)]
-pub(super) struct Dns {
-    pub(super) servers: Vec<SocketAddr>,
+pub(crate) struct Dns {
+    pub(crate) servers: Vec<SocketAddr>,
     /// Domains in which a name with fewer than `dots_min` dots is looked for first, and any other one last.
     search: Vec<String>,
     dots_min: usize,
@@ -32,9 +32,9 @@ pub(super) struct Dns {
 
 /// Where a service is.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct Place {
-    pub(super) host: String,
-    pub(super) port: u16,
+pub(crate) struct Place {
+    pub(crate) host: String,
+    pub(crate) port: u16,
 }
 
 /// Why nobody knows whether there are such records.
@@ -48,7 +48,7 @@ pub(crate) enum DnsError {
 
 impl Dns {
     /// As the machine is set up.
-    pub(super) fn of_system() -> Result<Dns, DnsError> {
+    pub(crate) fn of_system() -> Result<Dns, DnsError> {
         // Without the file the server is this machine, as the C library has it.
         let mut dns = Dns::new(&std::fs::read(RESOLV_CONF).unwrap_or_default());
         if let Some(server) = std::env::var_os(SERVER_VARIABLE) {
@@ -76,7 +76,7 @@ impl Dns {
     }
 
     /// The places that a name's records tell; none where there is no such name.
-    pub(super) async fn places(&self, name: &str) -> Result<Vec<Place>, DnsError> {
+    pub(crate) async fn places(&self, name: &str) -> Result<Vec<Place>, DnsError> {
         let mut unanswered = None;
         for full_name in self.full_names(name) {
             match self.ask(&full_name).await {
@@ -178,8 +178,12 @@ fn read(answer: &[u8], name: &Name<'_>) -> io::Result<Vec<Place>> {
 }
 
 #[cfg(test)]
+#[path = "../../tests/server/processes/dns_server.rs"]
+pub(crate) mod dns_server;
+
+#[cfg(test)]
 mod tests {
-    use super::super::dns_server::serve;
+    use super::dns_server::serve;
     use super::*;
 
     async fn asked(dns: &Dns, name: &str) -> Result<Vec<(String, u16)>, String> {
