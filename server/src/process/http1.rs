@@ -70,10 +70,11 @@ pub(super) async fn serve(
     let upgraded = upgraded.lock().expect("no panic while it is held").take();
     let Some((request, upgrade)) = upgraded else { return };
     if let Ok(socket) = upgrade.await {
+        let path = request.uri.path().to_owned();
         tokio::select! {
             biased;
             () = stop => {}
-            () = http.serve_upgraded(request, socket) => {}
+            () = audit_log::audited(audited.as_ref(), &path, http.serve_upgraded(request, socket)) => {}
         }
     }
 }

@@ -11,3 +11,4 @@ mod profiles;
 mod raw;
 mod small_messages;
 mod tls;
+mod web_sockets;

@@ -39,6 +39,15 @@ impl Access {
         Some(reply::error(421, &text))
     }
 
+    /// Browsers do not apply CORS to WebSockets, so the server must. Other clients send no `Origin`, or the server's own.
+    pub(super) fn allows_web_socket(&self, request: &Parts, is_tls: bool) -> bool {
+        let scheme = if is_tls { "https" } else { "http" };
+        let own =
+            request.headers.get(HOST).and_then(|host| Some(format!("{scheme}://{}", host.to_str().ok()?)));
+        let is_allowed = |origin: &str| allows(&self.origins, origin) || own.as_deref() == Some(origin);
+        request.headers.get_all(ORIGIN).iter().all(|origin| origin.to_str().is_ok_and(is_allowed))
+    }
+
     /// Tells a browser which pages may read the answer.
     pub(super) fn add_cors(&self, request: &Parts, headers: &mut HeaderMap) {
         let origin = if allows(&self.origins, "*") {

@@ -25,7 +25,7 @@ use bytes::Bytes;
 use detcd::handle::MemberHandle;
 use http::HeaderValue;
 use http::request::Parts;
-use http::{Method, Response};
+use http::{Method, Response, StatusCode};
 use http_body_util::Full;
 use hyper::upgrade::Upgraded;
 use std::sync::Arc;
@@ -117,6 +117,11 @@ impl Http {
             drop(body);
             self.route(request).await.map(whole)
         };
+        if response.status() == StatusCode::SWITCHING_PROTOCOLS
+            && !self.access.allows_web_socket(request, is_tls)
+        {
+            return reply::error(403, "WebSocket origin is not allowed; add it to --cors").map(whole);
+        }
         if self.paths == Paths::Clients {
             self.access.add_cors(request, response.headers_mut());
         }
