@@ -16,9 +16,9 @@ use detcd::peer::grpc::{GrpcTransport, PeerService};
 use detcd::scrub;
 use detcd::wire;
 use process::audit_log::AuditLog;
+use process::check_config;
 use process::ctl;
 use process::dial::DialPeers;
-use process::discovery;
 use process::first_start::first_start;
 use process::flags::{self, AuthSettings, FirstMembers, Invocation, Settings};
 use process::initial_flags;
@@ -64,7 +64,7 @@ fn main() -> ExitCode {
             print!("{text}");
             return ExitCode::SUCCESS;
         }
-        Ok(Invocation::Check(settings)) => return check(&settings),
+        Ok(Invocation::Check(settings)) => return check_config::run(&settings),
         Err(refusal) => {
             for notice in &refusal.notices {
                 eprintln!("{notice}");
@@ -115,23 +115,6 @@ fn read_config_file(path: &str) -> io::Result<Vec<u8>> {
     let mut bytes = Vec::new();
     File::open(path)?.take(flags::CONFIG_FILE_BYTES_MAX as u64 + 1).read_to_end(&mut bytes)?;
     Ok(bytes)
-}
-
-/// What a start would go on to ask: whether a member can begin by these flags, where there is none yet. Nothing is changed.
-fn check(settings: &Settings) -> ExitCode {
-    for notice in &settings.notices {
-        println!("{notice}");
-    }
-    match discovery::check(settings) {
-        Err(refusal) if !settings.server.data_dir.join("member").exists() => {
-            eprintln!("{refusal}");
-            ExitCode::FAILURE
-        }
-        _ => {
-            println!("the configuration is fine");
-            ExitCode::SUCCESS
-        }
-    }
 }
 
 /// Starts the member and serves it until a signal asks to stop.

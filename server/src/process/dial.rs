@@ -1,7 +1,7 @@
 //! Connections to other members: each peer URL as its scheme says, with TLS as this member's settings for peers say.
 
 use super::stream::Socket;
-use super::tls::{Tls, reason};
+use super::tls::{Tls, readable, reason};
 use detcd::clock::BoxFuture;
 use detcd::pb::AuthenticateRequest;
 use detcd::pb::auth_client::AuthClient;
@@ -183,7 +183,7 @@ pub(super) async fn connect(
         Err(error) => {
             // At most as often as connections are tried: once a second.
             warn!(url = %url, error = reason(&error), "failed to connect: TLS");
-            Err(error)
+            Err(readable(error))
         }
     }
 }

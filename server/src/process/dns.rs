@@ -1,11 +1,12 @@
-//! SRV records, asked of the servers that /etc/resolv.conf names. The system's own resolver finds addresses alone.
+//! SRV and PTR lookups at the servers in /etc/resolv.conf. The C library has no SRV lookup and returns only one name for an
+//! address, while a Kubernetes pod has one per service.
 
 use resolv_conf::Config;
 use simple_dns::rdata::RData;
 use simple_dns::{CLASS, Name, Packet, PacketFlag, Question, RCODE, TYPE, header_buffer};
 use std::hash::{BuildHasher, Hasher, RandomState};
 use std::io;
-use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr, ToSocketAddrs};
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, ToSocketAddrs};
 use std::time::Duration;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpStream, UdpSocket};
@@ -79,7 +80,7 @@ impl Dns {
     pub(crate) async fn places(&self, name: &str) -> Result<Vec<Place>, DnsError> {
         let mut unanswered = None;
         for full_name in self.full_names(name) {
-            match self.ask(&full_name).await {
+            match self.ask(&full_name, TYPE::SRV).await.map(places) {
                 Ok(places) if places.is_empty() => {}
                 Ok(places) => return Ok(places),
                 Err(reason) => unanswered = Some(reason),
@@ -89,6 +90,16 @@ impl Dns {
             None => Ok(Vec::new()),
             Some(reason) => Err(DnsError::Unanswered { name: name.to_owned(), reason }),
         }
+    }
+
+    /// All names in the PTR records of an address.
+    pub(crate) async fn names_of(&self, address: IpAddr) -> Result<Vec<String>, String> {
+        let records = self.ask(&reverse_name(address), TYPE::PTR).await?;
+        let names = records.iter().filter_map(|record| match record {
+            RData::PTR(name) => Some(name.0.to_string()),
+            _ => None,
+        });
+        Ok(names.collect())
     }
 
     /// A name as it can be meant, in the order in which the C library tries them.
@@ -103,12 +114,12 @@ impl Dns {
     }
 
     /// The first answer of any server.
-    async fn ask(&self, name: &str) -> Result<Vec<Place>, String> {
+    async fn ask(&self, name: &str, kind: TYPE) -> Result<Vec<RData<'static>>, String> {
         let mut reason = format!("no DNS server is known: {RESOLV_CONF} names none that has an address");
         for _ in 0..self.attempts {
             for server in &self.servers {
-                reason = match timeout(self.answer_max, exchange(*server, name)).await {
-                    Ok(Ok(places)) => return Ok(places),
+                reason = match timeout(self.answer_max, exchange(*server, name, kind)).await {
+                    Ok(Ok(records)) => return Ok(records),
                     Ok(Err(error)) => format!("DNS server {server}: {error}"),
                     Err(_) => format!("DNS server {server}: no answer within {:?}", self.answer_max),
                 };
@@ -119,13 +130,13 @@ impl Dns {
 }
 
 /// Asks one server once, over UDP, and over TCP where the answer is too long for that.
-async fn exchange(server: SocketAddr, name: &str) -> io::Result<Vec<Place>> {
+async fn exchange(server: SocketAddr, name: &str, kind: TYPE) -> io::Result<Vec<RData<'static>>> {
     let name = Name::new(name).map_err(io::Error::other)?;
     // Whoever answers in the server's place has to guess it: the keys of these hashers come from the operating system.
     let id = RandomState::new().build_hasher().finish() as u16;
     let mut question = Packet::new_query(id);
     question.set_flags(PacketFlag::RECURSION_DESIRED);
-    question.questions.push(Question::new(name.clone(), TYPE::SRV.into(), CLASS::IN.into(), false));
+    question.questions.push(Question::new(name.clone(), kind.into(), CLASS::IN.into(), false));
     let question = question.build_bytes_vec().map_err(io::Error::other)?;
     let any_port: SocketAddr = match server {
         SocketAddr::V4(_) => (Ipv4Addr::UNSPECIFIED, 0).into(),
@@ -157,7 +168,7 @@ async fn exchange(server: SocketAddr, name: &str) -> io::Result<Vec<Place>> {
     read(&answer, &name)
 }
 
-fn read(answer: &[u8], name: &Name<'_>) -> io::Result<Vec<Place>> {
+fn read(answer: &[u8], name: &Name<'_>) -> io::Result<Vec<RData<'static>>> {
     let answer = Packet::parse(answer).map_err(io::Error::other)?;
     if answer.questions.first().is_none_or(|question| question.qname != *name) {
         return Err(io::Error::other("it answered another question"));
@@ -167,14 +178,47 @@ fn read(answer: &[u8], name: &Name<'_>) -> io::Result<Vec<Place>> {
         RCODE::NameError => return Ok(Vec::new()),
         other => return Err(io::Error::other(format!("it answered {other:?}"))),
     }
-    let places = answer.answers.iter().filter_map(|record| match &record.rdata {
+    let is_final = answer.has_flags(PacketFlag::AUTHORITATIVE_ANSWER)
+        || answer.has_flags(PacketFlag::RECURSION_AVAILABLE);
+    if answer.answers.is_empty() && !is_final {
+        return Err(io::Error::other("lame referral: the server is neither authoritative nor recursive"));
+    }
+    Ok(answer.answers.into_iter().map(|record| record.rdata.into_owned()).collect())
+}
+
+fn places(records: Vec<RData<'_>>) -> Vec<Place> {
+    let places = records.iter().filter_map(|record| match record {
         // The root as the target says that there is no such service.
         RData::SRV(srv) if srv.target.iter().next().is_some() => {
             Some(Place { host: srv.target.to_string(), port: srv.port })
         }
         _ => None,
     });
-    Ok(places.collect())
+    places.collect()
+}
+
+fn reverse_name(address: IpAddr) -> String {
+    match address {
+        IpAddr::V4(v4) => format!("{}.in-addr.arpa", Ipv4Addr::from_bits(v4.to_bits().swap_bytes())),
+        IpAddr::V6(v6) => {
+            let nibbles: String =
+                format!("{:032x}", v6.to_bits()).chars().rev().flat_map(|digit| [digit, '.']).collect();
+            nibbles + "ip6.arpa"
+        }
+    }
+}
+
+/// All names and aliases of an address in /etc/hosts.
+pub(crate) fn names_in_hosts_file(address: IpAddr) -> Vec<String> {
+    names_in(&String::from_utf8_lossy(&std::fs::read("/etc/hosts").unwrap_or_default()), address)
+}
+
+fn names_in(hosts: &str, address: IpAddr) -> Vec<String> {
+    let lines = hosts.lines().filter_map(|line| {
+        let mut fields = line.split('#').next()?.split_whitespace();
+        (fields.next()?.parse() == Ok(address)).then_some(fields)
+    });
+    lines.flatten().map(str::to_owned).collect()
 }
 
 #[cfg(test)]
@@ -204,6 +248,27 @@ mod tests {
         );
         assert_eq!(dns.full_names("x."), ["x."]);
         assert_eq!(Dns::new(b"").servers[0], "127.0.0.1:53".parse().unwrap());
+    }
+
+    #[test]
+    fn reverse_lookups_cover_aliases_and_both_families() {
+        let hosts = "10.0.0.1\ta a.test # b\n#10.0.0.1 c\n10.0.0.10 d\n\n10.0.0.1 e";
+        assert_eq!(names_in(hosts, [10, 0, 0, 1].into()), ["a", "a.test", "e"]);
+        assert_eq!(reverse_name([10, 2, 3, 4].into()), "4.3.2.10.in-addr.arpa");
+        assert_eq!(reverse_name("fd00::1a".parse().unwrap()), format!("a.1.{}d.f.ip6.arpa", "0.".repeat(28)));
+    }
+
+    #[test]
+    fn an_empty_answer_needs_an_authoritative_or_recursive_server() {
+        let name = Name::new("a.test").unwrap();
+        let flags = [PacketFlag::RESPONSE, PacketFlag::AUTHORITATIVE_ANSWER, PacketFlag::RECURSION_AVAILABLE];
+        let is_accepted = flags.map(|flag| {
+            let mut answer = Packet::new_reply(1);
+            answer.set_flags(flag);
+            answer.questions.push(Question::new(name.clone(), TYPE::SRV.into(), CLASS::IN.into(), false));
+            read(&answer.build_bytes_vec().unwrap(), &name).is_ok()
+        });
+        assert_eq!(is_accepted, [false, true, true]);
     }
 
     #[tokio::test]

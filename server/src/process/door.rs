@@ -10,22 +10,19 @@
 
 use super::first_bytes::{self, Rewound, Version};
 use super::stream::{Socket, Stream};
-use super::tls::{Tls, common_name, reason};
+use super::tls::{Tls, check_address, common_name, reason};
 use detcd::clock::{Clock, RealClock};
 use detcd::line_limit::LineLimit;
 use http::HeaderValue;
-use rustls::client::verify_server_name;
-use rustls::pki_types::{CertificateDer, ServerName};
-use rustls::server::{Acceptor, ParsedCertificate};
+use rustls::server::Acceptor;
 use std::io;
-use std::net::{IpAddr, SocketAddr};
+use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::timeout;
 use tokio_rustls::LazyConfigAcceptor;
 use tokio_util::either::Either;
 use tracing::warn;
-use x509_parser::prelude::{FromDer, GeneralName, X509Certificate};
 
 /// From the socket to the first bytes of HTTP, a handshake of TLS included. etcd gives the handshake as much.
 const OPEN_MAX: Duration = Duration::from_secs(10);
@@ -137,7 +134,7 @@ impl Door {
             && let Some([leaf, ..]) = stream.get_ref().1.peer_certificates()
             && let Some(remote) = remote
         {
-            let found = check_address(leaf, remote.ip()).await;
+            let found = check_address(leaf, remote.ip().to_canonical()).await;
             found.map_err(|reason| Rejected { server_name: server_name.unwrap_or_default(), reason })?;
         }
         Ok(Some(stream))
@@ -169,46 +166,4 @@ struct Rejected {
 async fn versioned(mut stream: Stream, is_tls: bool) -> Option<Admitted> {
     let version = stream.sniff(first_bytes::version).await.ok().flatten()?;
     Some(Admitted { stream, version, is_tls, certificate_name: None })
-}
-
-/// A certificate that names addresses or hosts is good for a connection from one of them, as etcd asks of peers. Names
-/// are looked up; a name with a wildcard would need a look at who an address belongs to, and is good for none.
-async fn check_address(leaf: &CertificateDer<'_>, remote: IpAddr) -> Result<(), String> {
-    let (_, parsed) = X509Certificate::from_der(leaf).map_err(|error| error.to_string())?;
-    let names = parsed.subject_alternative_name().map_err(|error| error.to_string())?;
-    let names = names.map(|names| names.value.general_names.as_slice()).unwrap_or_default();
-    let dns: Vec<String> = names
-        .iter()
-        .filter_map(|name| match name {
-            GeneralName::DNSName(name) => Some((*name).to_owned()),
-            _ => None,
-        })
-        .collect();
-    let addresses: Vec<String> =
-        names.iter().filter_map(address).map(|address| address.to_string()).collect();
-    if dns.is_empty() && addresses.is_empty() {
-        return Ok(());
-    }
-    let certificate = ParsedCertificate::try_from(leaf).map_err(|error| error.to_string())?;
-    // An IPv4 address of a socket for both families is meant as such.
-    let remote = remote.to_canonical();
-    if verify_server_name(&certificate, &ServerName::IpAddress(remote.into())).is_ok() {
-        return Ok(());
-    }
-    for name in &dns {
-        let found = tokio::net::lookup_host((name.as_str(), 0)).await;
-        if found.is_ok_and(|mut found| found.any(|address| address.ip().to_canonical() == remote)) {
-            return Ok(());
-        }
-    }
-    if dns.is_empty() {
-        return Err(format!("x509: certificate is valid for {}, not {remote}", addresses.join(", ")));
-    }
-    Err(format!("tls: {:?} does not match any of DNSNames {dns:?}", remote.to_string()))
-}
-
-fn address(name: &GeneralName<'_>) -> Option<IpAddr> {
-    let GeneralName::IPAddress(bytes) = name else { return None };
-    let four = <[u8; 4]>::try_from(*bytes).map(IpAddr::from);
-    four.or_else(|_| <[u8; 16]>::try_from(*bytes).map(IpAddr::from)).ok()
 }

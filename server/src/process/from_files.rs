@@ -24,6 +24,8 @@ pub(crate) struct FromFiles<T, E> {
 struct Current<T> {
     made: Arc<T>,
     stamps: Vec<Stamp>,
+    /// Why the last read failed. It is retried, because the cause (permissions, descriptors) may be outside the file.
+    failure: Option<String>,
 }
 
 /// What says that a file is still the same: when it was written, how long it is, which file it is. `None`: not there.
@@ -39,7 +41,12 @@ impl<T: Send + Sync + 'static, E: fmt::Display + 'static> FromFiles<T, E> {
         // Before they are read: a change meanwhile is found at the next look.
         let stamps = stamps(&files);
         let made = Arc::new(read()?);
-        Ok(FromFiles { kind, files, read: Box::new(read), current: Mutex::new(Current { made, stamps }) })
+        Ok(FromFiles {
+            kind,
+            files,
+            read: Box::new(read),
+            current: Mutex::new(Current { made, stamps, failure: None }),
+        })
     }
 
     /// What was made of them last.
@@ -49,35 +56,39 @@ impl<T: Send + Sync + 'static, E: fmt::Display + 'static> FromFiles<T, E> {
 
     /// Looks at the files for as long as it is polled; where there are none, there is nothing to do.
     pub(crate) async fn keep_current(self: Arc<Self>) {
-        if self.files.is_empty() {
-            return;
-        }
-        loop {
-            tokio::time::sleep(LOOK_AGAIN).await;
-            let this = Arc::clone(&self);
-            // Files can be slow. A panic has said so itself.
-            _ = tokio::task::spawn_blocking(move || this.look()).await;
+        if !self.files.is_empty() {
+            poll(self, |files| _ = files.look()).await;
         }
     }
 
-    /// Reads the files again if one of them has changed.
-    pub(crate) fn look(&self) {
+    pub(crate) fn files(&self) -> &[PathBuf] {
+        &self.files
+    }
+
+    /// Reads the files again if one has changed or the last read failed. Returns whether the value was replaced.
+    pub(crate) fn look(&self) -> bool {
         let stamps = stamps(&self.files);
-        if self.lock().stamps == stamps {
-            return;
+        let has_changed = self.lock().stamps != stamps;
+        if !has_changed && self.lock().failure.is_none() {
+            return false;
         }
-        let read = (self.read)();
+        let read = (self.read)().map_err(|error| error.to_string());
         let mut current = self.lock();
         current.stamps = stamps;
+        let previous_failure = current.failure.take();
         match read {
             Ok(made) => {
                 current.made = Arc::new(made);
                 info!(files = ?self.files, "loaded changed {} files", self.kind);
             }
             Err(error) => {
-                warn!(%error, "cannot use changed {} files: the ones before stay in use", self.kind);
+                if has_changed || previous_failure.as_ref() != Some(&error) {
+                    warn!(%error, "cannot use changed {} files: the ones before stay in use", self.kind);
+                }
+                current.failure = Some(error);
             }
         }
+        current.failure.is_none()
     }
 
     fn lock(&self) -> MutexGuard<'_, Current<T>> {
@@ -92,6 +103,16 @@ impl<T, E> fmt::Debug for FromFiles<T, E> {
     }
 }
 
+/// Calls `reload` once per interval, on a thread that may block.
+pub(crate) async fn poll<T: Send + Sync + 'static>(owner: Arc<T>, reload: fn(&T)) {
+    loop {
+        tokio::time::sleep(LOOK_AGAIN).await;
+        let owner = Arc::clone(&owner);
+        // The panic hook reports a panic.
+        _ = tokio::task::spawn_blocking(move || reload(&owner)).await;
+    }
+}
+
 fn stamps(files: &[PathBuf]) -> Vec<Stamp> {
     files.iter().map(|path| stamp(path)).collect()
 }
@@ -100,4 +121,20 @@ fn stamp(path: &Path) -> Stamp {
     use std::os::unix::fs::MetadataExt;
     let metadata = std::fs::metadata(path).ok()?;
     Some((metadata.modified().ok()?, metadata.len(), metadata.ino()))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_failed_read_is_retried_although_the_file_is_unchanged() {
+        let file = tempfile::NamedTempFile::new().unwrap();
+        let results = Mutex::new([Ok(1), Err("permission denied"), Ok(2)].into_iter());
+        let read = move || results.lock().unwrap().next().expect("no further read");
+        let files = FromFiles::new("test", vec![file.path().to_owned()], read).unwrap();
+        std::fs::write(&file, "renewed").unwrap();
+        let seen = [(); 3].map(|()| (files.look(), *files.current()));
+        assert_eq!(seen, [(false, 1), (true, 2), (false, 2)]);
+    }
 }

@@ -48,7 +48,7 @@ pub(crate) async fn serve(settings: Settings) -> Result<(), Box<dyn Error>> {
     let metrics = listen::bind("metrics-addr", settings.listen_metrics.as_slice(), false).await?;
     info!(address, "listening for gRPC proxy client requests");
     for tls in [&settings.tls, &settings.cluster.tls] {
-        tokio::spawn(tls.keep_current());
+        tokio::spawn(Arc::clone(tls).keep_current());
     }
     let cluster = Forward::new(settings.cluster);
     let counted = Registry::new();

@@ -2,6 +2,7 @@
 
 pub(crate) mod ask_members;
 pub(crate) mod audit_log;
+pub(crate) mod check_config;
 pub(crate) mod client;
 pub(crate) mod closing;
 pub(crate) mod connection;

@@ -13,7 +13,7 @@ use super::door::{Door, Side};
 use super::flags::{Access, Settings, SideTls};
 use super::http::{Gateway, Http, Others, PROFILES, Paths, Site};
 use super::listen::{self, BindError, Bound, Listener};
-use super::metrics::{ServingMetrics, tell_gates, tell_tasks};
+use super::metrics::{ServingMetrics, register_certificates, tell_gates, tell_tasks};
 use super::port::Port;
 use super::services::Services;
 use super::tls::{Tls, self_signed};
@@ -119,9 +119,11 @@ where
 {
     let Started { handle, peer_service, dialer, ready, removed, stop } = member;
     let (stop_serving, stopping) = watch::channel(false);
-    for tls in [&encryption.clients, &encryption.peers] {
+    let sides = [&encryption.clients, &encryption.peers].map(Arc::clone);
+    for tls in sides.clone() {
         tokio::spawn(tls.keep_current());
     }
+    register_certificates(handle.metrics().registry(), sides);
     let (traces, exporter) = settings.traces.as_ref().map(traces::start).unzip();
     let metrics = Arc::new(ServingMetrics::new(
         handle.metrics().registry(),

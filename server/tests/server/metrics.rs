@@ -108,7 +108,7 @@ fn is_near(one: &Family, other: &Family) -> bool {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn what_is_told_is_on_the_page_and_nothing_else() {
-    let cluster = Cluster::of_three(&["--metrics=extensive"]).await;
+    let cluster = Cluster::of_three(&["--metrics=extensive", "--auto-tls"]).await;
     // The others cannot tell how far each member is behind.
     let member = &cluster.members[cluster.leader().await];
     member.kv().put(put("a", "1")).await.unwrap();

@@ -2,6 +2,7 @@
 //! (`waiting`), calls (`calls`), the process (`go`), and what etcd has to tell and a detcd has not (`unused`).
 
 mod calls;
+mod certificates;
 pub(crate) mod counted;
 mod family;
 mod go;
@@ -12,6 +13,7 @@ mod unused;
 mod waiting;
 
 pub(crate) use calls::{Call, CallMetrics, MethodMetrics};
+pub(crate) use certificates::register_certificates;
 pub(crate) use go::{resident_bytes, tell_tasks};
 pub(crate) use health::HealthMetrics;
 

@@ -1,15 +1,14 @@
 //! The name that a certificate gives its owner, as Go reads it: the last one.
 
 use super::TlsError;
-use super::load::certificates;
+use super::files::certificates;
+use super::x509;
 use rustls::pki_types::CertificateDer;
 use std::path::Path;
-use x509_parser::prelude::{FromDer, X509Certificate};
 
 /// `None` where it has none.
 pub(crate) fn common_name(leaf: &CertificateDer<'_>) -> Option<String> {
-    let (_, parsed) = X509Certificate::from_der(leaf).ok()?;
-    Some(parsed.subject().iter_common_name().last()?.as_str().ok()?.to_owned())
+    x509::common_name(&x509::parse(leaf).ok()?)
 }
 
 /// Of the certificate that a file begins with.

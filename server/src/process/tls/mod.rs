@@ -1,24 +1,30 @@
-//! TLS of a port and of what dials from it: certificates and rules from files, read again while the member runs.
+//! TLS for listeners and dialers, on rustls and aws-lc.
 //!
 //! ```text
-//!    files ── load ── Material ─┬─ server: what a listener shows, and whom it admits
-//!                               └─ client: what a dialler shows, and whom it believes
+//!    files ── sources (reloaded) ── config ─┬─ server ─┬─ verifier ── x509
+//!                                           └─ client ─┘
 //! ```
 //!
-//! rustls speaks, with aws-lc for the arithmetic; what etcd asks beyond it is in `rules`. A handshake takes the material
-//! that is there when it begins.
+//! A handshake uses the configuration that is current when it starts.
 
 mod cipher_suites;
 mod common_name;
-mod load;
+mod config;
+mod error;
+mod expiry;
+mod files;
+mod peer_address;
 mod reason;
-mod rules;
 mod self_signed;
 mod side;
+mod sources;
+mod verifier;
+mod x509;
 
 pub(crate) use common_name::{common_name, common_name_in};
-pub(crate) use load::TlsError;
-pub(crate) use reason::reason;
+pub(crate) use error::TlsError;
+pub(crate) use peer_address::check_address;
+pub(crate) use reason::{readable, reason};
 pub(crate) use self_signed::self_signed;
 pub(crate) use side::Tls;
 

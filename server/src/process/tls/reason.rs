@@ -14,7 +14,20 @@ pub(crate) fn reason(error: &io::Error) -> String {
     match of_tls {
         Some(Error::AlertReceived(alert)) => format!("remote error: tls: {}", name(*alert)),
         Some(error) if *error == NOT_ALLOWED => "client certificate authentication failed".to_owned(),
+        Some(Error::InvalidCertificate(CertificateError::Other(cause))) => {
+            format!("invalid peer certificate: {cause}")
+        }
         _ => error.to_string(),
+    }
+}
+
+/// Replaces the `Debug` output with which rustls displays our own rejections.
+pub(crate) fn readable(error: io::Error) -> io::Error {
+    match error.get_ref().and_then(|error| error.downcast_ref()) {
+        Some(Error::InvalidCertificate(CertificateError::Other(_))) => {
+            io::Error::new(error.kind(), reason(&error))
+        }
+        _ => error,
     }
 }
 

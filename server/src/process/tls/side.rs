@@ -1,17 +1,21 @@
 //! TLS of one side: what each handshake takes, and what is asked besides.
 
-use super::load::{Material, TlsError, load};
+use super::config::Configs;
+use super::expiry::Expiry;
+use super::sources::Sources;
+use super::{TlsError, cipher_suites};
 use crate::process::flags::TlsSettings;
-use crate::process::from_files::FromFiles;
+use crate::process::from_files::poll;
 use rustls::{ClientConfig, ServerConfig};
-use std::future::Future;
-use std::sync::{Arc, OnceLock};
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock};
+use tracing::warn;
 
 /// TLS of one side. What changes with its files is taken by each handshake anew.
 #[derive(Debug)]
 pub(crate) struct Tls {
     settings: TlsSettings,
-    material: Arc<FromFiles<Material, TlsError>>,
+    sources: Sources,
+    configs: Mutex<Configs>,
     /// See `expect_name`.
     name: OnceLock<String>,
 }
@@ -19,20 +23,19 @@ pub(crate) struct Tls {
 impl Tls {
     /// Reads the files for the first time.
     pub(crate) fn new(settings: TlsSettings) -> Result<Tls, TlsError> {
-        let files = settings.files().into_iter().cloned().collect();
-        let to_load = settings.clone();
-        let material = Arc::new(FromFiles::new("TLS", files, move || load(&to_load))?);
-        Ok(Tls { settings, material, name: OnceLock::new() })
+        let sources = Sources::load(&settings)?;
+        let configs = Mutex::new(sources.configs(&settings)?);
+        Ok(Tls { settings, sources, configs, name: OnceLock::new() })
     }
 
     /// For a handshake with one that connects; `None` without a certificate.
     pub(crate) fn server(&self) -> Option<Arc<ServerConfig>> {
-        self.material.current().server.clone()
+        self.configs().server.clone()
     }
 
     /// For a handshake with one to whom we connect.
     pub(crate) fn client(&self) -> Result<Arc<ClientConfig>, String> {
-        self.material.current().client.clone()
+        self.configs().client.clone()
     }
 
     /// From now on, those to whom we connect must show a certificate for this name, whatever the URL's host is.
@@ -56,14 +59,41 @@ impl Tls {
         self.settings.client_cert_auth
     }
 
-    /// Takes changed files, for as long as it is polled.
-    pub(crate) fn keep_current(&self) -> impl Future<Output = ()> + Send + use<> {
-        Arc::clone(&self.material).keep_current()
+    /// All loaded certificates.
+    pub(crate) fn expiries(&self) -> Vec<Expiry> {
+        self.sources.expiries()
     }
 
-    /// Takes changed files now.
-    #[cfg(test)]
+    /// Problems that do not prevent a start.
+    pub(crate) fn warnings(&self) -> Vec<String> {
+        let skipped = cipher_suites::unsupported(&self.settings.cipher_suites).join(",");
+        let skipped = (!skipped.is_empty()).then(|| format!("ignoring unsupported cipher suites {skipped}"));
+        self.expiries().into_iter().filter_map(|expiry| expiry.problem).chain(skipped).collect()
+    }
+
+    /// Logs the warnings, then reloads changed files for as long as it is polled.
+    pub(crate) async fn keep_current(self: Arc<Tls>) {
+        self.log_warnings();
+        if !self.settings.files().is_empty() {
+            poll(self, Tls::look).await;
+        }
+    }
+
+    /// Reloads changed files now.
     pub(super) fn look(&self) {
-        self.material.look();
+        if self.sources.reload() {
+            let configs =
+                self.sources.configs(&self.settings).expect("only the settings can be invalid here");
+            *self.configs() = configs;
+            self.log_warnings();
+        }
+    }
+
+    fn log_warnings(&self) {
+        self.warnings().iter().for_each(|warning| warn!("{warning}"));
+    }
+
+    fn configs(&self) -> MutexGuard<'_, Configs> {
+        self.configs.lock().expect("no panic while it is held")
     }
 }

@@ -215,7 +215,7 @@ async fn versions_and_cipher_suites_are_as_the_flags_say() {
         assert_eq!(between(server(All), client(Tls12, &[go])).await, Ok(()), "{go}");
     }
     let weak = client(All, &["TLS_RSA_WITH_AES_128_CBC_SHA"]);
-    assert!(matches!(Tls::new(weak), Err(TlsError::CipherSuite { name }) if name.ends_with("CBC_SHA")));
+    assert!(matches!(Tls::new(weak), Err(TlsError::NoCipherSuite { names }) if names.ends_with("CBC_SHA")));
 }
 
 #[tokio::test]

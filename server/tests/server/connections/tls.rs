@@ -1,5 +1,7 @@
 //! Clients and members that encrypt, with certificates and without.
 
+mod operations;
+
 use super::http_requests::{address, get, say};
 use crate::processes::certificates::{Authority, Issued, write};
 use crate::processes::{Cluster, eventually, put};
@@ -61,6 +63,15 @@ impl Site {
         shown: Option<&Issued>,
         alpn: &[&str],
     ) -> io::Result<TlsStream<TcpStream>> {
+        self.handshake(TcpStream::connect(address).await?, shown, alpn).await
+    }
+
+    async fn handshake(
+        &self,
+        stream: TcpStream,
+        shown: Option<&Issued>,
+        alpn: &[&str],
+    ) -> io::Result<TlsStream<TcpStream>> {
         let mut roots = RootCertStore::empty();
         roots.add(CertificateDer::from_pem_slice(self.authority.certificate.as_bytes()).unwrap()).unwrap();
         let provider = Arc::new(rustls::crypto::aws_lc_rs::default_provider());
@@ -77,7 +88,7 @@ impl Site {
         };
         config.alpn_protocols = alpn.iter().map(|name| name.as_bytes().to_vec()).collect();
         let name = ServerName::try_from("127.0.0.1").unwrap();
-        TlsConnector::from(Arc::new(config)).connect(name, TcpStream::connect(address).await?).await
+        TlsConnector::from(Arc::new(config)).connect(name, stream).await
     }
 
     async fn kv(&self, url: &str, shown: Option<&Issued>) -> KvClient<Channel> {

@@ -1,4 +1,4 @@
-//! A DNS server on loopback that knows SRV records alone. Like every one it sends by UDP what has room in 512 bytes, and the
+//! A DNS server on loopback that knows SRV and PTR records. Like every one it sends by UDP what has room in 512 bytes, and the
 //! rest to those who come again by TCP.
 
 use simple_dns::rdata::{RData, SRV};
@@ -60,7 +60,10 @@ fn answer(question: &[u8], records: &impl Fn(&str) -> Records) -> Vec<u8> {
     };
     for (host, port) in found.into_iter().flatten() {
         let target = Name::new(&host).unwrap().into_owned();
-        let record = RData::SRV(SRV { priority: 0, weight: 0, port, target });
+        let record = match name.to_string().ends_with(".arpa") {
+            true => RData::PTR(target.into()),
+            false => RData::SRV(SRV { priority: 0, weight: 0, port, target }),
+        };
         packet.answers.push(ResourceRecord::new(name.clone(), CLASS::IN, 60, record));
     }
     packet.build_bytes_vec().unwrap()
