@@ -20,6 +20,8 @@ pub mod ids;
 pub mod input;
 pub mod key_range;
 pub mod lease;
+#[doc(hidden)]
+pub mod legacy;
 pub mod membership;
 pub mod memory_member;
 pub mod mvcc;

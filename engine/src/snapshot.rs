@@ -16,7 +16,7 @@ use crate::raft::SnapshotMeta;
 use crate::state::State;
 
 pub use reader::Reader;
-pub(crate) use reader::attach_keys;
+pub(crate) use reader::{Layout, attach_keys};
 pub use sections::SnapshotCheck;
 pub use transfer::{Checkpoint, OutgoingSnapshot, ReceivedSnapshot};
 pub use writer::Writer;

@@ -210,15 +210,20 @@ pub(crate) fn put_alarms(out: &mut Vec<u8>, alarms: &BTreeSet<Alarm>) {
 pub(crate) fn put_members(out: &mut Vec<u8>, members: &BTreeMap<MemberId, Member>) {
     out.put_u32_field(u32::try_from(members.len()).expect("a few members"));
     for member in members.values() {
-        out.put_u64_field(member.id.0);
-        out.put_bytes_field(member.name.as_bytes());
-        put_urls(out, &member.peer_urls);
-        put_urls(out, &member.client_urls);
-        out.put_bool_field(member.is_learner);
-        out.put_bool_field(member.incarnation.is_some());
-        out.put_u64_field(member.incarnation.map_or(0, |incarnation| incarnation.0));
+        put_member(out, member);
         put_release(out, member.release);
     }
+}
+
+/// All fields except the release.
+pub(crate) fn put_member(out: &mut Vec<u8>, member: &Member) {
+    out.put_u64_field(member.id.0);
+    out.put_bytes_field(member.name.as_bytes());
+    put_urls(out, &member.peer_urls);
+    put_urls(out, &member.client_urls);
+    out.put_bool_field(member.is_learner);
+    out.put_bool_field(member.incarnation.is_some());
+    out.put_u64_field(member.incarnation.map_or(0, |incarnation| incarnation.0));
 }
 
 pub(crate) fn put_removed(out: &mut Vec<u8>, removed: &BTreeSet<MemberId>) {

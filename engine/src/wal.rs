@@ -45,7 +45,7 @@ use bytes::Bytes;
 
 /// The first eight bytes of every segment.
 pub const MAGIC: [u8; 8] = *b"detcdwal";
-/// The format this release writes, and the only one it reads.
+/// The format this release writes. The server migrates format 1 at startup.
 pub const VERSION: u32 = 2;
 /// Of a segment's header: what `encode_header` writes.
 pub const HEADER_BYTES: usize = 100;
@@ -94,6 +94,10 @@ pub struct Chain {
 }
 
 impl Chain {
+    pub(crate) fn after_header(checksum: u32, header_bytes: usize) -> Chain {
+        Chain { segment: checksum, checksum, end_offset: header_bytes as u64 }
+    }
+
     /// The offset in the segment at which the next record starts.
     pub fn end_offset(&self) -> u64 {
         self.end_offset
@@ -187,12 +191,14 @@ pub fn encode_header(header: &SegmentHeader) -> (Vec<u8>, Chain) {
     let checksum = crc32c::crc32c(&out);
     out.put_u32_field(checksum);
     assert_eq!(out.len(), HEADER_BYTES, "a header has one length");
-    let end_offset = out.len() as u64;
-    (out, Chain { segment: checksum, checksum, end_offset })
+    (out, Chain::after_header(checksum, HEADER_BYTES))
 }
 
 /// Reads what `encode_header` wrote, and whether it is the segment that was asked for.
-fn read_header(bytes: &Bytes, expected: &ExpectedSegment) -> Result<(SegmentHeader, Chain), WalError> {
+pub(crate) fn read_header(
+    bytes: &Bytes,
+    expected: &ExpectedSegment,
+) -> Result<(SegmentHeader, Chain), WalError> {
     let magic = &bytes[..bytes.len().min(MAGIC.len())];
     if magic != MAGIC {
         return Err(WalError::Magic { found: magic.to_vec() });
@@ -222,7 +228,7 @@ fn read_header(bytes: &Bytes, expected: &ExpectedSegment) -> Result<(SegmentHead
         return Err(WalError::HeaderChecksum { expected: written, found });
     }
     check_identity(&header, expected)?;
-    Ok((header, Chain { segment: found, checksum: found, end_offset: (length + 4) as u64 }))
+    Ok((header, Chain::after_header(found, HEADER_BYTES)))
 }
 
 fn check_identity(header: &SegmentHeader, expected: &ExpectedSegment) -> Result<(), WalError> {

@@ -271,3 +271,11 @@ fn a_step_of_a_downgrade_that_is_none_is_named() {
     let problem = "1 or 2 and a release, or 3 without one, wanted; 1 and None found";
     assert!(error.to_string().contains(problem), "{error}");
 }
+
+/// If this fails, the layout changed and needs a new entry format.
+#[test]
+fn commands_have_the_bytes_of_1cb1e23() {
+    let all = commands().into_iter().chain(auth_commands());
+    let bytes: Vec<u8> = all.flat_map(|command| to_bytes(&proposal(command))).collect();
+    assert_eq!(format!("{:x}", twox_hash::XxHash3_128::oneshot(&bytes)), "97f949130c0629ea92e0f605b867d613");
+}

@@ -167,3 +167,10 @@ fn errors_name_both_sides() {
         "malformed peer frame: magic: 4 bytes wanted, 0 left (at byte 0)"
     );
 }
+
+/// If this fails, the layout changed and needs a new frame version.
+#[test]
+fn frames_have_the_bytes_of_1cb1e23() {
+    let bytes: Vec<u8> = bodies().into_iter().flat_map(|body| encode(&frame(body), CLUSTER)).collect();
+    assert_eq!(format!("{:x}", twox_hash::XxHash3_128::oneshot(&bytes)), "2d49ac84265482509fee67ea95c642b9");
+}

@@ -24,12 +24,26 @@ const COUNTER_LIMIT: u64 = 1 << 62;
 /// handed out before the state hash.
 #[derive(Debug, Default)]
 pub struct Reader {
+    layout: Layout,
     sections: Sections,
     header: Option<Header>,
     auth: AuthReader,
     leases: Vec<Lease>,
     records: Vec<RecordRef>,
     end: Option<End>,
+}
+
+/// The parts of a snapshot that differ between releases. The default is the current layout.
+#[derive(Debug)]
+pub(crate) struct Layout {
+    pub(crate) convert_header: fn(Bytes) -> Result<Bytes, DecodeError>,
+    pub(crate) state_hash: fn(&State) -> u128,
+}
+
+impl Default for Layout {
+    fn default() -> Layout {
+        Layout { convert_header: Ok, state_hash: State::hash }
+    }
 }
 
 #[derive(Debug)]
@@ -60,6 +74,10 @@ impl Reader {
     /// Nothing read yet.
     pub fn new() -> Reader {
         Reader::default()
+    }
+
+    pub(crate) fn with_layout(layout: Layout) -> Reader {
+        Reader { layout, ..Reader::default() }
     }
 
     /// Takes the next bytes in.
@@ -106,14 +124,17 @@ impl Reader {
             return Err(fail(format!("the members {:?} vote or learn by its first section", header.meta)));
         }
         // I16
-        if state.hash() != end.hash {
-            return Err(fail(format!("state hash {:032x} expected, {:032x} found", end.hash, state.hash())));
+        let hash = (self.layout.state_hash)(&state);
+        if hash != end.hash {
+            return Err(fail(format!("state hash {:032x} expected, {hash:032x} found", end.hash)));
         }
         Ok((header.meta, state))
     }
 
     fn take_section(&mut self, kind: u8, payload: Bytes) -> Result<(), String> {
-        let payload = Decoder::new(payload);
+        let payload =
+            if kind == section::HEADER { (self.layout.convert_header)(payload) } else { Ok(payload) };
+        let payload = Decoder::new(payload.map_err(|error| error.to_string())?);
         if self.header.is_none() != (kind == section::HEADER) {
             return Err(format!("section of kind {kind} where the header stands or is missing"));
         }

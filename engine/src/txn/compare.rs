@@ -48,6 +48,22 @@ pub(super) fn path(view: &View, txn: &Txn, looks_left: &mut u64) -> Option<Path>
     Some(Path { succeeded, nested })
 }
 
+/// If the compares exceed `COMPARE_LOOKS_MAX`, replaces the transaction with the operations that they select.
+pub(crate) fn resolve_excessive_compares(view: &View, txn: &mut Txn) {
+    let path_within = |mut looks| path(view, txn, &mut looks);
+    if path_within(COMPARE_LOOKS_MAX).is_none() {
+        *txn = resolved(txn, &path_within(u64::MAX).expect("there is no limit"));
+    }
+}
+
+fn resolved(txn: &Txn, path: &Path) -> Txn {
+    let ops = path.ops(txn).map(|op| match op {
+        (TxnOp::Txn(nested), Some(path)) => TxnOp::Txn(resolved(nested, path)),
+        (op, _) => op.clone(),
+    });
+    Txn { compares: Vec::new(), success: ops.collect(), failure: Vec::new() }
+}
+
 /// In order, up to the first that does not hold.
 fn all_hold(view: &View, compares: &[Compare], looks_left: &mut u64) -> Option<bool> {
     for compare in compares {

@@ -27,6 +27,7 @@ use crate::request::{RequestError, Txn, TxnOp, TxnResponse};
 
 pub use check::check;
 pub use compare::COMPARE_LOOKS_MAX;
+pub(crate) use compare::resolve_excessive_compares;
 pub(crate) use execute::{delete_range, put, run};
 pub use later::{RANGE_LOOKS_MAX, Unfinished};
 

@@ -51,6 +51,11 @@ impl SegmentReader {
         }
     }
 
+    /// For a header of another version, which the caller has read. The first `push` must contain all of it.
+    pub(crate) fn with_header(self, header: SegmentHeader, chain: Chain) -> SegmentReader {
+        SegmentReader { synced_bytes: place(chain.end_offset), read: Some((header, chain)), ..self }
+    }
+
     /// Takes the next bytes.
     ///
     /// # Errors

@@ -30,6 +30,7 @@ mod held_dir;
 pub mod log_dir;
 pub mod real;
 pub mod snapshot_file;
+pub(crate) mod upgrade;
 pub mod wal;
 
 use crate::clock::BoxFuture;

@@ -238,10 +238,18 @@ pub async fn read(
     dir: &Path,
     name: SnapshotName,
 ) -> Result<(SnapshotMeta, State), ReadError> {
+    read_with(Reader::new(), disk, dir, name).await
+}
+
+pub(super) async fn read_with(
+    mut reader: Reader,
+    disk: &dyn Disk,
+    dir: &Path,
+    name: SnapshotName,
+) -> Result<(SnapshotMeta, State), ReadError> {
     let path = name.path(dir);
     let file = disk.open(&path).await.context("open", &path)?;
     let damaged = |cause| ReadError::Damaged { path: path.clone(), cause };
-    let mut reader = Reader::new();
     let mut at = 0;
     loop {
         let piece = file.read_at(at, READ_BYTES).await.context("read", &path)?;

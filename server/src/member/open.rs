@@ -8,18 +8,20 @@ use super::{MemberConfig, survivor};
 use crate::background;
 use crate::disk::data_dir::{DataDir, DataDirError, Meta};
 use crate::disk::snapshot_file::{self, ReadError, SnapshotName};
+use crate::disk::upgrade::upgrade;
 use crate::disk::wal::{self, OpenError, Opened, Wal, WalConfig};
 use crate::disk::{Disk, DiskError, NEXT_STEP_OF_A_LOSS};
 use crate::failure::NEXT_STEP_OF_REMOVED;
 use detcd_engine::config::Config;
 use detcd_engine::engine::Recovered;
 use detcd_engine::ids::{Incarnation, MemberId};
+use detcd_engine::legacy;
 use detcd_engine::raft::{HardState, LogRecord, SnapshotMeta};
 use detcd_engine::release::TooNew;
 use detcd_engine::snapshot::{Checkpoint, meta_of};
 use detcd_engine::state::State;
 use detcd_engine::survivor::Unfit;
-use detcd_engine::wal::ReplayError;
+use detcd_engine::wal::{ReplayError, WalError};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
@@ -138,9 +140,17 @@ pub(super) async fn open(
     let wal_config = wal_config(opening, data_dir.wal(), &meta);
     snapshot_file::sync_names(&**disk, &data_dir.snap()).await?;
     let snap = data_dir.snap();
-    let names = snapshot_file::list(&**disk, &snap).await?;
     let Whole { name, meta: snapshot, state, opened, damaged } =
-        newest_whole(disk, &snap, &wal_config, names, dir).await?;
+        match newest_whole(disk, &snap, &wal_config, dir).await {
+            Err(StartError::Wal(OpenError::Segment {
+                cause: WalError::Version { found: legacy::WAL_VERSION },
+                ..
+            })) => {
+                upgrade(disk, &wal_config, &snap).await?;
+                newest_whole(disk, &snap, &wal_config, dir).await?
+            }
+            whole => whole?,
+        };
     let Opened { mut wal, replay } = opened;
     let does_not_fit = |cause| StartError::Replay { log: data_dir.wal(), snapshot: name.path(&snap), cause };
     let log = replay.finish(&snapshot).map_err(does_not_fit)?;
@@ -186,9 +196,9 @@ async fn newest_whole(
     disk: &Arc<dyn Disk>,
     snap: &Path,
     wal_config: &WalConfig,
-    mut names: Vec<SnapshotName>,
     data_dir: &Path,
 ) -> Result<Whole, StartError> {
+    let mut names = snapshot_file::list(&**disk, snap).await?;
     let newest_file = names.last().map_or(0, |name| name.index);
     let mut opened = wal::open(disk, wal_config.clone(), newest_file).await?;
     // Where the log knows none of them, it says of the newest what is missing.

@@ -14,6 +14,7 @@ mod real;
 pub(crate) mod recovery;
 mod snapshots;
 mod stopping;
+mod upgrade;
 mod wal;
 
 use detcd::disk as api;

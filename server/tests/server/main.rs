@@ -25,6 +25,7 @@ mod mute;
 mod odd_flags;
 mod processes;
 mod proxies;
+mod releases;
 mod restore;
 mod snapshots;
 mod traces;

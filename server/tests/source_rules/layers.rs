@@ -37,6 +37,7 @@ const ENGINE: &[Layer] = &[
     ("bbolt", "codec"),
     ("etcd_file", "ids release membership mvcc request lease auth state snapshot bbolt"),
     ("wal", "ids codec raft"),
+    ("legacy", "ids codec release auth command txn state raft snapshot wal"),
     ("frame", "ids codec request auth raft peer_message"),
     ("watch", "time ids key_range mvcc"),
     ("input", "ids request peer_message snapshot watch"),

@@ -20,7 +20,7 @@ use tempfile::TempDir;
 
 /// Keeps the members that it was told, and whether it was detached. Sends nothing.
 #[derive(Debug, Default)]
-struct Recording(Mutex<BTreeMap<MemberId, membership::Member>>, AtomicBool);
+pub(super) struct Recording(Mutex<BTreeMap<MemberId, membership::Member>>, AtomicBool);
 
 impl Transport for Recording {
     fn attach(&self, _: PeerInbox) {}

@@ -1,0 +1,131 @@
+//! Data directories written by the binaries of earlier releases (`tests/releases/record.sh`) open with all their content.
+
+use crate::disk::files;
+use crate::processes::{Cluster, Process, detcd, eventually, output};
+use bytes::BytesMut;
+use detcd::disk::data_dir::DataDir;
+use detcd_engine::raft::LogRecord;
+use detcd_engine::{command, snapshot, wal};
+use flate2::read::GzDecoder;
+use std::fs;
+use std::net::TcpListener;
+use tempfile::TempDir;
+
+pub(crate) fn fixture(release: &str) -> TempDir {
+    let archive =
+        fs::File::open(format!("{}/tests/releases/{release}.tar.gz", env!("CARGO_MANIFEST_DIR"))).unwrap();
+    let dir = TempDir::new().unwrap();
+    tar::Archive::new(GzDecoder::new(archive)).unpack(&dir).unwrap();
+    dir
+}
+
+fn ctl(member: &Process, query: &str) -> String {
+    let flags = ["ctl", "--command-timeout=30s", "--endpoints", &member.client_url];
+    let ended = output(detcd().args(flags).args(query.split(' ')));
+    let error = String::from_utf8(ended.stderr).unwrap();
+    String::from_utf8(ended.stdout).unwrap()
+        + error.lines().find(|line| line.starts_with("Error")).unwrap_or_default()
+}
+
+/// Drops what depends on the responding member and the time, and the spaces that Go's protobuf adds at random.
+fn normalized(response: &str) -> Vec<String> {
+    let lines =
+        response.lines().filter(|line| !line.starts_with("\"MemberID") && !line.starts_with("\"RaftTerm"));
+    let mut lines: Vec<String> = lines.map(|line| line.replace("  ", " ")).collect();
+    // Leases are listed by deadline, which a restart resets.
+    if response.starts_with("found ") {
+        lines.sort();
+    }
+    lines
+}
+
+async fn opens(release: &str, name: &str, size: usize) {
+    let fixture = fixture(release);
+    let mut cluster = Cluster::of(size, &["--corrupt-check-time=1s"]);
+    for (number, member) in (1..).zip(&mut cluster.members) {
+        fs::rename(fixture.path().join(name).join(&member.name), &member.data_dir).unwrap();
+        member.add_flag(&format!("--advertise-client-urls=http://127.0.0.1:1041{number}"));
+        if size > 1 {
+            member.peer_url = format!("http://127.0.0.1:1040{number}");
+            member.add_flag(&format!("--listen-peer-urls={}", member.peer_url));
+        }
+    }
+    let expected = fs::read_to_string(fixture.path().join(name).join("expected")).unwrap();
+    let queries: Vec<_> = expected.split("$ ").filter_map(|part| part.split_once('\n')).collect();
+    assert!(queries.len() > 20);
+    // The second start reads what the first one wrote.
+    for start in 0..2 {
+        cluster.members.iter_mut().filter(|member| member.is_running()).for_each(Process::kill);
+        cluster.start_all();
+        for member in &cluster.members {
+            member.ready().await;
+        }
+        for (query, response) in &queries {
+            let found = ctl(&cluster.members[start % size], query);
+            assert_eq!(normalized(&found), normalized(response), "{release} {name}, start {start}: {query}");
+        }
+        cluster.agreed().await;
+    }
+    let member = &cluster.members[0];
+    for lease in ctl(member, "lease list").lines().skip(1) {
+        let found = ctl(member, &format!("lease timetolive --keys {lease}"));
+        assert!(found.contains("TTL(86400s)") && found.contains("/leased]"), "{found}");
+    }
+    ctl(member, "alarm disarm");
+    assert_eq!(ctl(member, "put after upgrade"), "OK\n");
+    assert_eq!(member.status().await.unwrap().storage_version, "3.7.0");
+}
+
+#[tokio::test]
+async fn one_member_of_each_release_opens() {
+    for release in ["b3f1ceb", "1cb1e23"] {
+        opens(release, "stopped", 1).await;
+        opens(release, "killed", 1).await;
+    }
+}
+
+#[tokio::test]
+async fn three_members_of_each_release_open_and_agree() {
+    // The fixtures fix the peer ports. This listener keeps concurrent test runs apart.
+    let _lock =
+        eventually("the fixtures' ports", || async { TcpListener::bind("127.0.0.1:10400").ok() }).await;
+    opens("b3f1ceb", "three", 3).await;
+    opens("1cb1e23", "three", 3).await;
+}
+
+/// If this fails, a layout changed. Give it a new version and record a new fixture.
+#[tokio::test]
+async fn the_current_formats_have_the_bytes_of_1cb1e23() {
+    let fixture = fixture("1cb1e23");
+    let dir = DataDir::lock(&crate::disk::real_disk(), &fixture.path().join("three/m1")).await.unwrap();
+    // Reading the meta file compares it with its own encoding.
+    let meta = dir.read_meta().await.unwrap().unwrap();
+
+    let stored = fs::read(dir.snap().join(files(&dir.snap(), ".snap").pop().unwrap())).unwrap();
+    let mut reader = snapshot::Reader::new();
+    reader.push(&stored).unwrap();
+    let (position, state) = reader.finish().unwrap();
+    let mut writer = snapshot::Writer::new(position, state.view());
+    assert!(std::iter::from_fn(|| writer.next_piece()).flatten().eq(stored), "the snapshot layout changed");
+
+    let stored = fs::read(dir.wal().join("0000000000000001.wal")).unwrap();
+    let (cluster, member, incarnation) = (meta.cluster, meta.member, meta.incarnation);
+    let expected = wal::ExpectedSegment { cluster, member, incarnation, number: 1, previous: None };
+    let segment = wal::read_segment(stored.clone().into(), &expected, true).unwrap();
+    let (mut written, mut chain) = wal::encode_header(&segment.header);
+    for mut record in segment.records {
+        if let LogRecord::Append { entries, .. } = &mut record {
+            for entry in entries.iter_mut().filter(|entry| !entry.data.is_empty()) {
+                let mut builder = command::EntryBuilder::new(1, 0);
+                for proposal in command::decode_entry(entry.data.clone()).unwrap() {
+                    builder.push(&command::encode(&mut BytesMut::new(), &proposal));
+                }
+                entry.data = builder.finish();
+            }
+        }
+        let synced_bytes = u64::from_le_bytes(stored[written.len() + 16..][..8].try_into().unwrap());
+        wal::encode_batch(&mut chain, &[record], synced_bytes, &mut written);
+    }
+    written.resize(stored.len(), 0);
+    assert!(written == stored, "the WAL or entry layout changed");
+}
