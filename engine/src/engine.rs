@@ -106,6 +106,8 @@ pub struct Engine {
     /// Handed to raft, which has not said yet whether it takes them; with their places in `Effects::received`.
     received: Vec<(usize, ReceivedSnapshot)>,
     has_log_room: bool,
+    /// A write through another member exceeded this member's quota, and NOSPACE is not raised yet.
+    needs_quota_alarm: bool,
     /// Since when every heartbeat of the leader counts on entries that are not here.
     log_lost_since: Option<Time>,
     told_hashes: ToldHashes,
@@ -129,6 +131,8 @@ struct Backoff {
     membership: Time,
     /// It was looked for forwards that got lost.
     forwards: Time,
+    /// The NOSPACE alarm was proposed.
+    quota: Time,
 }
 
 impl Engine {
@@ -161,6 +165,7 @@ impl Engine {
             compactions_in_flight: Vec::new(),
             received: Vec::new(),
             has_log_room: true,
+            needs_quota_alarm: false,
             log_lost_since: None,
             told_hashes: ToldHashes::default(),
             leadership: Leadership::default(),

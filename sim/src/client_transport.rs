@@ -59,7 +59,7 @@ impl Loss {
     /// The outcome that an error of a member implies.
     pub fn of(error: RequestError) -> Loss {
         match error {
-            // Returned before anything is proposed.
+            // Returned before anything is proposed. A keepalive may still have renewed its lease, which no checker excludes.
             RequestError::NoLeader | RequestError::NotSupportedForLearner => Loss::NotDone,
             RequestError::TooManyRequests => Loss::SentAway,
             RequestError::NotLeader

@@ -5,7 +5,7 @@
 //! all members refuse alike is in `state::apply`.
 
 use super::Engine;
-use crate::command::Command;
+use crate::command::{Command, Proposal};
 use crate::request::{Alarm, AlarmKind, LeaseGrantRequest, LeaseId, PutValue, RequestError, Txn, TxnOp};
 use crate::state::grows;
 
@@ -47,6 +47,30 @@ impl Engine {
         }
         let has_room = self.state.mvcc.state_bytes() + cost(command) <= self.config.quota_bytes;
         Ok((!has_room).then_some(Alarm { kind: AlarmKind::NoSpace, member: self.config.member }))
+    }
+
+    /// Called for each applied command. Writes through other members bypass `admit_growth`, and their quota may be larger.
+    pub(super) fn note_growth(&mut self, proposal: &Proposal, is_ok: bool) {
+        if self.state.mvcc.state_bytes() <= self.config.quota_bytes
+            || self.state.has_alarm(AlarmKind::NoSpace)
+        {
+            self.needs_quota_alarm = false;
+        } else if is_ok && proposal.id.member != self.config.member && grows(&proposal.command) {
+            self.needs_quota_alarm = true;
+        }
+    }
+
+    /// Proposes NOSPACE until it is raised. This runs on a timer and not during apply, so that replaying an excess that was
+    /// since resolved raises nothing.
+    pub(super) fn enforce_quota(&mut self) {
+        let is_exceeded = self.needs_quota_alarm && self.state.mvcc.state_bytes() > self.config.quota_bytes;
+        if is_exceeded && self.raft.leader().is_some() && self.now >= self.backoff.quota {
+            self.backoff.quota = self.now.plus_ms(self.config.election_timeout_ms);
+            self.propose_own(Command::AlarmActivate(Alarm {
+                kind: AlarmKind::NoSpace,
+                member: self.config.member,
+            }));
+        }
     }
 
     /// With a full disk this member takes no more upon itself than it must: what it has left of its log is for elections and

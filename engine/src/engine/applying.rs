@@ -66,6 +66,7 @@ impl Engine {
         };
         self.counters.note_applied(&proposal.command, &applied);
         let Applied { outcome, effect: Effect { changes, leases, member, tokens } } = applied;
+        self.note_growth(proposal, outcome.is_ok());
         self.on_token_changes(tokens);
         if let Some(member) = member {
             self.on_member_change(member);

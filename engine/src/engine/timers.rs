@@ -23,6 +23,7 @@ impl Engine {
         self.run_lease_timers();
         self.repeat_forwards();
         self.publish_attributes();
+        self.enforce_quota();
         self.lower_version();
         self.ask_whether_removed();
         self.note_quiet();
@@ -70,6 +71,7 @@ impl Engine {
         match late.what {
             WaitsFor::Command { .. } if is_after_loss => RequestError::TimeoutLeaderFailed,
             WaitsFor::Command { .. } if self.raft.leader().is_none() => RequestError::TimeoutConnectionLost,
+            WaitsFor::Lease { .. } if self.raft.leader().is_none() => RequestError::NoLeader,
             WaitsFor::Leader => RequestError::LeaderTransferTimeout,
             WaitsFor::Command { .. }
             | WaitsFor::Read(_)
