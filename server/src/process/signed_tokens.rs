@@ -181,7 +181,10 @@ impl Keys {
             return None;
         }
         let name = claims.get("username")?.as_str()?.to_owned();
-        let auth_revision = claims.get("revision")?.as_u64()?;
+        let auth_revision = claims.get("revision")?;
+        // JSON has one number type, and some issuers write 4 as 4.0.
+        let auth_revision =
+            auth_revision.as_u64().or_else(|| auth_revision.as_f64()?.to_string().parse().ok())?;
         Some(Identity { name, auth_revision })
     }
 }

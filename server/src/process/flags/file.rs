@@ -27,14 +27,7 @@ pub(super) struct Contents {
 /// Reads a file's bytes.
 pub(super) fn parse(path: &str, bytes: &[u8]) -> Contents {
     let mut contents = Contents::default();
-    let document = match std::str::from_utf8(bytes) {
-        Ok(text) => yaml::read(text),
-        Err(error) => {
-            let line = bytes[..error.valid_up_to()].iter().filter(|&&byte| byte == b'\n').count() + 1;
-            Err(yaml::Unreadable { line, why: "not UTF-8".to_owned() })
-        }
-    };
-    match document {
+    match yaml::decode(bytes).and_then(|text| yaml::read(&text)) {
         Ok(document) => {
             let mut walk = Walk { path: path.into(), contents: &mut contents, unknown: 0 };
             walk.block("", &document.entries);
@@ -170,9 +163,11 @@ fn text_of(form: Form, value: &Value) -> Result<Option<String>, String> {
                 _ => Err(form.expected()),
             },
             Form::Number { .. } if !scalar.is_plain => Err(format!("{}, without quotes", form.expected())),
-            Form::Number { .. } => Ok(Some(text.to_owned())),
-            Form::Duration => match text.parse::<u64>() {
-                Ok(nanos) if scalar.is_plain => Ok(Some(format!("{nanos}ns"))),
+            Form::Number { .. } => {
+                Ok(Some(integer(text).map_or(text.to_owned(), |number| number.to_string())))
+            }
+            Form::Duration => match integer(text) {
+                Some(nanos @ 0..) if scalar.is_plain => Ok(Some(format!("{nanos}ns"))),
                 _ => Err(nanoseconds(text)),
             },
             // What is empty was left out.
@@ -189,6 +184,12 @@ fn text_of(form: Form, value: &Value) -> Result<Option<String>, String> {
     });
     let texts = texts.collect::<Result<Vec<&str>, String>>()?;
     Ok((!texts.is_empty()).then(|| texts.join(",")))
+}
+
+/// etcd converts YAML to JSON, where a float without a fraction becomes an integer. Helm renders large numbers as floats.
+fn integer(text: &str) -> Option<i128> {
+    let text = text.get(..1)?.to_owned() + &text[1..].replace('_', "");
+    super::go_syntax::number(&text).or_else(|| text.parse::<f64>().ok()?.to_string().parse().ok())
 }
 
 /// Durations are numbers in a file, as in etcd, where Go's notation has no place.

@@ -60,11 +60,30 @@ struct Reader<'a> {
     anchored: BTreeMap<usize, Value>,
 }
 
-/// Reads the first document of a text: keys and values, or nothing at all.
-pub(super) fn read(text: &str) -> Result<Document, Unreadable> {
-    if text.len() > FILE_BYTES_MAX {
+/// The text of a file: UTF-16 if it starts with that byte order mark, otherwise UTF-8.
+pub(super) fn decode(bytes: &[u8]) -> Result<String, Unreadable> {
+    if bytes.len() > FILE_BYTES_MAX {
         return Err(Unreadable { line: 1, why: format!("longer than {FILE_BYTES_MAX} bytes") });
     }
+    let utf16 = |bytes: &[u8], unit: fn([u8; 2]) -> u16| {
+        let (pairs, odd) = bytes.as_chunks();
+        let text = char::decode_utf16(pairs.iter().copied().map(unit)).collect::<Result<String, _>>();
+        text.ok().filter(|_| odd.is_empty()).ok_or(Unreadable { line: 1, why: "invalid UTF-16".to_owned() })
+    };
+    match bytes {
+        [0xff, 0xfe, rest @ ..] => utf16(rest, u16::from_le_bytes),
+        [0xfe, 0xff, rest @ ..] => utf16(rest, u16::from_be_bytes),
+        [0xef, 0xbb, 0xbf, rest @ ..] | rest => {
+            std::str::from_utf8(rest).map(str::to_owned).map_err(|error| {
+                let line = rest[..error.valid_up_to()].iter().filter(|&&byte| byte == b'\n').count() + 1;
+                Unreadable { line, why: "not UTF-8".to_owned() }
+            })
+        }
+    }
+}
+
+/// Reads the first document of a text: keys and values, or nothing at all.
+pub(super) fn read(text: &str) -> Result<Document, Unreadable> {
     let options = granit_parser::options! {
         flow_nesting_limit: DEPTH_MAX,
         block_nesting_limit: DEPTH_MAX,

@@ -154,3 +154,16 @@ fn changed_keys_are_used_and_broken_ones_are_not() {
     let token = tokens.sign(&identity()).unwrap();
     assert_eq!(tokens.verify(token.as_bytes()), Some(identity()));
 }
+
+#[test]
+fn the_revision_may_be_written_as_a_whole_float() {
+    let key = EncodingKey::from_secret(&[7; 64]).unwrap();
+    let tokens = by_secret(&[7; 64]);
+    let header = jsonwebtoken::decode_header(tokens.sign(&identity(), 0).unwrap()).unwrap();
+    let found = [4.0, 4.5, -4.0].map(|revision| {
+        let token =
+            jsonwebtoken::encode(&header, &json!({ "username": "a", "revision": revision }), &key).unwrap();
+        tokens.verify(token.as_bytes()).map(|identity| identity.auth_revision)
+    });
+    assert_eq!(found, [Some(4), None, None]);
+}

@@ -234,3 +234,26 @@ fn files_that_mean_harm_are_refused() {
     let repeated = format!("a: &a {}\nb: [{}]\n", "x".repeat(10_000), "*a, ".repeat(5000));
     assert!(refusal(&repeated).contains("only a short text"));
 }
+
+#[test]
+fn a_float_without_a_fraction_is_an_integer() {
+    let text =
+        "quota-backend-bytes: 8.589934592e+09\nsnapshot-count: 20000.0\nwatch-progress-notify-interval: 5e9";
+    let server = run_file(text).unwrap().server;
+    let found = (server.quota_bytes, server.snapshot_commands_min, server.watch_progress_interval_ms);
+    assert_eq!(found, (8 << 30, 20_000, 5000));
+    for value in ["1.5", "1e30", "inf", ".nan", "'1.0'", "_1", "é"] {
+        assert!(refusal(&format!("snapshot-count: {value}")).contains("snapshot-count"), "{value}");
+    }
+}
+
+#[test]
+fn a_byte_order_mark_selects_the_encoding() {
+    let (marked, text) = ("\u{feff}name: é😀", "name: é😀");
+    assert_eq!(yaml::decode(marked.as_bytes()).unwrap(), text);
+    for unit in [u16::to_le_bytes, u16::to_be_bytes] {
+        let bytes: Vec<u8> = marked.encode_utf16().flat_map(unit).collect();
+        assert_eq!(yaml::decode(&bytes).unwrap(), text);
+        assert!((1..=3).all(|cut| yaml::decode(&bytes[..bytes.len() - cut]).is_err()));
+    }
+}
