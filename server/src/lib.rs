@@ -8,6 +8,7 @@ mod compaction_hashes;
 mod compaction_log;
 pub mod config;
 pub mod disk;
+mod election_log;
 pub mod encoded_events;
 mod failure;
 pub mod grpc;

@@ -26,8 +26,12 @@ impl LineLimit {
     /// Whether a line may be written now: how many were left out since the last one; `None` where this one is left
     /// out, too.
     pub fn due(&self, now: Time) -> Option<u64> {
+        self.due_every(now, LINE_EVERY_MS)
+    }
+
+    pub(crate) fn due_every(&self, now: Time, interval_ms: u64) -> Option<u64> {
         let mut lines = self.0.lock().expect("no panic while it is held");
-        if lines.logged_at.is_some_and(|at| now.ms_since(at) < LINE_EVERY_MS) {
+        if lines.logged_at.is_some_and(|at| now.ms_since(at) < interval_ms) {
             lines.left_out += 1;
             return None;
         }

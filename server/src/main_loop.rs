@@ -21,6 +21,7 @@ use crate::callers::Callers;
 use crate::clock::{Clock, Stopwatch};
 use crate::compaction_hashes::CompactionHashes;
 use crate::compaction_log::CompactionLog;
+use crate::election_log::ElectionLog;
 use crate::encoded_events::{EncodedEvents, event_count};
 use crate::failure::MemberError;
 use crate::handle::{RequestCall, SizedResponse, WatchCall};
@@ -74,6 +75,7 @@ pub(crate) struct Outlets {
     pub(crate) may_stop: watch::Sender<bool>,
     pub(crate) refusals: LineLimit,
     pub(crate) membership: MembershipLog,
+    pub(crate) elections: ElectionLog,
     pub(crate) releases: ReleaseLog,
     pub(crate) compaction_hashes: CompactionHashes,
     pub(crate) metrics: Metrics,
@@ -137,6 +139,7 @@ impl MainLoop {
             self.outlets.callers.on_changes(std::mem::take(&mut effects.tokens));
             // Before the answers go out: a client that has its answer must not read an older status.
             self.outlets.is_learner.store(status.is_learner, Ordering::Relaxed);
+            self.outlets.elections.note(&status, &effects, || self.clock.now());
             self.outlets.releases.note(&status);
             self.outlets.status.send_replace(status);
             self.dispatch(effects);

@@ -10,6 +10,7 @@ use crate::compaction_hashes::CompactionHashes;
 use crate::disk::Disk;
 use crate::disk::at_rest::FilesAtRest;
 use crate::disk::data_dir::DataDir;
+use crate::election_log::ElectionLog;
 pub use crate::failure::MemberError;
 use crate::handle::MemberHandle;
 use crate::line_limit::LineLimit;
@@ -178,7 +179,7 @@ async fn open_and_start(opening: Opening, deps: Deps, seed: u64) -> Result<Membe
     let (data_dir, engine_config, recovered, wal) = open::open(&opening, &deps.disk, seed).await?;
     let (me, cluster, boot) = (engine_config.member, engine_config.cluster, engine_config.boot);
     let election_timeout_ms = engine_config.election_timeout_ms;
-    let quota_bytes = engine_config.quota_bytes;
+    let (quota_bytes, incarnation) = (engine_config.quota_bytes, engine_config.incarnation);
     let mut engine = Engine::recover(engine_config, recovered, seed, deps.clock.now());
     // What the log says is committed is applied now, and with it who the members are.
     let first_effects = engine.take_effects();
@@ -212,6 +213,8 @@ async fn open_and_start(opening: Opening, deps: Deps, seed: u64) -> Result<Membe
     let inbox = PeerInbox {
         cluster,
         me,
+        incarnation,
+        views: views.clone(),
         addresses: Arc::clone(&addresses),
         messages: peer_messages,
         waiting_bytes: Arc::new(Semaphore::new(WAITING_BYTES_MAX)),
@@ -266,6 +269,7 @@ async fn open_and_start(opening: Opening, deps: Deps, seed: u64) -> Result<Membe
         may_stop: may_stop_told,
         refusals: LineLimit::new(),
         membership: MembershipLog::new(cluster, me, membership.clone()),
+        elections: ElectionLog::new(me),
         releases: ReleaseLog::new(cluster, me, engine.state().cluster_version()),
         compaction_hashes: compaction_hashes.clone(),
         metrics: deps.metrics.clone(),

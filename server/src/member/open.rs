@@ -48,7 +48,7 @@ pub enum StartError {
     },
     /// The member was removed from its cluster.
     #[error(
-        "data directory {} is of member {member}, which has been permanently removed from the cluster; \
+        "data directory {} is of member {member}: the member has been permanently removed from the cluster; \
          {NEXT_STEP_OF_REMOVED}", dir.display()
     )]
     Removed {

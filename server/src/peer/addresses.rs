@@ -2,11 +2,15 @@
 //! answered all the same: a leader that joined while this member was behind, and a member that was removed and has not
 //! heard of it. Those say themselves where they are, as they open a stream of frames.
 
+use crate::line_limit::LineLimit;
 use detcd_engine::ids::MemberId;
 use detcd_engine::membership::Member;
+use detcd_engine::peer_message::PeerMessage;
+use detcd_engine::time::Time;
 use std::collections::{BTreeMap, VecDeque};
 use std::mem::take;
 use std::sync::{Mutex, MutexGuard};
+use tokio::sync::mpsc;
 
 /// Senders that are no members; the one heard of first is forgotten for the next.
 pub(super) const STRANGERS_MAX: usize = 8;
@@ -26,6 +30,15 @@ struct Known {
     own: Vec<String>,
     others: BTreeMap<MemberId, Vec<String>>,
     strangers: VecDeque<(MemberId, Vec<String>)>,
+    incoming: BTreeMap<MemberId, Incoming>,
+}
+
+/// The state of a member's connection to this one.
+#[derive(Debug, Default)]
+struct Incoming {
+    /// See `grpc::fallback`.
+    subscription: Option<mpsc::Sender<PeerMessage>>,
+    lines: LineLimit,
 }
 
 impl Addresses {
@@ -44,7 +57,8 @@ impl Addresses {
         let mut left = std::mem::replace(&mut known.others, others);
         left.retain(|id, _| !known.others.contains_key(id));
         left.into_iter().for_each(|(id, urls)| known.note_stranger(id, urls));
-        let Known { others, strangers, .. } = &mut *known;
+        let Known { others, strangers, incoming, .. } = &mut *known;
+        incoming.retain(|id, _| others.contains_key(id));
         strangers.retain(|(id, _)| !others.contains_key(id));
     }
 
@@ -55,6 +69,21 @@ impl Addresses {
         if from != self.me && !known.others.contains_key(&from) && bytes <= URLS_BYTES_MAX {
             known.note_stranger(from, urls);
         }
+    }
+
+    /// Replaces the member's subscription.
+    pub(super) fn subscribe(&self, id: MemberId, queue: mpsc::Sender<PeerMessage>) {
+        self.lock().incoming.entry(id).or_default().subscription = Some(queue);
+    }
+
+    pub(super) fn subscription(&self, id: MemberId) -> Option<mpsc::Sender<PeerMessage>> {
+        self.lock().incoming.get(&id)?.subscription.clone().filter(|queue| !queue.is_closed())
+    }
+
+    /// Rate-limits the lines about each member's connections.
+    pub(super) fn may_log(&self, id: MemberId, now: Time) -> bool {
+        let mut known = self.lock();
+        known.others.contains_key(&id) && known.incoming.entry(id).or_default().lines.due(now).is_some()
     }
 
     /// Where this member is reached.

@@ -1,6 +1,8 @@
 //! The way to the other members over gRPC: for each of them one stream of frames and, on a connection of its own,
 //! the pieces of snapshots, so that a heartbeat never waits behind a snapshot.
 
+mod fallback;
+mod link;
 mod sending;
 
 use super::addresses::STRANGERS_MAX;
@@ -15,6 +17,7 @@ use detcd_engine::frame::FrameError;
 use detcd_engine::ids::MemberId;
 use detcd_engine::membership::Member;
 use detcd_engine::peer_message::PeerMessage;
+use link::Link;
 use sending::{PeerStream, tell_stranger};
 use std::collections::BTreeMap;
 use std::fmt;
@@ -41,6 +44,11 @@ const STREAM_SUPERSEDED: &str = "a newer stream has taken the place of this one"
 pub trait Dial: Send + Sync + fmt::Debug {
     /// Connects; `None` where that fails.
     fn dial(&self, url: &str) -> BoxFuture<'static, Option<Channel>>;
+    /// As `dial`, with the cause of a failure for the log.
+    fn try_dial(&self, url: &str) -> BoxFuture<'static, Result<Channel, String>> {
+        let dialing = self.dial(url);
+        Box::pin(async move { dialing.await.ok_or_else(|| "connection failed".to_owned()) })
+    }
     /// A channel that connects when it is first used, and again after a failure; `None` where the URL is none.
     fn dial_lazily(&self, url: &str) -> Option<Channel>;
 }
@@ -82,6 +90,7 @@ struct Peers {
 struct Outgoing {
     urls: Vec<String>,
     queue: mpsc::Sender<PeerMessage>,
+    link: Arc<Link>,
     label: String,
     task: JoinHandle<()>,
     /// Connects when first used, and again after a failure.
@@ -103,7 +112,9 @@ impl GrpcTransport {
         let (queue, messages) = mpsc::channel(QUEUE_MESSAGES);
         let bulk = urls.first().and_then(|url| self.dialer.dial_lazily(url)).map(PeerClient::new);
         self.metrics.knows(inbox.me, id);
+        let link = Arc::new(Link::new(inbox.me, id, &urls));
         let stream = PeerStream {
+            link: Arc::clone(&link),
             member: id,
             label: id.to_string(),
             urls: urls.clone(),
@@ -113,7 +124,7 @@ impl GrpcTransport {
             metrics: Arc::clone(&self.metrics),
             messages,
         };
-        Outgoing { urls, queue, label: id.to_string(), task: tokio::spawn(stream.run()), bulk }
+        Outgoing { urls, queue, link, label: id.to_string(), task: tokio::spawn(stream.run()), bulk }
     }
 
     fn send_to_stranger(&self, peers: &mut Peers, message: PeerMessage) {
@@ -166,7 +177,9 @@ impl Transport for GrpcTransport {
         let mut peers = self.peers();
         match peers.others.get(&message.to) {
             Some(peer) => {
-                if peer.queue.try_send(message).is_err() {
+                let inbox = peers.inbox.as_ref().filter(|_| !peer.link.is_up());
+                let fallback = inbox.and_then(|inbox| inbox.addresses.subscription(message.to));
+                if fallback.as_ref().unwrap_or(&peer.queue).try_send(message).is_err() {
                     // Full, or the member is being detached: lost, as any message may be.
                     self.metrics.not_sent(&peer.label);
                 }

@@ -14,10 +14,11 @@ use crate::line_limit::LineLimit;
 use crate::metrics::PeerMetrics;
 use bytes::Bytes;
 use detcd_engine::frame::{self, FrameError};
-use detcd_engine::ids::{ClusterId, MemberId};
+use detcd_engine::ids::{ClusterId, Incarnation, MemberId};
 use detcd_engine::input::Input;
 use detcd_engine::membership::Member;
-use detcd_engine::peer_message::PeerMessage;
+use detcd_engine::peer_message::{PeerBody, PeerMessage};
+use detcd_engine::state::StateView;
 use detcd_engine::time::Time;
 use pb::{SnapshotAck, SnapshotChunk};
 use snapshot::receiver::{Receiver, give_up_when_idle};
@@ -52,6 +53,8 @@ pub trait Transport: Send + Sync + fmt::Debug {
 pub struct PeerInbox {
     pub(crate) cluster: ClusterId,
     pub(crate) me: MemberId,
+    pub(crate) incarnation: Incarnation,
+    pub(crate) views: mpsc::Sender<oneshot::Sender<StateView>>,
     pub(crate) addresses: Arc<Addresses>,
     pub(crate) messages: mpsc::Sender<Delivered>,
     pub(crate) waiting_bytes: Arc<Semaphore>,
@@ -105,6 +108,9 @@ impl PeerInbox {
         let from = message.from;
         if !urls.is_empty() {
             self.addresses.note(from, urls);
+            if message.body != PeerBody::Removed {
+                self.log_established(from);
+            }
         }
         if self.addresses.is_other(from) {
             self.metrics.received(&message, length);
@@ -157,6 +163,13 @@ impl PeerInbox {
         let (asker, answer) = oneshot::channel();
         self.inspections.send(asker).await.ok()?;
         answer.await.ok()
+    }
+
+    /// Container entrypoints take this line as proof of membership, so it needs a peer that treats this member as one.
+    fn log_established(&self, peer: MemberId) {
+        if self.addresses.may_log(peer, self.clock.now()) {
+            tracing::info!(local_member_id = %self.me, remote_peer_id = %peer, "established TCP streaming connection with remote peer");
+        }
     }
 
     fn decode(&self, bytes: Bytes) -> Result<PeerMessage, FrameError> {

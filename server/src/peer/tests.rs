@@ -39,6 +39,8 @@ pub(super) fn inbox(me: u64, members: &[Member]) -> (PeerInbox, Arrived) {
     let inbox = PeerInbox {
         cluster: CLUSTER,
         me: MemberId(me),
+        incarnation: Incarnation(1),
+        views: mpsc::channel(1).0,
         addresses: Arc::new(Addresses::new(MemberId(me), members)),
         messages: delivered,
         waiting_bytes: Arc::new(Semaphore::new(WAITING_BYTES_MAX)),

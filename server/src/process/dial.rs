@@ -35,6 +35,9 @@ const HANDSHAKE_MAX: Duration = Duration::from_secs(5);
 /// A member of etcd's takes pings every 5 s, and no more.
 const PING_AFTER: Duration = Duration::from_secs(10);
 
+/// Detects a peer whose host vanished without closing the connection. TCP alone takes about 15 minutes.
+const PEER_PINGS: Pings = Pings { after: Duration::from_secs(2), answer_max: Duration::from_secs(8) };
+
 /// The protocol that calls are made in, as TLS names it.
 pub(super) const HTTP2: &[u8] = b"h2";
 
@@ -67,7 +70,7 @@ impl DialPeers {
     }
 
     /// What members show and believe.
-    pub(super) fn tls(&self) -> &Tls {
+    pub(super) fn tls(&self) -> &Arc<Tls> {
         &self.tls
     }
 
@@ -79,17 +82,22 @@ impl DialPeers {
 
 impl Dial for DialPeers {
     fn dial(&self, url: &str) -> BoxFuture<'static, Option<Channel>> {
+        let dialing = self.try_dial(url);
+        Box::pin(async move { dialing.await.ok() })
+    }
+
+    fn try_dial(&self, url: &str) -> BoxFuture<'static, Result<Channel, String>> {
         let (url, tls, from) = (Url::parse(url), Arc::clone(&self.tls), self.from);
         Box::pin(async move {
-            let url = url.ok()?;
-            let endpoint = endpoint(&url)?;
-            endpoint.connect_with_connector(connector(url, tls, from)).await.ok()
+            let url = url.map_err(|expected| format!("invalid URL: expected {expected}"))?;
+            let endpoint = peer_endpoint(&url).ok_or("invalid URL")?;
+            endpoint.connect_with_connector(connector(url, tls, from)).await.map_err(cause)
         })
     }
 
     fn dial_lazily(&self, url: &str) -> Option<Channel> {
         let (url, tls) = (Url::parse(url).ok()?, Arc::clone(&self.tls));
-        let endpoint = endpoint(&url)?;
+        let endpoint = peer_endpoint(&url)?;
         Some(endpoint.connect_with_connector_lazy(connector(url, tls, self.from)))
     }
 }
@@ -116,10 +124,15 @@ pub(super) async fn to_client_port(url: &Url, tls: &Arc<Tls>, pings: Pings) -> R
         .keep_alive_timeout(pings.answer_max)
         .keep_alive_while_idle(true);
     let connected = endpoint.connect_with_connector(connector(url.clone(), Arc::clone(tls), None)).await;
-    connected.map_err(|error| {
-        let reason = std::error::Error::source(&error).map(ToString::to_string);
-        reason.unwrap_or_else(|| error.to_string())
-    })
+    connected.map_err(cause)
+}
+
+fn cause(error: tonic::transport::Error) -> String {
+    std::error::Error::source(&error).unwrap_or(&error).to_string()
+}
+
+fn peer_endpoint(url: &Url) -> Option<Endpoint> {
+    Some(endpoint(url)?.http2_keep_alive_interval(PEER_PINGS.after).keep_alive_timeout(PEER_PINGS.answer_max))
 }
 
 /// Logs in to another cluster: what calls have as `token` from then on.

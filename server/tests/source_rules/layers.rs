@@ -64,6 +64,7 @@ const SERVER: &[Layer] = &[
     ("compaction_hashes", "readers"),
     ("compaction_log", "metrics"),
     ("membership_log", ""),
+    ("election_log", "line_limit"),
     ("release_log", ""),
     ("disk", "clock metrics"),
     ("failure", "disk"),
@@ -82,12 +83,12 @@ const SERVER: &[Layer] = &[
     ("grpc", "clock metrics pb readers replies encoded_events callers handle log_in wire recipes"),
     (
         "main_loop",
-        "clock line_limit compaction_hashes compaction_log membership_log release_log metrics failure peer log_task background replies encoded_events callers handle",
+        "clock line_limit compaction_hashes compaction_log membership_log election_log release_log metrics failure peer log_task background replies encoded_events callers handle",
     ),
     ("config", "url"),
     (
         "member",
-        "clock line_limit compaction_hashes membership_log release_log metrics disk failure peer log_task background replies readers callers handle main_loop",
+        "clock line_limit compaction_hashes membership_log election_log release_log metrics disk failure peer log_task background replies readers callers handle main_loop",
     ),
 ];
 

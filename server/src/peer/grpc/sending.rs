@@ -1,6 +1,7 @@
 //! The sending end of streams of frames. Whoever opens one says in its first message where it is reached itself.
 
-use super::Dial;
+use super::link::{Link, cause};
+use super::{Dial, fallback};
 use crate::clock::Clock;
 use crate::metrics::PeerMetrics;
 use crate::peer::PeerInbox;
@@ -15,6 +16,7 @@ use std::sync::Arc;
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::Request;
+use tonic::transport::Channel;
 
 /// Frames handed to the connection and not yet taken by it.
 const FRAMES_IN_FLIGHT: usize = 64;
@@ -30,6 +32,7 @@ pub(super) struct PeerStream {
     pub(super) member: MemberId,
     /// As metrics name it.
     pub(super) label: String,
+    pub(super) link: Arc<Link>,
     pub(super) urls: Vec<String>,
     pub(super) inbox: PeerInbox,
     pub(super) clock: Arc<dyn Clock>,
@@ -46,10 +49,19 @@ impl PeerStream {
         while !self.messages.is_closed() {
             let url = self.urls.get(attempt % self.urls.len().max(1)).cloned().unwrap_or_default();
             attempt += 1;
-            if self.stream_to(&url).await {
-                backoff_ms = BACKOFF_MS.0;
+            let error = match self.dialer.try_dial(&url).await {
+                Ok(channel) => {
+                    backoff_ms = BACKOFF_MS.0;
+                    self.stream_to(channel).await
+                }
+                Err(error) => format!("failed to dial {url}: {error}"),
+            };
+            if !self.messages.is_closed() {
+                self.link.down(self.clock.now(), &url, &error);
             }
-            self.inbox.unreachable(self.member);
+            if self.inbox.addresses.subscription(self.member).is_none() {
+                self.inbox.unreachable(self.member);
+            }
             self.clock.sleep_until(self.clock.now().plus_ms(backoff_ms)).await;
             backoff_ms = (backoff_ms * 2).min(BACKOFF_MS.1);
             // Messages that waited meanwhile are stale: raft sends newer ones.
@@ -60,9 +72,9 @@ impl PeerStream {
         self.metrics.forgets(self.inbox.me, self.member);
     }
 
-    /// Sends until the stream breaks or the member has left; answers whether it was ever connected.
-    async fn stream_to(&mut self, url: &str) -> bool {
-        let Some(channel) = self.dialer.dial(url).await else { return false };
+    /// Sends until the stream breaks or the member has left. Returns the cause.
+    async fn stream_to(&mut self, channel: Channel) -> String {
+        let receiving = fallback::receive(channel.clone(), &self.inbox, &self.link);
         let mut client = PeerClient::new(channel);
         let (frames, taken) = mpsc::channel(FRAMES_IN_FLIGHT);
         let mut call = pin!(client.messages(Request::new(ReceiverStream::new(taken))));
@@ -80,20 +92,21 @@ impl PeerStream {
                 metrics.sent(label, bytes);
             }
         };
-        tokio::select! {
+        let ended = tokio::select! {
             biased;
-            _ = &mut call => {}
+            ended = &mut call => ended.map(drop),
+            ended = receiving => ended,
             () = forward => {
                 // The other side ends the call once it has read all.
                 tokio::select! {
                     biased;
-                    _ = call => {}
-                    () = self.clock.sleep_until(self.clock.now().plus_ms(LAST_FRAMES_MS)) => {}
+                    ended = call => ended.map(drop),
+                    () = self.clock.sleep_until(self.clock.now().plus_ms(LAST_FRAMES_MS)) => Ok(()),
                 }
             }
-        }
+        };
         self.metrics.disconnected(self.inbox.me, self.member);
-        true
+        ended.map_or_else(|status| cause(&status), |()| "the peer closed the stream".to_owned())
     }
 }
 

@@ -238,6 +238,7 @@ impl Receiver {
 
     async fn begin(&mut self, from: MemberId, term: u64, meta: SnapshotMeta) -> Result<(), DiskError> {
         let file = SnapshotWriter::create(&self.config.disk, &self.config.dir, "received").await?;
+        tracing::info!(remote_snapshot_sender_id = %from, incoming_snapshot_index = meta.index, "receiving database snapshot");
         self.begun += 1;
         let (number, heard_at) = (self.begun, self.config.clock.now());
         let (reader, measured) = (Reader::new(), self.config.metrics.receiving_snapshot(from));
@@ -277,6 +278,12 @@ impl Receiver {
         };
         let (file, name) = (file.complete().await?, SnapshotName::of(&meta));
         measured.saved();
+        tracing::info!(
+            remote_snapshot_sender_id = %from,
+            incoming_snapshot_index = meta.index,
+            incoming_snapshot_size_bytes = length,
+            "received and saved database snapshot"
+        );
         let received = ReceivedSnapshot { message, state };
         let (answer, answered) = oneshot::channel();
         let asked = self.config.questions.send(Question::IsTaken { received, file, name, answer }).await;

@@ -1,0 +1,86 @@
+//! Reaching a member that cannot be dialed, for example after it restarted at a new address.
+//!
+//! On each connection that it dials, a member subscribes to the other member's messages. The other member sends on the
+//! subscription only while its own connection to the registered URLs is down. The subscriber must present the incarnation
+//! that the cluster has recorded for it, which is the credential of every frame. No address from the network is dialed.
+
+use super::link::Link;
+use super::{FRAME_BYTES_MAX, PeerService, QUEUE_MESSAGES};
+use crate::peer::PeerInbox;
+use crate::peer::pb::fallback_client::FallbackClient;
+use crate::peer::pb::fallback_server::Fallback;
+use crate::peer::pb::{Frame, SubscribeRequest};
+use detcd_engine::frame;
+use detcd_engine::ids::{Incarnation, MemberId};
+use futures_util::StreamExt;
+use futures_util::stream::BoxStream;
+use tokio::sync::{mpsc, oneshot};
+use tokio_stream::wrappers::ReceiverStream;
+use tonic::transport::Channel;
+use tonic::{Code, Request, Response, Status};
+
+const RETRY_MS: u64 = 1000;
+
+#[tonic::async_trait]
+impl Fallback for PeerService {
+    type SubscribeStream = BoxStream<'static, Result<Frame, Status>>;
+
+    async fn subscribe(
+        &self,
+        request: Request<SubscribeRequest>,
+    ) -> Result<Response<Self::SubscribeStream>, Status> {
+        let (request, inbox) = (request.into_inner(), self.inbox.clone());
+        let (cluster, me, from) = (inbox.cluster, inbox.me, MemberId(request.from));
+        if (request.cluster, request.to) != (cluster.0, me.0) {
+            return Err(Status::failed_precondition(format!(
+                "the address belongs to member {me} of cluster {cluster}"
+            )));
+        }
+        let (sender, view) = oneshot::channel();
+        drop(inbox.views.send(sender).await);
+        let view = view.await.map_err(|_| Status::unavailable("the member is stopping"))?;
+        let recorded = view.members().get(&from).and_then(|member| member.incarnation);
+        if recorded != Some(Incarnation(request.incarnation)) {
+            return Err(Status::permission_denied("unknown member or incarnation"));
+        }
+        let (queue, messages) = mpsc::channel(QUEUE_MESSAGES);
+        inbox.addresses.subscribe(from, queue);
+        let (metrics, label) = (inbox.metrics.clone(), from.to_string());
+        let frames = ReceiverStream::new(messages).map(move |message| {
+            let frame = frame::encode(&message, cluster);
+            metrics.sent(&label, frame.len());
+            Ok(Frame { frame: frame.into(), urls: Vec::new() })
+        });
+        Ok(Response::new(frames.take_until(async move { inbox.closed().await }).boxed()))
+    }
+}
+
+/// Delivers what the peer sends on the subscription, until the connection fails. The response also proves that the expected
+/// member is at the address, which the message stream never does.
+pub(super) async fn receive(channel: Channel, inbox: &PeerInbox, link: &Link) -> Result<(), Status> {
+    let mut client = FallbackClient::new(channel).max_decoding_message_size(FRAME_BYTES_MAX);
+    let request = SubscribeRequest {
+        cluster: inbox.cluster.0,
+        from: inbox.me.0,
+        to: link.peer.0,
+        incarnation: inbox.incarnation.0,
+    };
+    loop {
+        match client.subscribe(Request::new(request)).await {
+            Ok(response) => {
+                link.up(inbox.clock.now());
+                inbox.log_established(link.peer);
+                let mut frames = response.into_inner();
+                while let Some(Frame { frame, .. }) = frames.message().await? {
+                    inbox.deliver(frame).map_err(|error| Status::data_loss(error.to_string()))?;
+                }
+            }
+            // The peer has not applied this member's attributes yet, or runs a release without the service.
+            Err(status) if matches!(status.code(), Code::PermissionDenied | Code::Unimplemented) => {
+                link.up(inbox.clock.now());
+            }
+            Err(status) => return Err(status),
+        }
+        inbox.clock.sleep_until(inbox.clock.now().plus_ms(RETRY_MS)).await;
+    }
+}

@@ -1,0 +1,59 @@
+//! Whether the outgoing connection to a peer works. Changes are logged with etcd's messages, which alerts match on.
+
+use crate::line_limit::LineLimit;
+use detcd_engine::ids::MemberId;
+use detcd_engine::time::Time;
+use std::error::Error;
+use std::sync::atomic::{AtomicBool, Ordering};
+use tracing::{info, warn};
+
+/// How often a lasting failure is logged.
+const REPEAT_MS: u64 = 5000;
+
+#[derive(Debug)]
+pub(super) struct Link {
+    me: MemberId,
+    pub(super) peer: MemberId,
+    urls: String,
+    is_up: AtomicBool,
+    ups: LineLimit,
+    downs: LineLimit,
+    failures: LineLimit,
+}
+
+impl Link {
+    pub(super) fn new(me: MemberId, peer: MemberId, urls: &[String]) -> Link {
+        let (is_up, ups, downs, failures) = Default::default();
+        Link { me, peer, urls: urls.join(","), is_up, ups, downs, failures }
+    }
+
+    pub(super) fn is_up(&self) -> bool {
+        self.is_up.load(Ordering::Relaxed)
+    }
+
+    pub(super) fn up(&self, now: Time) {
+        if !self.is_up.swap(true, Ordering::Relaxed)
+            && let Some(left_out) = self.ups.due(now)
+        {
+            info!(peer_id = %self.peer, address = self.urls, left_out, "peer became active");
+        }
+    }
+
+    pub(super) fn down(&self, now: Time, address: &str, error: &str) {
+        let Link { me, peer, .. } = self;
+        if !self.is_up.swap(false, Ordering::Relaxed) {
+            if self.failures.due_every(now, REPEAT_MS).is_some() {
+                warn!(remote_peer_id = %peer, address, error, "prober detected unhealthy status");
+            }
+        } else if let Some(left_out) = self.downs.due(now) {
+            warn!(local_member_id = %me, remote_peer_id = %peer, error, "lost TCP streaming connection with remote peer");
+            warn!(peer_id = %peer, address, error, left_out, "peer became inactive (message send to peer failed)");
+        }
+    }
+}
+
+/// The innermost cause. tonic's own message is often just "transport error".
+pub(super) fn cause(status: &tonic::Status) -> String {
+    let innermost = std::iter::successors(status.source(), |&error| error.source()).last();
+    innermost.map_or_else(|| status.message().to_owned(), ToString::to_string)
+}
