@@ -31,18 +31,23 @@ use process::restore;
 use process::run::{self, Encryption, Listeners, Started};
 use process::signed_tokens::signed_tokens;
 use process::start_line;
+use process::{peer_urls, resources};
 use std::error::Error;
 use std::fs::File;
 use std::hash::{BuildHasher, Hasher, RandomState};
 use std::io::{self, Read};
 use std::process::ExitCode;
 use std::sync::Arc;
+use std::time::Duration;
 use tokio::sync::oneshot;
 use tracing::{error, warn};
 
 /// Requests come and go on many threads, in small pieces: it takes a tenth off their CPU (docs/performance.md).
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
+
+/// How often a member that is not ready logs what it waits for.
+const WAITING_LOG_INTERVAL: Duration = Duration::from_secs(5);
 
 fn main() -> ExitCode {
     if let Some(ended) = ctl::run_if_called(std::env::args_os(), seed) {
@@ -64,7 +69,7 @@ fn main() -> ExitCode {
             print!("{text}");
             return ExitCode::SUCCESS;
         }
-        Ok(Invocation::Check(settings)) => return check_config::run(&settings),
+        Ok(Invocation::Check(settings)) => return check_config::run(*settings),
         Err(refusal) => {
             for notice in &refusal.notices {
                 eprintln!("{notice}");
@@ -93,6 +98,8 @@ fn serve(settings: Settings, level: LeastLevel) -> ExitCode {
     for notice in &settings.notices {
         notices::log(notice);
     }
+    resources::raise_descriptor_limit();
+    resources::check_memory_limit(settings.server.quota_bytes);
     let runtime = match tokio::runtime::Builder::new_multi_thread().enable_all().build() {
         Ok(runtime) => runtime,
         Err(error) => {
@@ -118,9 +125,12 @@ fn read_config_file(path: &str) -> io::Result<Vec<u8>> {
 }
 
 /// Starts the member and serves it until a signal asks to stop.
-async fn run(settings: Settings) -> Result<(), Box<dyn Error>> {
+async fn run(mut settings: Settings) -> Result<(), Box<dyn Error>> {
     let listeners = Listeners::bind(&settings).await?;
     let encryption = Encryption::of(&settings)?;
+    if !settings.server.data_dir.join("member/meta").exists() {
+        peer_urls::match_advertised(&mut settings.server, peer_urls::RESOLVE_MAX).await;
+    }
     let config = &settings.server;
     restore::take_over(config, seed()).await?;
     let clock: Arc<dyn Clock> = Arc::new(RealClock::start());
@@ -142,7 +152,7 @@ async fn run(settings: Settings) -> Result<(), Box<dyn Error>> {
         metrics,
         observer: None,
     };
-    let member = start(&settings, deps, &dialer).await?;
+    let member = start(&settings, deps, &dialer, &listeners).await?;
     let ids = (member.handle().cluster_id(), member.handle().member_id());
     for ignored in initial_flags::ignored(config, &settings.flags_given, ids, member.membership()) {
         ignored.warn();
@@ -182,7 +192,12 @@ fn disk(config: &ServerConfig, metrics: &Metrics) -> io::Result<RealDisk> {
 }
 
 /// Starts what the data directory holds. Only where that is nothing the flags matter that say what it begins with.
-async fn start(settings: &Settings, deps: Deps, dialer: &DialPeers) -> Result<Member, Box<dyn Error>> {
+async fn start(
+    settings: &Settings,
+    deps: Deps,
+    dialer: &DialPeers,
+    listeners: &Listeners,
+) -> Result<Member, Box<dyn Error>> {
     let (engine, data_dir) = (settings.server.engine(), settings.server.data_dir.clone());
     let started = match settings.is_survivor {
         false => member::restart(engine, data_dir, SEGMENT_BYTES, deps.clone(), seed()).await,
@@ -194,7 +209,7 @@ async fn start(settings: &Settings, deps: Deps, dialer: &DialPeers) -> Result<Me
                 let data_dir = dir.display();
                 warn!(%data_dir, "--force-new-cluster found no data to go on with: this is a first start, as without it");
             }
-            first_start(settings, deps, dialer, seed()).await
+            first_start(settings, deps, dialer, &listeners.peers, seed()).await
         }
         restarted => {
             let restarted = restarted?;
@@ -215,7 +230,26 @@ fn callers(settings: &AuthSettings, clock: Arc<dyn Clock>) -> Result<Callers, Bo
 }
 
 async fn wait_until_ready(handle: MemberHandle) {
-    if !handle.serves().await {
+    let mut serves = std::pin::pin!(handle.serves());
+    let is_ready = loop {
+        if let Ok(is_ready) = tokio::time::timeout(WAITING_LOG_INTERVAL, &mut serves).await {
+            break is_ready;
+        }
+        let status = handle.status();
+        let error = match status.leader {
+            None => {
+                "waiting for a leader; a majority of the members must be running and reachable".to_owned()
+            }
+            Some(leader) => format!("waiting to catch up with leader {leader}"),
+        };
+        warn!(
+            local_member_id = %handle.member_id(),
+            applied_index = status.applied,
+            error,
+            "failed to publish local member to cluster through raft"
+        );
+    };
+    if !is_ready {
         // The member ended first, and its supervisor ends the process.
         std::future::pending::<()>().await;
     }

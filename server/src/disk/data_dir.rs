@@ -111,7 +111,7 @@ impl DataDir {
         disk.create_dir(dir).await.context("create", dir)?;
         // What is acknowledged must not go with the name of a directory above it.
         for above in new.into_iter().map(parent) {
-            disk.sync_dir(above).await.context("sync", above)?;
+            sync_ancestor(&**disk, above).await?;
         }
         let lock = match disk.lock(dir).await {
             Err(error) if error.kind() == io::ErrorKind::WouldBlock => {
@@ -229,8 +229,7 @@ impl DataDir {
     pub async fn sync_name(&self) -> Result<(), DataDirError> {
         self.disk.sync_dir(&self.dir).await.context("sync", &self.dir)?;
         // The data directory itself may be new as well.
-        let parent = parent(&self.dir);
-        Ok(self.disk.sync_dir(parent).await.context("sync", parent)?)
+        Ok(sync_ancestor(&*self.disk, parent(&self.dir)).await?)
     }
 
     async fn list(&self, part: &str) -> Result<Option<Vec<String>>, DataDirError> {
@@ -252,14 +251,25 @@ fn parent(dir: &Path) -> &Path {
     }
 }
 
+/// A directory that this user cannot read (mode 0711 of another user) cannot be opened to sync it. Its owner, not this
+/// process, created the entries in it.
+async fn sync_ancestor(disk: &dyn Disk, dir: &Path) -> Result<(), DiskError> {
+    match disk.sync_dir(dir).await {
+        Err(error) if error.kind() == io::ErrorKind::PermissionDenied => Ok(()),
+        synced => synced.context("sync", dir),
+    }
+}
+
 /// The directories above this one that are not there yet. The topmost always is.
 async fn missing_above<'a>(disk: &dyn Disk, dir: &'a Path) -> Result<Vec<&'a Path>, DataDirError> {
     let mut missing = Vec::new();
     for above in dir.ancestors().skip(1).filter(|above| above.parent().is_some()) {
-        if list(disk, above).await?.is_some() {
-            break;
+        match list(disk, above).await {
+            Ok(None) => missing.push(above),
+            Ok(Some(_)) => break,
+            Err(DataDirError::Disk(error)) if error.cause.kind() == io::ErrorKind::PermissionDenied => break,
+            Err(error) => return Err(error),
         }
-        missing.push(above);
     }
     Ok(missing)
 }

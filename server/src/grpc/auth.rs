@@ -71,7 +71,11 @@ impl pb::auth_server::Auth for Service {
     ) -> Result<Response<pb::AuthenticateResponse>, Status> {
         self.call_metadata(request.metadata())?;
         let pb::AuthenticateRequest { name, password } = request.into_inner();
-        let token = log_in::log_in(&self.member, name, password).await.map_err(status)?;
+        let token = log_in::log_in(&self.member, name, password).await.map_err(|error| match error {
+            // clientv3 authenticates before it resumes a watch, and gives the watch up on any of etcd's own error texts.
+            RequestError::Stopped => Status::unavailable("the server is shutting down"),
+            error => status(error),
+        })?;
         let header = self.header(token.revision, token.term);
         Ok(Response::new(pb::AuthenticateResponse { header, token: token.response }))
     }

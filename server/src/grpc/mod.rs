@@ -21,7 +21,7 @@ use crate::pb;
 use crate::recipes::Refusal;
 use crate::wire::{self, Headers};
 use call_metadata::CallMetadata;
-use detcd_engine::request::{Call, IsSomebody, MayAdminister, Reply, RequestError};
+use detcd_engine::request::{Call, Caller, IsSomebody, MayAdminister, Reply, RequestError};
 use tonic::Status;
 use tonic::metadata::MetadataMap;
 
@@ -65,6 +65,15 @@ fn refused(refusal: Refusal) -> Status {
 }
 
 impl Service {
+    /// The user whose credentials are in a call's metadata, for logs. `None` if auth is off or they are invalid.
+    pub fn user_name(&self, metadata: &MetadataMap) -> Option<String> {
+        let proof = call_metadata::read(metadata).ok()?.proof;
+        match self.member.callers.caller(&proof, &self.member.status()) {
+            Ok(Caller::User(identity)) => Some(identity.name),
+            _ => None,
+        }
+    }
+
     /// Reads a call's metadata. A learner refuses the call: what it answers comes by `call_metadata_at_any`.
     fn call_metadata(&self, metadata: &MetadataMap) -> Result<CallMetadata, Status> {
         self.refuse_at_learner()?;

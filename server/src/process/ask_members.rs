@@ -15,14 +15,17 @@ pub(crate) const CLUSTER_ID: &str = "x-etcd-cluster-id";
 /// Of an answer: thousands of members.
 const ANSWER_BYTES_MAX: usize = 1024 * 1024;
 
-/// What whoever listens at this URL says. The caller limits its time.
+/// What whoever listens at this URL says; `None` if that member has no data yet. The caller limits its time.
 pub(crate) async fn members_at(
     url: Url,
     dialer: &DialPeers,
-) -> Result<InitialCluster, Box<dyn Error + Send + Sync>> {
+) -> Result<Option<InitialCluster>, Box<dyn Error + Send + Sync>> {
     let connection = dialer.connect(url.clone(), HTTP1).await?;
     let (headers, body) = fetch(connection, &url, "/members", ANSWER_BYTES_MAX).await?;
-    read(&headers, &body).ok_or_else(|| "its answer is no list of members".into())
+    if body.trim_ascii() == b"[]" {
+        return Ok(None);
+    }
+    read(&headers, &body).map(Some).ok_or_else(|| "its answer is no list of members".into())
 }
 
 fn read(headers: &HeaderMap, body: &[u8]) -> Option<InitialCluster> {

@@ -1,16 +1,19 @@
 //! `--check-config`: reports what would prevent the member from starting or serving, and changes nothing.
 
-use super::discovery;
 use super::flags::Settings;
 use super::tls::Tls;
+use super::{discovery, peer_urls};
 use std::collections::BTreeSet;
 use std::process::ExitCode;
+use std::time::Duration;
 
-pub(crate) fn run(settings: &Settings) -> ExitCode {
+#[tokio::main(flavor = "current_thread")]
+pub(crate) async fn run(mut settings: Settings) -> ExitCode {
     // Sets, because both sides often use the same files.
     let (mut errors, mut warnings) = (BTreeSet::new(), BTreeSet::new());
     if !settings.server.data_dir.join("member").exists() {
-        errors.extend(discovery::check(settings).err().map(|error| error.to_string()));
+        peer_urls::match_advertised(&mut settings.server, Duration::ZERO).await;
+        errors.extend(discovery::check(&settings).err().map(|error| error.to_string()));
     }
     for side in [&settings.client_tls, &settings.peer_tls] {
         match Tls::new(side.settings.clone()) {

@@ -3,31 +3,33 @@
 
 use super::ask_members::members_at;
 use super::dial::DialPeers;
-use super::discovery;
 use super::flags::{FirstMembers, Settings};
+use super::listen::Bound;
+use super::{discovery, peer_urls, peers};
 use detcd::config::{InitialClusterState, JoinError, ServerConfig, has_started};
 use detcd::disk::wal::SEGMENT_BYTES;
 use detcd::member::{self, Deps, Member, MemberConfig};
 use detcd::url::Url;
 use detcd_engine::config::Config;
-use detcd_engine::ids::MemberId;
+use detcd_engine::ids::{ClusterId, MemberId};
 use detcd_engine::membership::InitialCluster;
-use futures_util::future::join_all;
+use futures_util::stream::{FuturesUnordered, StreamExt};
 use std::error::Error;
 use std::time::Duration;
-use tokio::time::timeout;
+use tokio::time::{sleep, timeout};
 use tracing::{info, warn};
 
 /// For the answer of one URL.
 const ANSWER_MAX: Duration = Duration::from_secs(5);
-/// For the answers of all of them, where a cluster is founded: the other founders listen already, and answer nobody yet.
-const FOUNDED_BEFORE_MAX: Duration = Duration::from_millis(500);
+/// Between two requests to a founder that `--strict-bootstrap` waits for.
+const RETRY: Duration = Duration::from_secs(1);
 
 /// Starts the member in a new directory. `seed` as in `member::start`.
 pub(crate) async fn first_start(
     settings: &Settings,
     deps: Deps,
     dialer: &DialPeers,
+    listeners: &[Bound],
     seed: u64,
 ) -> Result<Member, Box<dyn Error>> {
     let config = &discovery::listed(settings).await?;
@@ -43,16 +45,18 @@ pub(crate) async fn first_start(
         initial_cluster,
         wal_segment_bytes: SEGMENT_BYTES,
     };
-    Ok(match config.initial_cluster_state {
-        InitialClusterState::New => {
-            let (cluster, me) = config.first_cluster()?;
-            refuse_lost(config, me, dialer).await?;
-            member::start(begin((cluster, me)), deps, seed).await?
+    if config.initial_cluster_state == InitialClusterState::New {
+        let (cluster, me) = config.first_cluster()?;
+        let is_founder = tokio::select! {
+            biased;
+            is_founder = is_founder(config, (cluster.id, me), settings.is_strict_bootstrap, dialer) => is_founder?,
+            () = peers::serve_bootstrap(listeners, dialer.tls()) => unreachable!("it serves until it is dropped"),
+        };
+        if is_founder {
+            return Ok(member::start(begin((cluster, me)), deps, seed).await?);
         }
-        InitialClusterState::Existing => {
-            member::join(begin(running_cluster(config, dialer).await?), deps, seed).await?
-        }
-    })
+    }
+    Ok(member::join(begin(running_cluster(config, dialer).await?), deps, seed).await?)
 }
 
 /// The peer URLs of the others.
@@ -63,16 +67,53 @@ fn others(config: &ServerConfig) -> Vec<Url> {
     urls
 }
 
-/// A founder whose cluster runs and knows it has lost its directory. The others would refuse it later (its incarnation);
-/// here it is told before anything is written.
-async fn refuse_lost(config: &ServerConfig, me: MemberId, dialer: &DialPeers) -> Result<(), JoinError> {
-    let asked = others(config).into_iter().map(|url| timeout(FOUNDED_BEFORE_MAX, members_at(url, dialer)));
-    for cluster in join_all(asked).await.into_iter().flatten().flatten() {
+/// Asks the other founders whether the cluster exists. Without this check, a majority that lost its data would bootstrap an
+/// empty cluster. With `is_strict`, every founder must respond, and `false` means that this member has to join their cluster.
+///
+/// # Errors
+/// The cluster knows this member, so it has lost its data directory.
+async fn is_founder(
+    config: &ServerConfig,
+    (cluster_id, me): (ClusterId, MemberId),
+    is_strict: bool,
+    dialer: &DialPeers,
+) -> Result<bool, JoinError> {
+    let others = config.initial_cluster.iter().filter(|(name, _)| **name != config.name);
+    let mut responses: FuturesUnordered<_> =
+        others.map(|(_, urls)| ask_founder(urls, is_strict, dialer)).collect();
+    while let Some(response) = responses.next().await {
+        let Some(cluster) = response else { continue };
         if cluster.members.get(&me).is_some_and(has_started) {
             return Err(JoinError::HasStarted { id: me });
         }
+        if is_strict && (cluster.id != cluster_id || !cluster.members.contains_key(&me)) {
+            return Ok(false);
+        }
     }
-    Ok(())
+    Ok(true)
+}
+
+async fn ask_founder(urls: &[Url], is_strict: bool, dialer: &DialPeers) -> Option<InitialCluster> {
+    loop {
+        for url in urls {
+            match ask(url, dialer).await {
+                Ok(cluster) => return cluster,
+                Err(error) if is_strict => {
+                    warn!(address = %url, error, "waiting for every member of --initial-cluster to respond (--strict-bootstrap)");
+                }
+                Err(error) => info!(address = %url, error, "bootstrapping without a response from this peer"),
+            }
+        }
+        if !is_strict {
+            return None;
+        }
+        sleep(RETRY).await;
+    }
+}
+
+async fn ask(url: &Url, dialer: &DialPeers) -> Result<Option<InitialCluster>, String> {
+    let response = timeout(ANSWER_MAX, members_at(url.clone(), dialer)).await;
+    response.map_err(|late| late.to_string())?.map_err(|error| error.to_string())
 }
 
 /// The cluster that this member was added to, and who it is there. One that is behind may not know of that yet: the next
@@ -84,17 +125,16 @@ async fn running_cluster(
     let mut refusal = None;
     for url in others(config) {
         let address = format!("{url}/members");
-        let cluster = match timeout(ANSWER_MAX, members_at(url, dialer)).await {
-            Ok(Ok(cluster)) => cluster,
-            Ok(Err(error)) => {
-                warn!(address, %error, "failed to get cluster response");
-                continue;
-            }
-            Err(late) => {
-                warn!(address, error = %late, "failed to get cluster response");
+        let cluster = match ask(&url, dialer).await {
+            Ok(Some(cluster)) => cluster,
+            failed => {
+                let error = failed.err().unwrap_or_else(|| "that member has no data yet".to_owned());
+                warn!(address, error, "failed to get cluster response");
                 continue;
             }
         };
+        let mut config = config.clone();
+        peer_urls::match_registered(&mut config, &cluster).await;
         match config.member_of(&cluster) {
             Ok(me) => {
                 info!(member = %me, cluster = %cluster.id, address, "joining a running cluster");

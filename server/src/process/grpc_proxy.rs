@@ -7,6 +7,7 @@ use super::http::{ProxyPages, Site};
 use super::listen::{self, Bound};
 use super::metrics::{CallMetrics, tell_tasks};
 use super::port::Port;
+use super::resources::ConnectionLimits;
 use super::services::Services;
 use super::signals::asked_to_stop;
 use super::systemd;
@@ -17,7 +18,7 @@ use prometheus::Registry;
 use std::error::Error;
 use std::sync::Arc;
 use std::time::Duration;
-use tokio::sync::watch;
+use tokio::sync::{Semaphore, watch};
 use tokio::time::timeout;
 use tracing::{info, warn};
 
@@ -60,11 +61,14 @@ pub(crate) async fn serve(settings: Settings) -> Result<(), Box<dyn Error>> {
     let pages = ProxyPages { cluster: cluster.clone(), counted, has_profiles: settings.has_profiles };
     let site = Arc::new(Site::Proxy(pages));
     let limits = workers::limits(settings.calls_max, settings.pings);
+    let connections = ConnectionLimits::of_process();
     let clients = clients.into_iter().map(|bound| (bound, Some(Arc::clone(&services))));
     for (bound, services) in clients.chain(metrics.into_iter().map(|bound| (bound, None))) {
         let (door, http) = (door(&bound, &settings.tls), Some(Arc::clone(&site)));
+        let slots =
+            Semaphore::new(if services.is_some() { connections.clients } else { connections.monitoring });
         let port = Port { door, services, http, limits, is_audited: false };
-        workers.accept(bound.listener, Arc::new(port), stopping.clone());
+        workers.accept(bound.listener, Arc::new(port), Arc::new(slots), stopping.clone());
     }
     if let Some(interval) = settings.sync_interval {
         tokio::spawn(cluster.clone().follow_members(interval));

@@ -11,6 +11,7 @@ use hyper::service::service_fn;
 use hyper_util::rt::{TokioIo, TokioTimer};
 use std::convert::Infallible;
 use std::future::Future;
+use std::net::SocketAddr;
 use std::pin::pin;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
@@ -28,6 +29,7 @@ pub(super) async fn serve(
     stream: ClosedBehind<Stream>,
     http: Arc<Site>,
     is_tls: bool,
+    remote: Option<SocketAddr>,
     audited: Option<Arc<str>>,
     stop: impl Future<Output = ()>,
 ) {
@@ -36,6 +38,7 @@ pub(super) async fn serve(
         let (http, audited, upgraded) = (Arc::clone(&http), audited.clone(), &upgraded);
         async move {
             let upgrade = hyper::upgrade::on(&mut request);
+            request.extensions_mut().insert(remote);
             let (parts, body) = request.into_parts();
             let response: Response<Body> = audit_log::audited(
                 audited.as_ref(),

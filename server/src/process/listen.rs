@@ -6,7 +6,7 @@ use detcd::line_limit::LineLimit;
 use detcd::url::{Place, Url};
 use rustix::net::sockopt;
 use std::io;
-use std::net::SocketAddr;
+use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 use tokio::net::{TcpListener, TcpSocket, TcpStream, UnixListener};
@@ -86,6 +86,9 @@ impl Bound {
 /// TLS and without. With `is_shared`, other processes that want that too may have the port at the same time.
 pub(crate) async fn bind(flag: &'static str, urls: &[Url], is_shared: bool) -> Result<Vec<Bound>, BindError> {
     let mut all: Vec<Bound> = Vec::with_capacity(urls.len());
+    // Wildcards come last, so that an explicit IPv6 address can have the same port as 0.0.0.0.
+    let mut urls: Vec<&Url> = urls.iter().collect();
+    urls.sort_by_key(|url| url.host() == Some("0.0.0.0"));
     for url in urls {
         let (network, bound) = match &url.place {
             Place::Tcp { .. } => ("tcp", bind_tcp(&url.address(), &all, is_shared).await),
@@ -110,7 +113,7 @@ enum Found {
 /// Binds the first of an address's meanings that can be bound.
 async fn bind_tcp(address: &str, all: &[Bound], is_shared: bool) -> io::Result<Found> {
     let mut failure = io::Error::new(io::ErrorKind::NotFound, "the host has no address");
-    for meaning in tokio::net::lookup_host(address).await? {
+    for meaning in tokio::net::lookup_host(address).await?.flat_map(dual_stack_first) {
         let is_bound = |bound: &Bound| match &bound.listener {
             Listener::Tcp(listener) => listener.local_addr().is_ok_and(|address| address == meaning),
             Listener::Unix(..) => false,
@@ -126,8 +129,18 @@ async fn bind_tcp(address: &str, all: &[Bound], is_shared: bool) -> io::Result<F
     Err(failure)
 }
 
+/// As in Go, 0.0.0.0 covers both families, or only IPv4 on a host without IPv6.
+fn dual_stack_first(address: SocketAddr) -> impl Iterator<Item = SocketAddr> {
+    let dual_stack =
+        (address.ip() == Ipv4Addr::UNSPECIFIED).then(|| (Ipv6Addr::UNSPECIFIED, address.port()).into());
+    dual_stack.into_iter().chain([address])
+}
+
 fn listen_on(address: SocketAddr, is_shared: bool) -> io::Result<TcpListener> {
     let socket = if address.is_ipv4() { TcpSocket::new_v4()? } else { TcpSocket::new_v6()? };
+    if address.ip() == Ipv6Addr::UNSPECIFIED {
+        sockopt::set_ipv6_v6only(&socket, false)?;
+    }
     // A port whose last connections are not forgotten yet can be had again at once.
     socket.set_reuseaddr(true)?;
     socket.set_reuseport(is_shared)?;
@@ -150,12 +163,12 @@ fn bind_file(path: &Path, all: &[Bound]) -> io::Result<Found> {
 }
 
 impl Listener {
-    async fn accept(&self) -> io::Result<(Socket, Option<SocketAddr>)> {
+    pub(crate) async fn accept(&self) -> io::Result<(Socket, Option<SocketAddr>)> {
         match self {
             Listener::Tcp(listener) => {
                 let (connection, remote) = listener.accept().await?;
                 prepare(&connection)?;
-                Ok((Either::Left(connection), Some(remote)))
+                Ok((Either::Left(connection), Some((remote.ip().to_canonical(), remote.port()).into())))
             }
             Listener::Unix(listener, _) => Ok((Either::Right(listener.accept().await?.0), None)),
         }

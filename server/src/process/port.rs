@@ -50,7 +50,7 @@ impl Port {
         match version {
             Version::Http1 => {
                 if let Some(http) = &self.http {
-                    Box::pin(http1::serve(stream, Arc::clone(http), is_tls, audited, stop)).await;
+                    Box::pin(http1::serve(stream, Arc::clone(http), is_tls, remote, audited, stop)).await;
                 }
             }
             Version::Http2 => {
@@ -60,6 +60,7 @@ impl Port {
                         services: self.services.clone(),
                         http,
                         certificate_name,
+                        remote,
                         audited,
                     };
                     connection::serve(stream, answers, self.limits, unread, stop).await;

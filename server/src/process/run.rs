@@ -1,13 +1,13 @@
 //! From a started member to a process that serves it, and back to nothing.
 //!
 //! ```text
-//!    bind all ── start the member ── serve peers ── ready? ── serve clients ── signal? ── transfer leadership, stop ── end
+//!    bind ── start the member ── serve peers and metrics ── ready? ── serve clients ── signal? ── drain ── stop the member
 //! ```
 //!
 //! Sockets are bound first, so that a port in use changes nothing on disk. Clients are served only once the member
 //! can serve them: until then their connections wait in the listen queue, as with etcd.
 
-use super::connection::{Limits, Pings};
+use super::connection::Pings;
 use super::dial::DialPeers;
 use super::door::{Door, Side};
 use super::flags::{Access, Settings, SideTls};
@@ -15,6 +15,7 @@ use super::http::{Gateway, Http, Others, PROFILES, Paths, Site};
 use super::listen::{self, BindError, Bound, Listener};
 use super::metrics::{ServingMetrics, register_certificates, tell_gates, tell_tasks};
 use super::port::Port;
+use super::resources::ConnectionLimits;
 use super::services::Services;
 use super::tls::{Tls, self_signed};
 use super::traces;
@@ -30,11 +31,15 @@ use std::future::Future;
 use std::io;
 use std::sync::Arc;
 use std::time::Duration;
-use tokio::sync::{oneshot, watch};
+use tokio::sync::{Semaphore, oneshot, watch};
 use tracing::{info, warn};
 
 /// How long open calls may take to end once the member has stopped.
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(5);
+/// How long the member keeps running for requests that were sent before their client received GOAWAY.
+const FINISH_TIMEOUT: Duration = Duration::from_secs(2);
+/// How long no request must be running before it stops. This covers requests that are still in the network.
+const QUIET: Duration = Duration::from_millis(25);
 
 /// All sockets of a member.
 #[derive(Debug)]
@@ -43,7 +48,7 @@ pub(crate) struct Listeners {
     /// `--listen-client-http-urls`: HTTP then has ports of its own.
     http: Vec<Bound>,
     metrics: Vec<Bound>,
-    peers: Vec<Bound>,
+    pub(crate) peers: Vec<Bound>,
 }
 
 /// TLS of both sides.
@@ -109,7 +114,7 @@ impl Listeners {
 /// Serves until a signal asks to stop, or the member is removed. An error means that a socket could not be served any more.
 pub(crate) async fn serve<Ready, Stop>(
     settings: &Settings,
-    mut listeners: Listeners,
+    listeners: Listeners,
     encryption: Encryption,
     member: Started<Ready, Stop>,
 ) -> Result<(), Box<dyn Error>>
@@ -118,7 +123,8 @@ where
     Stop: Future<Output = ()>,
 {
     let Started { handle, peer_service, dialer, ready, removed, stop } = member;
-    let (stop_serving, stopping) = watch::channel(false);
+    let ((stop_clients, stopping), (stop_peers, peers_stopping)) =
+        (watch::channel(false), watch::channel(false));
     let sides = [&encryption.clients, &encryption.peers].map(Arc::clone);
     for tls in sides.clone() {
         tokio::spawn(tls.keep_current());
@@ -133,8 +139,11 @@ where
     ));
     tell_gates(handle.metrics().registry(), &settings.gates);
     let http = Http::new(Paths::Peers, Access::default(), handle.clone(), Arc::clone(&metrics), None);
-    let peer_ports = peer_ports(std::mem::take(&mut listeners.peers), &encryption, peer_service, http);
-    let peers = tokio::spawn(peers::serve(peer_ports, stopping.clone()));
+    let peer_ports = peer_ports(listeners.peers, &encryption, peer_service, http);
+    let ports = ClientPorts::start(settings, encryption.clients, (handle, dialer), metrics, stopping).await?;
+    let limits = ConnectionLimits::of_process();
+    let peers = tokio::spawn(peers::serve(peer_ports, limits.peers, peers_stopping));
+    ports.accept(listeners.metrics, Traffic::Monitoring, &Arc::new(Semaphore::new(limits.monitoring)));
     let end = told_to_end(removed);
     tokio::pin!(end);
     let is_ready = tokio::select! {
@@ -145,30 +154,25 @@ where
         }
         () = ready => true,
     };
-    let clients = match is_ready {
-        false => None,
-        true => {
-            let (tls, others) = (&encryption.clients, Arc::new(Others::new(dialer)));
-            let workers =
-                serve_clients(settings, listeners, tls, (handle, others), metrics, &stopping).await?;
-            let mut clients = tokio::spawn(workers.ended());
-            tokio::select! {
-                biased;
-                told = &mut end => {
-                    told?;
-                    Some(clients)
-                }
-                _ = &mut clients => return Err("the threads that serve clients ended on their own".into()),
-            }
+    if is_ready {
+        ports.serve_clients(listeners.clients, listeners.http, limits.clients);
+    }
+    let mut clients = tokio::spawn(ports.workers.ended());
+    if is_ready {
+        tokio::select! {
+            biased;
+            told = &mut end => told?,
+            _ = &mut clients => return Err("the threads that serve clients ended on their own".into()),
         }
-    };
+    }
     systemd::stopping();
+    // Clients do not retry a write that fails, so they are sent away while the member can still respond.
+    stop_clients.send_replace(true);
+    _ = tokio::time::timeout(FINISH_TIMEOUT, requests_finished(&ports.services)).await;
     stop.await;
-    stop_serving.send_replace(true);
+    stop_peers.send_replace(true);
     let drained = async {
-        if let Some(clients) = clients
-            && !clients.await?
-        {
+        if !clients.await? {
             return Err("a thread that serves clients did not end in order".into());
         }
         peers.await?;
@@ -195,51 +199,14 @@ async fn told_to_end(removed: oneshot::Receiver<()>) -> io::Result<()> {
     Ok(())
 }
 
-/// Accepts clients on every port that they have, and says so.
-async fn serve_clients(
-    settings: &Settings,
-    listeners: Listeners,
-    tls: &Arc<Tls>,
-    (handle, others): (MemberHandle, Arc<Others>),
-    metrics: Arc<ServingMetrics>,
-    stopping: &watch::Receiver<bool>,
-) -> Result<Workers, Box<dyn Error>> {
-    let ServerConfig { txn_ops_max, learner_serves_reads, .. } = settings.server;
-    let config = ServiceConfig { txn_ops_max, learner_serves_reads };
-    let service = grpc::service(handle.clone(), config);
-    let services = Services::of_clients(service, settings.server.request_bytes_max, &metrics.calls).await;
-    let ports = ClientPorts {
-        services: Arc::new(services),
-        handle,
-        others,
-        metrics,
-        access: &settings.access,
-        limits: workers::limits(settings.calls_max, pings(settings)),
-        has_gateway: settings.has_gateway,
-        has_profiles: settings.has_profiles,
-        is_audited: settings.auth.is_audited,
-    };
-    if settings.has_profiles {
-        info!(path = PROFILES, "pprof is enabled");
-    }
-    info!("ready to serve client requests");
-    let workers = Workers::start(stopping)?;
-    tell_tasks(ports.handle.metrics().registry(), workers.runtimes());
-    let is_split = !listeners.http.is_empty();
-    let kinds = [
-        (listeners.clients, if is_split { Traffic::Grpc } else { Traffic::All }),
-        (listeners.http, Traffic::Http),
-        (listeners.metrics, Traffic::Monitoring),
-    ];
-    for (bound, traffic) in kinds {
-        for one in bound {
-            let port = ports.port(&one, traffic, tls);
-            workers.accept(one.listener, Arc::new(port), stopping.clone());
+async fn requests_finished(services: &Services) {
+    loop {
+        let was_busy = services.has_short_calls();
+        tokio::time::sleep(QUIET).await;
+        if !was_busy && !services.has_short_calls() {
+            return;
         }
     }
-    systemd::ready();
-    tokio::spawn(systemd::keep_alive(ports.handle));
-    Ok(workers)
 }
 
 /// What a port is for.
@@ -266,18 +233,50 @@ struct ClientPorts<'a> {
     handle: MemberHandle,
     others: Arc<Others>,
     metrics: Arc<ServingMetrics>,
-    access: &'a Access,
-    limits: Limits,
-    /// `--enable-grpc-gateway`.
-    has_gateway: bool,
-    /// `--enable-pprof`.
-    has_profiles: bool,
-    /// `--auth-audit`.
-    is_audited: bool,
+    settings: &'a Settings,
+    tls: Arc<Tls>,
+    workers: Workers,
+    stopping: watch::Receiver<bool>,
 }
 
-impl ClientPorts<'_> {
-    fn port(&self, bound: &Bound, traffic: Traffic, tls: &Arc<Tls>) -> Port {
+impl<'a> ClientPorts<'a> {
+    async fn start(
+        settings: &'a Settings,
+        tls: Arc<Tls>,
+        (handle, dialer): (MemberHandle, Arc<DialPeers>),
+        metrics: Arc<ServingMetrics>,
+        stopping: watch::Receiver<bool>,
+    ) -> io::Result<ClientPorts<'a>> {
+        let ServerConfig { txn_ops_max, learner_serves_reads, request_bytes_max, .. } = settings.server;
+        let service = grpc::service(handle.clone(), ServiceConfig { txn_ops_max, learner_serves_reads });
+        let services = Arc::new(Services::of_clients(service, request_bytes_max, &metrics.calls).await);
+        let (workers, others) = (Workers::start(&stopping)?, Arc::new(Others::new(dialer)));
+        tell_tasks(handle.metrics().registry(), workers.runtimes());
+        Ok(ClientPorts { services, handle, others, metrics, settings, tls, workers, stopping })
+    }
+
+    /// Opens the client ports and announces that the member is ready.
+    fn serve_clients(&self, clients: Vec<Bound>, http: Vec<Bound>, connections_max: usize) {
+        if self.settings.has_profiles {
+            info!(path = PROFILES, "pprof is enabled");
+        }
+        info!("ready to serve client requests");
+        let slots = Arc::new(Semaphore::new(connections_max));
+        self.accept(clients, if http.is_empty() { Traffic::All } else { Traffic::Grpc }, &slots);
+        self.accept(http, Traffic::Http, &slots);
+        systemd::ready();
+        tokio::spawn(systemd::keep_alive(self.handle.clone()));
+    }
+
+    fn accept(&self, listeners: Vec<Bound>, traffic: Traffic, slots: &Arc<Semaphore>) {
+        for bound in listeners {
+            let port = Arc::new(self.port(&bound, traffic));
+            self.workers.accept(bound.listener, port, Arc::clone(slots), self.stopping.clone());
+        }
+    }
+
+    fn port(&self, bound: &Bound, traffic: Traffic) -> Port {
+        let ClientPorts { settings, tls, .. } = self;
         announce(bound, traffic);
         let paths = match traffic {
             Traffic::All | Traffic::Http => Some(Paths::Clients),
@@ -289,17 +288,17 @@ impl ClientPorts<'_> {
             door: door(Side::Client, bound, tls),
             services: has_grpc.then(|| Arc::clone(&self.services)),
             http: paths.map(|paths| {
-                let has_gateway = self.has_gateway && paths == Paths::Clients;
+                let has_gateway = settings.has_gateway && paths == Paths::Clients;
                 let gateway = has_gateway.then(|| Gateway::new(Arc::clone(&self.services)));
-                let (access, metrics) = (self.access.clone(), Arc::clone(&self.metrics));
+                let (access, metrics) = (settings.access.clone(), Arc::clone(&self.metrics));
                 let http = Http::new(paths, access, self.handle.clone(), metrics, gateway);
-                let has_console = has_gateway && self.access.console.is_served(bound.is_loopback());
+                let has_console = has_gateway && settings.access.console.is_served(bound.is_loopback());
                 let console = has_console.then(|| Arc::clone(&self.others));
-                let has_profiles = self.has_profiles && paths == Paths::Clients;
+                let has_profiles = settings.has_profiles && paths == Paths::Clients;
                 Arc::new(Site::Member(Box::new(http.with_profiles(has_profiles).with_console(console))))
             }),
-            limits: self.limits,
-            is_audited: self.is_audited,
+            limits: workers::limits(settings.calls_max, pings(settings)),
+            is_audited: settings.auth.is_audited,
         }
     }
 }

@@ -18,6 +18,7 @@ use detcd::pb::v3electionpb::election_server::ElectionServer;
 use detcd::pb::v3lockpb::lock_server::LockServer;
 use detcd::pb::watch_server::WatchServer;
 use detcd::peer::grpc::{FRAME_BYTES_MAX, PeerService};
+use detcd::peer::pb::fallback_server::FallbackServer;
 use detcd::peer::pb::peer_server::PeerServer;
 use detcd::wire::EncodedTxn;
 use prometheus::Registry;
@@ -145,8 +146,10 @@ const CLIENT_METHODS: Methods = &[
 ];
 
 /// What other members may call.
-const PEER_METHODS: Methods =
-    &[("detcd.peer.Peer", &[("Messages", Streaming), ("Snapshot", Unary), ("Inspect", Unary)])];
+const PEER_METHODS: Methods = &[
+    ("detcd.peer.Peer", &[("Messages", Streaming), ("Snapshot", Unary), ("Inspect", Unary)]),
+    ("detcd.peer.Fallback", &[("Subscribe", ServerStream)]),
+];
 
 /// Everything that is served on one port.
 #[derive(Debug)]
@@ -201,6 +204,7 @@ impl Services {
         request_bytes_max: usize,
         metrics: &Arc<CallMetrics>,
     ) -> Services {
+        metrics.resolve_users_with(&service);
         let (health, health_service) = tonic_health::server::health_reporter();
         health.set_service_status("", ServingStatus::Serving).await;
         let mut routes = Routes::builder();
@@ -244,6 +248,7 @@ impl Services {
     /// For other members.
     pub(crate) fn of_peers(service: PeerService) -> Services {
         let mut routes = Routes::builder();
+        routes.add_service(FallbackServer::new(service.clone()));
         routes.add_service(PeerServer::new(service).max_decoding_message_size(usize::MAX));
         Services {
             methods: PEER_METHODS,
@@ -256,6 +261,15 @@ impl Services {
                 &CallMetrics::new(&Registry::new(), false, Duration::MAX, None),
             ),
         }
+    }
+
+    /// Whether a call is running that will end by itself. Streams, locks and campaigns can last indefinitely.
+    pub(crate) fn has_short_calls(&self) -> bool {
+        let mut all =
+            self.methods.iter().flat_map(|(_, methods)| *methods).zip(self.metrics.iter().flatten());
+        all.any(|((name, method), calls)| {
+            method.kind() == "unary" && !["Lock", "Campaign"].contains(name) && calls.has_open_calls()
+        })
     }
 
     /// The largest message of a request.
@@ -323,8 +337,13 @@ fn counted_methods(methods: Methods, metrics: &Arc<CallMetrics>) -> Vec<Vec<Arc<
 }
 
 fn decoded<M: Message + Default>(message: Bytes) -> Result<M, Status> {
-    M::decode(message)
-        .map_err(|error| Status::internal(format!("grpc: error unmarshalling request: {error}")))
+    M::decode(message).map_err(|error| match error.to_string() {
+        // prost allows 100 levels, two per transaction, and its error lists them all.
+        text if text.ends_with("recursion limit reached") && text.contains("RequestOp") => {
+            Status::invalid_argument("etcdserver: txn request is nested too deeply; the limit is 49 levels")
+        }
+        text => Status::internal(format!("grpc: error unmarshalling request: {text}")),
+    })
 }
 
 fn reflection() -> tonic_reflection::server::Builder<'static> {

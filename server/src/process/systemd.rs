@@ -4,6 +4,9 @@
 use super::probe;
 use detcd::handle::MemberHandle;
 use sd_notify::NotifyState;
+use std::io;
+use std::os::linux::net::SocketAddrExt;
+use std::os::unix::net::{SocketAddr, UnixDatagram};
 use tokio::time::timeout;
 use tracing::{error, info};
 
@@ -35,7 +38,17 @@ pub(crate) async fn keep_alive(member: MemberHandle) {
 }
 
 fn say(state: &[NotifyState<'_>]) {
-    if let Err(error) = sd_notify::notify(state) {
+    if let Err(error) = notify(state) {
         error!(%error, "failed to notify systemd");
     }
+}
+
+/// sd-notify treats `@name` as a path. In the protocol it is an abstract socket.
+fn notify(state: &[NotifyState<'_>]) -> io::Result<()> {
+    let socket = std::env::var("NOTIFY_SOCKET").unwrap_or_default();
+    let Some(name) = socket.strip_prefix('@') else { return sd_notify::notify(state) };
+    let message: String = state.iter().map(|line| format!("{line}\n")).collect();
+    UnixDatagram::unbound()?
+        .send_to_addr(message.as_bytes(), &SocketAddr::from_abstract_name(name)?)
+        .map(drop)
 }

@@ -5,17 +5,21 @@
 //! quarter off the CPU of a request (docs/performance.md). Connections are dealt out in turn by whoever accepts them,
 //! which is fairer than the kernel's hashing with SO_REUSEPORT, and leaves a port in use an error.
 
-use super::connection::{self, Pings};
+use super::connection::{self, Pings, Unread};
 use super::listen::{Acceptor, Listener, stopped};
 use super::port::Port;
+use super::resources;
 use super::stream::Socket;
+use detcd::clock::{Clock, RealClock};
+use detcd::line_limit::LineLimit;
+use futures_util::FutureExt;
 use std::io;
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::thread;
 use tokio::net::{TcpStream, UnixStream};
 use tokio::runtime::{Handle, RuntimeMetrics};
-use tokio::sync::{mpsc, oneshot, watch};
+use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, oneshot, watch};
 use tokio::task::JoinSet;
 use tokio_util::either::Either;
 use tracing::warn;
@@ -24,6 +28,8 @@ use tracing::warn;
 const CONNECTIONS_WAITING: usize = 128;
 /// Bytes of requests that one connection holds unread: 32 of the largest requests there are by default.
 const UNREAD_BYTES_MAX: usize = 64 * 1024 * 1024;
+/// The same for all connections together.
+const ALL_UNREAD_MAX_BYTES: usize = 1024 * 1024 * 1024;
 
 /// What a client's connection may cost. As with etcd, its life is not bounded: one that watches has much and says nothing.
 pub(crate) fn limits(calls_max: u32, pings: Option<Pings>) -> connection::Limits {
@@ -63,7 +69,7 @@ impl Dealt {
 /// Nobody joins the threads: a client that is frozen holds its worker for ever, and joining it would hold the process.
 #[derive(Debug)]
 pub(crate) struct Workers {
-    queues: Vec<mpsc::Sender<Dealt>>,
+    queues: Vec<mpsc::Sender<(Dealt, OwnedSemaphorePermit)>>,
     ends: Vec<oneshot::Receiver<()>>,
     /// Of this process, the workers' among them.
     runtimes: Vec<RuntimeMetrics>,
@@ -72,16 +78,17 @@ pub(crate) struct Workers {
 impl Workers {
     /// Starts a worker for each core. They end some time after `stop` has become true, when open calls have.
     pub(crate) fn start(stop: &watch::Receiver<bool>) -> io::Result<Workers> {
-        let count = thread::available_parallelism().map_or(1, usize::from);
+        let count = thread::available_parallelism().map_or(1, usize::from).min(resources::workers_max());
         let runtimes = vec![Handle::current().metrics()];
         let mut workers = Workers { queues: Vec::new(), ends: Vec::new(), runtimes };
+        let unread = Unread::new(ALL_UNREAD_MAX_BYTES);
         for worker in 0..count {
             let (queue, connections) = mpsc::channel(CONNECTIONS_WAITING);
             let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
-            let (stop, tasks) = (stop.clone(), runtime.metrics());
+            let (stop, unread, tasks) = (stop.clone(), unread.clone(), runtime.metrics());
             let (ended, end) = oneshot::channel();
             let serve = move || {
-                runtime.block_on(serve_connections(connections, stop));
+                runtime.block_on(serve_connections(connections, unread, stop));
                 // Nobody asks any more where the process is ending.
                 _ = ended.send(());
             };
@@ -98,16 +105,32 @@ impl Workers {
         self.runtimes.clone()
     }
 
-    /// Deals the connections of a listener out until `stop` becomes true.
-    pub(crate) fn accept(&self, listener: Listener, port: Arc<Port>, stop: watch::Receiver<bool>) {
+    /// Deals the connections of a listener out until `stop` becomes true. Each holds one of `slots`; while none is free,
+    /// new connections wait in the listen queue, as with etcd.
+    pub(crate) fn accept(
+        &self,
+        listener: Listener,
+        port: Arc<Port>,
+        slots: Arc<Semaphore>,
+        stop: watch::Receiver<bool>,
+    ) {
         let (queues, mut acceptor) = (self.queues.clone(), Acceptor::new(listener, stop));
         tokio::spawn(async move {
-            let mut next = 0;
+            let (mut next, clock, lines) = (0, RealClock::start(), LineLimit::new());
             while let Some((socket, remote)) = acceptor.next().await {
+                if slots.available_permits() == 0
+                    && let Some(left_out) = lines.due(clock.now())
+                {
+                    warn!(
+                        left_out,
+                        "connection limit reached; close idle connections or raise the file descriptor limit"
+                    );
+                }
+                let slot = Arc::clone(&slots).acquire_owned().await.expect("the semaphore is never closed");
                 match Dealt::new(socket, remote, &port) {
                     Ok(connection) => {
                         // A worker that is gone is stopping, and so is this.
-                        drop(queues[next % queues.len()].send(connection).await);
+                        drop(queues[next % queues.len()].send((connection, slot)).await);
                         next += 1;
                     }
                     Err(error) => warn!(%error, "failed to take a connection off its runtime"),
@@ -128,19 +151,23 @@ impl Workers {
 }
 
 /// Serves the connections of one worker, until no more come and all have ended.
-async fn serve_connections(mut connections: mpsc::Receiver<Dealt>, stop: watch::Receiver<bool>) {
+async fn serve_connections(
+    mut connections: mpsc::Receiver<(Dealt, OwnedSemaphorePermit)>,
+    all_unread: Unread,
+    stop: watch::Receiver<bool>,
+) {
     let mut serving = JoinSet::new();
     loop {
         tokio::select! {
             biased;
             // One that panicked has said so; the others go on.
             Some(_) = serving.join_next() => {}
-            connection = connections.recv() => match connection.map(Dealt::socket) {
-                Some(Ok((socket, remote, port))) => {
-                    let unread = connection::Unread::new(UNREAD_BYTES_MAX);
-                    serving.spawn(port.serve(socket, remote, unread, stopped(stop.clone())));
+            connection = connections.recv() => match connection.map(|(dealt, slot)| (dealt.socket(), slot)) {
+                Some((Ok((socket, remote, port)), slot)) => {
+                    let served = port.serve(socket, remote, all_unread.share(UNREAD_BYTES_MAX), stopped(stop.clone()));
+                    serving.spawn(served.map(|()| drop(slot)));
                 }
-                Some(Err(error)) => warn!(%error, "failed to take a connection onto its runtime"),
+                Some((Err(error), _)) => warn!(%error, "failed to take a connection onto its runtime"),
                 None => break,
             },
         }

@@ -6,10 +6,12 @@
 #![allow(clippy::unwrap_used, reason = "a test ends by a panic")]
 
 mod bad_input;
+mod cluster_events;
 mod connections;
 mod ctl;
 mod discovery;
 mod disk;
+mod hosts;
 mod idle_memory;
 mod initial_flags;
 mod leaderless;

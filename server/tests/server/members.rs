@@ -1,6 +1,8 @@
 //! Members, as operators change them by calls: how one joins, what becomes of one that was removed, and which starts are
 //! refused; and what a learner answers.
 
+mod addresses;
+mod bootstrap;
 mod changes;
 mod joining;
 mod learner;

@@ -3,6 +3,7 @@
 mod administration;
 mod audit;
 mod log_ins;
+mod operations;
 
 use crate::processes::{Cluster, Process, eventually, local_range, put};
 use detcd::pb::auth_client::AuthClient;

@@ -7,7 +7,8 @@ use super::Answers;
 use super::answer::{self, Answer};
 use super::head::{self, Encoding, Head};
 use super::http2_debug;
-use super::messages::{Messages, Rules, Unread};
+use super::messages::{Messages, Rules};
+use super::unread::Unread;
 use crate::process::http::Site;
 use crate::process::metrics::Call;
 use crate::process::services::{Method, Services};
@@ -26,23 +27,26 @@ use tonic::{Code, Status};
 
 /// Serves a call that was accepted.
 pub(super) async fn serve(
-    Answers { services, http, certificate_name, .. }: Answers,
+    Answers { services, http, certificate_name, remote, .. }: Answers,
     request: http::Request<RecvStream>,
     mut respond: SendResponse<Bytes>,
     unread: Unread,
 ) {
-    let (parts, frames) = request.into_parts();
+    let (mut parts, frames) = request.into_parts();
     http2_debug::tell(&parts);
     let services = match (services, http) {
         (Some(services), None) => services,
         (Some(services), Some(_)) if head::may_be_grpc(&parts.headers) => services,
-        (_, Some(http)) => return Box::pin(plain(http, parts, frames, respond)).await,
+        (_, Some(http)) => {
+            parts.extensions.insert(remote);
+            return Box::pin(plain(http, parts, frames, respond)).await;
+        }
         (None, None) => unreachable!("a connection is served where somebody answers"),
     };
     let found = head::read(&parts).and_then(|mut head| {
         certificate_name.into_iter().for_each(|name| head.note_certificate(name));
         let found = services.find(&head.path)?;
-        let call = found.metrics.begin(&parts.headers);
+        let call = found.metrics.begin(head.metadata.as_ref(), remote);
         let encoding = head.encoding.clone()?;
         Ok((head, found.method, call, encoding))
     });
@@ -63,6 +67,7 @@ pub(super) async fn serve(
                     // Whatever else comes is passed over by HTTP/2.
                     drop(messages);
                     call.received(message.len());
+                    call.keep_request(|| message.clone());
                     services.answer(direct, &head.metadata, message).await
                 };
                 deadline.bound(&mut respond, pin!(work), |_| None).await

@@ -7,11 +7,10 @@
 use super::gzip;
 use super::head::Encoding;
 use super::limits::TURN_BYTES;
+use super::unread::Unread;
 use crate::process::framed::PREFIX_BYTES;
 use bytes::{BufMut, Bytes, BytesMut};
 use h2::RecvStream;
-use std::sync::Arc;
-use std::sync::atomic::{AtomicUsize, Ordering};
 use std::task::{Context, Poll, Waker};
 use tonic::Status;
 
@@ -23,20 +22,6 @@ pub(super) struct Rules {
     pub(super) message_bytes_max: usize,
     /// One message is awaited, and only one: a call without any is refused.
     pub(super) is_unary: bool,
-}
-
-/// Bytes of requests that came and wait to be read by their calls, or for their message to be whole: of all calls that
-/// share this. The call that goes beyond is refused.
-#[derive(Clone, Debug)]
-pub(crate) struct Unread {
-    bytes: Arc<AtomicUsize>,
-    bytes_max: usize,
-}
-
-impl Unread {
-    pub(crate) fn new(bytes_max: usize) -> Unread {
-        Unread { bytes: Arc::default(), bytes_max }
-    }
 }
 
 /// See the module.
@@ -165,12 +150,7 @@ impl Messages {
             self.copied.extend_from_slice(&data);
         }
         self.count();
-        let (total, max) = (self.unread.bytes.load(Ordering::Relaxed), self.unread.bytes_max);
-        if total > max {
-            self.failure = Some(Status::resource_exhausted(format!(
-                "grpc: requests that wait to be read are larger than max ({total} vs. {max})"
-            )));
-        }
+        self.failure = self.unread.rejection(self.counted_bytes);
     }
 
     /// Cuts the next message off, with its prefix, when all of it is there.
@@ -245,14 +225,13 @@ impl Messages {
 
     fn count(&mut self) {
         let (held, counted) = (self.held_bytes(), self.counted_bytes);
-        self.unread.bytes.fetch_add(held, Ordering::Relaxed);
-        self.unread.bytes.fetch_sub(counted, Ordering::Relaxed);
+        self.unread.update(counted, held);
         self.counted_bytes = held;
     }
 }
 
 impl Drop for Messages {
     fn drop(&mut self) {
-        self.unread.bytes.fetch_sub(self.counted_bytes, Ordering::Relaxed);
+        self.unread.update(self.counted_bytes, 0);
     }
 }

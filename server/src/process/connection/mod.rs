@@ -21,11 +21,12 @@ mod messages;
 mod paced;
 mod pings;
 mod timeout;
+mod unread;
 
 pub(crate) use limits::Limits;
-pub(crate) use messages::Unread;
 pub(crate) use pings::Pings;
 pub(crate) use timeout::parse as parse_timeout;
+pub(crate) use unread::Unread;
 
 use super::audit_log;
 use super::http::Site;
@@ -41,6 +42,7 @@ use limits::{
 };
 use paced::{Paced, Turn};
 use std::future::{Future, poll_fn};
+use std::net::SocketAddr;
 use std::pin::pin;
 use std::sync::Arc;
 use std::task::Poll;
@@ -56,6 +58,8 @@ pub(crate) struct Answers {
     pub(crate) http: Option<Arc<Site>>,
     /// The common name of the certificate of this connection, where that says who asks.
     pub(crate) certificate_name: Option<HeaderValue>,
+    /// `None` on a Unix socket.
+    pub(crate) remote: Option<SocketAddr>,
     /// Where it comes from, where its calls are written about.
     pub(crate) audited: Option<Arc<str>>,
 }

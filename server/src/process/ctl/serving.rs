@@ -5,7 +5,7 @@ use super::flag::{Flag, Kind};
 use super::settings::{discovered, url};
 use super::words::Given;
 use crate::process::flags::{LogFormat, LogLevel, LogOutput, LogSettings};
-use crate::process::logging;
+use crate::process::{logging, resources};
 use detcd::url::Url;
 
 pub(super) const LISTEN: Flag = Flag::text("listen-addr", "127.0.0.1:23790", "where clients connect");
@@ -48,6 +48,7 @@ pub(super) async fn logged(
     let settings = LogSettings { level, format: LogFormat::Json, outputs, rotation: None };
     let level = logging::start(&settings).map_err(|error| Failure::error(error.to_string()))?;
     tokio::spawn(level.follow_signals());
+    resources::raise_descriptor_limit();
     let served = serve.await;
     logging::finish();
     served

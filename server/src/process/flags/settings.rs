@@ -73,6 +73,8 @@ pub(crate) struct Settings {
     pub(crate) slow_turn_after: Duration,
     /// `--force-new-cluster`.
     pub(crate) is_survivor: bool,
+    /// `--strict-bootstrap`.
+    pub(crate) is_strict_bootstrap: bool,
     /// All gates of `--feature-gates`.
     pub(crate) gates: Vec<GateState>,
     /// `--snapshot-catchup-entries`, which is told and means nothing.
@@ -148,6 +150,7 @@ pub(super) fn settings(values: &Values) -> Result<Settings, Refusal> {
         has_extensive_metrics: values.text("metrics") == "extensive",
         slow_call_after: Duration::from_millis(interval_ms("warning-unary-request-duration")),
         slow_turn_after: Duration::from_millis(interval_ms("warning-apply-duration")),
+        is_strict_bootstrap: values.boolean("strict-bootstrap"),
         is_survivor: values.boolean("force-new-cluster"),
         gates,
         catchup_entries: u64::try_from(values.number("snapshot-catchup-entries")).unwrap_or(0),

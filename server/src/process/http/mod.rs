@@ -36,6 +36,8 @@ use tonic::body::Body;
 pub(crate) enum Site {
     Member(Box<Http>),
     Proxy(ProxyPages),
+    /// The peer port of a member that has no data yet.
+    Bootstrap,
 }
 
 impl Site {
@@ -44,6 +46,8 @@ impl Site {
         match self {
             Site::Member(http) => http.answer(request, body, is_tls).await,
             Site::Proxy(pages) => pages.answer(request).await.map(whole),
+            Site::Bootstrap if request.uri.path() == "/members" => reply::json("[]".to_owned()).map(whole),
+            Site::Bootstrap => reply::error(503, "the member is bootstrapping").map(whole),
         }
     }
 
@@ -103,7 +107,11 @@ impl Http {
     }
 
     async fn answer(&self, request: &Parts, body: Body, is_tls: bool) -> Response<Body> {
-        if !is_tls && let Some(refusal) = self.access.refuse_host(request) {
+        // Probes address the metrics port by IP.
+        if !is_tls
+            && self.paths == Paths::Clients
+            && let Some(refusal) = self.access.refuse_host(request)
+        {
             return refusal.map(whole);
         }
         let mut response = if request.method == Method::OPTIONS && self.paths == Paths::Clients {

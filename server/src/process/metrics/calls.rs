@@ -1,15 +1,19 @@
 //! Calls of gRPC, counted as grpc-go's interceptors count them: by method, and those that ended by their code. All of it
 //! is there from the start, at zero: alerts divide one by the other. Calls that took long are logged, and some are traced.
 
+use super::slow_request::Details;
 use crate::process::traces::{Span, Traces};
+use bytes::Bytes;
+use detcd::grpc::Service;
 use detcd::line_limit::LineLimit;
 use detcd::metrics::Names;
 use detcd_engine::time::Time;
 use http::HeaderMap;
 use prometheus::{Histogram, HistogramOpts, HistogramVec, IntCounter, IntCounterVec, Registry};
 use std::collections::BTreeSet;
+use std::net::SocketAddr;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
-use std::sync::{Arc, RwLock};
+use std::sync::{Arc, OnceLock, RwLock};
 use std::time::{Duration, Instant};
 use tonic::Code;
 use tracing::{debug, warn};
@@ -58,6 +62,8 @@ pub(crate) struct CallMetrics {
     slow_after: Duration,
     /// Lines about calls that took longer, and since when they are counted.
     slow_lines: (LineLimit, Instant),
+    /// Resolves credentials to user names for those lines.
+    users: OnceLock<Service>,
     /// `--enable-distributed-tracing`.
     traces: Option<Arc<Traces>>,
 }
@@ -85,6 +91,7 @@ pub(crate) struct Call {
     sent_bytes: AtomicUsize,
     has_ended: AtomicBool,
     span: Option<Span>,
+    details: Details,
 }
 
 impl CallMetrics {
@@ -133,8 +140,13 @@ impl CallMetrics {
             client_versions: RwLock::default(),
             slow_after,
             slow_lines: (LineLimit::new(), Instant::now()),
+            users: OnceLock::new(),
             traces,
         })
+    }
+
+    pub(crate) fn resolve_users_with(&self, service: &Service) {
+        self.users.get_or_init(|| service.clone());
     }
 
     /// The figures of a method. `kind` is grpc-go's word for who sends a stream.
@@ -185,8 +197,16 @@ impl CallMetrics {
 }
 
 impl MethodMetrics {
+    pub(crate) fn has_open_calls(&self) -> bool {
+        self.handled.iter().map(IntCounter::get).sum::<u64>() < self.started.get()
+    }
+
     /// A call has begun. Its metadata may say of which version the client is, and of which trace the call.
-    pub(crate) fn begin(self: &Arc<MethodMetrics>, metadata: &HeaderMap) -> Arc<Call> {
+    pub(crate) fn begin(
+        self: &Arc<MethodMetrics>,
+        metadata: &HeaderMap,
+        remote: Option<SocketAddr>,
+    ) -> Arc<Call> {
         let told = |name: &'static str| metadata.get(name).and_then(|value| value.to_str().ok());
         self.started.inc();
         self.all.count_client(self.kind, told("client-api-version"));
@@ -197,12 +217,20 @@ impl MethodMetrics {
             received_bytes: AtomicUsize::new(0),
             sent_bytes: AtomicUsize::new(0),
             has_ended: AtomicBool::new(false),
+            details: Details::new(metadata, remote),
             span: traces.and_then(|traces| traces.begin(&self.path[1..], told("traceparent"))),
         })
     }
 }
 
 impl Call {
+    /// Keeps a unary call's message in case the call is slow.
+    pub(crate) fn keep_request(&self, message: impl FnOnce() -> Bytes) {
+        if self.method.kind == "unary" {
+            self.details.request.get_or_init(message);
+        }
+    }
+
     /// A message of so many bytes came.
     pub(crate) fn received(&self, bytes: usize) {
         self.method.received.inc();
@@ -235,7 +263,7 @@ impl Call {
         }
     }
 
-    /// In etcd's words. Neither keys nor values are told.
+    /// Uses etcd's message and field names.
     fn log(&self, took: Duration) {
         let MethodMetrics { all, path, .. } = &*self.method;
         let [received, sent] =
@@ -246,7 +274,9 @@ impl Call {
         }
         let (lines, since) = &all.slow_lines;
         if let Some(left_out) = lines.due(Time::from_ms(since.elapsed().as_millis() as u64)) {
+            let user = all.users.get().and_then(|service| self.details.user(service));
             warn!(
+                remote = self.details.remote(), user, "request content" = self.details.keys(path),
                 "time spent" = ?took, "response type" = path, "request size" = received, "response size" = sent, left_out,
                 "request stats"
             );
@@ -281,13 +311,13 @@ mod tests {
         );
         let metadata = HeaderMap::new();
         assert_eq!(lines(&registry, "grpc_server_handled_total").len(), CODES.len(), "all at zero");
-        let answered = method.begin(&metadata);
+        let answered = method.begin(&metadata, None);
         answered.received(3);
         answered.sent(1, 20);
         answered.ended(Code::Ok);
         drop(answered);
-        drop(method.begin(&metadata));
-        let refused = method.begin(&metadata);
+        drop(method.begin(&metadata, None));
+        let refused = method.begin(&metadata, None);
         refused.ended(Code::Unavailable);
         refused.ended(Code::Ok);
         drop(refused);
@@ -317,7 +347,10 @@ mod tests {
         let names = (0..1000).map(|number| format!("3.{number}.0"));
         for version in names.chain(["".to_owned(), "a b".to_owned(), "9".repeat(100), "3.7.0".to_owned()]) {
             let version = HeaderValue::from_str(&version).unwrap();
-            method.begin(&HeaderMap::from_iter([(HeaderName::from_static("client-api-version"), version)]));
+            method.begin(
+                &HeaderMap::from_iter([(HeaderName::from_static("client-api-version"), version)]),
+                None,
+            );
         }
         let lines = lines(&registry, "client_requests_total");
         assert_eq!(lines.len(), CLIENT_VERSIONS_MAX + 1);

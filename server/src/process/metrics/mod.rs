@@ -9,6 +9,7 @@ mod go;
 mod health;
 mod member;
 mod scrapes;
+mod slow_request;
 mod unused;
 mod waiting;
 

@@ -181,3 +181,20 @@ async fn a_message_that_inflates_beyond_the_limit_is_refused() {
     assert!(end.text().starts_with("grpc: failed to decompress the message: "), "{}", end.text());
     connection.still_serves().await;
 }
+
+#[tokio::test]
+async fn a_transaction_beyond_the_nesting_limit_is_rejected_in_one_line() {
+    use detcd::pb::{RequestOp, TxnRequest, request_op::Request};
+    let of = |op| TxnRequest { success: vec![RequestOp { request: Some(op) }], ..Default::default() };
+    let innermost = of(Request::RequestPut(crate::processes::put("a", "1")));
+    let nested = |depth| (0..depth).fold(innermost.clone(), |inner, _| of(Request::RequestTxn(inner)));
+    let cluster = Cluster::alone(&[]).await;
+    let mut connection = super::raw::connect_to(&cluster.members[0].client_url).await;
+    // prost cannot decode the response at this depth.
+    assert_eq!(connection.call(head("/etcdserverpb.KV/Txn"), framed(&nested(49))).await.code(), Some(0));
+    for depth in [50, 127] {
+        let error = cluster.members[0].kv().txn(nested(depth)).await.unwrap_err();
+        assert_eq!(error.code(), tonic::Code::InvalidArgument);
+        assert_eq!(error.message(), "etcdserver: txn request is nested too deeply; the limit is 49 levels");
+    }
+}

@@ -77,9 +77,24 @@ pub(crate) struct Process {
 impl Process {
     /// Starts it (again).
     pub(crate) fn start(&mut self) {
+        self.spawn(detcd());
+    }
+
+    /// Starts it from a shell that runs `script` first.
+    pub(crate) fn start_after(&mut self, script: &str) {
+        let mut shell = Command::new("sh");
+        shell.env_clear().args([
+            "-c",
+            &format!("{script} && exec \"$@\""),
+            "sh",
+            env!("CARGO_BIN_EXE_detcd"),
+        ]);
+        self.spawn(shell);
+    }
+
+    fn spawn(&mut self, mut command: Command) {
         assert!(self.child.is_none(), "{} runs already", self.name);
         let log = File::options().append(true).create(true).open(&self.log).unwrap();
-        let mut command = detcd();
         command
             .args(&self.flags)
             .envs(self.variables.clone())

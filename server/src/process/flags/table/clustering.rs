@@ -80,6 +80,12 @@ pub(super) const FLAGS: &[Flag] = &[
     ),
     works("discovery-srv-name", Form::Text, "", "Suffix of the service's name in those records"),
     works(
+        "strict-bootstrap",
+        Form::Boolean,
+        "false",
+        "Bootstrap only after every initial member responds; join their cluster if it exists",
+    ),
+    works(
         "strict-reconfig-check",
         Form::Boolean,
         "true",

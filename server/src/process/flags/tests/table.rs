@@ -60,7 +60,8 @@ fn the_names_are_etcds_and_six_of_ours() {
             &"check-config",
             &"console",
             &"learner-serves-reads",
-            &"print-config"
+            &"print-config",
+            &"strict-bootstrap"
         ]
     );
     for name in aliases::names() {

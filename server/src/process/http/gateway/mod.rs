@@ -30,6 +30,7 @@ use hyper::upgrade::Upgraded;
 use json::Described;
 use request::{BufferedBytes, Messages};
 use std::future::Future;
+use std::net::SocketAddr;
 use std::sync::{Arc, OnceLock};
 use tokio::time::{Instant, timeout_at};
 use tonic::Status;
@@ -98,7 +99,8 @@ impl Gateway {
         // Before the call: what cannot be read is refused as such.
         let first = messages.first(method.is_client_streaming()).await?;
         let metadata = metadata(&request.headers);
-        let call = self.services.find(&format!("/{}", binding.method))?.metrics.begin(&metadata);
+        let remote = request.extensions.get::<Option<SocketAddr>>().copied().flatten();
+        let call = self.services.find(&format!("/{}", binding.method))?.metrics.begin(&metadata, remote);
         let response = if method.is_client_streaming() {
             self.services.route(grpc_request(binding, metadata, messages.framed_after(first)), call).await
         } else {
