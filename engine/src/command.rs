@@ -130,3 +130,7 @@ impl From<LeaderRefusal> for RequestError {
         }
     }
 }
+
+/// Kept for programs written against release b3f1ceb.
+#[deprecated(note = "use `Release::format`")]
+pub const ENTRY_VERSION: u8 = 1;

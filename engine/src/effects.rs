@@ -16,10 +16,12 @@ use crate::snapshot::{Checkpoint, OutgoingSnapshot};
 use crate::state::TokenChange;
 use crate::time::Time;
 use crate::txn::{self, Unfinished};
-use crate::watch::WatchEffects;
+
+// Release b3f1ceb defined it here.
+pub use crate::watch::WatchEffects;
 
 /// What `Engine::take_effects` returns.
-#[derive(Debug, Default)]
+#[derive(Debug, Default, PartialEq)]
 pub struct Effects {
     /// To other members, at once.
     pub send: Vec<PeerMessage>,
@@ -104,7 +106,7 @@ pub struct Diverged {
 }
 
 /// How far the physical work of a compaction is: a compaction takes effect at once and forgets slice by slice.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, PartialEq)]
 pub enum CompactionStep {
     /// The store is compacted.
     Begun {
@@ -155,7 +157,7 @@ pub struct Persist {
 }
 
 /// One read, ready to be evaluated.
-#[derive(Debug)]
+#[derive(Debug, PartialEq)]
 pub struct Read {
     /// Whose.
     pub id: RequestId,

@@ -4,10 +4,12 @@ use crate::ids::{MemberId, PersistId, RequestId, StreamId};
 use crate::peer_message::PeerMessage;
 use crate::request::{Caller, Request, RequestError};
 use crate::snapshot::ReceivedSnapshot;
-use crate::watch::{WatchCreate, WatchInput};
+
+// Release b3f1ceb defined these here.
+pub use crate::watch::{WatchCreate, WatchInput};
 
 /// One thing that happened.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, PartialEq)]
 pub enum Input {
     /// A client's request. Exactly one answer leaves in `Effects::replies` or `Effects::reads`, unless it is
     /// abandoned first.

@@ -60,3 +60,7 @@ pub struct SnapshotError {
     /// What was expected and what was found.
     pub problem: String,
 }
+
+/// Kept for programs written against release b3f1ceb.
+#[deprecated(note = "use `Release::format`")]
+pub const FORMAT_VERSION: u32 = 1;

@@ -88,6 +88,13 @@ impl StateView {
     }
 }
 
+/// Compares the state hashes, which include the applied index.
+impl PartialEq for StateView {
+    fn eq(&self, other: &StateView) -> bool {
+        self.hash == other.hash
+    }
+}
+
 impl State {
     /// The state that every member of a new cluster starts from.
     pub fn first(cluster: &InitialCluster) -> State {

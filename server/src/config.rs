@@ -2,13 +2,14 @@
 
 mod joining;
 
-use crate::url::Url;
 use detcd_engine::config::{AutoCompaction, Config};
 use detcd_engine::ids::{ClusterId, MemberId};
 use detcd_engine::membership::{ChangeRules, InitialCluster, member_id};
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 
+// Release b3f1ceb defined it here.
+pub use crate::url::Url;
 pub use joining::{JoinError, has_started, listed};
 
 /// As etcd's `HealthInterval`.

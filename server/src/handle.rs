@@ -416,5 +416,9 @@ impl Drop for WatchStream {
     }
 }
 
+/// Kept for programs written against release b3f1ceb.
+#[deprecated(note = "use `WatchResponse<EncodedEvents>`")]
+pub type WatchMessage = WatchResponse<EncodedEvents>;
+
 #[cfg(test)]
 mod tests;

@@ -162,3 +162,10 @@ pub(super) fn kept(versions: &Versions, compacted: i64) -> impl Iterator<Item = 
         }
     })
 }
+
+/// Compares revisions only, so it is meaningful only for views of the same history.
+impl PartialEq for View {
+    fn eq(&self, other: &View) -> bool {
+        (self.revision, self.compacted) == (other.revision, other.compacted)
+    }
+}

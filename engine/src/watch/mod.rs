@@ -33,3 +33,7 @@ pub use input::{WatchCreate, WatchInput};
 pub use response::{
     DRAINED_BYTES_DUE, Event, EventBatch, EventRange, WatchEffects, WatchRefusal, WatchResponse,
 };
+
+/// Kept for programs written against release b3f1ceb.
+#[deprecated(note = "use `WatchResponse`")]
+pub type WatchOutput = WatchResponse<EventRange>;

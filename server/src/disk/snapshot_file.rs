@@ -262,3 +262,9 @@ pub(super) async fn read_with(
         tokio::task::yield_now().await;
     }
 }
+
+/// Kept for programs written against release b3f1ceb.
+#[deprecated(note = "use `sync_names`")]
+pub async fn settle(disk: &dyn Disk, dir: &Path) -> Result<(), DiskError> {
+    sync_names(disk, dir).await
+}

@@ -38,6 +38,21 @@ pub struct ServiceConfig {
     pub learner_serves_reads: bool,
 }
 
+/// Kept for programs written against release b3f1ceb.
+#[deprecated(note = "use `ServiceConfig`")]
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Limits {
+    /// `--max-txn-ops`.
+    pub txn_ops_max: usize,
+}
+
+#[expect(deprecated, reason = "this is its upgrade path")]
+impl From<Limits> for ServiceConfig {
+    fn from(limits: Limits) -> ServiceConfig {
+        ServiceConfig { txn_ops_max: limits.txn_ops_max, learner_serves_reads: false }
+    }
+}
+
 /// All of a member's services: `pb::kv_server::KvServer::new(service.clone())` and its like make them ready to be
 /// added to a server of either world. The two worlds' wrappers have different parameters, so none is named here.
 #[derive(Clone, Debug)]
@@ -48,9 +63,9 @@ pub struct Service {
 }
 
 /// The services of this member.
-pub fn service(member: MemberHandle, config: ServiceConfig) -> Service {
+pub fn service(member: MemberHandle, config: impl Into<ServiceConfig>) -> Service {
     let headers = Headers { cluster: member.cluster_id(), member: member.member_id() };
-    Service { member, headers, config }
+    Service { member, headers, config: config.into() }
 }
 
 /// A recipe's refusal, as etcd sends it: its recipes are a client of its own, whose errors carry no code. Where the

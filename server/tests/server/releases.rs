@@ -1,5 +1,7 @@
-//! Data directories written by the binaries of earlier releases (`tests/releases/record.sh`) open with all their content.
+//! Data directories written by the binaries of earlier releases (`tests/releases/record.sh`) open with all their content,
+//! and released flags, routes and metrics keep their names.
 
+use crate::connections::http_requests::{address, get, say};
 use crate::disk::files;
 use crate::processes::{Cluster, Process, detcd, eventually, output};
 use bytes::BytesMut;
@@ -128,4 +130,34 @@ async fn the_current_formats_have_the_bytes_of_1cb1e23() {
     }
     written.resize(stored.len(), 0);
     assert!(written == stored, "the WAL or entry layout changed");
+}
+
+#[tokio::test]
+async fn released_flags_routes_and_metrics_exist() {
+    let cluster = Cluster::alone(&["--enable-pprof"]).await;
+    let member = &cluster.members[0];
+    for line in include_str!("../releases/1cb1e23.names").lines().skip(1) {
+        match line.split_once(' ').unwrap() {
+            ("flags", words) => {
+                let (flags, command): (Vec<_>, Vec<_>) =
+                    words.split(' ').partition(|word| word.starts_with("--"));
+                let help = String::from_utf8(output(detcd().args(&command).arg("--help")).stdout).unwrap();
+                let words: Vec<&str> = help.split(|c: char| !c.is_alphanumeric() && c != '-').collect();
+                for word in flags.iter().chain(&command) {
+                    assert!(words.contains(word), "{command:?} lost {word}");
+                }
+            }
+            // A test in `metrics` checks that a member exports everything on this page.
+            ("metric", name) => {
+                assert!(include_str!("../../../docs/metrics.md").contains(&format!("| `{name}` ")), "{name}")
+            }
+            (kind, path) => {
+                let url = if kind == "peer-route" { &member.peer_url } else { &member.client_url };
+                let response =
+                    say(tokio::net::TcpStream::connect(address(url)).await.unwrap(), &get(path)).await;
+                // The gateway returns 501 for a GET on a route that exists.
+                assert_eq!(response.status, if path.starts_with("/v3") { 501 } else { 200 }, "{path}");
+            }
+        }
+    }
 }

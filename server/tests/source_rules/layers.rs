@@ -119,10 +119,14 @@ fn module(path: &Path) -> Vec<String> {
     names
 }
 
-/// Without comments and without the tests at its end.
+/// Without comments and without the tests at its end. A deprecated alias keeps a released path and is not a dependency:
+/// the crate cannot use it without a warning.
 fn code(text: &str) -> String {
     let end = text.find("#[cfg(test)]\nmod tests {").unwrap_or(text.len());
-    let lines = text[..end].lines();
+    let pairs = [""].into_iter().chain(text.lines()).zip(text[..end].lines());
+    let is_alias =
+        |(above, line): &(&str, &str)| above.starts_with("#[deprecated") && line.starts_with("pub type ");
+    let lines = pairs.filter(|pair| !is_alias(pair)).map(|(_, line)| line);
     lines.map(|line| line.split("//").next().expect("a first part")).collect::<Vec<_>>().join("\n")
 }
 

@@ -20,7 +20,7 @@ pub(crate) async fn say(mut stream: impl AsyncRead + AsyncWrite + Unpin, text: &
         let mut answer = Vec::new();
         // A server that has answered may close without waiting for what it did not want to hear.
         _ = stream.read_to_end(&mut answer).await;
-        String::from_utf8(answer).unwrap()
+        String::from_utf8_lossy(&answer).into_owned()
     };
     let answer = timeout(PATIENCE, exchange).await.expect("an answer in time");
     let (head, body) = answer.split_once("\r\n\r\n").unwrap_or((&answer, ""));
