@@ -182,6 +182,7 @@ func check(t *testing.T, all release, count int, clients, peers string) {
 			"--name":                        fmt.Sprintf("detcd-%d", number),
 			"--initial-cluster":             strings.Join(cluster, ","),
 			"--initial-cluster-state":       "new",
+			"--strict-bootstrap":            "true",
 			"--initial-advertise-peer-urls": peers + "://" + host + ":2380",
 			"--advertise-client-urls":       clients + "://" + host + ":2379",
 			"--listen-peer-urls":            peers + "://0.0.0.0:2380",
@@ -288,9 +289,8 @@ func TestBackups(t *testing.T) {
 	if claim := pod.Volumes[0].PersistentVolumeClaim.ClaimName; claim != all.claims[0].Name {
 		t.Errorf("backups go to the volume %s", claim)
 	}
-	// `tail` begins with the sixth.
-	if command := strings.Join(pod.Containers[0].Command, " "); !strings.Contains(command, "tail -n +6 ") {
-		t.Errorf("five are to be kept: %s", command)
+	if deadline := all.backups[0].Spec.JobTemplate.Spec.ActiveDeadlineSeconds; deadline == nil || *deadline != 3000 {
+		t.Errorf("the job's deadline is %v", deadline)
 	}
 }
 

@@ -13,8 +13,8 @@ imagePullSecrets: []
 # How many members: an odd number. To change it later is a step of its own: README.md, "More members, and fewer".
 replicaCount: 3
 
-# What a member with an empty volume does: `new` founds the cluster with the others, `existing` joins the one that it was added to.
-# Members that have data take no notice: `existing` is the better value once all of them run.
+# What a member with an empty volume does. With `new` it asks all other members, bootstraps a cluster only if none of them has
+# one, and otherwise joins theirs. With `existing` it never bootstraps. Members that have data ignore this value.
 initialClusterState: new
 
 # More flags for each member, as `detcd --help` has them: ["--auto-compaction-retention=1h"]. No secrets: whoever may list pods
@@ -84,7 +84,9 @@ backup:
   enabled: false
   # As cron has it, in the time zone of the cluster's controller.
   schedule: "17 * * * *"
-  # How many are kept. There must be room for one more.
+  # A job that runs or stays pending for longer is stopped, so that the next one can start.
+  deadlineSeconds: 3000
+  # How many are kept at most. The oldest are removed earlier when the volume runs low on space.
   keep: 24
   size: 10Gi
   storageClass: ""

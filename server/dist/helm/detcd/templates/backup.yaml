@@ -30,6 +30,8 @@ spec:
   successfulJobsHistoryLimit: 1
   jobTemplate:
     spec:
+      # With Forbid, a job that never ends would block all later ones.
+      activeDeadlineSeconds: {{ .Values.backup.deadlineSeconds | default 3000 | int }}
       template:
         metadata:
           labels:
@@ -53,12 +55,34 @@ spec:
           tolerations:
             {{- toYaml . | nindent 12 }}
           {{- end }}
-          # One after the other: nothing is removed before the new one is there and whole.
+          # A snapshot gets the suffix .db only after it is verified, and the newest .db file is never removed.
           initContainers:
+            - name: free-space
+              image: {{ .Values.backup.shellImage }}
+              # Frees a quarter of the volume, or twice the newest backup if that is more.
+              command:
+                - sh
+                - -ec
+                - |
+                  cd /backups
+                  rm -f {{ $name }}-*.new {{ $name }}-*.part
+                  for oldest in $(ls -tr {{ $name }}-*.db 2>/dev/null | sed '$d'); do
+                    newest_kib=$(du -k "$(ls -t {{ $name }}-*.db | head -n 1)" | cut -f 1)
+                    set -- $(df -Pk . | tail -n 1)
+                    if [ "$4" -ge $(($2 / 4)) ] && [ "$4" -ge $((newest_kib * 2)) ]; then break; fi
+                    echo "removing $oldest: only $4 KiB are free; enlarge backup.size to keep more backups"
+                    rm "$oldest"
+                  done
+              securityContext: &secured
+                {{- toYaml .Values.securityContext | nindent 16 }}
+              volumeMounts:
+                - &backups
+                  name: backups
+                  mountPath: /backups
             - name: save
               image: {{ include "detcd.image" . }}
               imagePullPolicy: {{ .Values.image.pullPolicy }}
-              command: [/usr/local/bin/detcd, ctl, snapshot, save, /backups/$(JOB_NAME).db]
+              command: [/usr/local/bin/detcd, ctl, snapshot, save, /backups/$(JOB_NAME).new]
               env:
                 # Ends with the time for which it was due, in minutes.
                 - &job
@@ -83,21 +107,18 @@ spec:
                       name: {{ . }}
                       key: password
                 {{- end }}
-              securityContext: &secured
-                {{- toYaml .Values.securityContext | nindent 16 }}
+              securityContext: *secured
               volumeMounts:
-                - &backups
-                  name: backups
-                  mountPath: /backups
+                - *backups
                 {{- if .Values.tls.clients.secretName }}
                 - name: clients-tls
                   mountPath: /etc/detcd/clients
                   readOnly: true
                 {{- end }}
-            - name: look-through
+            - name: verify
               image: {{ include "detcd.image" . }}
               imagePullPolicy: {{ .Values.image.pullPolicy }}
-              command: [/usr/local/bin/detcd, util, snapshot, status, /backups/$(JOB_NAME).db]
+              command: [/usr/local/bin/detcd, util, snapshot, status, /backups/$(JOB_NAME).new]
               env: [*job]
               securityContext: *secured
               volumeMounts: [*backups]
@@ -107,8 +128,12 @@ spec:
               # Those that were made by hand, by a job of another name, stay.
               command:
                 - sh
-                - -c
-                - ls -t /backups/{{ $name }}-*.db | tail -n +{{ add1 .Values.backup.keep }} | xargs -r rm -f
+                - -ec
+                - |
+                  cd /backups
+                  [ ! -e "$JOB_NAME.new" ] || mv "$JOB_NAME.new" "$JOB_NAME.db"
+                  ls -t {{ $name }}-*.db | tail -n +{{ add1 .Values.backup.keep }} | xargs -r rm -f
+              env: [*job]
               securityContext: *secured
               volumeMounts: [*backups]
           volumes:

@@ -67,6 +67,8 @@ spec:
             - --initial-advertise-peer-urls={{ include "detcd.peerScheme" . }}://$(POD_NAME).{{ include "detcd.domain" . }}:2380
             - --initial-cluster=$(INITIAL_CLUSTER)
             - --initial-cluster-state=$(INITIAL_CLUSTER_STATE)
+            # Members that lost their volumes must not bootstrap an empty cluster while the member with the data is down.
+            - --strict-bootstrap=true
             # Probes and Prometheus have no certificates.
             - --listen-metrics-urls=http://0.0.0.0:2381
             {{- if $clientTls }}
@@ -114,8 +116,7 @@ spec:
               containerPort: 2380
             - name: metrics
               containerPort: 2381
-          # A member answers once it can serve, for which it needs a majority of the others. To start it again brings that no
-          # nearer: it may take a day.
+          # /livez is silent while a member loads its data or waits for the other initial members. A restart helps with neither.
           startupProbe:
             httpGet:
               path: /livez
