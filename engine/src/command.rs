@@ -8,6 +8,7 @@
 mod auth;
 mod decode;
 mod encode;
+mod etcd_size;
 mod membership;
 mod release;
 #[cfg(test)]
@@ -24,6 +25,7 @@ pub(crate) use decode::decode_alarm;
 pub use decode::{decode, decode_entry};
 pub(crate) use encode::put_alarm;
 pub use encode::{EntryBuilder, encode};
+pub(crate) use etcd_size::etcd_size;
 pub(crate) use membership::{decode_urls, put_urls};
 
 /// Transactions nest at most so deep. Each level needs an operation of its parent's budget, so that no accepted

@@ -5,10 +5,13 @@
 //! all members refuse alike is in `state::apply`.
 
 use super::Engine;
-use crate::command::{Command, Proposal};
+use crate::command::{Command, Proposal, decode, etcd_size};
 use crate::request::{Alarm, AlarmKind, LeaseGrantRequest, LeaseId, PutValue, RequestError, Txn, TxnOp};
 use crate::state::grows;
+use bytes::Bytes;
 
+/// How far a command in the log may exceed `--max-request-bytes`, because its layout is less compact than protobuf.
+const LAYOUT_OVERHEAD_MAX_BYTES: usize = 2 << 20;
 /// What a put costs beyond its key and value, as etcd's quota counts.
 const PUT_COST_BYTES: u64 = 256;
 
@@ -25,10 +28,18 @@ impl Engine {
         if is_full { Err(RequestError::TooManyRequests) } else { Ok(()) }
     }
 
-    /// A command as it would stand in the log.
-    pub(super) fn admit_size(&self, command_bytes: usize) -> Result<(), RequestError> {
-        let is_too_large = command_bytes > self.config.request_bytes_max;
-        if is_too_large { Err(RequestError::RequestTooLarge) } else { Ok(()) }
+    /// `command` is encoded for the log. One that etcd would accept at the same limit is accepted.
+    pub(super) fn admit_size(&self, command: &Bytes) -> Result<(), RequestError> {
+        let max_bytes = self.config.request_bytes_max;
+        let fits_in_etcd = || {
+            command.len() - max_bytes <= LAYOUT_OVERHEAD_MAX_BYTES
+                && decode(command.clone())
+                    .ok()
+                    .as_ref()
+                    .and_then(etcd_size)
+                    .is_some_and(|bytes| bytes <= max_bytes)
+        };
+        if command.len() <= max_bytes || fits_in_etcd() { Ok(()) } else { Err(RequestError::RequestTooLarge) }
     }
 
     /// The quota is this member's own flag, so it is held against the command here and not in `apply`. One past it is

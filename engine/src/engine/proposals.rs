@@ -157,7 +157,7 @@ impl Engine {
         };
         let number = self.proposals.next_number();
         let command = self.encode_own(number, caller, command);
-        if let Err(refusal) = self.admit_size(command.bytes.len()) {
+        if let Err(refusal) = self.admit_size(&command.bytes) {
             return self.push_reply(id, Err(refusal));
         }
         let sent_at = self.now;

@@ -557,6 +557,8 @@ func operations() []question {
 			return shape + told(s, now, nil)
 		}},
 		ask("put: the largest request", put("big", strings.Repeat("v", 1_500_000))),
+		ask("put: just within --max-request-bytes", put("big", strings.Repeat("v", 1_572_864-27))),
+		ask("put: just above --max-request-bytes", put("big", strings.Repeat("v", 1_572_864-25))),
 		ask("put: above --max-request-bytes", put("big", strings.Repeat("v", 1_572_864))),
 		question{"put: above what the transport takes", func(ctx context.Context, s *server) string {
 			answer, err := s.kv.Put(ctx, put("big", strings.Repeat("v", 2_200_000)))
