@@ -144,7 +144,7 @@ impl Auth {
 
     fn role_grant(&mut self, name: &str, granted: Option<&Permission>) -> Result<(), RequestError> {
         let granted = granted.ok_or(RequestError::PermissionNotGiven)?;
-        if !is_range(granted) {
+        if !granted.is_valid() {
             return Err(RequestError::InvalidAuthMgmt);
         }
         let mut permissions = self.role(name)?.permissions.clone();
@@ -214,10 +214,4 @@ impl Auth {
             self.sum = self.sum.wrapping_sub(before.hash(name));
         }
     }
-}
-
-/// Whether a permission is for a key, a range that ends after it begins, or one without an end.
-fn is_range(permission: &Permission) -> bool {
-    let Permission { access: _, key, range_end } = permission;
-    !key.is_empty() && (range_end.is_empty() || key < range_end || range_end.as_ref() == b"\0")
 }

@@ -159,6 +159,16 @@ impl Contents {
         self.compacted
     }
 
+    /// The index of the last entry that etcd recorded as applied.
+    pub fn applied_index(&self) -> u64 {
+        self.applied_index
+    }
+
+    /// Describes the permissions that are not imported. etcd 3.4 stores invalid ones, which grant nothing there.
+    pub fn dropped(&self) -> &[String] {
+        &self.users.dropped
+    }
+
     /// How many versions and leases there are.
     pub fn counts(&self) -> (usize, usize) {
         (self.versions.len(), self.leases.len())

@@ -31,6 +31,18 @@ impl EtcdLog {
     /// # Errors
     /// What in it is damaged, cut off or not etcd's, and where.
     pub fn push(&mut self, file: &[u8]) -> Result<(), String> {
+        self.push_visiting(file, &mut |_, _, _| Ok(()))
+    }
+
+    /// As `push`, and calls `visit` with the type, index and data of each entry that has data.
+    ///
+    /// # Errors
+    /// As `push`, or the first error of `visit`.
+    pub fn push_visiting(
+        &mut self,
+        file: &[u8],
+        visit: &mut impl FnMut(u64, u64, &[u8]) -> Result<(), String>,
+    ) -> Result<(), String> {
         let mut rest = file;
         while let Some((length, after)) = rest.split_first_chunk::<8>() {
             let length = u64::from_le_bytes(*length);
@@ -47,13 +59,17 @@ impl EtcdLog {
                 Some((record, after))
             });
             let (record, after) = taken.ok_or_else(|| damaged("is cut off"))?;
-            self.record(record).map_err(|problem| damaged(&problem))?;
+            self.record(record, visit).map_err(|problem| damaged(&problem))?;
             rest = after;
         }
         Ok(())
     }
 
-    fn record(&mut self, record: &[u8]) -> Result<(), String> {
+    fn record(
+        &mut self,
+        record: &[u8],
+        visit: &mut impl FnMut(u64, u64, &[u8]) -> Result<(), String>,
+    ) -> Result<(), String> {
         let (mut kind, mut checksum, mut data) = (0, 0, &[][..]);
         for field in Fields(record) {
             match field? {
@@ -78,10 +94,15 @@ impl EtcdLog {
             }
             ENTRY => {
                 let [kind, _, index] = varints(data)?;
-                // Others change the members alone; one without data is a new leader's.
-                let has_data = Fields(data).any(|field| matches!(field, Ok(Field { number: 4, .. })));
-                if kind == 0 && has_data {
-                    self.newest_request = self.newest_request.max(index);
+                for field in Fields(data) {
+                    // A new leader's entry has no data.
+                    if let Field { number: 4, value: Value::Bytes(data) } = field? {
+                        // Other types change only the members.
+                        if kind == 0 {
+                            self.newest_request = self.newest_request.max(index);
+                        }
+                        visit(kind, index, data)?;
+                    }
                 }
             }
             _ => {}

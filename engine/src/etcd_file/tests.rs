@@ -25,7 +25,7 @@ fn auth() -> Auth {
     let granted = vec![
         permission(Access::Read, "a", ""),
         permission(Access::Write, "b", "\0"),
-        permission(Access::ReadWrite, "", "z"),
+        permission(Access::ReadWrite, "\0", "z"),
     ];
     let role = |name: &str, permissions| KeptRole { name: name.to_owned(), permissions };
     let user = |name: &str, password: Option<&'static str>, roles: &[&str]| KeptUser {
@@ -203,6 +203,31 @@ fn what_cannot_be_carried_over_is_refused() {
         read(&no_etcd.concat()).map(|_| ()),
         Err("it has no bucket \"key\": it is not etcd's".to_owned())
     );
+}
+
+#[test]
+fn invalid_permissions_are_dropped_and_an_empty_password_stays_changeable() {
+    let permission = |(key, range_end): (&'static str, &'static str)| Permission {
+        access: Access::ReadWrite,
+        key: key.into(),
+        range_end: range_end.into(),
+    };
+    let permissions = [("", "\0"), ("", "z"), ("a", ""), ("c", "b")].map(permission).to_vec();
+    let users = [("empty", Some(Secret::new(""))), ("none", None)].map(|(name, password)| KeptUser {
+        name: name.to_owned(),
+        password,
+        roles: ["r".to_owned()].into(),
+    });
+    let auth = Auth::kept(true, 9, vec![KeptRole { name: "r".to_owned(), permissions }], users.to_vec());
+    let contents = read(&file(&State { auth, ..state() }, 4096)).expect("a good file");
+    assert_eq!(contents.dropped().len(), 3);
+    assert_eq!(contents.dropped()[0], r#"role "r", type 2, key "", range end "\x00""#);
+    let restored = contents.into_state(&cluster("two")).expect("it was a state").auth;
+    assert_eq!(
+        restored.kept_roles().flat_map(|role| role.permissions).collect::<Vec<_>>(),
+        [permission(("a", ""))]
+    );
+    assert_eq!(restored.kept_users().collect::<Vec<_>>(), users);
 }
 
 #[test]

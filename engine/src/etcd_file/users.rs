@@ -56,6 +56,7 @@ pub(super) struct ReadUsers {
     revision: Option<u64>,
     roles: Vec<KeptRole>,
     users: Vec<KeptUser>,
+    pub(super) dropped: Vec<String>,
 }
 
 impl ReadUsers {
@@ -74,24 +75,30 @@ impl ReadUsers {
 
     /// An entry of the bucket `authRoles`.
     pub(super) fn role(&mut self, key: &[u8], value: &[u8]) -> Result<(), String> {
-        let mut permissions = Vec::new();
+        let (name, mut permissions) = (text("role", key)?, Vec::new());
         for field in Fields(value) {
             if let Field { number: 2, value: Value::Bytes(permission) } = field? {
-                permissions.push(permission_of(permission)?);
+                match permission_of(permission)? {
+                    Ok(permission) => permissions.push(permission),
+                    Err(description) => self.dropped.push(format!("role {name:?}, {description}")),
+                }
             }
         }
         permissions.sort_by(|one, next| one.key.cmp(&next.key));
-        self.roles.push(KeptRole { name: text("role", key)?, permissions });
+        self.roles.push(KeptRole { name, permissions });
         Ok(())
     }
 
     /// An entry of the bucket `authUsers`.
     pub(super) fn user(&mut self, key: &[u8], value: &[u8]) -> Result<(), String> {
-        let (mut password, mut roles) = (None, BTreeSet::new());
+        let (mut hash, mut has_password, mut roles) = (&[][..], true, BTreeSet::new());
         for field in Fields(value) {
             match field? {
-                Field { number: 2, value: Value::Bytes(hash) } if !hash.is_empty() => {
-                    password = Some(Secret::new(Bytes::copy_from_slice(hash)));
+                Field { number: 2, value: Value::Bytes(bytes) } => hash = bytes,
+                // The hash is also empty after a change to the empty password, but such a user can get a new one.
+                Field { number: 4, value: Value::Bytes(options) } => {
+                    let no_password = Ok(Field { number: 1, value: Value::Varint(1) });
+                    has_password = !Fields(options).any(|option| option == no_password);
                 }
                 Field { number: 3, value: Value::Bytes(role) } => {
                     _ = roles.insert(text("role of a user", role)?)
@@ -99,20 +106,21 @@ impl ReadUsers {
                 _ => {}
             }
         }
+        let password = has_password.then(|| Secret::new(Bytes::copy_from_slice(hash)));
         self.users.push(KeptUser { name: text("user", key)?, password, roles });
         Ok(())
     }
 
     /// All of it.
     pub(super) fn into_auth(self) -> Auth {
-        let ReadUsers { enabled, revision, roles, users } = self;
+        let ReadUsers { enabled, revision, roles, users, .. } = self;
         // A file of an etcd that never had users need not say.
         Auth::kept(enabled, revision.unwrap_or(1).max(1), roles, users)
     }
 }
 
-/// `authpb.Permission`.
-fn permission_of(encoded: &[u8]) -> Result<Permission, String> {
+/// `authpb.Permission`, or the description of an invalid one.
+fn permission_of(encoded: &[u8]) -> Result<Result<Permission, String>, String> {
     let (mut access, mut key, mut range_end) = (0, Bytes::new(), Bytes::new());
     for field in Fields(encoded) {
         match field? {
@@ -122,10 +130,13 @@ fn permission_of(encoded: &[u8]) -> Result<Permission, String> {
             _ => {}
         }
     }
+    let description =
+        format!("type {access}, key \"{}\", range end \"{}\"", key.escape_ascii(), range_end.escape_ascii());
     let access = i32::try_from(access).ok().and_then(Access::of_number);
-    let access =
-        access.ok_or_else(|| "a permission is of a kind that this release does not know".to_owned())?;
-    Ok(Permission { access, key, range_end })
+    Ok(access
+        .map(|access| Permission { access, key, range_end })
+        .filter(Permission::is_valid)
+        .ok_or(description))
 }
 
 fn text(what: &str, bytes: &[u8]) -> Result<String, String> {

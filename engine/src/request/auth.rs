@@ -93,6 +93,14 @@ pub struct Permission {
     pub range_end: Bytes,
 }
 
+impl Permission {
+    /// Whether it names a key, a range that ends after it starts, or a range without an end.
+    pub fn is_valid(&self) -> bool {
+        let Permission { access: _, key, range_end } = self;
+        !key.is_empty() && (range_end.is_empty() || key < range_end || range_end.as_ref() == b"\0")
+    }
+}
+
 /// What an administrator changes. All of it goes through the log.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum AuthChange {

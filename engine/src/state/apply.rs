@@ -4,7 +4,7 @@
 //! the same state (I5). A refusal is part of the outcome and the same everywhere; there is no third way out but a panic.
 
 use super::{LEASE_TTL_SECS_MAX, State};
-use crate::command::{Command, DowngradeStep, Proposal};
+use crate::command::{Caller, Command, DowngradeStep, Proposal};
 use crate::ids::{Grant, LeaseId, MemberId};
 use crate::key_range::KeyRange;
 use crate::membership::Member;
@@ -115,6 +115,28 @@ impl State {
             },
         };
         Some(Applied { outcome, effect })
+    }
+
+    /// Whether keys, compaction, leases, alarms and auth would be the same after these commands from etcd's log.
+    pub fn is_unchanged_by(&self, commands: &[(Caller, Command)]) -> bool {
+        let summary = |state: &State| {
+            let leases: Vec<_> =
+                state.leases.iter().map(|lease| (lease.id, lease.granted_ttl_secs)).collect();
+            (state.mvcc.hash(), leases, state.alarms.clone(), state.auth.is_enabled(), state.auth.sum())
+        };
+        let mut after = self.clone();
+        for (caller, command) in commands {
+            if after.refused_by_alarm(command).is_none() && after.authorize(caller, command).is_ok() {
+                // etcd has no limit on compares. Any other rejected command changes nothing there either.
+                if matches!(
+                    after.run(command, &mut Effect::default()),
+                    Err(RequestError::TooManyKeysCompared)
+                ) {
+                    return false;
+                }
+            }
+        }
+        summary(&after) == summary(self)
     }
 
     /// NOSPACE refuses what grows the state; CORRUPT refuses all that touches keys or leases (etcd's capped and
