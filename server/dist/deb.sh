@@ -111,6 +111,7 @@ manual detcd-util "look into snapshot files" command_line util | gzip -9n >"$man
 manual detcd-restore "make a new member of a snapshot file" "$binary" restore --help | gzip -9n >"$man/detcd-restore.1.gz"
 manual detcd-migrate "have a restored cluster follow the one in use" "$binary" migrate --help |
     gzip -9n >"$man/detcd-migrate.1.gz"
+manual detcd-verify "compare two clusters" "$binary" verify --help | gzip -9n >"$man/detcd-verify.1.gz"
 "$here/notices.sh" | gzip -9n >"$tree/usr/share/doc/detcd/third-party-notices.gz"
 # What an operator reads. Links among them hold.
 install -D -m 644 -t "$tree/usr/share/doc/detcd/docs" \

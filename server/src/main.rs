@@ -60,6 +60,9 @@ fn main() -> ExitCode {
     if arguments.next_if(|first| first == "migrate").is_some() {
         return migrate::run(arguments);
     }
+    if arguments.next_if(|first| first == "verify").is_some() {
+        return migrate::run_verify(arguments);
+    }
     // A variable that is not UTF-8 can be no flag's: its name would be unknown either way.
     let environment = std::env::vars_os()
         .filter_map(|(name, value)| Some((name.into_string().ok()?, value.to_string_lossy().into_owned())));

@@ -151,10 +151,11 @@ impl DataDir {
             return Ok(None);
         };
         let snap = self.list("member/snap").await?;
-        if snap.as_ref().is_some_and(|names| names.iter().any(|name| name == "db")) {
-            return Err(DataDirError::EtcdDirectory { dir: dir() });
-        }
+        // etcd creates `db` even if it then fails to start here, so `meta` decides whose directory this is.
         if !found.iter().any(|name| name == "meta") {
+            if snap.as_ref().is_some_and(|names| names.iter().any(|name| name == "db")) {
+                return Err(DataDirError::EtcdDirectory { dir: dir() });
+            }
             return Err(DataDirError::Incomplete { dir: dir(), missing: "member/meta" });
         }
         let path = self.dir.join("member/meta");

@@ -6,6 +6,7 @@
 use super::forward::Forward;
 use super::framed::Framed;
 use super::metrics::{Call, CallMetrics, MethodMetrics, counted};
+use super::standby::Standby;
 use bytes::Bytes;
 use detcd::grpc::Service;
 use detcd::pb;
@@ -21,8 +22,10 @@ use detcd::peer::grpc::{FRAME_BYTES_MAX, PeerService};
 use detcd::peer::pb::fallback_server::FallbackServer;
 use detcd::peer::pb::peer_server::PeerServer;
 use detcd::wire::EncodedTxn;
+use http::HeaderMap;
 use prometheus::Registry;
 use prost::Message;
+use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 use tonic::Status;
@@ -161,6 +164,7 @@ pub(crate) struct Services {
     message_bytes_max: usize,
     /// Of each service's methods, in the order of `methods`.
     metrics: Vec<Vec<Arc<MethodMetrics>>>,
+    standby: Option<Arc<Standby>>,
 }
 
 /// Who answers the methods that are not direct.
@@ -223,6 +227,7 @@ impl Services {
             .add_service(reflection().build_v1alpha().expect("our own descriptors are well formed"));
         Services {
             methods: CLIENT_METHODS,
+            standby: None,
             direct: Some(service),
             others: Others::Here(routes.routes().prepare()),
             message_bytes_max: request_bytes_max + OVERHEAD_BYTES,
@@ -238,6 +243,7 @@ impl Services {
     ) -> Services {
         Services {
             methods: CLIENT_METHODS,
+            standby: None,
             direct: None,
             others: Others::Cluster(cluster),
             message_bytes_max,
@@ -252,6 +258,7 @@ impl Services {
         routes.add_service(PeerServer::new(service).max_decoding_message_size(usize::MAX));
         Services {
             methods: PEER_METHODS,
+            standby: None,
             direct: None,
             others: Others::Here(routes.routes().prepare()),
             message_bytes_max: FRAME_BYTES_MAX,
@@ -270,6 +277,24 @@ impl Services {
         all.any(|((name, method), calls)| {
             method.kind() == "unary" && !["Lock", "Campaign"].contains(name) && calls.has_open_calls()
         })
+    }
+
+    pub(crate) fn with_standby(self, standby: Arc<Standby>) -> Services {
+        Services { standby: Some(standby), ..self }
+    }
+
+    /// Records the start of a call of `path`.
+    pub(crate) fn begin(
+        &self,
+        path: &str,
+        metadata: &HeaderMap,
+        remote: Option<SocketAddr>,
+    ) -> Result<(Method, Arc<Call>), Status> {
+        let Found { method, metrics } = self.find(path)?;
+        if let Some(standby) = &self.standby {
+            standby.note(path, metadata);
+        }
+        Ok((method, metrics.begin(metadata, remote)))
     }
 
     /// The largest message of a request.

@@ -55,6 +55,7 @@ fn every_method_that_is_described_is_listed_as_what_it_is_and_no_other() {
 fn what_is_not_built_is_named() {
     const METHODS: Methods = &[("a.B", &[("C", Unary), ("D", Streaming)])];
     let services = Services {
+        standby: None,
         methods: METHODS,
         direct: None,
         others: Others::Here(Routes::default()),

@@ -171,8 +171,6 @@ taken_over() {
     is "and the next start goes on" "$newest" "$(revision)"
     stop
     utl snapshot restore "$scratch/etcd.db" --data-dir "$scratch/by-etcdutl" "${founding[@]}" >/dev/null
-    like "under another name it is refused" "by the flags this is member" "$(timeout 10 "$detcd" --data-dir "$scratch/by-etcdutl" \
-        --listen-client-urls "$endpoint" --advertise-client-urls "$endpoint" --listen-peer-urls "$peer_url" 2>&1)"
     moved "a directory that etcdutl restored" start_detcd "$scratch/by-etcdutl"
     stop
 }

@@ -1,5 +1,8 @@
-//! A cluster that was restored from a backup follows the one that is still in use: `detcd migrate`. That it does so with a real
-//! etcd on either side is shown by `etcdutl/run.sh`.
+//! `detcd migrate` and `detcd verify` between two detcd clusters. `differential migrate` covers a real etcd on either side.
+
+mod large_revisions;
+mod standby;
+mod verification;
 
 use crate::processes::{Cluster, Process, detcd, eventually, output_of, put};
 use crate::restore::{backup, hash, restore, written};
@@ -21,14 +24,40 @@ async fn two_members() -> (Cluster, Cluster) {
     for n in 0..20 {
         member.kv().put(pb::PutRequest { lease: 7 * (n % 2), ..put(format!("old{n}"), "v") }).await.unwrap();
     }
-    let dir = tempfile::tempdir().unwrap();
-    let file = written(&dir, &backup(member).await);
-    let mut target = Cluster::of(1, &[]);
-    let said = restore(&file, &target.members[0], &[]);
-    assert!(said.status.success(), "{said:?}");
-    target.start_all();
-    target.members[0].ready().await;
+    let target = restored_from(member, 1, &[]).await;
     (source, target)
+}
+
+async fn restored_from(source: &Process, size: usize, flags: &[&str]) -> Cluster {
+    let dir = tempfile::tempdir().unwrap();
+    let file = written(&dir, &backup(source).await);
+    let mut target = Cluster::of(size, flags);
+    for member in &target.members {
+        let said = restore(&file, member, &[]);
+        assert!(said.status.success(), "{said:?}");
+    }
+    target.start_all();
+    for member in &target.members {
+        member.has_logged("ready to serve client requests").await;
+    }
+    target
+}
+
+/// Runs `detcd ctl` with arguments that are separated by spaces.
+fn ctl(member: &Process, line: &str) {
+    let said = crate::processes::output(
+        detcd().args(["ctl", "--endpoints", &member.client_url]).args(line.split(' ')),
+    );
+    assert!(said.status.success(), "{line}: {said:?}");
+}
+
+async fn grant(member: &Process, id: i64, ttl: i64) {
+    LeaseClient::new(member.channel()).lease_grant(pb::LeaseGrantRequest { id, ttl }).await.unwrap();
+}
+
+async fn assert_ends(command: Command, succeeds: bool, text: &str) {
+    let (is_good, told) = done(command).await;
+    assert!(is_good == succeeds && told.contains(text), "expected {text:?} in: {told}");
 }
 
 fn migrate(source: &Process, target: &Process, flags: &[&str]) -> Command {

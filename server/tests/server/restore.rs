@@ -181,6 +181,35 @@ async fn a_database_beside_a_log_needs_one_that_can_be_read() {
 }
 
 #[tokio::test]
+async fn snapshot_status_verifies_a_checksum_if_there_is_one() {
+    let (cluster, dir) = with_history().await;
+    let mut file = backup(&cluster.members[0]).await;
+    let status =
+        |bytes: &[u8]| output(detcd().args(["util", "snapshot", "status"]).arg(written(&dir, bytes)));
+    assert!(status(&file).status.success());
+    let value = memchr::memmem::find(&file, b"vvvv").unwrap();
+    file[value] = b'w';
+    let changed = status(&file);
+    assert!(
+        !changed.status.success() && String::from_utf8_lossy(&changed.stderr).contains("expected sha256"),
+        "{changed:?}"
+    );
+    assert!(status(&file[..file.len() - CHECKSUM_BYTES]).status.success());
+}
+
+#[tokio::test]
+async fn a_database_that_etcd_left_in_our_directory_is_ignored() {
+    let (mut cluster, _dir) = with_history().await;
+    let member = &mut cluster.members[0];
+    member.kill();
+    std::fs::write(member.data_dir.join("member/snap/db"), [0; 4096]).unwrap();
+    member.start();
+    member.ready().await;
+    member.has_logged("ignoring a file that etcd created").await;
+    assert_eq!(member.revision().await, 202);
+}
+
+#[tokio::test]
 async fn whoever_leaves_a_backup_leaves_nothing_behind() {
     let (cluster, _dir) = with_history().await;
     let member = &cluster.members[0];

@@ -45,10 +45,9 @@ pub(super) async fn serve(
     };
     let found = head::read(&parts).and_then(|mut head| {
         certificate_name.into_iter().for_each(|name| head.note_certificate(name));
-        let found = services.find(&head.path)?;
-        let call = found.metrics.begin(head.metadata.as_ref(), remote);
+        let (method, call) = services.begin(&head.path, head.metadata.as_ref(), remote)?;
         let encoding = head.encoding.clone()?;
-        Ok((head, found.method, call, encoding))
+        Ok((head, method, call, encoding))
     });
     let (head, method, call, encoding) = match found {
         Ok(found) => found,

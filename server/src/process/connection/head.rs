@@ -18,7 +18,14 @@ use tonic::metadata::MetadataMap;
 use detcd::grpc::CERTIFICATE_NAME;
 
 /// What services read of a caller's metadata.
-const METADATA_READ: [&str; 5] = ["hasleader", "client-api-version", "token", "authorization", "traceparent"];
+const METADATA_READ: [&str; 6] = [
+    crate::process::standby::MIGRATION,
+    "hasleader",
+    "client-api-version",
+    "token",
+    "authorization",
+    "traceparent",
+];
 /// HTTP/2 counts so much for each header besides its name and value (RFC 9113, 6.5.2).
 const HEADER_OVERHEAD_BYTES: usize = 32;
 

@@ -13,6 +13,7 @@ const HEAD: &str = "\
 Usage: detcd [flags]
        detcd restore FILE [flags]    a new member from a snapshot file: detcd restore --help
        detcd migrate --from --to     a restored cluster follows the one in use: detcd migrate --help
+       detcd verify --from --to      compare two clusters: detcd verify --help
        detcd ctl COMMAND             ask a cluster, as etcdctl does: detcd ctl help
        detcd util COMMAND            look into snapshot files, as etcdutl does: detcd util help
        detcd gateway start           pass connections on to a cluster: detcd gateway --help

@@ -21,6 +21,7 @@ pub(crate) use proxy::ProxyPages;
 
 use super::flags::Access;
 use super::metrics::{self, ServingMetrics};
+use super::standby::{self, Standby};
 use bytes::Bytes;
 use detcd::handle::MemberHandle;
 use http::HeaderValue;
@@ -72,6 +73,7 @@ pub(crate) struct Http {
     has_profiles: bool,
     /// For `--console`, which lives on the gateway.
     console: Option<Arc<Others>>,
+    standby: Option<Arc<Standby>>,
 }
 
 /// Which of a member's paths.
@@ -93,12 +95,16 @@ impl Http {
         metrics: Arc<ServingMetrics>,
         gateway: Option<Gateway>,
     ) -> Http {
-        Http { paths, access, member, metrics, gateway, has_profiles: false, console: None }
+        Http { paths, access, member, metrics, gateway, has_profiles: false, console: None, standby: None }
     }
 
     /// With profiles of the process, if so.
     pub(crate) fn with_profiles(self, has_profiles: bool) -> Http {
         Http { has_profiles, ..self }
+    }
+
+    pub(crate) fn with_standby(self, standby: Arc<Standby>) -> Http {
+        Http { standby: Some(standby), ..self }
     }
 
     /// With the console, which asks these, if so.
@@ -151,6 +157,9 @@ impl Http {
             && let Some(response) = console::answer(request, others, &self.member).await
         {
             return response;
+        }
+        if let Some(standby) = self.standby.as_ref().filter(|_| path == standby::PATH) {
+            return reply::text(200, standby.state().name());
         }
         match (self.paths, path) {
             (Paths::Clients | Paths::Peers, "/version") => releases::version(&self.member, request),

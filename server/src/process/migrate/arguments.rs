@@ -1,35 +1,58 @@
-//! What `detcd migrate` is told: two clusters, and when to end.
+//! The command lines of `detcd migrate` and `detcd verify`.
 
 use crate::process::flags::{KeyPair, TlsSettings};
 use crate::process::subcommand::{Word, Words};
 use detcd::url::Url;
 use std::path::PathBuf;
 
-/// Printed for `--help`.
-pub(super) const USAGE: &str = "\
+const MIGRATE_USAGE: &str = "\
 Usage: detcd migrate --from URL --to URL [flags]
 
-Brings a cluster that was restored from a backup up to date with the one that it was taken of, revision by revision, and
-keeps it so until Ctrl-C or SIGTERM; then it compares both and says whether clients can move. Either may be etcd or
-detcd. It can be stopped and started again at any time. Nothing else may write to the target meanwhile.
+Replays the source's revisions on a target that was restored from its backup, and follows it until Ctrl-C or SIGTERM.
+It then waits for the source to be idle and compares the clusters. Exit status 0 means that the target can replace the
+source now. Either cluster may be etcd or detcd. Nothing else may write to the target. An interrupted run can be repeated.
 
-  --from URL,URL                  client URLs of the cluster that clients use now
-  --to URL,URL                    client URLs of the cluster that they will use
-  --once                          end as soon as both are as far as the first was at the start
-  --dry-run                       say what there is to do, and change nothing
-  --from-user, --to-user NAME:PASSWORD
-                                  an administrator, where auth is on (or DETCD_FROM_USER, DETCD_TO_USER)
-  --from-cacert, --to-cacert FILE  certificates that sign the cluster's (default: those that the system trusts)
-  --from-cert, --to-cert FILE     the certificate to show, with its key:
-  --from-key, --to-key FILE
+  --once                          catch up, compare and exit without waiting for a signal
+  --wait                          wait for the target to start, so that none of its leases expires first
+  --dry-run                       check that the target fits the source, and change nothing
 ";
 
-/// See the module.
+const VERIFY_USAGE: &str = "\
+Usage: detcd verify --from URL --to URL [flags]
+
+Compares the revisions, keys, leases, users, roles and alarms of two idle clusters, and changes nothing. Exit status 0
+means that they are equal; otherwise it names the first difference. Either cluster may be etcd or detcd.
+
+";
+
+const CONNECTION_FLAGS: &str = "  \
+  --from URL,URL                  client URLs of the source, which clients use now
+  --to URL,URL                    client URLs of the target
+  --from-user, --to-user NAME:PASSWORD
+                                  a user with the root role, if auth is enabled (or DETCD_FROM_USER, DETCD_TO_USER)
+  --from-cacert, --to-cacert FILE  CA certificates of the cluster (default: the system's)
+  --from-cert, --to-cert FILE     client certificate
+  --from-key, --to-key FILE       its private key
+";
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Mode {
+    Follow,
+    Once,
+    DryRun,
+    Verify,
+}
+
+pub(super) fn usage(mode: Mode) -> String {
+    format!("{}{CONNECTION_FLAGS}", if mode == Mode::Verify { VERIFY_USAGE } else { MIGRATE_USAGE })
+}
+
 pub(super) struct Arguments {
     pub(super) from: ClusterSettings,
     pub(super) to: ClusterSettings,
-    pub(super) is_once: bool,
-    pub(super) is_dry_run: bool,
+    pub(super) mode: Mode,
+    /// `--wait`.
+    pub(super) waits: bool,
 }
 
 /// How to reach a cluster. It can hold a password: it is never shown.
@@ -51,22 +74,25 @@ struct Said {
     key: Option<PathBuf>,
 }
 
-/// Reads what follows `migrate`; `Ok(None)` where help is wanted. `variable` reads the environment.
+/// `command` is `Follow` for `migrate`, or `Verify`. Returns `Ok(None)` for `--help`. `variable` reads the environment.
 ///
 /// # Errors
 /// What is wrong with it, in a line or more.
 pub(super) fn read(
+    command: Mode,
     arguments: impl IntoIterator<Item = String>,
     variable: impl Fn(&str) -> Option<String>,
 ) -> Result<Option<Arguments>, String> {
-    let mut words = Words::new("detcd migrate", arguments);
+    let is_migrate = command != Mode::Verify;
+    let mut words = Words::new(if is_migrate { "detcd migrate" } else { "detcd verify" }, arguments);
+    let usage = usage(command);
     let mut from = Said { user: variable("DETCD_FROM_USER"), ..Said::default() };
     let mut to = Said { user: variable("DETCD_TO_USER"), ..Said::default() };
-    let (mut is_once, mut is_dry_run) = (false, false);
+    let (mut is_once, mut is_dry_run, mut waits) = (false, false, false);
     while let Some(word) = words.next() {
         let name = match word {
             Word::Flag(name) => name,
-            Word::Plain(word) => return Err(format!("{word:?} is no flag\n\n{USAGE}")),
+            Word::Plain(word) => return Err(format!("{word:?} is no flag\n\n{usage}")),
         };
         let (end, what) = match name.split_once('-').unwrap_or((&name, "urls")) {
             ("from", what) => (&mut from, what),
@@ -74,8 +100,9 @@ pub(super) fn read(
             _ => {
                 match name.as_str() {
                     "help" | "h" => return Ok(None),
-                    "once" => is_once = words.is_on()?,
-                    "dry-run" => is_dry_run = words.is_on()?,
+                    "wait" if is_migrate => waits = words.is_on()?,
+                    "once" if is_migrate => is_once = words.is_on()?,
+                    "dry-run" if is_migrate => is_dry_run = words.is_on()?,
                     _ => return Err(words.unknown()),
                 }
                 continue;
@@ -90,16 +117,21 @@ pub(super) fn read(
             _ => return Err(words.unknown()),
         }
     }
-    let (from, to) = (from.settings("from")?, to.settings("to")?);
+    let (from, to) = (from.settings("from", &usage)?, to.settings("to", &usage)?);
     if let Some(url) = from.urls.iter().find(|url| to.urls.contains(url)) {
         return Err(format!("--from and --to both name {url}"));
     }
-    Ok(Some(Arguments { from, to, is_once, is_dry_run }))
+    let mode = match (is_dry_run, is_once) {
+        (true, _) => Mode::DryRun,
+        (false, true) => Mode::Once,
+        (false, false) => command,
+    };
+    Ok(Some(Arguments { from, to, mode, waits }))
 }
 
 impl Said {
-    fn settings(self, end: &str) -> Result<ClusterSettings, String> {
-        let urls = self.urls.ok_or_else(|| format!("--{end} is missing\n\n{USAGE}"))?;
+    fn settings(self, end: &str, usage: &str) -> Result<ClusterSettings, String> {
+        let urls = self.urls.ok_or_else(|| format!("--{end} is missing\n\n{usage}"))?;
         let urls = urls.split(',').map(Url::parse).collect::<Result<Vec<Url>, _>>();
         let urls = urls.map_err(|problem| format!("--{end}: {problem}"))?;
         let user = self.user.map(|user| {
@@ -128,7 +160,7 @@ mod tests {
 
     fn given(line: &str) -> Result<Option<Arguments>, String> {
         let variable = |name: &str| (name == "DETCD_TO_USER").then(|| "root:pass:word".to_owned());
-        read(line.split_whitespace().map(str::to_owned), variable)
+        read(Mode::Follow, line.split_whitespace().map(str::to_owned), variable)
     }
 
     #[test]
@@ -140,7 +172,7 @@ mod tests {
         assert_eq!(arguments.to.user, Some(("root".to_owned(), "pass:word".to_owned())));
         assert_eq!(arguments.to.tls.trusted_ca, Some(PathBuf::from("ca")));
         assert!(arguments.from.tls.trusts_system && !arguments.to.tls.trusts_system);
-        assert!(arguments.is_once && !arguments.is_dry_run);
+        assert_eq!(arguments.mode, Mode::Once);
         assert!(given("--help").expect("a good line").is_none());
     }
 

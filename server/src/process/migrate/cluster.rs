@@ -1,9 +1,11 @@
-//! A cluster as a client of one of its members sees it: what a move asks of both.
+//! A connection to one member of a cluster, and the reads that several steps share.
 
 use super::arguments::ClusterSettings;
-use super::problem::{Of, Problem};
-use crate::process::client::{Calls, Token, reach};
+use super::error::{self, At, Error};
+use crate::process::client::{Token, reach};
 use crate::process::dial::{self, Pings};
+use crate::process::fetch::{HTTP1, fetch};
+use crate::process::standby;
 use crate::process::tls::Tls;
 use bytes::Bytes;
 use detcd::pb::auth_client::AuthClient;
@@ -12,119 +14,203 @@ use detcd::pb::lease_client::LeaseClient;
 use detcd::pb::maintenance_client::MaintenanceClient;
 use detcd::pb::watch_client::WatchClient;
 use detcd::pb::{
-    AuthStatusRequest, CompactionRequest, HashKvRequest, LeaseLeasesRequest, LeaseTimeToLiveRequest,
-    LeaseTimeToLiveResponse, RangeRequest,
+    LeaseLeasesRequest, LeaseTimeToLiveRequest, RangeRequest, RangeResponse, StatusRequest, StatusResponse,
 };
-use std::collections::BTreeSet;
+use detcd::url::Url;
+use detcd::wire::KeyValue;
+use futures_util::{StreamExt, TryStreamExt, stream};
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
+use tokio::time::timeout;
+use tonic::metadata::MetadataValue;
+use tonic::service::Interceptor;
+use tonic::service::interceptor::InterceptedService;
 use tonic::transport::Channel;
+use tonic::{Request, Status};
 
-/// How both say it.
-const COMPACTED: &str = "etcdserver: mvcc: required revision has been compacted";
+/// The least key. As a range end, it means "no end".
+pub(super) const ZERO: Bytes = Bytes::from_static(b"\0");
+/// Per member, including the TLS handshake.
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
+const CONCURRENT_READS: usize = 64;
 
-/// For one member, TLS included.
-const CONNECT_MAX: Duration = Duration::from_secs(10);
-
-/// See the module. Cheap to clone.
-#[derive(Clone)]
-pub(super) struct Cluster {
-    /// `the source` or `the target`, for messages.
-    pub(super) name: &'static str,
-    pub(super) kv: KvClient<Calls>,
-    pub(super) watch: WatchClient<Calls>,
-    pub(super) lease: LeaseClient<Calls>,
-    maintenance: MaintenanceClient<Calls>,
-    auth: AuthClient<Calls>,
+/// The members of a cluster and the credentials for them.
+pub(super) struct Endpoints {
+    name: &'static str,
+    settings: ClusterSettings,
+    tls: Arc<Tls>,
+    attempts: AtomicUsize,
 }
 
-/// What a member says of its keys at a revision.
-#[derive(Debug, PartialEq, Eq)]
-pub(super) struct Hash {
-    pub(super) hash: u32,
-    /// Only hashes of the same one can be compared.
-    pub(super) compacted: i64,
+impl Endpoints {
+    pub(super) fn new(name: &'static str, settings: ClusterSettings) -> Result<Endpoints, String> {
+        let tls = Arc::new(Tls::new(settings.tls.clone()).map_err(|error| format!("{name}: {error}"))?);
+        Ok(Endpoints { name, settings, tls, attempts: AtomicUsize::new(0) })
+    }
+
+    /// Each call starts with the next URL, because a member can accept connections while it is cut off from its cluster.
+    pub(super) async fn connect(&self) -> Result<Cluster, Error> {
+        let Endpoints { name, settings: ClusterSettings { urls, user, .. }, tls, attempts } = self;
+        let mut urls = urls.clone();
+        let first = attempts.fetch_add(1, Ordering::Relaxed) % urls.len();
+        urls.rotate_left(first);
+        let reached = reach(&urls, tls, Pings::default(), CONNECT_TIMEOUT).await;
+        let (url, channel) =
+            reached.map_err(|reasons| Error::Unreachable(format!("{name} cannot be reached: {reasons}")))?;
+        let mut token = Token::default();
+        if let Some((user, password)) = user {
+            let issued = dial::log_in(channel.clone(), user, password).await;
+            token = Token(Some(issued.map_err(|status| Error::of(name, &status))?));
+        }
+        Ok(Cluster { name, url, channel, metadata: Metadata { token, is_migration: true } })
+    }
+
+    /// The body of a successful HTTP GET.
+    pub(super) async fn get(&self, url: &Url, path: &str) -> Option<Bytes> {
+        let get = async {
+            let connection = dial::connect(url.clone(), Arc::clone(&self.tls), None, HTTP1).await.ok()?;
+            fetch(connection, url, path, 64 << 20).await.ok()
+        };
+        Some(timeout(CONNECT_TIMEOUT, get).await.ok()??.1)
+    }
+}
+
+#[derive(Clone)]
+pub(super) struct Metadata {
+    token: Token,
+    is_migration: bool,
+}
+
+impl Interceptor for Metadata {
+    fn call(&mut self, mut request: Request<()>) -> Result<Request<()>, Status> {
+        // Without it, a watch on a member that lost its leader would stall silently.
+        request.metadata_mut().insert("hasleader", MetadataValue::from_static("true"));
+        if self.is_migration {
+            request.metadata_mut().insert(standby::MIGRATION, MetadataValue::from_static("true"));
+        }
+        self.token.call(request)
+    }
+}
+
+type Calls = InterceptedService<Channel, Metadata>;
+
+#[derive(Clone)]
+pub(super) struct Cluster {
+    /// `error::SOURCE` or `error::TARGET`.
+    pub(super) name: &'static str,
+    pub(super) url: Url,
+    channel: Channel,
+    metadata: Metadata,
 }
 
 impl Cluster {
-    /// Connects to the first of its members that can be reached, and logs in.
-    pub(super) async fn connect(name: &'static str, settings: &ClusterSettings) -> Result<Cluster, Problem> {
-        let tls =
-            Tls::new(settings.tls.clone()).map_err(|error| Problem::Lasting(format!("{name}: {error}")))?;
-        match reach(&settings.urls, &Arc::new(tls), Pings::default(), CONNECT_MAX).await {
-            Ok((_, channel)) => Cluster::log_in(name, settings, channel).await,
-            Err(reasons) => Err(Problem::unreachable(name, &reasons)),
+    /// The same connection, with calls that end a restored cluster's standby.
+    pub(super) fn ending_standby(&self) -> Cluster {
+        Cluster { metadata: Metadata { is_migration: false, ..self.metadata.clone() }, ..self.clone() }
+    }
+
+    fn calls(&self) -> Calls {
+        Calls::new(self.channel.clone(), self.metadata.clone())
+    }
+
+    pub(super) fn kv(&self) -> KvClient<Calls> {
+        KvClient::new(self.calls()).max_decoding_message_size(usize::MAX)
+    }
+
+    pub(super) fn watch(&self) -> WatchClient<Calls> {
+        WatchClient::new(self.calls()).max_decoding_message_size(usize::MAX)
+    }
+
+    pub(super) fn lease(&self) -> LeaseClient<Calls> {
+        LeaseClient::new(self.calls()).max_decoding_message_size(usize::MAX)
+    }
+
+    pub(super) fn auth(&self) -> AuthClient<Calls> {
+        AuthClient::new(self.calls()).max_decoding_message_size(usize::MAX)
+    }
+
+    pub(super) fn maintenance(&self) -> MaintenanceClient<Calls> {
+        MaintenanceClient::new(self.calls())
+    }
+
+    pub(super) async fn status(&self) -> Result<StatusResponse, Error> {
+        self.maintenance().status(StatusRequest {}).await.at(self.name)
+    }
+
+    async fn count_at(
+        &self,
+        revision: i64,
+        key: Bytes,
+        range_end: Bytes,
+    ) -> Result<tonic::Response<RangeResponse>, Status> {
+        self.kv()
+            .range(RangeRequest { key, range_end, revision, count_only: true, ..RangeRequest::default() })
+            .await
+    }
+
+    /// The current revision. The read is linearizable, so later local reads at this member are at least as recent.
+    pub(super) async fn revision(&self) -> Result<i64, Error> {
+        Ok(self.count_at(0, ZERO, Bytes::new()).await.at(self.name)?.header.unwrap_or_default().revision)
+    }
+
+    pub(super) async fn count(&self, key: Bytes, range_end: Bytes) -> Result<i64, Error> {
+        Ok(self.count_at(0, key, range_end).await.at(self.name)?.count)
+    }
+
+    pub(super) async fn get(&self, key: &[u8]) -> Result<Option<KeyValue>, Error> {
+        let request = RangeRequest { key: Bytes::copy_from_slice(key), ..RangeRequest::default() };
+        Ok(self.kv().range(request).await.at(self.name)?.kvs.pop())
+    }
+
+    /// The oldest revision from `low` on that is not compacted. Only `HashKV` reports it directly, and that reads all data.
+    pub(super) async fn oldest_revision(&self, mut low: i64) -> Result<i64, Error> {
+        let is_compacted = async |revision| match self.count_at(revision, ZERO, Bytes::new()).await {
+            Err(status) if error::is_compacted(&status) => Ok(true),
+            response => response.at(self.name).map(|_| false),
+        };
+        if !is_compacted(low).await? {
+            return Ok(low);
         }
-    }
-
-    async fn log_in(
-        name: &'static str,
-        settings: &ClusterSettings,
-        channel: Channel,
-    ) -> Result<Cluster, Problem> {
-        let mut token = Token::default();
-        if let Some((user, password)) = &settings.user {
-            token = Token(Some(dial::log_in(channel.clone(), user, password).await.of(name)?));
+        let mut high = self.revision().await?;
+        while high - low > 1 {
+            let middle = low.midpoint(high);
+            *(if is_compacted(middle).await? { &mut low } else { &mut high }) = middle;
         }
-        let calls = Calls::new(channel, token);
-        Ok(Cluster {
-            name,
-            // Values and revisions are as large as their clients made them.
-            kv: KvClient::new(calls.clone()).max_decoding_message_size(usize::MAX),
-            watch: WatchClient::new(calls.clone()).max_decoding_message_size(usize::MAX),
-            lease: LeaseClient::new(calls.clone()).max_decoding_message_size(usize::MAX),
-            maintenance: MaintenanceClient::new(calls.clone()),
-            auth: AuthClient::new(calls),
-        })
+        Ok(high)
     }
 
-    /// The newest revision, and how many keys there are.
-    pub(super) async fn revision(&mut self) -> Result<(i64, i64), Problem> {
-        self.count(Bytes::from_static(b"\0"), Bytes::from_static(b"\0")).await
+    pub(super) async fn lease_ids(&self) -> Result<BTreeSet<i64>, Error> {
+        let response = self.lease().lease_leases(LeaseLeasesRequest {}).await.at(self.name)?;
+        Ok(response.leases.into_iter().map(|lease| lease.id).collect())
     }
 
-    /// Likewise of the keys in a range.
-    pub(super) async fn count(&mut self, key: Bytes, range_end: Bytes) -> Result<(i64, i64), Problem> {
-        let request = RangeRequest { key, range_end, count_only: true, ..RangeRequest::default() };
-        let answer = self.kv.range(request).await.of(self.name)?.into_inner();
-        Ok((answer.header.unwrap_or_default().revision, answer.count))
+    /// The granted TTL of each of these leases that exists.
+    pub(super) async fn granted_ttls(
+        &self,
+        ids: impl IntoIterator<Item = i64>,
+    ) -> Result<BTreeMap<i64, i64>, Error> {
+        let lookups = stream::iter(ids).map(async |id| {
+            let response = self.lease().lease_time_to_live(LeaseTimeToLiveRequest { id, keys: false }).await;
+            Ok::<_, Error>((id, response.at(self.name)?.granted_ttl))
+        });
+        let mut ttls: BTreeMap<i64, i64> = lookups.buffer_unordered(CONCURRENT_READS).try_collect().await?;
+        ttls.retain(|_, ttl_secs| *ttl_secs > 0);
+        Ok(ttls)
     }
 
-    /// The lease of a key; 0 without one.
-    pub(super) async fn lease_of(&mut self, key: Bytes) -> Result<i64, Problem> {
-        let answer = self.kv.range(RangeRequest { key, ..RangeRequest::default() }).await.of(self.name)?;
-        Ok(answer.into_inner().kvs.first().map_or(0, detcd::wire::KeyValue::lease))
+    pub(super) async fn attached_keys(&self, id: i64) -> Result<Vec<Bytes>, Error> {
+        Ok(self
+            .lease()
+            .lease_time_to_live(LeaseTimeToLiveRequest { id, keys: true })
+            .await
+            .at(self.name)?
+            .keys)
     }
+}
 
-    /// `None` where the revision is compacted.
-    pub(super) async fn hash(&mut self, revision: i64) -> Result<Option<Hash>, Problem> {
-        match self.maintenance.hash_kv(HashKvRequest { revision }).await {
-            Err(status) if status.message() == COMPACTED => Ok(None),
-            answer => {
-                let answer = answer.of(self.name)?.into_inner();
-                Ok(Some(Hash { hash: answer.hash, compacted: answer.compact_revision }))
-            }
-        }
-    }
-
-    pub(super) async fn compact(&mut self, revision: i64) -> Result<(), Problem> {
-        let request = CompactionRequest { revision, physical: false };
-        self.kv.compact(request).await.of(self.name).map(drop)
-    }
-
-    /// Counts the changes of users, roles and permissions.
-    pub(super) async fn auth_revision(&mut self) -> Result<u64, Problem> {
-        Ok(self.auth.auth_status(AuthStatusRequest {}).await.of(self.name)?.into_inner().auth_revision)
-    }
-
-    pub(super) async fn leases(&mut self) -> Result<BTreeSet<i64>, Problem> {
-        let answer = self.lease.lease_leases(LeaseLeasesRequest {}).await.of(self.name)?.into_inner();
-        Ok(answer.leases.into_iter().map(|lease| lease.id).collect())
-    }
-
-    /// With its keys. One that is not there has a TTL of -1.
-    pub(super) async fn lease(&mut self, id: i64) -> Result<LeaseTimeToLiveResponse, Problem> {
-        let request = LeaseTimeToLiveRequest { id, keys: true };
-        Ok(self.lease.lease_time_to_live(request).await.of(self.name)?.into_inner())
-    }
+/// The least key above this one.
+pub(super) fn successor(key: &[u8]) -> Bytes {
+    [key, b"\0"].concat().into()
 }

@@ -1,83 +1,119 @@
-//! The source's history as it comes: revision by revision, each whole.
+//! The source's history as a sequence of complete revisions.
 
-use super::cluster::Cluster;
-use super::problem::{Of, Problem};
-use bytes::Bytes;
+use super::cluster::{Cluster, ZERO};
+use super::error::{self, At, Error, SOURCE, START_OVER};
 use detcd::pb::watch_request::RequestUnion;
 use detcd::pb::{WatchCreateRequest, WatchRequest, WatchResponse};
-use detcd::wire::DecodedEvent;
-use std::collections::VecDeque;
-use tokio::sync::mpsc;
-use tokio_stream::wrappers::ReceiverStream;
+use detcd::wire::KeyValue;
+use futures_util::{FutureExt, StreamExt, stream};
 use tonic::Streaming;
 
-/// What one request changed.
-#[derive(Debug, PartialEq)]
+/// A batch takes no further response once it has this many events or bytes.
+const BATCH_EVENTS: usize = 1024;
+const BATCH_BYTES: usize = 16 << 20;
+
 pub(super) struct Revision {
     pub(super) number: i64,
-    /// In the order in which it changed them.
-    pub(super) events: Vec<DecodedEvent>,
+    /// In the order in which they were made. Never empty.
+    pub(super) changes: Vec<Change>,
 }
 
-/// See the module.
+pub(super) struct Change {
+    pub(super) is_delete: bool,
+    pub(super) kv: KeyValue,
+}
+
+impl Change {
+    pub(super) fn key(&self) -> &[u8] {
+        self.kv.key()
+    }
+
+    pub(super) fn bytes(&self) -> usize {
+        self.key().len() + self.kv.value().len()
+    }
+}
+
 pub(super) struct Feed {
-    cluster: &'static str,
     responses: Streaming<WatchResponse>,
-    /// The stream ends with it.
-    _requests: mpsc::Sender<WatchRequest>,
-    waiting: VecDeque<Revision>,
-    /// The newest revision that the source has told of.
+    received: Vec<Revision>,
+    /// Whether the next response may continue the last revision.
+    is_fragment: bool,
+    last: i64,
+    /// The newest revision that the source has reported.
     pub(super) newest: i64,
 }
 
 impl Feed {
-    /// All changes from a revision on.
-    pub(super) async fn open(source: &mut Cluster, start_revision: i64) -> Result<Feed, Problem> {
-        let (requests, to_send) = mpsc::channel(1);
+    pub(super) async fn after(source: &Cluster, last: i64) -> Result<Feed, Error> {
+        // Unfragmented, etcd sends up to 1,000 revisions in one message, which can exceed gRPC's limit.
         let create = WatchCreateRequest {
-            key: Bytes::from_static(b"\0"),
-            range_end: Bytes::from_static(b"\0"),
-            start_revision,
-            ..WatchCreateRequest::default()
+            key: ZERO,
+            range_end: ZERO,
+            start_revision: last + 1,
+            fragment: true,
+            ..Default::default()
         };
         let create = WatchRequest { request_union: Some(RequestUnion::CreateRequest(create)) };
-        requests.try_send(create).expect("there is room for one");
-        let responses = source.watch.watch(ReceiverStream::new(to_send)).await.of(source.name)?.into_inner();
-        Ok(Feed { cluster: source.name, responses, _requests: requests, waiting: VecDeque::new(), newest: 0 })
+        let responses =
+            source.watch().watch(stream::iter([create]).chain(stream::pending())).await.at(SOURCE)?;
+        Ok(Feed { responses, received: Vec::new(), is_fragment: false, last, newest: last })
     }
 
-    /// The next one. Whoever gives up waiting loses nothing.
-    pub(super) async fn next(&mut self) -> Result<Revision, Problem> {
-        loop {
-            if let Some(revision) = self.waiting.pop_front() {
-                return Ok(revision);
-            }
-            let response = self.responses.message().await.of(self.cluster)?;
-            let response = response.ok_or_else(|| Problem::ended(self.cluster))?;
-            if response.compact_revision > 0 {
-                return Err(Problem::Lasting(format!(
-                    "{} has compacted up to revision {}, and what was before it is missing here: begin again with a new backup",
-                    self.cluster, response.compact_revision
-                )));
-            }
-            if response.canceled {
-                return Err(Problem::Lasting(format!("{}: {}", self.cluster, response.cancel_reason)));
-            }
-            self.newest = self.newest.max(response.header.unwrap_or_default().revision);
-            self.waiting = by_revision(response.events.iter().map(detcd::wire::Event::decoded));
+    /// Waits for a revision and returns it with those that have arrived behind it. Cancel safe.
+    pub(super) async fn next_batch(&mut self) -> Result<Vec<Revision>, Error> {
+        while self.complete() == 0 {
+            self.receive().await?;
         }
+        while !self.is_full() && self.receive().now_or_never().transpose()?.is_some() {}
+        let complete = self.complete();
+        Ok(self.received.drain(..complete).collect())
+    }
+
+    fn complete(&self) -> usize {
+        self.received.len().saturating_sub(usize::from(self.is_fragment))
+    }
+
+    fn is_full(&self) -> bool {
+        let changes = || self.received.iter().flat_map(|revision| &revision.changes);
+        changes().count() >= BATCH_EVENTS || changes().map(Change::bytes).sum::<usize>() >= BATCH_BYTES
+    }
+
+    async fn receive(&mut self) -> Result<(), Error> {
+        let response = self.responses.message().await.map_err(|status| Error::of(SOURCE, &status))?;
+        let response = response.ok_or_else(|| Error::stream_closed(SOURCE))?;
+        if response.compact_revision > 0 {
+            return Err(compacted(response.compact_revision));
+        }
+        if response.canceled {
+            let text = format!("the source canceled the watch: {}", response.cancel_reason);
+            return Err(if error::is_stale_token(&text) {
+                Error::transient(text)
+            } else {
+                Error::Fatal(text)
+            });
+        }
+        self.newest = self.newest.max(response.header.unwrap_or_default().revision);
+        self.is_fragment = response.fragment;
+        for event in response.events.iter().map(detcd::wire::Event::decoded) {
+            let change = Change { is_delete: event.kind == 1, kv: event.kv.unwrap_or_default() };
+            let (number, expected) = (change.kv.mod_revision(), self.last + 1);
+            match self.received.last_mut() {
+                Some(revision) if revision.number == number => revision.changes.push(change),
+                _ if number == expected => self.received.push(Revision { number, changes: vec![change] }),
+                _ => {
+                    return Err(Error::Fatal(format!(
+                        "the source sent revision {number} instead of {expected}; {START_OVER}"
+                    )));
+                }
+            }
+            self.last = number;
+        }
+        Ok(())
     }
 }
 
-/// A response has revisions whole: a watcher has to ask for fragments.
-fn by_revision(events: impl Iterator<Item = DecodedEvent>) -> VecDeque<Revision> {
-    let mut revisions: VecDeque<Revision> = VecDeque::new();
-    for event in events {
-        let number = event.kv.as_ref().map_or(0, detcd::wire::KeyValue::mod_revision);
-        match revisions.back_mut().filter(|last| last.number == number) {
-            Some(last) => last.events.push(event),
-            None => revisions.push_back(Revision { number, events: vec![event] }),
-        }
-    }
-    revisions
+pub(super) fn compacted(revision: i64) -> Error {
+    Error::Fatal(format!(
+        "the source has compacted up to revision {revision}, which the target has not reached; {START_OVER}"
+    ))
 }

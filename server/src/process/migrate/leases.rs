@@ -1,107 +1,118 @@
-//! Leases of the target: the same as the source's, with the same ids, and none of them ends by itself.
+//! Gives the target the source's leases, with the same IDs and TTLs.
 //!
-//! What ends a lease at the source is the end of its keys there, and those deletions come with the history. So the target's are
-//! renewed for as long as this runs. When clients have moved they have their full TTL again, as after a change of leader.
+//! A watch shows neither grants nor revocations, and an ID can be granted again with another TTL. A lease can be replaced only
+//! while it has no keys, so its TTL is looked up whenever a key may be its first.
 
 use super::cluster::Cluster;
-use super::problem::{Of, Problem};
-use detcd::pb::{LeaseGrantRequest, LeaseKeepAliveRequest, LeaseRevokeRequest};
+use super::error::{Error, TARGET};
+use super::feed::Revision;
+use detcd::pb::{LeaseGrantRequest, LeaseRevokeRequest};
 use std::collections::{BTreeMap, BTreeSet};
-use std::time::Duration;
 use tokio::sync::mpsc;
-use tokio::time::{Instant, sleep};
-use tokio_stream::wrappers::ReceiverStream;
+use tonic::Code;
 
-/// Of a lease that the source does not have any more: its keys will be deleted, but come first.
-const TTL_OF_ENDED_SECS: i64 = 60;
-/// Between two looks at which leases there are. The shortest TTL is two seconds.
-const LOOK_AGAIN: Duration = Duration::from_millis(500);
-/// Renewals that are sent before the first answer is waited for.
-const RENEWED_AT_ONCE: usize = 256;
+/// For a lease that has already ended at the source. Its keys are still put before they are deleted.
+const PLACEHOLDER_TTL_SECS: i64 = 60;
 
-/// Which leases the target has.
-pub(super) struct Leases(BTreeSet<i64>);
+pub(super) struct Leases {
+    source: Cluster,
+    target: Cluster,
+    /// The granted TTLs at the target.
+    ttls: BTreeMap<i64, i64>,
+    /// One attached key for each lease in `checked`. The lease cannot end without a change to that key.
+    witnesses: BTreeMap<Vec<u8>, i64>,
+    checked: BTreeSet<i64>,
+    /// Tells `renewal` that a lease has a new TTL.
+    granted: mpsc::UnboundedSender<i64>,
+}
 
 impl Leases {
-    pub(super) async fn of(target: &mut Cluster) -> Result<Leases, Problem> {
-        Ok(Leases(target.leases().await?))
+    pub(super) async fn load(
+        source: Cluster,
+        target: Cluster,
+        granted: mpsc::UnboundedSender<i64>,
+    ) -> Result<Leases, Error> {
+        let ttls = target.granted_ttls(target.lease_ids().await?).await?;
+        Ok(Leases { source, target, ttls, witnesses: BTreeMap::new(), checked: BTreeSet::new(), granted })
     }
 
-    pub(super) fn count(&self) -> usize {
-        self.0.len()
+    pub(super) fn exists(&self, id: i64) -> bool {
+        self.ttls.contains_key(&id)
     }
 
-    /// A key is going to be attached to it.
-    pub(super) async fn need(
-        &mut self,
-        id: i64,
-        source: &mut Cluster,
-        target: &mut Cluster,
-    ) -> Result<(), Problem> {
-        if self.0.contains(&id) {
+    pub(super) fn forget(&mut self, id: i64) {
+        self.ttls.remove(&id);
+    }
+
+    /// The leases, with TTLs, to `ensure` before this revision. Call it once for each revision, in order.
+    pub(super) async fn needed_by(&mut self, revision: &Revision) -> Result<Vec<(i64, i64)>, Error> {
+        let mut unchecked = BTreeSet::new();
+        for change in &revision.changes {
+            let id = change.kv.lease();
+            if let Some(previous) = self.witnesses.get(change.key()).filter(|previous| **previous != id) {
+                self.checked.remove(previous);
+                self.witnesses.remove(change.key());
+            }
+            if id != 0 && self.checked.insert(id) {
+                self.witnesses.insert(change.key().to_vec(), id);
+                unchecked.insert(id);
+            }
+        }
+        let wanted = self.source.granted_ttls(unchecked.iter().copied()).await?;
+        let needed = unchecked.into_iter().filter_map(|id| {
+            let present = self.ttls.get(&id);
+            let ttl_secs = *wanted.get(&id).or(present).unwrap_or(&PLACEHOLDER_TTL_SECS);
+            (present != Some(&ttl_secs)).then_some((id, ttl_secs))
+        });
+        Ok(needed.collect())
+    }
+
+    /// Grants the lease, or replaces it if it has no keys. No put may be in flight for an existing one.
+    pub(super) async fn ensure(&mut self, id: i64, ttl_secs: i64) -> Result<(), Error> {
+        if self.exists(id) && !self.revoke_if_unused(id).await? {
             return Ok(());
         }
-        let ttl = source.lease(id).await?.granted_ttl;
-        let ttl = if ttl > 0 { ttl } else { TTL_OF_ENDED_SECS };
-        target.lease.lease_grant(LeaseGrantRequest { id, ttl }).await.of(target.name)?;
-        self.0.insert(id);
+        let response = self.target.lease().lease_grant(LeaseGrantRequest { id, ttl: ttl_secs }).await;
+        _ = self.granted.send(id);
+        let granted_secs = match response {
+            Ok(response) => response.into_inner().ttl,
+            Err(status) if status.message().ends_with("lease already exists") => {
+                return Err(Error::transient(format!("lease {id:016x} appeared at the target")));
+            }
+            Err(status) => return Err(Error::of(TARGET, &status)),
+        };
+        self.ttls.insert(id, granted_secs);
         Ok(())
     }
 
-    pub(super) fn revoked(&mut self, id: i64) {
-        self.0.remove(&id);
+    async fn revoke_if_unused(&mut self, id: i64) -> Result<bool, Error> {
+        if !self.target.attached_keys(id).await?.is_empty() {
+            return Ok(false);
+        }
+        match self.target.lease().lease_revoke(LeaseRevokeRequest { id }).await {
+            Err(status) if status.code() != Code::NotFound => return Err(Error::of_write(TARGET, &status)),
+            _ => self.forget(id),
+        }
+        Ok(true)
     }
 
-    /// Grants what is missing, and revokes what the source does not have any more. Those that still have keys stay until
-    /// their deletion has come.
-    pub(super) async fn sync(&mut self, source: &mut Cluster, target: &mut Cluster) -> Result<(), Problem> {
-        let theirs = source.leases().await?;
-        for id in &theirs {
-            self.need(*id, source, target).await?;
-        }
-        let gone: Vec<i64> = self.0.difference(&theirs).copied().collect();
-        for id in gone {
-            if target.lease(id).await?.keys.is_empty() {
-                // Another try may find it gone.
-                drop(target.lease.lease_revoke(LeaseRevokeRequest { id }).await);
-                self.revoked(id);
+    /// Grants the missing leases and revokes the ended ones that have no keys. With `rereads_ttls`, it also finds IDs that
+    /// were granted again, at the cost of a request per lease. No put may be in flight.
+    pub(super) async fn sync(&mut self, rereads_ttls: bool) -> Result<(), Error> {
+        let (wanted, present) = tokio::try_join!(self.source.lease_ids(), self.target.lease_ids())?;
+        self.ttls.retain(|id, _| !rereads_ttls && present.contains(id));
+        let unknown = present.iter().copied().filter(|id| !self.exists(*id));
+        let found = self.target.granted_ttls(unknown).await?;
+        self.ttls.extend(found);
+        let unknown = wanted.iter().copied().filter(|id| rereads_ttls || !self.exists(*id));
+        for (id, ttl_secs) in self.source.granted_ttls(unknown).await? {
+            if self.ttls.get(&id) != Some(&ttl_secs) {
+                self.ensure(id, ttl_secs).await?;
             }
+        }
+        for id in present.difference(&wanted) {
+            self.revoke_if_unused(*id).await?;
         }
         Ok(())
-    }
-}
-
-/// Renews all leases of the target, for as long as it is polled.
-pub(super) async fn renew(mut target: Cluster) -> Problem {
-    match renew_until_it_fails(&mut target).await {
-        Ok(never) => match never {},
-        Err(problem) => problem,
-    }
-}
-
-async fn renew_until_it_fails(target: &mut Cluster) -> Result<std::convert::Infallible, Problem> {
-    let (requests, to_send) = mpsc::channel(RENEWED_AT_ONCE);
-    let stream = target.lease.lease_keep_alive(ReceiverStream::new(to_send)).await.of(target.name)?;
-    let mut answers = stream.into_inner();
-    // By lease, when it is next renewed.
-    let mut due: BTreeMap<i64, Instant> = BTreeMap::new();
-    loop {
-        let there = target.leases().await?;
-        due.retain(|id, _| there.contains(id));
-        let now = Instant::now();
-        let to_renew: Vec<i64> =
-            there.into_iter().filter(|id| due.get(id).is_none_or(|due| *due <= now)).collect();
-        for some in to_renew.chunks(RENEWED_AT_ONCE) {
-            for id in some {
-                let sent = requests.send(LeaseKeepAliveRequest { id: *id }).await;
-                sent.map_err(|_| Problem::ended(target.name))?;
-            }
-            for _ in some {
-                let answer = answers.message().await.of(target.name)?;
-                let answer = answer.ok_or_else(|| Problem::ended(target.name))?;
-                due.insert(answer.id, now + Duration::from_secs(answer.ttl.unsigned_abs()) / 3);
-            }
-        }
-        sleep(LOOK_AGAIN).await;
     }
 }

@@ -1,208 +1,165 @@
-//! `detcd migrate`: a cluster that was restored from a backup catches up with the one that the backup is of, and follows it
-//! until clients have moved.
+//! `detcd migrate` and `detcd verify`. Both are ordinary clients, so either cluster may be etcd or detcd.
 //!
-//! Both are asked as any client asks, so either may be etcd or detcd. The source's history comes by one watch (`feed`); each of
-//! its revisions becomes one of the target's (`replay`); leases are kept alive there (`leases`); and at the end both are held
-//! against each other (`compare`). Nothing is kept between two runs: the target's revision says how far it is.
+//! A cluster restored from a backup (the target) follows the cluster that the backup came from (the source). `feed` watches the
+//! source, `replay` repeats each revision at the target, `leases` and `renewal` keep the target's leases equal and alive, and
+//! `verify` decides whether the target can replace the source. No state is kept between runs: the target's revision is the cursor.
 
 mod arguments;
 mod cluster;
-mod compare;
+mod encode;
+mod error;
 mod feed;
+mod follow;
 mod leases;
-mod problem;
+mod preflight;
 mod progress;
+mod renewal;
 mod replay;
+mod verify;
 
 use super::signals::asked_to_stop;
 use super::subcommand;
-use arguments::Arguments;
-use cluster::Cluster;
-use compare::{Comparison, compare};
-use feed::Feed;
-use problem::Problem;
+use arguments::{Arguments, Mode};
+use cluster::Endpoints;
+use error::Error;
+use follow::Follower;
 use progress::Progress;
-use replay::Replay;
 use std::future::pending;
 use std::process::ExitCode;
+use std::sync::Arc;
 use std::time::Duration;
-use tokio::sync::watch;
-use tokio::time::{MissedTickBehavior, interval, sleep};
+use tokio::sync::{mpsc, watch};
+use tokio::time::sleep;
+use verify::Verifier;
 
-/// Between two looks at which leases the source has.
-const SYNC_LEASES: Duration = Duration::from_secs(5);
+/// Until the first check has passed, a lasting failure is more likely a wrong flag than an outage.
+const FIRST_ATTEMPTS_MAX: u32 = 10;
+/// Between two connection attempts with `--wait`. The shortest lease lasts two seconds.
+const WAIT_INTERVAL: Duration = Duration::from_millis(200);
 
-/// Runs it with what follows the word `migrate`.
+/// Runs `detcd migrate` with the arguments after its name.
 pub(crate) fn run(arguments: impl IntoIterator<Item = String>) -> ExitCode {
-    let arguments = arguments::read(arguments, |name| std::env::var(name).ok());
-    subcommand::run("detcd migrate", arguments::USAGE, arguments, |arguments| {
-        let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
-        runtime.map_err(|error| error.to_string())?.block_on(migrate(&arguments))
+    let arguments = arguments::read(Mode::Follow, arguments, |name| std::env::var(name).ok());
+    subcommand::run("detcd migrate", &arguments::usage(Mode::Follow), arguments, execute)
+}
+
+/// Runs `detcd verify` with the arguments after its name.
+pub(crate) fn run_verify(arguments: impl IntoIterator<Item = String>) -> ExitCode {
+    let arguments = arguments::read(Mode::Verify, arguments, |name| std::env::var(name).ok());
+    subcommand::run("detcd verify", &arguments::usage(Mode::Verify), arguments, execute)
+}
+
+fn execute(Arguments { from, to, mode, waits }: Arguments) -> Result<String, String> {
+    let (source, target) = (Endpoints::new(error::SOURCE, from)?, Endpoints::new(error::TARGET, to)?);
+    // Leases are renewed on a worker, so decoding a large response on this thread cannot delay them.
+    let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(1).enable_all().build();
+    runtime.map_err(|error| format!("failed to start the runtime: {error}"))?.block_on(async {
+        let ((finish, is_finishing), (granted, grants)) = (watch::channel(mode == Mode::Once), mpsc::unbounded_channel());
+        let (target, progress) = (Arc::new(target), Progress::new());
+        let mut run = Run { source, target, mode, waits, progress, is_finishing, granted, has_passed_preflight: false };
+        if matches!(mode, Mode::DryRun | Mode::Verify) {
+            return run.with_retries().await;
+        }
+        let renewal = tokio::spawn(renewal::run(Arc::clone(&run.target), grants));
+        tokio::select! {
+            biased;
+            () = second_signal(finish) => Err("interrupted before the clusters were equal; run it again to continue".to_owned()),
+            result = run.with_retries() => result,
+            failure = renewal => Err(failure.expect("the renewal task does not panic")),
+        }
     })
 }
 
-/// How many signals have asked for an end: the first for one in order, another one for one at once.
-type Stop = watch::Receiver<u32>;
-
-fn count_signals() -> Stop {
-    let (signals, stop) = watch::channel(0);
-    tokio::spawn(async move {
-        while asked_to_stop().await.is_ok() {
-            signals.send_modify(|count| *count += 1);
+/// The first signal starts the cutover, and the second one aborts it.
+async fn second_signal(finish: watch::Sender<bool>) {
+    if asked_to_stop().await.is_ok() {
+        finish.send_replace(true);
+        Progress::new().say("finishing as soon as both are equal; press Ctrl-C again to end at once");
+        if asked_to_stop().await.is_ok() {
+            return;
         }
-    });
-    stop
-}
-
-async fn asked(stop: &mut Stop, times: u32) {
-    if stop.wait_for(|count| *count >= times).await.is_err() {
-        // No signal can be heard, which is said when it is asked for.
-        pending::<()>().await;
     }
+    pending().await
 }
 
-/// Until both are equal may take a while, so whoever asks for an end is told how there is one at once.
-async fn asked_twice(mut stop: Stop) {
-    asked(&mut stop, 1).await;
-    Progress::new().say("ending as soon as both are equal; press Ctrl-C again to end at once");
-    asked(&mut stop, 2).await;
+struct Run {
+    source: Endpoints,
+    target: Arc<Endpoints>,
+    mode: Mode,
+    waits: bool,
+    progress: Progress,
+    is_finishing: watch::Receiver<bool>,
+    granted: mpsc::UnboundedSender<i64>,
+    has_passed_preflight: bool,
 }
 
-async fn migrate(arguments: &Arguments) -> Result<String, String> {
-    let stop = count_signals();
-    let at_once = stop.clone();
-    tokio::select! {
-        biased;
-        ended = follow_again_and_again(arguments, stop) => ended,
-        () = asked_twice(at_once) => Err("stopped before both were equal; it can go on from there".to_owned()),
-    }
-}
-
-async fn follow_again_and_again(arguments: &Arguments, mut stop: Stop) -> Result<String, String> {
-    let mut progress = Progress::new();
-    // What fails before anything was moved is most likely a wrong flag.
-    let mut has_begun = false;
-    loop {
-        match follow(arguments, &mut stop, &mut has_begun, &mut progress).await {
-            Ok(told) => return Ok(told),
-            Err(Problem::Passing(text, wait)) if has_begun => {
-                progress.say(&format!("{text}; going on in {} s", wait.as_secs()));
-                // Whoever has asked for an end waits, too: what passes is no reason to leave both unequal.
-                sleep(wait).await;
+impl Run {
+    async fn with_retries(&mut self) -> Result<String, String> {
+        let (mut failures, mut last_conflict) = (0, None);
+        loop {
+            let (text, delay) = match self.attempt().await {
+                Ok(summary) => return Ok(summary),
+                Err(Error::Fatal(text)) => return Err(text),
+                // The next preflight check names the difference, or finds that the write was a delayed one of ours.
+                Err(Error::Conflict(revision)) if last_conflict.replace(revision) != Some(revision) => {
+                    continue;
+                }
+                Err(Error::Conflict(revision)) => {
+                    return Err(format!(
+                        "the target rejects revision {revision} of the source; {}",
+                        error::START_OVER
+                    ));
+                }
+                Err(Error::Unreachable(text)) if !self.has_passed_preflight => return Err(text),
+                Err(Error::Unreachable(text)) => (text, error::RETRY_DELAY),
+                Err(Error::Transient(text, delay)) => (text, delay),
+            };
+            failures += 1;
+            if !self.has_passed_preflight && failures == FIRST_ATTEMPTS_MAX {
+                return Err(text);
             }
-            Err(Problem::Passing(text, _) | Problem::Lasting(text)) => return Err(text),
+            self.progress.say(&format!("{text}; retrying in {} s", delay.as_secs()));
+            sleep(delay).await;
         }
     }
-}
 
-/// From connecting to the end, or to the first problem.
-async fn follow(
-    arguments: &Arguments,
-    stop: &mut Stop,
-    has_begun: &mut bool,
-    progress: &mut Progress,
-) -> Result<String, Problem> {
-    let mut source = Cluster::connect("the source", &arguments.from).await?;
-    let mut target = Cluster::connect("the target", &arguments.to).await?;
-    let (newest, _) = source.revision().await?;
-    let (at, _) = target.revision().await?;
-    let found = check_start(&mut source, &mut target, (at, newest), arguments.is_dry_run).await?;
-    if arguments.is_dry_run {
-        return Ok(found);
-    }
-    progress.say(&found);
-    *has_begun = true;
-    let until = arguments.is_once.then_some(newest);
-    let renewals = leases::renew(target.clone());
-    tokio::select! {
-        biased;
-        problem = renewals => Err(problem),
-        told = catch_up(source, target, at, until, stop, progress) => told,
-    }
-}
-
-/// Whether the target is what the source was at the target's revision.
-async fn check_start(
-    source: &mut Cluster,
-    target: &mut Cluster,
-    (at, newest): (i64, i64),
-    is_dry_run: bool,
-) -> Result<String, Problem> {
-    let of_another = "restore the target from a backup of the source, and let nothing else write there";
-    if at > newest {
-        let how = format!("the target is at revision {at}, the source at {newest}: {of_another}");
-        return Err(Problem::Lasting(how));
-    }
-    let same = match compare(source, target, at, !is_dry_run).await? {
-        Comparison::Same(_) => "both have the same history until then".to_owned(),
-        Comparison::Different => {
-            let how = format!("at revision {at} the target has other keys than the source had: {of_another}");
-            return Err(Problem::Lasting(how));
-        }
-        Comparison::Unknown(reason) => format!("their histories cannot be compared yet ({reason})"),
-    };
-    Ok(format!("the target is at revision {at}, the source at {newest}; {same}"))
-}
-
-async fn catch_up(
-    mut source: Cluster,
-    target: Cluster,
-    at: i64,
-    mut until: Option<i64>,
-    stop: &mut Stop,
-    progress: &mut Progress,
-) -> Result<String, Problem> {
-    let mut feed = Feed::open(&mut source, at + 1).await?;
-    let mut replay = Replay::new(source, target, at).await?;
-    let mut look_at_leases = interval(SYNC_LEASES);
-    look_at_leases.set_missed_tick_behavior(MissedTickBehavior::Delay);
-    while until.is_none_or(|until| replay.at < until) {
-        tokio::select! {
-            biased;
-            () = asked(stop, 1), if until.is_none() => until = Some(replay.source.revision().await?.0),
-            _ = look_at_leases.tick() => replay.sync_leases().await?,
-            answer = replay.answer(), if !replay.is_idle() => {
-                replay.take(answer).await?;
-                progress.at(replay.at, feed.newest);
+    /// Runs from connecting to the end, or to the first error.
+    async fn attempt(&mut self) -> Result<String, Error> {
+        let source = self.source.connect().await?;
+        let target = loop {
+            match self.target.connect().await {
+                Err(Error::Unreachable(text)) if self.waits => {
+                    self.progress.update(|| format!("waiting: {text}"))
+                }
+                connected => break connected?,
             }
-            revision = feed.next(), if replay.has_room() => replay.send(revision?).await?,
+            sleep(WAIT_INTERVAL).await;
+        };
+        let mut verifier = Verifier::new(source.clone(), target.clone());
+        if !self.has_passed_preflight {
+            preflight::check_distinct(&source, &target).await?;
+            preflight::warn_of_v2_keys(&self.source, &source, &self.progress).await?;
         }
-    }
-    replay.drain().await?;
-    replay.sync_leases().await?;
-    let Replay { mut source, mut target, leases, at, .. } = replay;
-    conclude(&mut source, &mut target, at, leases.count()).await
-}
-
-/// What is to be known before clients are moved.
-async fn conclude(
-    source: &mut Cluster,
-    target: &mut Cluster,
-    at: i64,
-    leases: usize,
-) -> Result<String, Problem> {
-    let hash = match compare(source, target, at, true).await? {
-        Comparison::Same(hash) => hash,
-        Comparison::Different => {
-            let how = format!("at revision {at} the two differ: begin again with a new backup");
-            return Err(Problem::Lasting(how));
+        if self.mode == Mode::Verify {
+            return verifier.check_now(&mut self.progress).await;
         }
-        Comparison::Unknown(reason) => return Err(Problem::Lasting(reason)),
-    };
-    let (theirs, ours) = (source.auth_revision().await?, target.auth_revision().await?);
-    if theirs != ours {
-        return Err(Problem::Lasting(format!(
-            "keys and leases are equal at revision {at}, but users or roles were changed at the source since the backup \
-             (auth revision {theirs}, and {ours} at the target): make the same changes there, or begin again with a new backup"
-        )));
+        let (revision, summary) = preflight::check_prefix(&source, &target, &mut self.progress).await?;
+        if self.mode == Mode::DryRun {
+            return verifier.check_auth(&mut self.progress).await.map(|()| summary);
+        }
+        self.progress.say(&summary);
+        if let Some(difference) = verifier.auth_difference().await? {
+            self.progress
+                .say(&format!("warning: {difference}; repeat the change at the target before the cutover"));
+        }
+        self.has_passed_preflight = true;
+        let mut follower = Follower::start(source, target, revision, self.granted.clone()).await?;
+        while !*self.is_finishing.borrow() {
+            let mut is_finishing = self.is_finishing.clone();
+            follower
+                .step(async move { _ = is_finishing.wait_for(|is| *is).await }, &mut self.progress)
+                .await?;
+        }
+        follower.finish(verifier, &mut self.progress).await
     }
-    let (_, keys) = target.revision().await?;
-    let (newest, _) = source.revision().await?;
-    let mut told = format!("both are equal at revision {at}: {keys} keys, {leases} leases, hash {hash}");
-    if newest > at {
-        told += &format!(
-            "\nthe source has gone on to revision {newest}: stop its clients and run this again before they use the target"
-        );
-    }
-    Ok(told)
 }

@@ -41,12 +41,35 @@ pub(crate) fn read(path: &Path, skips_hash_check: bool) -> Result<Contents, Stri
     contents.map_err(|error| named(told(error)))
 }
 
-/// Opens a file to look at its buckets; answers its length without a checksum, too, which is not looked at.
-pub(crate) fn open(path: &Path) -> Result<(Reader<Pages>, u64), String> {
-    let (file, length) = open_file(path).map_err(|error| error.to_string())?;
+/// Opens a file to read its buckets, after verifying its checksum if it has one. Also returns its length without the checksum.
+pub(crate) fn open(file: File) -> Result<(Reader<Pages>, u64), String> {
+    let length = file.metadata().map_err(|error| error.to_string())?.len();
     let pages_length = pages_length(length, true)?;
+    if pages_length < length {
+        check(&file, pages_length).map_err(|problem| {
+            format!("{problem}: the snapshot is corrupt, or `etcdutl hashkv` has rewritten it")
+        })?;
+    }
     let reader = Reader::open(Pages::of(file, pages_length), pages_length);
     Ok((reader.map_err(|error| told(error.into()))?, pages_length))
+}
+
+/// A bucket's keys and values.
+pub(crate) type Entries = Vec<(Vec<u8>, Vec<u8>)>;
+
+/// Reads one small bucket. A missing one is empty.
+pub(crate) fn bucket(file: File, name: &[u8]) -> Result<Entries, String> {
+    let ((mut reader, _), mut entries) = (open(file)?, Vec::new());
+    for (_, bucket) in
+        reader.buckets().map_err(|error| told(error.into()))?.iter().filter(|(found, _)| found == name)
+    {
+        let mut collect = |key: &[u8], value: &[u8]| {
+            entries.push((key.to_vec(), value.to_vec()));
+            Ok(())
+        };
+        reader.walk(bucket, &mut collect).map_err(|error| told(error.into()))?;
+    }
+    Ok(entries)
 }
 
 fn open_file(path: &Path) -> io::Result<(File, u64)> {

@@ -4,10 +4,13 @@
 //! start: what fails leaves nothing that a member would start from.
 
 mod arguments;
+mod etcd_request;
+mod etcd_wal;
 pub(crate) mod file;
 mod take_over;
 
 use super::flags::Settings;
+use super::standby;
 use super::status_line::StatusLine;
 use super::subcommand;
 use arguments::Arguments;
@@ -17,10 +20,10 @@ use detcd::disk::wal::SEGMENT_BYTES;
 use detcd::member::{self, MemberConfig};
 use detcd::metrics::Metrics;
 use detcd_engine::config::Config;
-use detcd_engine::etcd_file::Contents;
 use detcd_engine::ids::MemberId;
 use detcd_engine::membership::InitialCluster;
 use detcd_engine::state::State;
+use etcd_wal::EtcdWal;
 use std::fs;
 use std::io;
 use std::path::{Path, PathBuf};
@@ -55,7 +58,7 @@ fn restore(arguments: Arguments, seed: u64) -> Result<String, String> {
         ));
     }
     let mut contents = file::read(&path, skips_hash_check)?;
-    check_log_beside(&path, &contents)?;
+    let (applied_index, dropped) = (contents.applied_index(), contents.dropped().to_vec());
     let in_file = |problem: String| format!("{}: {problem}; nothing was written", path.display());
     if bump_revision > 0 {
         contents.bump(bump_revision).map_err(in_file)?;
@@ -63,6 +66,10 @@ fn restore(arguments: Arguments, seed: u64) -> Result<String, String> {
     let (revision, compacted, (versions, leases)) =
         (contents.revision(), contents.compacted_revision(), contents.counts());
     let state = contents.into_state(&initial_cluster).map_err(in_file)?;
+    check_log_beside(&path, applied_index, &state)?;
+    for permission in dropped {
+        eprintln!("warning: dropped a permission that grants nothing in etcd: {permission}");
+    }
     let cluster = initial_cluster.id;
     // A line each, as etcdutl has it.
     let added = initial_cluster.members.iter().map(|(id, member)| {
@@ -73,6 +80,7 @@ fn restore(arguments: Arguments, seed: u64) -> Result<String, String> {
     let mut status = StatusLine::new();
     status.say(&format!("writing {}", dir.display()));
     runtime.block_on(found(&server, (initial_cluster, me), state, seed))?;
+    standby::mark(&dir).map_err(|error| format!("{}: {error}", dir.display()))?;
     drop(status);
     told += &format!(
         "restored {} to {}: member {me} of cluster {cluster}, revision {revision}, compacted {compacted}, {versions} \
@@ -99,10 +107,9 @@ async fn found(
 }
 
 /// Whether the file has all that an etcd's log has, if it is that etcd's `member/snap/db` and still lies beside the log.
-fn check_log_beside(file: &Path, contents: &Contents) -> Result<(), String> {
+fn check_log_beside(file: &Path, applied_index: u64, state: &State) -> Result<(), String> {
     let Some(log) = log_beside(file) else { return Ok(()) };
-    let log = take_over::read_log(&log);
-    log.and_then(|log| contents.check_holds_all_up_to(log.newest_request())).map_err(|why| {
+    EtcdWal::read(&log, applied_index).and_then(|wal| wal.check_applied(state)).map_err(|why| {
         format!(
             "{}: {why}; nothing was written; start that etcd once more and stop it in order, or copy the file elsewhere to do \
              without what only the log has",

@@ -130,7 +130,7 @@ async fn status(call: Call) -> Result<(), Failure> {
 
 /// The hash is of every name, key and value in the file.
 fn look_at(path: &Path) -> Result<FileStatus, String> {
-    let (mut reader, bytes) = file::open(path)?;
+    let (mut reader, bytes) = file::open(std::fs::File::open(path).map_err(|error| error.to_string())?)?;
     let (mut hash, mut revision, mut version, mut keys) = (0, 0, String::new(), BTreeSet::new());
     for (name, bucket) in reader.buckets().map_err(|error| file::told(error.into()))? {
         hash = crc32c::crc32c_append(hash, &name);

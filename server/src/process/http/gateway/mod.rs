@@ -100,7 +100,7 @@ impl Gateway {
         let first = messages.first(method.is_client_streaming()).await?;
         let metadata = metadata(&request.headers);
         let remote = request.extensions.get::<Option<SocketAddr>>().copied().flatten();
-        let call = self.services.find(&format!("/{}", binding.method))?.metrics.begin(&metadata, remote);
+        let (_, call) = self.services.begin(&format!("/{}", binding.method), &metadata, remote)?;
         let response = if method.is_client_streaming() {
             self.services.route(grpc_request(binding, metadata, messages.framed_after(first)), call).await
         } else {

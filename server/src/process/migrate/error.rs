@@ -1,0 +1,96 @@
+//! Classifies failures by whether and when to retry.
+
+use std::time::Duration;
+use tonic::{Code, Status};
+
+/// How messages name the two clusters.
+pub(super) const SOURCE: &str = "the source";
+pub(super) const TARGET: &str = "the target";
+
+pub(super) const RETRY_DELAY: Duration = Duration::from_secs(1);
+/// A write without a response may still be applied until the server's request timeout, which is 5 s plus two election
+/// timeouts. This covers election timeouts of up to 5 s.
+const WRITE_SETTLE_DELAY: Duration = Duration::from_secs(15);
+
+pub(super) const START_OVER: &str =
+    "restore the target from a new backup of the source, and let nothing else write to it";
+
+#[derive(Debug)]
+pub(super) enum Error {
+    /// No endpoint accepts a connection.
+    Unreachable(String),
+    /// Reconnect after the delay.
+    Transient(String, Duration),
+    /// The target's state was not the expected one when this revision was due.
+    Conflict(i64),
+    Fatal(String),
+}
+
+impl Error {
+    pub(super) fn transient(text: String) -> Error {
+        Error::Transient(text, RETRY_DELAY)
+    }
+
+    pub(super) fn stream_closed(cluster: &str) -> Error {
+        Error::transient(format!("{cluster} closed the stream"))
+    }
+
+    pub(super) fn of(cluster: &str, status: &Status) -> Error {
+        classify(cluster, status, RETRY_DELAY)
+    }
+
+    /// For a request that must not be applied twice.
+    pub(super) fn of_write(cluster: &str, status: &Status) -> Error {
+        classify(cluster, status, WRITE_SETTLE_DELAY)
+    }
+}
+
+/// Names the cluster in a call's error.
+pub(super) trait At<T> {
+    fn at(self, cluster: &str) -> Result<T, Error>;
+}
+
+impl<T> At<T> for Result<tonic::Response<T>, Status> {
+    fn at(self, cluster: &str) -> Result<T, Error> {
+        self.map(tonic::Response::into_inner).map_err(|status| Error::of(cluster, &status))
+    }
+}
+
+pub(super) fn is_compacted(status: &Status) -> bool {
+    status.message().ends_with("required revision has been compacted")
+}
+
+/// Whether logging in again helps.
+pub(super) fn is_stale_token(message: &str) -> bool {
+    message.contains("revision of auth store is old") || message.contains("invalid auth token")
+}
+
+fn classify(cluster: &str, status: &Status, delay: Duration) -> Error {
+    let message = status.message();
+    let text = format!("{cluster}: {message}");
+    if is_stale_token(message) || is_compacted(status) || message.ends_with("too many requests") {
+        return Error::Transient(text, delay);
+    }
+    if status.code() == Code::PermissionDenied || message.ends_with("user name is empty") {
+        let flag = if cluster == SOURCE { "--from-user" } else { "--to-user" };
+        return Error::Fatal(format!(
+            "{text}; auth is enabled there, so {flag} must name a user with the root role"
+        ));
+    }
+    if message.ends_with("database space exceeded") {
+        return Error::Fatal(format!(
+            "{text}; raise its --quota-backend-bytes, disarm the alarm and run this again"
+        ));
+    }
+    match status.code() {
+        Code::InvalidArgument
+        | Code::NotFound
+        | Code::AlreadyExists
+        | Code::ResourceExhausted
+        | Code::FailedPrecondition
+        | Code::OutOfRange
+        | Code::DataLoss
+        | Code::Unimplemented => Error::Fatal(text),
+        _ => Error::Transient(text, delay),
+    }
+}

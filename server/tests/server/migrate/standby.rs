@@ -1,0 +1,73 @@
+//! A restored cluster keeps its leases until clients use it.
+
+use super::{assert_ends, ctl, grant, migrate, restored_from};
+use crate::processes::{Cluster, Process, eventually, local_range};
+use detcd::pb::{self, lease_client::LeaseClient};
+use std::time::Duration;
+use tokio::task::JoinSet;
+use tokio::time::sleep;
+
+const TTL_SECS: i64 = 4;
+
+/// A member with a key on a lease, which is renewed until the second value is dropped.
+async fn source_with_live_lease() -> (Cluster, JoinSet<()>) {
+    let source = Cluster::alone(&[]).await;
+    grant(&source.members[0], 7, TTL_SECS).await;
+    let (mut leases, mut renewing) = (LeaseClient::new(source.members[0].channel()), JoinSet::new());
+    renewing.spawn(async move {
+        loop {
+            if let Ok(responses) =
+                leases.lease_keep_alive(tokio_stream::once(pb::LeaseKeepAliveRequest { id: 7 })).await
+            {
+                _ = responses.into_inner().message().await;
+            }
+            sleep(Duration::from_millis(300)).await;
+        }
+    });
+    ctl(&source.members[0], "put service 1 --lease=7");
+    (source, renewing)
+}
+
+async fn expires(member: &Process) {
+    let is_gone = || async {
+        (member.kv().range(local_range("service")).await.ok()?.into_inner().count == 0).then_some(())
+    };
+    eventually("the lease to expire", is_gone).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn migrate_may_start_after_a_ttl_and_then_ends_the_standby() {
+    let (source, _renewing) = source_with_live_lease().await;
+    let mut target = restored_from(&source.members[0], 1, &[]).await;
+    let (source, target) = (&source.members[0], &mut target.members[0]);
+    target.kill();
+    target.start();
+    target.ready().await;
+    sleep(Duration::from_secs(TTL_SECS as u64 + 3)).await;
+    assert_ends(migrate(source, target, &["--dry-run"]), true, "same history").await;
+    ctl(source, "put new 1");
+    assert!(!target.log().contains("standby ended"));
+    assert_ends(migrate(source, target, &["--once"]), true, "2 keys, 1 leases").await;
+    target.has_logged("standby ended").await;
+    assert!(!target.data_dir.join("standby").exists());
+    expires(target).await;
+    assert_ends(migrate(source, target, &["--once"]), false, "its lease may have expired there").await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn clients_of_a_follower_pause_or_end_the_standby() {
+    let (source, _renewing) = source_with_live_lease().await;
+    for writes in [false, true] {
+        let target =
+            restored_from(&source.members[0], 3, &["--heartbeat-interval=50", "--election-timeout=500"])
+                .await;
+        let leader = target.leader().await;
+        let (leader, follower) = (&target.members[leader], &target.members[(leader + 1) % 3]);
+        if writes {
+            ctl(follower, "put a 1");
+            leader.has_logged("standby ended").await;
+        } else {
+            expires(follower).await;
+        }
+    }
+}
