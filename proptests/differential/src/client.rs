@@ -11,6 +11,7 @@ use tokio::task::JoinHandle;
 use tokio_stream::wrappers::UnboundedReceiverStream;
 use tonic::client::Grpc;
 use tonic::codec::{Codec, DecodeBuf, Decoder, EncodeBuf, Encoder};
+use tonic::metadata::AsciiMetadataValue;
 use tonic::transport::{Channel, Endpoint};
 use tonic::{Code, Request, Status};
 
@@ -43,13 +44,38 @@ impl fmt::Display for Refusal {
 #[derive(Clone, Debug)]
 pub(crate) struct Client {
     channel: Channel,
+    token: Option<AsciiMetadataValue>,
 }
 
 impl Client {
     /// Opens a connection to a port of this machine.
     pub(crate) async fn connect(port: u16) -> Result<Client, tonic::transport::Error> {
         let endpoint = Endpoint::from_shared(format!("http://127.0.0.1:{port}"))?.tcp_nodelay(true);
-        Ok(Client { channel: endpoint.connect().await? })
+        Ok(Client { channel: endpoint.connect().await?, token: None })
+    }
+
+    pub(crate) fn with_token(self, token: &str) -> Client {
+        Client { token: token.parse().ok(), ..self }
+    }
+
+    fn request<T>(&self, message: T) -> Request<T> {
+        let mut request = Request::new(message);
+        if let Some(token) = &self.token {
+            request.metadata_mut().insert("token", token.clone());
+        }
+        request
+    }
+
+    /// As `call`, with Rust types.
+    pub(crate) async fn ask<T: Message + Default>(
+        &self,
+        name: &str,
+        request: &impl Message,
+    ) -> Result<T, String> {
+        let rpc = Rpc::named(name).expect("a call of etcd's");
+        let response =
+            self.call(&rpc, &rpc.request(request)).await.map_err(|refusal| format!("{name}: {refusal}"))?;
+        response.transcode_to().map_err(|error| format!("{name}: {error}"))
     }
 
     /// One request, one answer.
@@ -57,7 +83,7 @@ impl Client {
         let mut grpc = Grpc::new(self.channel.clone()).max_decoding_message_size(usize::MAX);
         let asked = async {
             grpc.ready().await.map_err(|error| Status::unavailable(format!("not connected: {error}")))?;
-            grpc.unary(Request::new(request.encode_to_vec().into()), rpc.path(), Raw).await
+            grpc.unary(self.request(request.encode_to_vec().into()), rpc.path(), Raw).await
         };
         let answer = tokio::time::timeout(ANSWER_WITHIN, asked).await;
         let answer = answer.unwrap_or_else(|_| Err(Status::deadline_exceeded("no answer: it hangs")))?;
@@ -69,11 +95,10 @@ impl Client {
         let mut grpc = Grpc::new(self.channel.clone()).max_decoding_message_size(usize::MAX);
         let (requests, outgoing) = mpsc::unbounded_channel::<Bytes>();
         let (to_reader, answers) = mpsc::unbounded_channel();
-        let rpc = rpc.clone();
+        let (rpc, request) = (rpc.clone(), self.request(UnboundedReceiverStream::new(outgoing)));
         let reader = tokio::spawn(async move {
             let opened = async {
                 grpc.ready().await.map_err(|error| Status::unavailable(format!("not connected: {error}")))?;
-                let request = Request::new(UnboundedReceiverStream::new(outgoing));
                 grpc.streaming(request, rpc.path(), Raw).await
             };
             let mut incoming = match opened.await {

@@ -14,6 +14,7 @@
 mod catalog;
 mod client;
 mod generate;
+mod migration;
 mod normalize;
 mod options;
 mod process;
@@ -54,6 +55,9 @@ struct Work {
 }
 
 fn main() -> ExitCode {
+    if std::env::args_os().nth(1).is_some_and(|first| first == "migrate") {
+        return migration::main();
+    }
     let options = Options::parse();
     match compare(options) {
         Ok(true) => ExitCode::SUCCESS,

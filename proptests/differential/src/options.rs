@@ -51,6 +51,7 @@ fn command() -> Command {
     };
     Command::new("differential")
         .about("Asks detcd and a real etcd the same random questions and compares the answers")
+        .after_help("`differential migrate --help` describes the migration test.")
         .arg(path("detcd", "The detcd binary").required(true).value_parser(program))
         .arg(path("etcd", "server/tests/go/peer, built").required(true).value_parser(program))
         .arg(path("dir", "Where servers keep their data (default: the temporary directory)"))
@@ -67,7 +68,7 @@ fn command() -> Command {
         )
 }
 
-fn program(path: &str) -> Result<PathBuf, &'static str> {
+pub(crate) fn program(path: &str) -> Result<PathBuf, &'static str> {
     let path = PathBuf::from(path);
     if path.is_file() { Ok(path) } else { Err("there is no such program") }
 }

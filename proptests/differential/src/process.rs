@@ -164,7 +164,7 @@ pub(crate) fn revision_of(answer: &DynamicMessage) -> i64 {
 ///
 /// The system hands out its own for clients' ends at any time, also to other programs and also while a server is being
 /// restarted: these lie below them (`net.ipv4.ip_local_port_range`).
-fn free_port() -> io::Result<u16> {
+pub(crate) fn free_port() -> io::Result<u16> {
     static NEXT: AtomicU32 = AtomicU32::new(0);
     // Two of these programs at once begin far from each other.
     let first = std::process::id().wrapping_mul(997);

@@ -307,7 +307,7 @@ impl Run {
     }
 }
 
-fn learn(known: &mut Known, call: &str, request: &DynamicMessage, answer: &Answer) {
+pub(crate) fn learn(known: &mut Known, call: &str, request: &DynamicMessage, answer: &Answer) {
     let Ok(answer) = answer else { return };
     known.revision = known.revision.max(revision_of(answer));
     let number =

@@ -10,6 +10,7 @@ mod kv;
 mod lease;
 mod txn;
 mod watch;
+mod wide;
 
 use crate::catalog::Rpc;
 use crate::script::{Step, Stop};
@@ -38,6 +39,22 @@ pub(crate) fn script(seed: u64, steps: usize) -> Vec<Step> {
     }
     generate.restart();
     generate.everything();
+    generate.steps
+}
+
+/// About so many requests that change keys or leases, with more compactions, expiries and large revisions than `script` has.
+pub(crate) fn history(seed: u64, steps: usize) -> Vec<Step> {
+    const WRITES: [&str; 6] = ["Put", "DeleteRange", "Txn", "Compact", "LeaseGrant", "LeaseRevoke"];
+    let mut generate = Generate::new(seed);
+    while generate.steps.len() < steps {
+        match generate.random.below(200) {
+            0..3 => generate.wide(),
+            3..6 => generate.compact(),
+            6 => generate.lease_that_ends(),
+            _ => generate.some(),
+        }
+        generate.steps.retain(|step| matches!(step, Step::Call(rpc, _) if WRITES.contains(&rpc.name())));
+    }
     generate.steps
 }
 

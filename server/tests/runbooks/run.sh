@@ -1,0 +1,159 @@
+#!/usr/bin/env bash
+# Executes the code blocks that follow a `<!-- runbook: NAME -->` comment in the README and the manual, with auth enabled.
+# Only hosts and system paths are replaced, and systemctl is a mock that runs a member from its settings file.
+#
+#   run.sh BINARIES DETCD
+#
+# BINARIES has etcd, etcdctl and etcdutl (see ../go).
+set -Eeuo pipefail
+root=$(realpath "$(dirname "$0")/../../..") work=$(mktemp -d)
+mkdir -p "$work"/{bin,target/release}
+ln -s "$(realpath "$1")"/{etcd,etcdctl,etcdutl} "$work/bin"
+ln -s "$(realpath "$2")" "$work/bin/detcd"
+ln -s "$(realpath "$2")" "$work/target/release/detcd"
+export PATH=$work/bin:$PATH
+cd "$work"
+exec 3>&1 >runbook.log 2>&1
+trap 'cat "$work"/*.pid 2>/dev/null | xargs -r kill -KILL 2>/dev/null || true; rm -rf "$work"' EXIT
+trap '{ echo "FAILED in line $LINENO: $BASH_COMMAND"; tail -n 8 "$work"/*.log | cut -c 1-400; } >&3' ERR
+
+block() {
+  echo "$1" >>executed
+  cat "$root/README.md" "$root"/docs/*.md | sed -n "/<!-- runbook: $1 -->/,/^ *\`\`\`\$/p" | sed '1,2d; $d' |
+    sed "s#10\.0\.#127.45.#g; s#/etc/default/detcd#\"\$NAME.env\"#g; s#/tmp/#$work/#g" | grep .
+}
+run() {
+  local commands
+  commands=$(block "$1")
+  eval "$commands"
+}
+# background PID_NAME BLOCK: the block's last command keeps running.
+background() {
+  local commands
+  commands=$(block "$2" | sed -e ':join; /\\$/ { N; s/\\\n//; b join }' | sed '$s/^ */exec /')
+  bash -ec "$commands" >"$1.log" 2>&1 &
+  echo $! >"$1.pid"
+}
+stop() {
+  local pid
+  pid=$(cat "$1.pid")
+  kill "${2:--TERM}" "$pid"
+  wait "$pid" || true
+  rm "$1.pid"
+}
+eventually() {
+  for _ in $(seq 120); do
+    if "$@"; then return; fi
+    sleep 0.5
+  done
+  return 1
+}
+# member N [SUBNET]
+member() { export NAME=m$1 HOST=127.45.${2:-1}.$1 DATA_DIR=$work/data-${2:-1}-$1; }
+is_ready() { grep -q "ready to serve client requests" "$1.log"; }
+# serves ENDPOINTS COUNT
+serves() {
+  [ "$(etcdctl --endpoints="$1" get greeting --print-value-only)" = hello ] &&
+    [ "$(etcdctl --endpoints="$1" member list | grep -c ', started,')" = "$2" ]
+}
+
+systemctl() {
+  case $1 in
+    stop | disable) [ ! -e "$NAME.pid" ] || stop "$NAME" ;;
+    start | enable)
+      : >"$NAME.log"
+      (
+        set -a
+        # shellcheck disable=SC1090
+        . "./$NAME.env"
+        exec detcd >"$NAME.log" 2>&1
+      ) &
+      echo $! >"$NAME.pid"
+      [ "$2" = --no-block ] || eventually is_ready "$NAME"
+      ;;
+  esac
+}
+
+readme() {
+  detcd --data-dir first >first.log 2>&1 &
+  echo $! >first.pid
+  eventually is_ready first
+  # shellcheck disable=SC2317
+  cargo() { :; }
+  run three-members
+  jobs -p >first.pid
+  [ "$(detcd ctl --endpoints 127.0.0.1:12379 member list | wc -l)" = 3 ]
+  xargs kill <first.pid
+  wait
+}
+
+# migration RESTORE START SUBNET
+migration() {
+  run migration-backup
+  etcdctl --endpoints="$OLD" put "after-backup-$3" 1
+  for n in 1 2 3; do member "$n" "$3" && run "$1"; done
+  background migrate migration-follow
+  for n in 1 2 3; do member "$n" "$3" && background "$NAME-$3" "$2"; done
+  eventually grep -q "the target is at" migrate.log
+  kill -TERM "$(cat migrate.pid)"
+  wait "$(cat migrate.pid)"
+  run migration-verify
+  eventually serves "$NEW" 3
+}
+
+there_and_back() {
+  run migration-variables
+  export OLD NEW CLUSTER
+  etcd --data-dir etcd --listen-peer-urls http://127.45.0.1:2380 --listen-client-urls "$OLD" --advertise-client-urls "$OLD" \
+    --bcrypt-cost 4 >etcd.log 2>&1 &
+  echo $! >etcd.pid
+  eventually etcdctl --endpoints="$OLD" put greeting hello
+  etcdctl --endpoints="$OLD" user add root:secret
+  etcdctl --endpoints="$OLD" auth enable
+  export ETCDCTL_USER=root:secret DETCD_FROM_USER=root:secret DETCD_TO_USER=root:secret
+  migration migration-restore migration-start 1
+  stop etcd
+  OLD=${NEW%%,*} NEW=${NEW//45.1./45.2.} CLUSTER=${CLUSTER//45.1./45.2.}
+  migration rollback-restore rollback-start 2
+  for name in m{1,2,3}-{1,2}; do stop "$name" -KILL; done
+}
+
+backups() {
+  run operating-variables
+  for n in 1 2 3; do
+    member "$n"
+    printf 'ETCD_%s\n' "NAME=$NAME" "DATA_DIR=$DATA_DIR" "LISTEN_PEER_URLS=http://$HOST:2380" \
+      {LISTEN,ADVERTISE}"_CLIENT_URLS=http://$HOST:2379" >"$NAME.env"
+    systemctl start --no-block detcd
+  done
+  eventually serves "$HOST:2379" 3
+  run backup
+  background trial trial-start
+  eventually serves 127.0.0.1:12379 1
+  stop trial
+  etcdctl --endpoints="$HOST:2379" del greeting
+  for n in 1 2 3; do member "$n" && systemctl stop detcd; done
+  for n in 1 2 3; do member "$n" && run restore-cluster; done
+  eventually serves "$HOST:2379" 3
+}
+
+quorum_loss() {
+  for n in 2 3; do stop "m$n" -KILL; done
+  member 1
+  export SURVIVOR=http://$HOST:2379
+  run quorum-compare
+  run quorum-stop
+  run quorum-force
+  for n in 2 3; do member "$n" && eventually run quorum-add; done
+  member 1
+  systemctl stop detcd
+  systemctl start detcd
+  eventually serves "$SURVIVOR" 3
+}
+
+for runbook in readme there_and_back backups quorum_loss; do
+  "$runbook"
+  echo "ok $runbook" >&3
+done
+# A marked block that nothing executes is an error.
+cat "$root/README.md" "$root"/docs/*.md | sed -n 's/.*<!-- runbook: \(.*\) -->/\1/p' | sort | diff - <(sort -u executed)
