@@ -8,10 +8,10 @@ use crate::client::Client;
 use crate::generate;
 use crate::run::learn;
 use crate::script::Step;
-use crate::symbols::Known;
+use crate::symbols::{Known, each_number};
 use detcd::pb;
 use detcd_engine::random::Random;
-use prost_reflect::DynamicMessage;
+use prost_reflect::Value;
 use rustix::process::{Pid, Signal, kill_process};
 use std::error::Error;
 use std::fs::{self, File};
@@ -185,6 +185,15 @@ impl<'a> Case<'a> {
         for step in steps.iter().chain([&live]) {
             let Step::Call(rpc, message) = step else { continue };
             let mut request = self.known.resolve(message);
+            if self.is_old_source && rpc.name() == "Txn" {
+                // etcd 3.4 panics on an unknown sort target. Its members also diverge if a transaction has a range that fails,
+                // because only the member that the client called evaluates ranges.
+                each_number(&mut request, &mut |name, value| match name {
+                    "sort_order" | "sort_target" => *value = Value::EnumNumber(0),
+                    "revision" => *value = Value::I64(0),
+                    _ => {}
+                });
+            }
             if rpc.name() == "Compact" {
                 let revision =
                     request.get_field_by_name("revision").and_then(|revision| revision.as_i64()).unwrap_or(0);
@@ -272,15 +281,14 @@ impl<'a> Case<'a> {
                 self.writer = self.source.client(0).await;
             }
             AuthChangeOnBoth => {
-                // With etcd 3.4, only passwords that came with the backup can be verified.
-                let options = if self.is_old_source {
-                    "options{no_password:true}".to_owned()
-                } else {
-                    format!("password:\"{PASSWORD}\"")
-                };
-                let line = format!(r#"UserAdd name:"user{}",{options}"#, self.events.len());
-                send(&self.writer, &self.known, &line).await?;
-                send(&self.target.client(0).await, &self.known, &line).await?;
+                let line = format!(r#"UserAdd name:"user{}",password:"{PASSWORD}""#, self.events.len());
+                for cluster in [&self.source, &self.target] {
+                    // An election may still be under way.
+                    while send(&cluster.client(0).await, &self.known, &line)
+                        .await
+                        .is_err_and(|error| !error.contains("already exists"))
+                    {}
+                }
             }
             KillMigrate | ReplaceLeader => return Ok(()),
         }
@@ -328,7 +336,7 @@ async fn revision(client: &Client) -> Result<i64> {
 /// Renews the live lease through one member, across its restarts and across `AuthEnable`.
 async fn renew(port: u16) {
     let rpc = Rpc::named("LeaseKeepAlive").expect("etcd has it");
-    let request: DynamicMessage = rpc.request(&pb::LeaseKeepAliveRequest { id: LIVE_LEASE });
+    let request = rpc.request(&pb::LeaseKeepAliveRequest { id: LIVE_LEASE });
     loop {
         if let Ok(Some(client)) =
             tokio::time::timeout(Duration::from_secs(2), super::cluster::connect(port)).await

@@ -34,6 +34,7 @@ use verify::Verifier;
 
 /// Until the first check has passed, a lasting failure is more likely a wrong flag than an outage.
 const FIRST_ATTEMPTS_MAX: u32 = 10;
+const FIRST_DIALS_MAX: u32 = 3;
 /// Between two connection attempts with `--wait`. The shortest lease lasts two seconds.
 const WAIT_INTERVAL: Duration = Duration::from_millis(200);
 
@@ -97,7 +98,7 @@ impl Run {
     async fn with_retries(&mut self) -> Result<String, String> {
         let (mut failures, mut last_conflict) = (0, None);
         loop {
-            let (text, delay) = match self.attempt().await {
+            let (text, delay, attempts_max) = match self.attempt().await {
                 Ok(summary) => return Ok(summary),
                 Err(Error::Fatal(text)) => return Err(text),
                 // The next preflight check names the difference, or finds that the write was a delayed one of ours.
@@ -110,12 +111,11 @@ impl Run {
                         error::START_OVER
                     ));
                 }
-                Err(Error::Unreachable(text)) if !self.has_passed_preflight => return Err(text),
-                Err(Error::Unreachable(text)) => (text, error::RETRY_DELAY),
-                Err(Error::Transient(text, delay)) => (text, delay),
+                Err(Error::Unreachable(text)) => (text, error::RETRY_DELAY, FIRST_DIALS_MAX),
+                Err(Error::Transient(text, delay)) => (text, delay, FIRST_ATTEMPTS_MAX),
             };
             failures += 1;
-            if !self.has_passed_preflight && failures == FIRST_ATTEMPTS_MAX {
+            if !self.has_passed_preflight && failures >= attempts_max {
                 return Err(text);
             }
             self.progress.say(&format!("{text}; retrying in {} s", delay.as_secs()));

@@ -14,7 +14,7 @@ use detcd::pb::request_op::Request;
 use detcd::pb::{Compare, LeaseRevokeRequest, ResponseHeader, TxnRequest};
 use futures_util::future::join_all;
 use std::collections::BTreeSet;
-use tonic::{Code, Status};
+use tonic::Status;
 
 /// The default of `--max-txn-ops`.
 const SMALL_MAX_CHANGES: usize = 128;
@@ -140,7 +140,10 @@ impl Replay {
         let next = self.revision + 1;
         match response {
             Ok(Some(header)) if header.revision == next => self.revision = next,
-            Err(status) if status.code() != Code::NotFound => return Err(Error::of_write(TARGET, &status)),
+            // A missing lease or key means that the target has changed.
+            Err(status) if !status.message().ends_with("not found") => {
+                return Err(Error::of_write(TARGET, &status));
+            }
             _ => return Err(Error::Conflict(next)),
         }
         Ok(())

@@ -57,19 +57,18 @@ pub(crate) fn open(file: File) -> Result<(Reader<Pages>, u64), String> {
 /// A bucket's keys and values.
 pub(crate) type Entries = Vec<(Vec<u8>, Vec<u8>)>;
 
-/// Reads one small bucket. A missing one is empty.
-pub(crate) fn bucket(file: File, name: &[u8]) -> Result<Entries, String> {
-    let ((mut reader, _), mut entries) = (open(file)?, Vec::new());
-    for (_, bucket) in
-        reader.buckets().map_err(|error| told(error.into()))?.iter().filter(|(found, _)| found == name)
-    {
+/// Reads small buckets by name. A missing one is empty.
+pub(crate) fn buckets<const N: usize>(file: File, names: [&str; N]) -> Result<[Entries; N], String> {
+    let ((mut reader, _), mut all) = (open(file)?, names.map(|_| Vec::new()));
+    for (name, bucket) in reader.buckets().map_err(|error| told(error.into()))? {
+        let Some(index) = names.iter().position(|wanted| wanted.as_bytes() == name) else { continue };
         let mut collect = |key: &[u8], value: &[u8]| {
-            entries.push((key.to_vec(), value.to_vec()));
+            all[index].push((key.to_vec(), value.to_vec()));
             Ok(())
         };
-        reader.walk(bucket, &mut collect).map_err(|error| told(error.into()))?;
+        reader.walk(&bucket, &mut collect).map_err(|error| told(error.into()))?;
     }
-    Ok(entries)
+    Ok(all)
 }
 
 fn open_file(path: &Path) -> io::Result<(File, u64)> {

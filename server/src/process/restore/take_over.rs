@@ -63,7 +63,7 @@ async fn convert(from: &Path, moving: &Path, server: &ServerConfig, seed: u64) -
     let wal_dir = find_wal(from, from == moving, server.wal_dir.as_deref())?;
     let (wal, v2) = (EtcdWal::read(&wal_dir, contents.applied_index())?, V2Store::read(&from.join("snap"))?);
     let (id, me) = wal.owner().ok_or_else(|| format!("{} does not name its member", wal_dir.display()))?;
-    let stored = file::bucket(lock.try_clone().map_err(at(&database))?, b"members").map_err(named)?;
+    let [stored] = file::buckets(lock.try_clone().map_err(at(&database))?, ["members"]).map_err(named)?;
     let cluster = InitialCluster { id, members: wal.members(&stored, &v2) };
     if !cluster.members.contains_key(&me) {
         return Err(format!("its member {me} is not in the cluster"));

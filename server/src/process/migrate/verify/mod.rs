@@ -126,7 +126,7 @@ impl Verifier {
         let revisions = (source.revision, target.revision);
         let is_in_step = source.revision.is_some() && source.revision == target.revision;
         if source.has_users() && !is_in_step && self.equal_passwords != Some(revisions) {
-            passwords::compare(&self.source, &self.target, progress).await?;
+            passwords::compare(&self.source, &self.target, target.revision, progress).await?;
             self.equal_passwords = Some(revisions);
         }
         Ok(())

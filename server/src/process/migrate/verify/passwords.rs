@@ -16,23 +16,34 @@ struct User {
     password_hash: Vec<u8>,
 }
 
+struct Credentials {
+    auth_revision: Option<u64>,
+    hashes: BTreeMap<Vec<u8>, Vec<u8>>,
+}
+
+/// Equal auth revisions suffice, as in the caller. That matters for etcd 3.4, which reports its auth revision only here, and
+/// whose members each salt a password differently.
 pub(super) async fn compare(
     source: &Cluster,
     target: &Cluster,
+    target_revision: Option<u64>,
     progress: &mut Progress,
 ) -> Result<(), Error> {
-    let (expected, found) = (hashes(source, progress).await?, hashes(target, progress).await?);
-    match expected.iter().find(|(name, hash)| found.get(*name) != Some(hash)) {
+    let expected = credentials(source, progress).await?;
+    if target_revision.is_some() && expected.auth_revision == target_revision {
+        return Ok(());
+    }
+    let found = credentials(target, progress).await?;
+    match expected.hashes.iter().find(|(name, hash)| found.hashes.get(*name) != Some(hash)) {
         None => Ok(()),
         Some((name, _)) => Err(Error::Fatal(format!(
-            "user {:?} has another password hash at the target; repeat each of the source's auth changes there \
-             (not possible with etcd 3.4), or start from a new backup",
+            "user {:?} has another password hash at the target; repeat each of the source's auth changes there, or start from a new backup",
             String::from_utf8_lossy(name)
         ))),
     }
 }
 
-async fn hashes(cluster: &Cluster, progress: &mut Progress) -> Result<BTreeMap<Vec<u8>, Vec<u8>>, Error> {
+async fn credentials(cluster: &Cluster, progress: &mut Progress) -> Result<Credentials, Error> {
     let name = cluster.name;
     let failed = |error: &dyn std::fmt::Display| {
         Error::Fatal(format!("cannot read the password hashes in a snapshot of {name}: {error}"))
@@ -48,8 +59,12 @@ async fn hashes(cluster: &Cluster, progress: &mut Progress) -> Result<BTreeMap<V
             format!("reading the password hashes of {name}: {} MB left", chunk.remaining_bytes / 1_000_000)
         });
     }
-    let users = file::bucket(snapshot, b"authUsers").map_err(|error| failed(&error))?;
+    let [auth, users] = file::buckets(snapshot, ["auth", "authUsers"]).map_err(|error| failed(&error))?;
+    let revision =
+        auth.into_iter().find(|(key, _)| key == b"authRevision").and_then(|(_, value)| value.try_into().ok());
     let hash =
         |user: &[u8]| User::decode(user).map(|user| user.password_hash).map_err(|error| failed(&error));
-    users.into_iter().map(|(name, user)| Ok((name, hash(&user)?))).collect()
+    let hashes =
+        users.into_iter().map(|(name, user)| Ok((name, hash(&user)?))).collect::<Result<_, Error>>()?;
+    Ok(Credentials { auth_revision: revision.map(u64::from_be_bytes), hashes })
 }
