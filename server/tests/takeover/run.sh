@@ -202,6 +202,21 @@ bumped_source_with_an_empty_password() {
   stop_both
 }
 
+# The backlog is more than migrate accepts in one response. Compacted, it is compared in pages that are too large at first.
+large_backlog() {
+  start "$etcd" large
+  for n in 1 2 3 4 5 6 7 8; do
+    for key in $(seq 127); do echo "put a/$n/$key 1"; done | sed '1s/^/\n/; $s/$/\n\n/' | ctl txn >/dev/null
+  done
+  migrates_from_backup
+  head -c 1400000 /dev/zero | tr '\0' v >value
+  for n in $(seq 200); do ctl put "b/$n" <value >/dev/null; done
+  "$detcd" migrate --from "$url" --to "$target" --once
+  url=$target ctl compaction 5
+  "$detcd" verify --from "$url" --to "$target" | grep '1217 keys, 0 leases$'
+  stop_both
+}
+
 run() {
   local case
   for case in restored_directories entries_that_change_nothing writes_that_only_the_wal_has separate_wal several_members \
@@ -212,6 +227,6 @@ run() {
   rm -rf ./*
 }
 etcd=$binaries/etcd restore=("$binaries/etcdutl")
-run bumped_source_with_an_empty_password
+run bumped_source_with_an_empty_password large_backlog
 etcd=$old_etcd restore=(etcdctl)
 run v2_keys old_permissions

@@ -120,7 +120,7 @@ impl Cluster {
     }
 
     pub(super) fn watch(&self) -> WatchClient<Calls> {
-        WatchClient::new(self.calls()).max_decoding_message_size(usize::MAX)
+        WatchClient::new(self.calls())
     }
 
     pub(super) fn lease(&self) -> LeaseClient<Calls> {

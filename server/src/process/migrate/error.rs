@@ -60,6 +60,11 @@ pub(super) fn is_compacted(status: &Status) -> bool {
     status.message().ends_with("required revision has been compacted")
 }
 
+/// A response was rejected for its size, by this client or by the server at gRPC's limit of 2 GiB.
+pub(super) fn is_oversized(status: &Status) -> bool {
+    matches!(status.code(), Code::OutOfRange | Code::ResourceExhausted) && status.message().contains("large")
+}
+
 /// Whether logging in again helps.
 pub(super) fn is_stale_token(message: &str) -> bool {
     message.contains("revision of auth store is old") || message.contains("invalid auth token")

@@ -11,6 +11,9 @@ use tonic::Streaming;
 /// A batch takes no further response once it has this many events or bytes.
 const BATCH_EVENTS: usize = 1024;
 const BATCH_BYTES: usize = 16 << 20;
+/// etcd sends up to 1,000 revisions in one response. Fragments are requested only after a response exceeds this, because
+/// etcd takes quadratic time to fragment many small events.
+const RESPONSE_MAX_BYTES: usize = 256 << 20;
 
 pub(super) struct Revision {
     pub(super) number: i64,
@@ -34,7 +37,10 @@ impl Change {
 }
 
 pub(super) struct Feed {
-    responses: Streaming<WatchResponse>,
+    source: Cluster,
+    /// Opened on first use.
+    responses: Option<Streaming<WatchResponse>>,
+    wants_fragments: bool,
     received: Vec<Revision>,
     /// Whether the next response may continue the last revision.
     is_fragment: bool,
@@ -44,19 +50,29 @@ pub(super) struct Feed {
 }
 
 impl Feed {
-    pub(super) async fn after(source: &Cluster, last: i64) -> Result<Feed, Error> {
-        // Unfragmented, etcd sends up to 1,000 revisions in one message, which can exceed gRPC's limit.
-        let create = WatchCreateRequest {
-            key: ZERO,
-            range_end: ZERO,
-            start_revision: last + 1,
-            fragment: true,
-            ..Default::default()
-        };
+    pub(super) fn after(source: Cluster, last: i64) -> Feed {
+        Feed {
+            source,
+            responses: None,
+            wants_fragments: false,
+            received: Vec::new(),
+            is_fragment: false,
+            last,
+            newest: last,
+        }
+    }
+
+    async fn open(&self) -> Result<Streaming<WatchResponse>, Error> {
+        let (start_revision, fragment) = (self.last + 1, self.wants_fragments);
+        let create =
+            WatchCreateRequest { key: ZERO, range_end: ZERO, start_revision, fragment, ..Default::default() };
         let create = WatchRequest { request_union: Some(RequestUnion::CreateRequest(create)) };
-        let responses =
-            source.watch().watch(stream::iter([create]).chain(stream::pending())).await.at(SOURCE)?;
-        Ok(Feed { responses, received: Vec::new(), is_fragment: false, last, newest: last })
+        let mut client = self.source.watch().max_decoding_message_size(if fragment {
+            usize::MAX
+        } else {
+            RESPONSE_MAX_BYTES
+        });
+        client.watch(stream::iter([create]).chain(stream::pending())).await.at(SOURCE)
     }
 
     /// Waits for a revision and returns it with those that have arrived behind it. Cancel safe.
@@ -79,8 +95,18 @@ impl Feed {
     }
 
     async fn receive(&mut self) -> Result<(), Error> {
-        let response = self.responses.message().await.map_err(|status| Error::of(SOURCE, &status))?;
-        let response = response.ok_or_else(|| Error::stream_closed(SOURCE))?;
+        let responses = match &mut self.responses {
+            Some(responses) => responses,
+            None => self.responses.insert(self.open().await?),
+        };
+        let response = match responses.message().await {
+            Ok(response) => response.ok_or_else(|| Error::stream_closed(SOURCE))?,
+            Err(status) if error::is_oversized(&status) && !self.wants_fragments => {
+                (self.responses, self.wants_fragments) = (None, true);
+                return Ok(());
+            }
+            Err(status) => return Err(Error::of(SOURCE, &status)),
+        };
         if response.compact_revision > 0 {
             return Err(compacted(response.compact_revision));
         }

@@ -41,7 +41,7 @@ impl Follower {
         revision: i64,
         granted: mpsc::UnboundedSender<i64>,
     ) -> Result<Follower, Error> {
-        let feed = Feed::after(&source, revision).await?;
+        let feed = Feed::after(source.clone(), revision);
         let leases = Leases::load(source.clone(), target.clone(), granted).await?;
         let (replay, now) = (Replay::new(target.clone(), revision), Instant::now());
         Ok(Follower { source, target, feed, replay, leases, compacted: 1, sync_at: now, changed_at: now })

@@ -8,7 +8,6 @@ use detcd::pb::{HashKvRequest, RangeRequest};
 use detcd::wire::KeyValue;
 use prost::Message;
 use std::collections::VecDeque;
-use tonic::Code;
 
 /// Pages grow towards this size, because etcd counts all remaining keys for each one.
 const PAGE_BYTES: usize = 4 << 20;
@@ -132,7 +131,7 @@ impl Scan<'_> {
             };
             let max_bytes = if limit > 1 { PAGE_MAX_BYTES } else { usize::MAX };
             match cluster.kv().max_decoding_message_size(max_bytes).range(request).await {
-                Err(status) if limit > 1 && is_oversized(&status) => self.limit = (limit / 16).max(1),
+                Err(status) if limit > 1 && error::is_oversized(&status) => self.limit = (limit / 16).max(1),
                 response => {
                     let page = response.at(cluster.name)?;
                     let limit = if page.encoded_len() < PAGE_BYTES { 2 * limit } else { limit / 2 };
@@ -144,9 +143,4 @@ impl Scan<'_> {
         }
         Ok(self.page.pop_front())
     }
-}
-
-/// Rejected by this client, or by the server at gRPC's limit of 2 GiB.
-fn is_oversized(status: &tonic::Status) -> bool {
-    matches!(status.code(), Code::OutOfRange | Code::ResourceExhausted) && status.message().contains("large")
 }
