@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Starts detcd in directories that etcd 3.7 and etcd 3.4 wrote, and restores their backups.
+# Starts detcd in directories that etcd 3.7 and etcd 3.4 wrote, and migrates from their backups.
 #
 #   run.sh BINARIES DETCD OLD_ETCD
 #

@@ -28,6 +28,7 @@ use std::future::pending;
 use std::process::ExitCode;
 use std::sync::Arc;
 use std::time::Duration;
+use tokio::runtime::Builder;
 use tokio::sync::{mpsc, watch};
 use tokio::time::sleep;
 use verify::Verifier;
@@ -37,6 +38,8 @@ const FIRST_ATTEMPTS_MAX: u32 = 10;
 const FIRST_DIALS_MAX: u32 = 3;
 /// Between two connection attempts with `--wait`. The shortest lease lasts two seconds.
 const WAIT_INTERVAL: Duration = Duration::from_millis(200);
+
+const INTERRUPTED: &str = "interrupted before the clusters were equal; run it again to continue";
 
 /// Runs `detcd migrate` with the arguments after its name.
 pub(crate) fn run(arguments: impl IntoIterator<Item = String>) -> ExitCode {
@@ -52,19 +55,28 @@ pub(crate) fn run_verify(arguments: impl IntoIterator<Item = String>) -> ExitCod
 
 fn execute(Arguments { from, to, mode, waits }: Arguments) -> Result<String, String> {
     let (source, target) = (Endpoints::new(error::SOURCE, from)?, Endpoints::new(error::TARGET, to)?);
-    // Leases are renewed on a worker, so decoding a large response on this thread cannot delay them.
-    let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(1).enable_all().build();
-    runtime.map_err(|error| format!("failed to start the runtime: {error}"))?.block_on(async {
-        let ((finish, is_finishing), (granted, grants)) = (watch::channel(mode == Mode::Once), mpsc::unbounded_channel());
+    let runtime = |mut builder: Builder| {
+        builder
+            .worker_threads(1)
+            .enable_all()
+            .build()
+            .map_err(|error| format!("failed to start a runtime: {error}"))
+    };
+    // Leases are renewed on their own thread, so decoding a large response on this one cannot delay them.
+    let background = runtime(Builder::new_multi_thread())?;
+    runtime(Builder::new_current_thread())?.block_on(async {
+        let ((finish, is_finishing), (granted, grants)) =
+            (watch::channel(mode == Mode::Once), mpsc::unbounded_channel());
         let (target, progress) = (Arc::new(target), Progress::new());
-        let mut run = Run { source, target, mode, waits, progress, is_finishing, granted, has_passed_preflight: false };
+        let mut run =
+            Run { source, target, mode, waits, progress, is_finishing, granted, has_passed_preflight: false };
         if matches!(mode, Mode::DryRun | Mode::Verify) {
             return run.with_retries().await;
         }
-        let renewal = tokio::spawn(renewal::run(Arc::clone(&run.target), grants));
+        let renewal = background.spawn(renewal::run(Arc::clone(&run.target), grants));
         tokio::select! {
             biased;
-            () = second_signal(finish) => Err("interrupted before the clusters were equal; run it again to continue".to_owned()),
+            () = second_signal(finish) => Err(INTERRUPTED.to_owned()),
             result = run.with_retries() => result,
             failure = renewal => Err(failure.expect("the renewal task does not panic")),
         }

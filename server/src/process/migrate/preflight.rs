@@ -19,7 +19,8 @@ pub(super) async fn check_distinct(source: &Cluster, target: &Cluster) -> Result
     if (before..=after).contains(&between) {
         let id = before.0;
         return Err(Error::Fatal(format!(
-            "--from and --to are the same cluster ({id:x}); if they are not, restore the target with another --initial-cluster-token"
+            "--from and --to are the same cluster ({id:x}); if they are not, \
+             restore the target with another --initial-cluster-token"
         )));
     }
     Ok(())

@@ -12,16 +12,14 @@ use bytes::Bytes;
 use detcd::pb::compare::{CompareResult, CompareTarget, TargetUnion};
 use detcd::pb::request_op::Request;
 use detcd::pb::{Compare, LeaseRevokeRequest, ResponseHeader, TxnRequest};
-use futures_util::future::join_all;
+use futures_util::stream::{FuturesOrdered, StreamExt};
 use std::collections::BTreeSet;
 use tonic::Status;
 
 /// The default of `--max-txn-ops`.
 const SMALL_MAX_CHANGES: usize = 128;
 const SMALL_MAX_BYTES: usize = 256 << 10;
-/// Concurrent requests. The window follows how many the target applies in order.
-const WINDOW_MIN: usize = 4;
-const WINDOW_MAX: usize = 128;
+const IN_FLIGHT_MAX: usize = 64;
 /// List lengths to try: flat, then within the default `--max-txn-ops`, then within the least that nesting allows.
 const FAN_OUTS: [usize; 3] = [usize::MAX, 32, 3];
 
@@ -29,12 +27,11 @@ pub(super) struct Replay {
     target: Cluster,
     /// The target's revision.
     pub(super) revision: i64,
-    window: usize,
 }
 
 impl Replay {
     pub(super) fn new(target: Cluster, revision: i64) -> Replay {
-        Replay { target, revision, window: WINDOW_MIN }
+        Replay { target, revision }
     }
 
     /// Returns when the target has applied all of the revisions.
@@ -65,27 +62,28 @@ impl Replay {
 
     async fn send_small(&mut self, mut revisions: &[Revision]) -> Result<(), Error> {
         while let Some(first) = revisions.first() {
-            let requests = chain(&revisions[..revisions.len().min(self.window)]);
-            let responses =
-                join_all(requests.into_iter().map(async |txn| self.target.kv().txn(txn).await)).await;
-            let sent = responses.len();
-            for response in responses {
-                match response.map(tonic::Response::into_inner) {
-                    Ok(response) if !response.succeeded => {}
-                    Err(status) if exceeded_limit(&status).is_some() => {}
-                    response => self.advance(response.map(|response| response.header))?,
+            let (mut requests, mut in_flight, mut has_failed) =
+                (chain(revisions), FuturesOrdered::new(), false);
+            loop {
+                for txn in
+                    requests.by_ref().take(if has_failed { 0 } else { IN_FLIGHT_MAX - in_flight.len() })
+                {
+                    let mut kv = self.target.kv();
+                    in_flight.push_back(async move { kv.txn(txn).await.map(tonic::Response::into_inner) });
+                }
+                match in_flight.next().await {
+                    None => break,
+                    Some(Ok(response)) if !response.succeeded => has_failed = true,
+                    Some(Err(status)) if exceeded_limit(&status).is_some() => has_failed = true,
+                    Some(response) => self.advance(response.map(|response| response.header))?,
                 }
             }
             // The first request depends on no other. It exceeded a limit, or the target has changed.
             if self.revision < first.number {
                 self.send_minimal(first).await?;
             }
-            let applied =
-                usize::try_from(self.revision - first.number + 1).expect("the first one was applied");
-            if applied < sent || sent == self.window {
-                self.window = (2 * applied).clamp(WINDOW_MIN, WINDOW_MAX);
-            }
-            revisions = &revisions[applied..];
+            revisions = &revisions
+                [usize::try_from(self.revision - first.number + 1).expect("the first one was applied")..];
         }
         Ok(())
     }
@@ -166,26 +164,28 @@ fn exceeded_limit(status: &Status) -> Option<&'static str> {
 }
 
 /// Transactions for as many of the revisions as can each be made conditional on the preceding one.
-fn chain(revisions: &[Revision]) -> Vec<TxnRequest> {
-    let (mut requests, mut touched, mut after_previous) = (Vec::new(), BTreeSet::new(), None);
-    for Revision { number, changes } in revisions {
-        let at_number = TargetUnion::ModRevision(*number);
-        let not_applied = compare(&changes[0], CompareResult::Less, CompareTarget::Mod, at_number.clone());
-        let conditions = [not_applied].into_iter().chain(after_previous).collect();
-        requests.push(TxnRequest { compare: conditions, ..encode::txn(changes.iter().map(encode::literal)) });
-        after_previous = match changes.iter().find(|change| !change.is_delete) {
-            Some(put) => Some(compare(put, CompareResult::Equal, CompareTarget::Mod, at_number)),
-            // A key's absence proves its deletion only if no earlier request in the chain creates it.
-            None => (changes.iter().find(|change| !touched.contains(change.key()))).map(|delete| {
-                compare(delete, CompareResult::Equal, CompareTarget::Version, TargetUnion::Version(0))
-            }),
-        };
-        if after_previous.is_none() {
-            break;
-        }
-        touched.extend(changes.iter().map(Change::key));
-    }
-    requests
+fn chain(revisions: &[Revision]) -> impl Iterator<Item = TxnRequest> {
+    let (mut touched, mut after_previous) = (BTreeSet::new(), None);
+    revisions
+        .iter()
+        .map_while(move |Revision { number, changes }| {
+            let at_number = TargetUnion::ModRevision(*number);
+            let mut conditions =
+                vec![compare(&changes[0], CompareResult::Less, CompareTarget::Mod, at_number.clone())];
+            if !touched.is_empty() {
+                conditions.push(after_previous.take()?);
+            }
+            after_previous = match changes.iter().find(|change| !change.is_delete) {
+                Some(put) => Some(compare(put, CompareResult::Equal, CompareTarget::Mod, at_number)),
+                // A key's absence proves its deletion only if no earlier request in the chain creates it.
+                None => (changes.iter().find(|change| !touched.contains(change.key()))).map(|delete| {
+                    compare(delete, CompareResult::Equal, CompareTarget::Version, TargetUnion::Version(0))
+                }),
+            };
+            touched.extend(changes.iter().map(Change::key));
+            Some(TxnRequest { compare: conditions, ..encode::txn(changes.iter().map(encode::literal)) })
+        })
+        .fuse()
 }
 
 fn compare(change: &Change, result: CompareResult, target: CompareTarget, value: TargetUnion) -> Compare {
