@@ -132,7 +132,12 @@ mod tests {
 
     /// On any machine more than a small input may take, and less than a history.
     fn work_too_long() {
+        let started = processor_time();
         (0..4).for_each(|_| known_work());
+        // The bound is not lowered for a fast machine, on which four rounds are within it.
+        while processor_time() - started < Duration::from_micros(4 * KNOWN_WORK_US) {
+            known_work();
+        }
     }
 
     #[test]
