@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 
 const ROOT: &str = "../..";
 /// Where edits may be; the server's are applied by `server-sim`.
-const EDITED: [&str; 2] = ["engine/src/", "server/src/"];
+const EDITED: [&str; 2] = ["engine/src/", "server/member/src/"];
 
 fn main() -> Result<(), String> {
     for path in ["../../engine/src", "edits", "build.rs"] {

@@ -21,8 +21,6 @@ use crate::trace::Trace;
 use faults::DiskFaults;
 use filesystem::SimFilesystem;
 use serde::{Deserialize, Serialize};
-#[cfg(test)]
-use server_sim::disk as api;
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, MutexGuard};
@@ -234,9 +232,7 @@ impl State {
 }
 
 #[cfg(test)]
-#[path = "../../server/tests/server/disk/contract.rs"]
-#[allow(clippy::unwrap_used, reason = "a test ends by a panic")]
-mod contract;
+use server_sim::disk::testing::contract;
 
 #[cfg(test)]
 mod tests {

@@ -2,13 +2,11 @@
 //! behind is survived, and what a crash cannot leave behind is refused by name.
 
 mod at_rest;
-mod contract;
 pub(crate) mod counting;
 mod data_dir;
 mod failures;
 mod follower;
 mod identity;
-mod power;
 mod ready;
 mod real;
 pub(crate) mod recovery;
@@ -17,9 +15,9 @@ mod stopping;
 mod upgrade;
 mod wal;
 
-use detcd::disk as api;
-use detcd::disk::Disk;
 use detcd::disk::real::RealDisk;
+use detcd::disk::testing::{contract, power};
+use detcd::disk::{Disk, DiskError};
 use detcd::metrics::Metrics;
 use rustix::io::Errno;
 use std::path::{Path, PathBuf};
@@ -74,7 +72,7 @@ async fn what_the_real_disk_was_asked_survives_the_process() {
 #[test]
 fn a_full_disk_is_told_from_one_that_failed() {
     let is_no_room = |cause: std::io::Error| {
-        api::DiskError { operation: "write", path: PathBuf::from("file"), cause }.is_no_room()
+        DiskError { operation: "write", path: PathBuf::from("file"), cause }.is_no_room()
     };
     let errors = [Errno::NOSPC, Errno::DQUOT, Errno::IO, Errno::ROFS, Errno::ACCESS];
     assert_eq!(errors.map(|error| is_no_room(error.into())), [true, true, false, false, false]);

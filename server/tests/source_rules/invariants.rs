@@ -10,7 +10,7 @@ type FilesByInvariant = BTreeMap<String, BTreeSet<String>>;
 fn tagged() -> FilesByInvariant {
     let root = Path::new(env!("CARGO_MANIFEST_DIR")).parent().expect("server/ is in the repository");
     let mut kept = FilesByInvariant::new();
-    for src in ["engine/src", "server/src"] {
+    for src in ["engine/src", "server/member/src"] {
         for (path, text) in super::texts(&root.join(src), &["rs"]) {
             let comments = text.lines().filter_map(|line| line.split_once("//").map(|(_, comment)| comment));
             for name in comments.flat_map(names) {

@@ -53,7 +53,6 @@ const ENGINE: &[Layer] = &[
     ),
 ];
 
-/// The library; `process/` is the binary, which may know all of it.
 const SERVER: &[Layer] = &[
     ("clock", ""),
     ("url", ""),
@@ -201,7 +200,6 @@ fn arrows(src: &str) -> BTreeMap<String, BTreeSet<String>> {
 
 fn check(src: &str, layers: &[Layer]) {
     let mut found = arrows(src);
-    found.remove("process");
     let mut below = BTreeSet::new();
     for (module, may_know) in layers {
         let may_know: BTreeSet<String> = may_know.split_whitespace().map(str::to_owned).collect();
@@ -228,7 +226,7 @@ fn modules_of_the_engine_know_those_below_them() {
 
 #[test]
 fn modules_of_the_server_know_those_below_them() {
-    check("server/src", SERVER);
+    check("server/member/src", SERVER);
 }
 
 /// The modules of a crate with all that each knows, parents and children of each other apart: a parent declares its
@@ -264,7 +262,7 @@ fn circles(mut graph: BTreeMap<Vec<String>, BTreeSet<Vec<String>>>) -> Vec<Vec<S
 
 #[test]
 fn no_two_files_know_each_other() {
-    for src in ["engine/src", "server/src", "sim/src", "proptests/src"] {
+    for src in ["engine/src", "server/member/src", "sim/src", "proptests/src"] {
         let found: Vec<PathBuf> = circles(graph(src)).iter().map(|module| module.iter().collect()).collect();
         assert!(found.is_empty(), "{src}: these are in a circle, or on the way between two: {found:?}");
     }

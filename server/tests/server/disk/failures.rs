@@ -158,15 +158,6 @@ async fn a_snapshot_that_the_log_does_not_know_is_gone_for_good_after_a_start() 
     member.stop().await;
 }
 
-impl contract::Machine for Machine {
-    fn dir(&self) -> PathBuf {
-        PathBuf::from("/data")
-    }
-    fn boot(&self) -> Arc<dyn Disk> {
-        self.boot()
-    }
-}
-
 #[tokio::test]
 async fn the_disk_whose_power_fails_keeps_every_word_of_the_trait_and_no_more() {
     let empty = Tree::from([(PathBuf::from("/data"), None)]);

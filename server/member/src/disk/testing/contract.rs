@@ -1,7 +1,7 @@
 //! The words of the trait `Disk`, held against a disk. The real disk is asked here, the simulator's by the same file in
 //! `sim/src/disk.rs`: so the simulated disk leaves open what the trait leaves open, and nothing that it promises.
 
-use super::api::{Disk, File};
+use crate::disk::{Disk, File};
 use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -10,7 +10,7 @@ use std::sync::Arc;
 const SECTOR_BYTES: usize = 512;
 
 /// A machine with an empty directory.
-pub(crate) trait Machine {
+pub trait Machine {
     /// Where that is.
     fn dir(&self) -> PathBuf;
     /// The disk of the next boot. The one before was closed, or the machine has failed since.
@@ -18,7 +18,7 @@ pub(crate) trait Machine {
 }
 
 /// All that holds without a crash.
-pub(crate) async fn every_sentence_holds(machine: &dyn Machine) {
+pub async fn every_sentence_holds(machine: &dyn Machine) {
     let (disk, root) = (machine.boot(), machine.dir());
     let dir = |name: &str| root.join(name);
     directories(&*disk, &dir("directories")).await;
@@ -160,7 +160,7 @@ async fn closing(machine: &dyn Machine, first: Arc<dyn Disk>, dir: &Path) {
 }
 
 /// The lock, as soon as the boot before has given it back: where nobody waits for that, it may take a while.
-async fn locked(disk: &dyn Disk, dir: &Path) -> super::api::DirLock {
+async fn locked(disk: &dyn Disk, dir: &Path) -> crate::disk::DirLock {
     for _ in 0..100_000 {
         match disk.lock(dir).await {
             Ok(lock) => return lock,
@@ -172,22 +172,22 @@ async fn locked(disk: &dyn Disk, dir: &Path) -> super::api::DirLock {
 
 /// What of all that the trait leaves open a crash left.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) struct Left {
+pub struct Left {
     /// A new file is there whose directory was not synced.
-    pub(crate) new_name: bool,
+    pub new_name: bool,
     /// A file has its new name, which was not synced.
-    pub(crate) renamed: bool,
+    pub renamed: bool,
     /// A file is there that was removed, which was not synced.
-    pub(crate) removed: bool,
+    pub removed: bool,
     /// The first sector of an unsynced write is there.
-    pub(crate) first_sector: bool,
+    pub first_sector: bool,
     /// The second one is.
-    pub(crate) second_sector: bool,
+    pub second_sector: bool,
 }
 
 /// What was synced survives a crash, and what was not is there whole, or as before, or not at all. `crash` ends the first
 /// boot.
-pub(crate) async fn what_was_synced_survives(machine: &dyn Machine, crash: impl FnOnce()) -> Left {
+pub async fn what_was_synced_survives(machine: &dyn Machine, crash: impl FnOnce()) -> Left {
     let (disk, dir) = (machine.boot(), machine.dir());
     let path = |name: &str| dir.join(name);
     let (old, new) = (vec![1; 2 * SECTOR_BYTES], vec![2; 2 * SECTOR_BYTES]);

@@ -153,11 +153,6 @@ pub(crate) async fn replace(
     disk.sync_dir(dir).await.context("sync", dir)
 }
 
-#[cfg(test)]
-use crate::disk as api;
-
-/// Of the server's tests, for those of the tasks that use a disk.
-#[cfg(test)]
-#[path = "../../tests/server/disk/power.rs"]
-#[allow(clippy::unwrap_used, reason = "a test ends by a panic")]
-pub(crate) mod power;
+#[cfg(any(test, feature = "test-util"))]
+#[doc(hidden)]
+pub mod testing;

@@ -2,9 +2,7 @@
 //! change, and any call can fail. What a crash may leave is remembered as the disk is used, so that one life of a member is
 //! tried with every moment at which the power could have failed.
 
-#![allow(dead_code, reason = "the library's tests use a part, the server's another")]
-
-use super::api::{DirLock, Disk, File, closed};
+use crate::disk::{DirLock, Disk, File, closed};
 use std::collections::{BTreeMap, BTreeSet};
 use std::future::Future;
 use std::io::{self, ErrorKind};
@@ -17,11 +15,11 @@ use std::sync::{Arc, Mutex, MutexGuard};
 type Answer<T> = Pin<Box<dyn Future<Output = io::Result<T>> + Send>>;
 
 /// The directories of a disk, and its files with their bytes.
-pub(crate) type Tree = BTreeMap<PathBuf, Option<Vec<u8>>>;
+pub type Tree = BTreeMap<PathBuf, Option<Vec<u8>>>;
 
 /// How much a crash keeps of what was not synced.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Kept {
+pub enum Kept {
     Nothing,
     /// Later changes can survive where earlier ones did not.
     Last,
@@ -29,7 +27,7 @@ pub(crate) enum Kept {
 }
 
 impl Kept {
-    pub(crate) const EACH: [Kept; 3] = [Kept::Nothing, Kept::Last, Kept::All];
+    pub const EACH: [Kept; 3] = [Kept::Nothing, Kept::Last, Kept::All];
 
     fn of<T>(self, changes: &[T]) -> &[T] {
         let lost = match self {
@@ -200,87 +198,96 @@ fn name(path: &Path) -> String {
 
 /// A machine whose disk this is.
 #[derive(Clone, Debug)]
-pub(crate) struct Machine(Arc<Mutex<State>>);
+pub struct Machine(Arc<Mutex<State>>);
+
+impl super::contract::Machine for Machine {
+    fn dir(&self) -> PathBuf {
+        PathBuf::from("/data")
+    }
+    fn boot(&self) -> Arc<dyn Disk> {
+        self.boot()
+    }
+}
 
 impl Machine {
     /// With this on its disk, durably.
-    pub(crate) fn with(tree: &Tree) -> Machine {
+    pub fn with(tree: &Tree) -> Machine {
         Machine(Arc::new(Mutex::new(State::with(tree))))
     }
 
-    pub(crate) fn boot(&self) -> Arc<dyn Disk> {
+    pub fn boot(&self) -> Arc<dyn Disk> {
         Arc::new(PowerDisk { machine: self.clone(), is_closed: Arc::default() })
     }
 
     /// What is there after a crash now.
-    pub(crate) fn left(&self, names: Kept, bytes: Kept) -> Tree {
+    pub fn left(&self, names: Kept, bytes: Kept) -> Tree {
         self.lock().left(names, bytes)
     }
 
     /// The power fails now.
-    pub(crate) fn crash(&self, kept: Kept) {
+    pub fn crash(&self, kept: Kept) {
         let mut state = self.lock();
         *state = State::with(&state.left(kept, kept));
     }
 
     /// From now on it is remembered what a crash could leave.
-    pub(crate) fn remember(&self) {
+    pub fn remember(&self) {
         self.lock().is_remembering = true;
     }
 
     /// Whatever a crash could have left since then, with how much was acknowledged at the first and at the last such time.
-    pub(crate) fn left_at_any_time(&self) -> BTreeMap<Tree, (u64, u64)> {
+    pub fn left_at_any_time(&self) -> BTreeMap<Tree, (u64, u64)> {
         let mut state = self.lock();
         state.remember();
         std::mem::take(&mut state.left)
     }
 
     /// One thing more that must not be lost.
-    pub(crate) fn acknowledge(&self) {
+    pub fn acknowledge(&self) {
         self.lock().acknowledged += 1;
     }
 
-    pub(crate) fn acknowledged(&self) -> u64 {
+    pub fn acknowledged(&self) -> u64 {
         self.lock().acknowledged
     }
 
     /// All that was asked of the disk, in order.
-    pub(crate) fn calls(&self) -> Vec<String> {
+    pub fn calls(&self) -> Vec<String> {
         self.lock().calls.clone()
     }
 
     /// The call of this number fails.
-    pub(crate) fn fail_at(&self, call: usize) {
+    pub fn fail_at(&self, call: usize) {
         self.lock().fails_at = Some(call);
     }
 
-    pub(crate) fn holds(&self, path: &Path) -> bool {
+    pub fn holds(&self, path: &Path) -> bool {
         self.lock().find(path).is_ok()
     }
 
-    pub(crate) fn read(&self, path: &Path) -> Vec<u8> {
+    pub fn read(&self, path: &Path) -> Vec<u8> {
         let state = self.lock();
         state.nodes[state.find(path).unwrap()].bytes.clone()
     }
 
     /// Changes a file behind the back of whoever uses the disk.
-    pub(crate) fn write(&self, path: &Path, bytes: Vec<u8>) {
+    pub fn write(&self, path: &Path, bytes: Vec<u8>) {
         let mut state = self.lock();
         let node = state.find(path).unwrap();
         state.nodes[node].bytes = bytes;
     }
 
     /// How much all files together may hold.
-    pub(crate) fn has_room_for(&self, bytes: Option<usize>) {
+    pub fn has_room_for(&self, bytes: Option<usize>) {
         self.lock().room_bytes = bytes;
     }
 
     /// No call is answered any more.
-    pub(crate) fn get_stuck(&self) {
+    pub fn get_stuck(&self) {
         self.lock().is_stuck = true;
     }
 
-    pub(crate) fn has_failed(&self) -> bool {
+    pub fn has_failed(&self) -> bool {
         let state = self.lock();
         state.fails_at.is_some_and(|call| call < state.calls.len())
     }

@@ -3,7 +3,7 @@
 use super::*;
 use crate::clock::BoxFuture;
 use crate::clock::tests::Standing;
-use crate::disk::power::{Kept, Machine, Tree};
+use crate::disk::testing::power::{Kept, Machine, Tree};
 use crate::log_task::tests::run;
 use crate::peer::PeerInbox;
 use crate::peer::pb::{SnapshotAck, SnapshotChunk};

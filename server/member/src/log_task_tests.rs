@@ -3,8 +3,8 @@
 use super::*;
 use crate::clock::BoxFuture;
 use crate::clock::tests::Hasty;
-use crate::disk::power::{Kept, Machine, Tree};
 use crate::disk::snapshot_file::{self, SnapshotWriter};
+use crate::disk::testing::power::{Kept, Machine, Tree};
 use crate::disk::wal::{self, WalConfig};
 use crate::metrics::Metrics;
 use crate::peer::PeerInbox;
