@@ -1,6 +1,6 @@
 //! Durations of the command line and the environment: any text, read as Go reads it or refused.
 
-use crate::flags_parse::flags::duration;
+use detcd_flags::duration;
 
 /// Text is refused, or is what its parts add up to.
 pub fn run(input: &[u8]) {

@@ -1,12 +1,6 @@
 //! What a connection speaks, by its first bytes: the same in whatever pieces they come, and not one of them is lost.
-//!
-//! The binary's own file is compiled in, since a binary has no library.
 
-#[path = "../../server/src/process/first_bytes.rs"]
-#[allow(clippy::unwrap_used, reason = "its tests may")]
-mod of_the_server;
-
-use of_the_server::{Rewound, Version, is_tls, version};
+use detcd_codec::sniff::{Rewound, Version, is_tls, version};
 use std::io;
 use std::pin::Pin;
 use std::task::{Context, Poll};

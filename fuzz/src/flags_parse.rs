@@ -1,13 +1,7 @@
 //! The command line, the environment and the configuration file: any text, read or refused, within the bounds of time and
 //! memory.
-//!
-//! The binary's own files are compiled in, since a binary has no library.
 
-#[path = "../../server/src/process/flags/mod.rs"]
-#[allow(dead_code, unused_imports, reason = "the binary uses more of it")]
-pub(crate) mod flags;
-
-use flags::{Invocation, Refusal};
+use detcd_flags::{self as flags, Invocation, Refusal};
 
 /// Words of a command line are separated by this.
 const BETWEEN: char = '\n';

@@ -1,21 +1,12 @@
 //! Bodies of the JSON gateway: any bytes, in pieces of any size, are read as the same messages or refused in the same words.
-//!
-//! The binary's own files are compiled in, since a binary has no library.
-
-#[path = "../../server/src/process/http/gateway/json.rs"]
-#[allow(dead_code, reason = "its tests use more of it")]
-mod json;
-#[path = "../../server/src/process/http/gateway/request.rs"]
-#[allow(dead_code, reason = "its tests use more of it")]
-mod request;
 
 use bytes::{Buf, Bytes};
+use detcd_codec::json::{self, Described};
+use detcd_codec::json_body::{BufferedBytes, Messages};
 use futures_util::stream;
 use http_body::Frame;
 use http_body_util::{BodyExt, StreamBody};
-use json::Described;
 use prost_reflect::{DynamicMessage, MethodDescriptor};
-use request::{BufferedBytes, Messages};
 use std::convert::Infallible;
 use std::sync::LazyLock;
 use tonic::Status;

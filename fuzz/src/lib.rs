@@ -21,7 +21,6 @@ pub mod flags_parse;
 pub mod gateway_body;
 pub mod lease_ops;
 pub mod peer_frame;
-mod process;
 pub mod range_parse;
 pub mod reference;
 pub mod snapshot_decode;

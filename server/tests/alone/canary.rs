@@ -3,8 +3,8 @@
 //! How long a put may take depends on the machine and on what else runs there, which a second member tells that has nothing to
 //! bear: it is asked for the same at the same time.
 
-use crate::processes::{Cluster, Process};
-use crate::raw::Connection;
+use detcd_testkit::raw::Connection;
+use detcd_testkit::{Cluster, Process};
 use std::time::{Duration, Instant};
 
 /// What 99 of 100 puts may take wherever the quiet member is quick, and how many times its own where it is not.

@@ -2,10 +2,10 @@
 //! calls beside them are served in time.
 
 use crate::canary::{Canary, P99, Took, are_in_time, quiet_member, time_of_put};
-use crate::processes::{Cluster, Process};
-use crate::raw::{Connection, WATCH, framed, head};
 use detcd::pb;
 use detcd::pb::watch_request::RequestUnion;
+use detcd_testkit::raw::{Connection, WATCH, framed, head};
+use detcd_testkit::{Cluster, Process};
 use h2::Reason;
 
 const CANCELS: usize = 20_000;

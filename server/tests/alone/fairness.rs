@@ -1,9 +1,9 @@
 //! Clients that ask for much, and those beside them: what takes long is done elsewhere, in pieces, and nobody waits for it.
 
 use crate::canary::{Canary, P99, are_in_time, quiet_member};
-use crate::processes::{Cluster, Process, put};
-use crate::raw::{Connection, framed, head};
 use detcd::pb;
+use detcd_testkit::raw::{Connection, framed, head};
+use detcd_testkit::{Cluster, Process, put};
 use futures_util::StreamExt;
 use prost::Message;
 use std::future::Future;

@@ -2,8 +2,8 @@
 //! memory is taken.
 
 use crate::canary::{Canary, P99, are_in_time, quiet_member};
-use crate::processes::{Cluster, Process};
-use crate::raw::Connection;
+use detcd_testkit::raw::Connection;
+use detcd_testkit::{Cluster, Process};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};

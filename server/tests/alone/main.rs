@@ -6,11 +6,6 @@ mod canary;
 mod cancelled;
 mod fairness;
 mod floods;
-#[path = "../server/processes/mod.rs"]
-mod processes;
-#[path = "../server/connections/raw.rs"]
-#[allow(dead_code, reason = "a part is used")]
-mod raw;
 mod survives_kill;
 
 /// A test that measures time takes it whole: the others would be the load that it measures. The rest shares it.

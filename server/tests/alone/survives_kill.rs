@@ -1,11 +1,11 @@
 //! Three members, clients writing, and members killed without a word: every write that was acknowledged is on all
 //! members, in the order in which it was acknowledged, and the members are equal.
 
-use crate::processes::{Cluster, PATIENCE, channel, eventually, local_range, put};
 use bytes::Bytes;
 use detcd::pb;
 use detcd::pb::kv_client::KvClient;
 use detcd::wire::KeyValue;
+use detcd_testkit::{Cluster, PATIENCE, channel, eventually, local_range, put};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};

@@ -6,8 +6,8 @@ mod requests;
 mod starting;
 mod strangers;
 
-use crate::processes::Process;
 use detcd::pb;
+use detcd_testkit::Process;
 
 /// What a refused request must not change.
 #[derive(Debug, PartialEq)]

@@ -1,7 +1,7 @@
 //! What a cluster logs and returns when members fail or are configured differently.
 
-use crate::processes::{Cluster, eventually, put};
 use detcd::pb::{self, lease_client::LeaseClient, maintenance_client::MaintenanceClient};
+use detcd_testkit::{Cluster, eventually, put};
 
 #[tokio::test]
 async fn a_lost_quorum_is_logged_and_keepalives_report_no_leader() {

@@ -8,7 +8,6 @@ mod odd_calls;
 mod peers;
 mod pings;
 mod profiles;
-mod raw;
 mod small_messages;
 mod tls;
 mod web_sockets;

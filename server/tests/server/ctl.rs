@@ -1,7 +1,7 @@
 //! The command line of our own, by the built binary: `detcd ctl`. That it says what etcdctl says is shown by `tests/ctl`.
 
-use crate::processes::certificates::{Authority, write};
-use crate::processes::{Cluster, PATIENCE, detcd, dns_server, eventually, free_port, output};
+use detcd_testkit::certificates::{Authority, write};
+use detcd_testkit::{Cluster, PATIENCE, detcd, dns_server, eventually, free_port, output};
 use rustix::process::{Pid, Signal, kill_process};
 use std::os::fd::OwnedFd;
 use std::process::{Child, Command, Output, Stdio};

@@ -1,12 +1,12 @@
 //! Members that found a cluster without knowing each other: by the records of a domain, or through another etcd, which here
 //! is a member of detcd.
 
-use crate::processes::certificates::{Authority, write};
-use crate::processes::dns_server;
-use crate::processes::{Cluster, Process, eventually, local_range, put};
 use detcd::pb::auth_client::AuthClient;
 use detcd::pb::cluster_client::ClusterClient;
 use detcd::pb::{self, authpb};
+use detcd_testkit::certificates::{Authority, write};
+use detcd_testkit::dns_server;
+use detcd_testkit::{Cluster, Process, eventually, local_range, put};
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};

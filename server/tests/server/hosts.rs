@@ -1,7 +1,7 @@
 //! The member on a real host: descriptor limits, address families, probes and init systems.
 
 use crate::connections::http_requests::{address, get, say};
-use crate::processes::{Cluster, PATIENCE, eventually, free_port, put};
+use detcd_testkit::{Cluster, PATIENCE, eventually, free_port, put};
 use std::os::linux::net::SocketAddrExt;
 use std::os::unix::net::{SocketAddr, UnixDatagram};
 use tokio::io::AsyncWriteExt;

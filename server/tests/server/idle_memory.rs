@@ -1,7 +1,7 @@
 //! What a member that nobody asks for anything holds in memory: what it knows, not what its files could hold.
 
-use crate::processes::{Cluster, eventually, put};
 use detcd::pb::CompactionRequest;
+use detcd_testkit::{Cluster, eventually, put};
 
 /// etcd 3.7.1 holds 7 MB. A segment of the log is 64 MiB long.
 const ANONYMOUS_BYTES_MAX: u64 = 8_000_000;

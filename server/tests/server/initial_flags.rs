@@ -1,8 +1,8 @@
 //! The `initial-*` flags of the binary: they found a cluster, once, and say nothing to a member that has one.
 
-use crate::processes::{Cluster, Process, eventually, local_range, put};
 use detcd::pb;
 use detcd::pb::cluster_client::ClusterClient;
+use detcd_testkit::{Cluster, Process, eventually, local_range, put};
 
 /// The lines that say that a flag is ignored.
 fn ignored(member: &Process) -> Vec<String> {

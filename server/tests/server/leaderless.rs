@@ -1,13 +1,13 @@
 //! Clients of a member that has lost the others: whose stream needs a leader is told, and nobody is answered by what is left
 //! who asked for more than that.
 
-use crate::processes::{Cluster, PATIENCE, eventually, local_range};
 use detcd::pb;
 use detcd::pb::auth_client::AuthClient;
 use detcd::pb::cluster_client::ClusterClient;
 use detcd::pb::lease_client::LeaseClient;
 use detcd::pb::v3electionpb::election_client::ElectionClient;
 use detcd::pb::v3electionpb::{CampaignRequest, LeaderRequest};
+use detcd_testkit::{Cluster, PATIENCE, eventually, local_range};
 use std::time::Duration;
 use tokio::time::timeout;
 use tokio_stream::StreamExt;

@@ -5,9 +5,9 @@ mod keepalives;
 mod locks;
 mod sessions;
 
-use crate::processes::{Process, eventually, local_range};
 use detcd::pb::lease_client::LeaseClient;
 use detcd::pb::{LeaseGrantRequest, LeaseRevokeRequest};
+use detcd_testkit::{Process, eventually, local_range};
 use tonic::{Code, Status};
 
 /// Longer than any test.

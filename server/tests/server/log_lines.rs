@@ -1,9 +1,9 @@
 //! The lines that scripts and operators look for in a member's log, in etcd's words.
 
-use crate::processes::{Cluster, Process, eventually, put};
 use detcd::pb;
 use detcd::pb::downgrade_request::DowngradeAction;
 use detcd::pb::maintenance_client::MaintenanceClient;
+use detcd_testkit::{Cluster, Process, eventually, put};
 
 /// The lines of this message, once there is one.
 async fn lines(member: &Process, message: &str) -> Vec<String> {

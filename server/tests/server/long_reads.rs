@@ -2,7 +2,6 @@
 
 use crate::disk::real_disk;
 use crate::disk::recovery::{config_in, deps_on};
-use crate::processes::PATIENCE;
 use detcd::clock::RealClock;
 use detcd::grpc::{self, ServiceConfig};
 use detcd::member::{self, Deps};
@@ -10,6 +9,7 @@ use detcd::metrics::Metrics;
 use detcd::pb::{self, kv_server::Kv};
 use detcd::peer::grpc::{DialPlain, GrpcTransport};
 use detcd::readers::{Job, KEYS_HERE_MAX, Readers};
+use detcd_testkit::PATIENCE;
 use futures_util::StreamExt;
 use futures_util::future::try_join_all;
 use std::sync::Arc;

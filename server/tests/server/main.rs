@@ -25,7 +25,7 @@ mod migrate;
 mod moved_clock;
 mod mute;
 mod odd_flags;
-mod processes;
+mod ports;
 mod proxies;
 mod releases;
 mod restore;

@@ -1,10 +1,10 @@
 //! What operators ask of one member: hashes to compare, and its files written anew.
 
 use crate::disk::files;
-use crate::processes::{Cluster, Process, eventually, put};
 use crate::restore::hash;
 use detcd::pb;
 use detcd::pb::maintenance_client::MaintenanceClient;
+use detcd_testkit::{Cluster, Process, eventually, put};
 
 #[tokio::test]
 async fn a_revision_keeps_its_hash_when_it_is_compacted_to() {

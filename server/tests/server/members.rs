@@ -9,12 +9,12 @@ mod learner;
 mod leaving;
 mod survivor;
 
-use crate::processes::{Cluster, Process};
 use detcd::pb;
 use detcd::pb::cluster_client::ClusterClient;
 use detcd::pb::maintenance_client::MaintenanceClient;
 use detcd::pb::watch_client::WatchClient;
 use detcd::pb::watch_request::RequestUnion;
+use detcd_testkit::{Cluster, Process};
 use tonic::{Status, Streaming};
 
 /// The answers to a watch from this revision on.

@@ -1,6 +1,5 @@
 //! What a member tells Prometheus, held against docs/metrics.md, both ways.
 
-use crate::processes::{Cluster, Process, eventually, put};
 use detcd::pb::cluster_client::ClusterClient;
 use detcd::pb::maintenance_client::MaintenanceClient;
 use detcd::pb::watch_client::WatchClient;
@@ -9,6 +8,7 @@ use detcd::pb::{
     AlarmRequest, AlarmType, MemberPromoteRequest, RangeRequest, WatchCreateRequest, WatchRequest,
     alarm_request,
 };
+use detcd_testkit::{Cluster, Process, eventually, put};
 use std::collections::{BTreeMap, BTreeSet};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;

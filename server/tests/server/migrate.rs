@@ -4,11 +4,11 @@ mod large_revisions;
 mod standby;
 mod verification;
 
-use crate::processes::{Cluster, Process, detcd, eventually, output_of, put};
 use crate::restore::{backup, hash, restore, written};
 use detcd::pb;
 use detcd::pb::lease_client::LeaseClient;
 use detcd::pb::request_op::Request;
+use detcd_testkit::{Cluster, Process, detcd, eventually, output_of, put};
 use rustix::process::{Pid, Signal, kill_process};
 use std::process::{Child, Command, Output, Stdio};
 
@@ -45,9 +45,8 @@ async fn restored_from(source: &Process, size: usize, flags: &[&str]) -> Cluster
 
 /// Runs `detcd ctl` with arguments that are separated by spaces.
 fn ctl(member: &Process, line: &str) {
-    let said = crate::processes::output(
-        detcd().args(["ctl", "--endpoints", &member.client_url]).args(line.split(' ')),
-    );
+    let said =
+        detcd_testkit::output(detcd().args(["ctl", "--endpoints", &member.client_url]).args(line.split(' ')));
     assert!(said.status.success(), "{line}: {said:?}");
 }
 

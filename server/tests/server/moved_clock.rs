@@ -2,7 +2,6 @@
 
 use crate::disk::recovery::deps_on;
 use crate::mute::Mute;
-use crate::processes::eventually;
 use detcd::callers::Callers;
 use detcd::clock::{BoxFuture, Clock};
 use detcd::disk::Disk;
@@ -10,6 +9,7 @@ use detcd::handle::MemberHandle;
 use detcd::member::{self, Deps, Member, MemberConfig};
 use detcd_engine::request::{Call, Reply};
 use detcd_engine::time::Time;
+use detcd_testkit::eventually;
 use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex};
 use tokio::sync::watch;

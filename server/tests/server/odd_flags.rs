@@ -1,6 +1,6 @@
 //! Flags that change how a member runs and not what it answers.
 
-use crate::processes::{Cluster, local_range, put};
+use detcd_testkit::{Cluster, local_range, put};
 use rustix::process::Signal;
 
 #[tokio::test]

@@ -1,13 +1,13 @@
 //! What stands before members, by the built binary: `detcd gateway` and `detcd grpc-proxy`.
 
 use crate::connections::http_requests::{Answer, address, get, say};
-use crate::processes::certificates::{Authority, write};
-use crate::processes::{Cluster, channel, detcd, eventually, free_port, output, put};
 use detcd::pb;
 use detcd::pb::cluster_client::ClusterClient;
 use detcd::pb::kv_client::KvClient;
 use detcd::pb::watch_client::WatchClient;
 use detcd::pb::watch_request::RequestUnion;
+use detcd_testkit::certificates::{Authority, write};
+use detcd_testkit::{Cluster, channel, detcd, eventually, free_port, output, put};
 use std::process::{Child, Command, Stdio};
 use tokio::net::TcpStream;
 use tonic::transport::Channel;

@@ -3,11 +3,11 @@
 
 use crate::connections::http_requests::{address, get, say};
 use crate::disk::files;
-use crate::processes::{Cluster, Process, detcd, eventually, output};
 use bytes::BytesMut;
 use detcd::disk::data_dir::DataDir;
 use detcd_engine::raft::LogRecord;
 use detcd_engine::{command, snapshot, wal};
+use detcd_testkit::{Cluster, Process, detcd, eventually, output};
 use flate2::read::GzDecoder;
 use std::fs;
 use std::net::TcpListener;

@@ -1,10 +1,10 @@
 //! Backups over the wire, and members that are made of them: what `Maintenance.Snapshot` sends and `detcd restore` takes.
 //! That etcd's own tools read and write the same files is shown by `etcdutl/run.sh`.
 
-use crate::processes::{Cluster, Process, detcd, local_range, output, put};
 use detcd::pb;
 use detcd::pb::lease_client::LeaseClient;
 use detcd::pb::maintenance_client::MaintenanceClient;
+use detcd_testkit::{Cluster, Process, detcd, local_range, output, put};
 use sha2::{Digest, Sha256};
 use std::path::{Path, PathBuf};
 use std::process::Output;

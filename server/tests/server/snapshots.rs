@@ -1,8 +1,8 @@
 //! A member that comes back after the others have forgotten the log it needs: it is sent the state, catches up, and
 //! is equal to them; and so it is after another restart.
 
-use crate::processes::{Cluster, eventually, put};
 use detcd::pb;
+use detcd_testkit::{Cluster, eventually, put};
 
 /// More than a leader keeps of the log for members that lag: 16 MiB.
 const LARGE_PUTS: usize = 22;

@@ -1,8 +1,8 @@
 //! Spans of calls, as a collector of OpenTelemetry is told them.
 
-use crate::processes::{Cluster, free_port, put};
 use bytes::{Bytes, BytesMut};
 use detcd::pb::RangeRequest;
+use detcd_testkit::{Cluster, free_port, put};
 use prost::Message;
 use tokio::net::TcpListener;
 use tokio::sync::mpsc;

@@ -5,7 +5,6 @@ mod audit;
 mod log_ins;
 mod operations;
 
-use crate::processes::{Cluster, Process, eventually, local_range, put};
 use detcd::pb::auth_client::AuthClient;
 use detcd::pb::authpb::Permission;
 use detcd::pb::cluster_client::ClusterClient;
@@ -16,6 +15,7 @@ use detcd::pb::v3electionpb::election_client::ElectionClient;
 use detcd::pb::v3lockpb::lock_client::LockClient;
 use detcd::pb::{self, v3electionpb, v3lockpb};
 use detcd::wire::EncodedTxn;
+use detcd_testkit::{Cluster, Process, eventually, local_range, put};
 use futures_util::stream;
 use std::future::Future;
 use std::pin::Pin;

@@ -1,6 +1,6 @@
 //! `--wal-dir`: the log on a disk of its own.
 
-use crate::processes::{Cluster, local_range, put};
+use detcd_testkit::{Cluster, local_range, put};
 use std::path::Path;
 
 fn names(dir: &Path) -> Vec<String> {

@@ -105,7 +105,7 @@ fn files(src: &str) -> Vec<File> {
         .map(|(path, text)| File { module: module(&path), code: code(&text) });
     let files: Vec<File> =
         texts.filter(|file| !file.module.iter().any(|name| name.ends_with("tests"))).collect();
-    assert!(files.len() > 10, "{src} has only {} files", files.len());
+    assert!(files.len() > 3, "{src} has only {} files", files.len());
     files
 }
 
@@ -262,7 +262,8 @@ fn circles(mut graph: BTreeMap<Vec<String>, BTreeSet<Vec<String>>>) -> Vec<Vec<S
 
 #[test]
 fn no_two_files_know_each_other() {
-    for src in ["engine/src", "server/member/src", "sim/src", "proptests/src"] {
+    let server = super::CRATES.map(|name| format!("server/{name}/src"));
+    for src in server.iter().map(String::as_str).chain(["engine/src", "sim/src", "proptests/src"]) {
         let found: Vec<PathBuf> = circles(graph(src)).iter().map(|module| module.iter().collect()).collect();
         assert!(found.is_empty(), "{src}: these are in a circle, or on the way between two: {found:?}");
     }

@@ -1,8 +1,8 @@
 //! The quota, and the alarm that it raises.
 
 use super::Holdings;
-use crate::processes::{Cluster, Process, put};
 use detcd::pb;
+use detcd_testkit::{Cluster, Process, put};
 use pb::alarm_request::AlarmAction;
 use pb::maintenance_client::MaintenanceClient;
 use tonic::Code;
@@ -48,7 +48,7 @@ async fn a_full_member_says_so_until_there_is_room_and_the_alarm_is_disarmed() {
     };
     assert_eq!((refusal.code(), refusal.message()), FULL);
     assert!(number > 20, "full after {number} kB");
-    crate::processes::eventually("the alarm", || async {
+    detcd_testkit::eventually("the alarm", || async {
         (alarms(member, AlarmAction::Get).await == [nospace]).then_some(())
     })
     .await;

@@ -1,13 +1,13 @@
 //! Bytes that are no request, on the client port and on the peer port.
 
 use super::Holdings;
-use crate::processes::{Cluster, Process, channel, put};
 use bytes::Bytes;
 use detcd::peer::pb::peer_client::PeerClient;
 use detcd::peer::pb::{Frame, SnapshotChunk};
 use detcd_engine::frame;
 use detcd_engine::ids::{ClusterId, Incarnation, MemberId};
 use detcd_engine::peer_message::{PeerBody, PeerMessage};
+use detcd_testkit::{Cluster, Process, channel, put};
 use http_body::Body as _;
 use std::future::poll_fn;
 use std::io::Write;

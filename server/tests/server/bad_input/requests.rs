@@ -1,8 +1,8 @@
 //! Requests that are well framed and ask for what cannot be.
 
 use super::Holdings;
-use crate::processes::{Cluster, Process, put};
 use detcd::pb;
+use detcd_testkit::{Cluster, Process, put};
 use pb::request_op::Request as Op;
 use tonic::{Code, Status};
 

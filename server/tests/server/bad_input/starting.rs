@@ -1,6 +1,6 @@
 //! What an operator can get wrong: the process says what, and ends with the code that scripts look for.
 
-use crate::processes::{Cluster, detcd, free_port, output};
+use detcd_testkit::{Cluster, detcd, free_port, output};
 use std::process::Output;
 use tempfile::TempDir;
 

@@ -1,6 +1,5 @@
 //! Snapshots of nobody that a member believes, on its peer port: nothing of them is stored, nor adopted by a start.
 
-use crate::processes::{Cluster, Process, channel, eventually, put};
 use detcd::pb;
 use detcd::peer::pb::peer_client::PeerClient;
 use detcd::peer::pb::{Frame, InspectResponse, SnapshotAck, SnapshotChunk};
@@ -9,6 +8,7 @@ use detcd_engine::ids::{ClusterId, Incarnation, MemberId};
 use detcd_engine::peer_message::{PeerBody, PeerMessage};
 use detcd_engine::raft::{RaftMessage, RaftMessageKind, SnapshotMeta};
 use detcd_engine::snapshot::Reader;
+use detcd_testkit::{Cluster, Process, channel, eventually, put};
 use std::time::Instant;
 use tonic::Code;
 
@@ -204,7 +204,7 @@ async fn streams_beyond_a_handful_end_and_the_newest_are_served() {
         tokio::spawn(async move { peer.messages(tokio_stream::pending::<Frame>()).await })
     };
     let streams: Vec<_> = (0..40).map(|_| silent()).collect();
-    crate::processes::eventually("38 of 40 streams to end", || async {
+    detcd_testkit::eventually("38 of 40 streams to end", || async {
         (streams.iter().filter(|stream| stream.is_finished()).count() >= 38).then_some(())
     })
     .await;

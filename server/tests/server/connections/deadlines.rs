@@ -1,9 +1,9 @@
 //! The time that a client gives a call: over, the call is answered so, whatever kind it is, and its work is given up.
 
-use super::raw::{Connection, KEEP_ALIVE, PUT, RANGE, WATCH, framed, head};
-use crate::processes::{Cluster, PATIENCE, eventually, put};
 use bytes::Bytes;
 use detcd::pb;
+use detcd_testkit::raw::{Connection, KEEP_ALIVE, PUT, RANGE, WATCH, framed, head};
+use detcd_testkit::{Cluster, PATIENCE, eventually, put};
 use std::future::poll_fn;
 use std::time::{Duration, Instant};
 use tokio::time::timeout;

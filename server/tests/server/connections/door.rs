@@ -2,8 +2,8 @@
 //! HTTP alone.
 
 use super::http_requests::{address, get, say};
-use super::raw::{Connection, WATCH, head};
-use crate::processes::{Cluster, eventually, free_port, put};
+use detcd_testkit::raw::{Connection, WATCH, head};
+use detcd_testkit::{Cluster, eventually, free_port, put};
 use std::time::{Duration, Instant};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpStream, UnixStream};
@@ -59,7 +59,7 @@ async fn http_has_ports_of_its_own_where_that_is_asked_for() {
     assert_eq!(ask(address(&member.client_url).to_owned(), "/health").await, 0, "gRPC alone");
     assert_eq!(ask(address(&member.peer_url).to_owned(), "/version").await, 200);
     assert_eq!(ask(address(&member.peer_url).to_owned(), "/health").await, 404);
-    let channel = crate::processes::channel(&format!("http://127.0.0.1:{http}"));
+    let channel = detcd_testkit::channel(&format!("http://127.0.0.1:{http}"));
     let refused = detcd::pb::kv_client::KvClient::new(channel).put(put("a", "1")).await;
     assert!(refused.is_err(), "no gRPC where HTTP is asked for");
 }
@@ -75,7 +75,7 @@ async fn a_file_is_a_port_too() {
     member.ready().await;
     let answer = say(UnixStream::connect(&path).await.unwrap(), &get("/health")).await;
     assert_eq!(answer.status, 200);
-    let channel = crate::processes::channel(&format!("unix://{}", path.display()));
+    let channel = detcd_testkit::channel(&format!("unix://{}", path.display()));
     detcd::pb::kv_client::KvClient::new(channel).put(put("a", "1")).await.unwrap();
     member.ask_to_stop();
     assert!(member.ended().await.success());

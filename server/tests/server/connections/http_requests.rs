@@ -1,6 +1,6 @@
 //! HTTP/1.1 as curl and load balancers speak it: one request, one answer, and what is no request.
 
-use crate::processes::{Cluster, PATIENCE, Process};
+use detcd_testkit::{Cluster, PATIENCE, Process};
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use tokio::net::TcpStream;
 use tokio::time::timeout;
@@ -112,7 +112,7 @@ async fn a_member_without_a_leader_lives_and_is_not_ready() {
     cluster.members[1].kill();
     cluster.members[2].kill();
     let member = &cluster.members[0];
-    crate::processes::eventually("the leader to be missed", || async {
+    detcd_testkit::eventually("the leader to be missed", || async {
         (member.status().await?.leader == 0).then_some(())
     })
     .await;

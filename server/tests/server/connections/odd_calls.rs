@@ -1,8 +1,8 @@
 //! Calls that are not quite gRPC, each with the answer that etcd 3.7.1 gives: HTTP status, code and text.
 
-use super::raw::{Connection, KEEP_ALIVE, PUT, WATCH, framed, framed_bytes, head};
-use crate::processes::{Cluster, put};
 use bytes::Bytes;
+use detcd_testkit::raw::{Connection, KEEP_ALIVE, PUT, WATCH, framed, framed_bytes, head};
+use detcd_testkit::{Cluster, put};
 use flate2::Compression;
 use flate2::read::GzDecoder;
 use flate2::write::GzEncoder;
@@ -186,10 +186,10 @@ async fn a_message_that_inflates_beyond_the_limit_is_refused() {
 async fn a_transaction_beyond_the_nesting_limit_is_rejected_in_one_line() {
     use detcd::pb::{RequestOp, TxnRequest, request_op::Request};
     let of = |op| TxnRequest { success: vec![RequestOp { request: Some(op) }], ..Default::default() };
-    let innermost = of(Request::RequestPut(crate::processes::put("a", "1")));
+    let innermost = of(Request::RequestPut(detcd_testkit::put("a", "1")));
     let nested = |depth| (0..depth).fold(innermost.clone(), |inner, _| of(Request::RequestTxn(inner)));
     let cluster = Cluster::alone(&[]).await;
-    let mut connection = super::raw::connect_to(&cluster.members[0].client_url).await;
+    let mut connection = detcd_testkit::raw::connect_to(&cluster.members[0].client_url).await;
     // prost cannot decode the response at this depth.
     assert_eq!(connection.call(head("/etcdserverpb.KV/Txn"), framed(&nested(49))).await.code(), Some(0));
     for depth in [50, 127] {

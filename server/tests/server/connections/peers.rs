@@ -1,8 +1,8 @@
 //! The peer port, which speaks the same HTTP/2: small frames do no harm there either, and what nobody needs is bounded.
 
-use super::raw::{connect_to, framed, head};
-use crate::processes::{Cluster, eventually};
 use detcd::peer::pb::{Frame, InspectRequest};
+use detcd_testkit::raw::{connect_to, framed, head};
+use detcd_testkit::{Cluster, eventually};
 use std::time::Duration;
 use tokio::io::AsyncReadExt;
 use tokio::net::TcpStream;

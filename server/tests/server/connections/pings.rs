@@ -2,8 +2,8 @@
 //! for it.
 
 use super::http_requests::address;
-use super::raw::Connection;
-use crate::processes::{Cluster, PATIENCE};
+use detcd_testkit::raw::Connection;
+use detcd_testkit::{Cluster, PATIENCE};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 use tokio::time::timeout;

@@ -1,7 +1,7 @@
 //! `/debug/pprof/`: what runs in a member that is busy.
 
 use super::http_requests::{address, get, say};
-use crate::processes::{Cluster, Process, eventually, put};
+use detcd_testkit::{Cluster, Process, eventually, put};
 use flate2::read::GzDecoder;
 use futures_util::future::select;
 use std::io::Read;

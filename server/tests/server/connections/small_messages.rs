@@ -1,10 +1,10 @@
 //! However small the pieces are that a client sends, and however many: its stream is served, at worst slowly.
 
-use super::raw::{Connection, KEEP_ALIVE, PUT, WATCH, framed, head};
-use crate::processes::Cluster;
 use bytes::Bytes;
 use detcd::pb;
 use detcd::pb::watch_request::RequestUnion;
+use detcd_testkit::Cluster;
+use detcd_testkit::raw::{Connection, KEEP_ALIVE, PUT, WATCH, framed, head};
 
 #[tokio::test]
 async fn twenty_five_thousand_renewals_on_one_stream_are_all_answered() {
@@ -69,7 +69,7 @@ async fn ten_thousand_watches_are_created_and_cancelled_on_one_stream() {
 async fn a_message_may_come_byte_by_byte() {
     let cluster = Cluster::alone(&[]).await;
     let mut connection = Connection::to(&cluster.members[0]).await;
-    let put = crate::processes::put("k", vec![b'v'; 50_000]);
+    let put = detcd_testkit::put("k", vec![b'v'; 50_000]);
     let mut call = connection.begin(head(PUT)).await;
     call.send_in_pieces(framed(&put), 1).await;
     call.send.send_data(Bytes::new(), true).unwrap();

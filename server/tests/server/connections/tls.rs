@@ -3,12 +3,12 @@
 mod operations;
 
 use super::http_requests::{address, get, say};
-use crate::processes::certificates::{Authority, Issued, write};
-use crate::processes::{Cluster, eventually, put};
 use detcd::pb;
 use detcd::pb::auth_client::AuthClient;
 use detcd::pb::authpb::UserAddOptions;
 use detcd::pb::kv_client::KvClient;
+use detcd_testkit::certificates::{Authority, Issued, write};
+use detcd_testkit::{Cluster, eventually, put};
 use hyper_util::rt::TokioIo;
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName};

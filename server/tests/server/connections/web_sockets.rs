@@ -1,7 +1,7 @@
 //! Calls over WebSocket obey `--cors` and `--auth-audit`.
 
 use super::http_requests::address;
-use crate::processes::Cluster;
+use detcd_testkit::Cluster;
 use futures_util::{SinkExt, StreamExt};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;

@@ -3,10 +3,10 @@
 use super::files;
 use super::power::{Machine, Tree};
 use super::recovery::{Keys, config_in, starting, starting_on, with_removed_segments};
-use crate::processes::eventually;
 use detcd::member::{Member, MemberConfig};
 use detcd::scrub;
 use detcd_engine::config::Config;
+use detcd_testkit::eventually;
 use prometheus::TextEncoder;
 use std::fs::File;
 use std::os::unix::fs::FileExt;

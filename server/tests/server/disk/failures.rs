@@ -4,13 +4,11 @@
 use super::contract;
 use super::power::{Kept, Machine, Tree};
 use super::recovery::{Keys, config_in, starting_on};
-use crate::processes::PATIENCE;
-use detcd::disk::Disk;
 use detcd::member::MemberConfig;
 use detcd_engine::config::Config;
+use detcd_testkit::PATIENCE;
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
 
 const DIR: &str = "/var/data";
 

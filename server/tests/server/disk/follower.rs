@@ -3,7 +3,6 @@
 use super::counting::counted;
 use super::{files, real_disk};
 use crate::mute::Mute;
-use crate::processes::{PATIENCE, eventually};
 use bytes::Bytes;
 use detcd::callers::Callers;
 use detcd::clock::{BoxFuture, Clock, RealClock};
@@ -26,6 +25,7 @@ use detcd_engine::request::{PutLease, PutRequest, PutValue, Request};
 use detcd_engine::state::State;
 use detcd_engine::time::Time;
 use detcd_engine::watch::WatchInput;
+use detcd_testkit::{PATIENCE, eventually};
 use futures_util::FutureExt;
 use std::path::PathBuf;
 use std::sync::Arc;

@@ -2,7 +2,6 @@
 
 use super::recovery::{config_in, deps_on};
 use super::{files, real_disk};
-use crate::processes::PATIENCE;
 use detcd::clock::BoxFuture;
 use detcd::disk::data_dir::DataDir;
 use detcd::member::{self, Member, MemberConfig, StartError};
@@ -12,6 +11,7 @@ use detcd_engine::config::Config;
 use detcd_engine::ids::{ClusterId, MemberId};
 use detcd_engine::membership::{self, InitialCluster};
 use detcd_engine::peer_message::PeerMessage;
+use detcd_testkit::PATIENCE;
 use std::collections::BTreeMap;
 use std::path::Path;
 use std::sync::atomic::{AtomicBool, Ordering};

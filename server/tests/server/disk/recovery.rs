@@ -2,7 +2,6 @@
 
 use super::counting::{Counts, counted};
 use super::{files, real_disk};
-use crate::processes::{PATIENCE, eventually};
 use detcd::callers::Callers;
 use detcd::clock::{Clock, RealClock};
 use detcd::disk::Disk;
@@ -22,6 +21,7 @@ use detcd_engine::request::{
     RequestError, Response,
 };
 use detcd_engine::wal::HEADER_BYTES;
+use detcd_testkit::{PATIENCE, eventually};
 use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;

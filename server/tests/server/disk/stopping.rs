@@ -3,9 +3,9 @@
 use super::counting::counted;
 use super::real_disk;
 use super::recovery::{Keys, config_in, starting_on};
-use crate::processes::{PATIENCE, eventually};
 use detcd::clock::BoxFuture;
 use detcd::disk::{DirLock, Disk, File};
+use detcd_testkit::{PATIENCE, eventually};
 use futures_util::FutureExt;
 use std::io;
 use std::path::{Path, PathBuf};

@@ -1,13 +1,13 @@
 //! Elections that members hold for their clients: who leads, what it proclaims, and who is told.
 
 use super::{TTL_SECS, grant, queued, refusal, revoke};
-use crate::processes::{Cluster, PATIENCE, Process, put};
 use detcd::pb::CompactionRequest;
 use detcd::pb::v3electionpb::election_client::ElectionClient;
 use detcd::pb::v3electionpb::{
     CampaignRequest, CampaignResponse, LeaderKey, LeaderRequest, LeaderResponse, ProclaimRequest,
     ResignRequest,
 };
+use detcd_testkit::{Cluster, PATIENCE, Process, put};
 use tokio::task::JoinHandle;
 use tokio::time::timeout;
 use tonic::transport::{Channel, Endpoint};

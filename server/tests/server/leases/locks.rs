@@ -1,11 +1,11 @@
 //! Locks that members take for their clients: who waits, who gets it, and what becomes of those who leave.
 
 use super::{TTL_SECS, grant, queued, refusal, revoke};
-use crate::processes::{Cluster, PATIENCE, Process, put};
 use detcd::pb::lease_client::LeaseClient;
 use detcd::pb::v3lockpb::lock_client::LockClient;
 use detcd::pb::v3lockpb::{LockRequest, LockResponse, UnlockRequest};
 use detcd::pb::{CompactionRequest, LeaseTimeToLiveRequest};
+use detcd_testkit::{Cluster, PATIENCE, Process, put};
 use tokio::task::JoinHandle;
 use tonic::transport::{Channel, Endpoint};
 use tonic::{Code, Status};

@@ -6,7 +6,6 @@ use crate::disk::counting::counted;
 use crate::disk::real_disk;
 use crate::disk::recovery::config_in;
 use crate::moved_clock::{Moved, alone_on, ask, leading};
-use crate::processes::PATIENCE;
 use bytes::Bytes;
 use detcd::handle::MemberHandle;
 use detcd::recipes::{self, Observer, Refusal};
@@ -17,6 +16,7 @@ use detcd_engine::request::{
     Call, CompactRequest, DeleteRangeRequest, LeaseGrantRequest, LeaseLeases, LeaseTimeToLiveRequest,
     LeaseTimeToLiveResponse, RangeRequest, Reply,
 };
+use detcd_testkit::PATIENCE;
 use futures_util::FutureExt;
 use futures_util::future::join_all;
 use tempfile::TempDir;

@@ -1,9 +1,9 @@
 //! Peer URLs that are spelled differently or are out of date.
 
 use super::add_learner;
-use crate::processes::{Cluster, channel, eventually, free_port, local_range, put};
 use detcd::pb::{self, cluster_client::ClusterClient};
 use detcd::peer::pb::{SubscribeRequest, fallback_client::FallbackClient};
+use detcd_testkit::{Cluster, channel, eventually, free_port, local_range, put};
 
 #[tokio::test]
 async fn peer_urls_are_compared_after_resolution() {

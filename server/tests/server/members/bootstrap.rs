@@ -1,7 +1,7 @@
 //! Members that lost their data must not bootstrap an empty cluster beside the member that still has it.
 
 use super::add_learner;
-use crate::processes::Cluster;
+use detcd_testkit::Cluster;
 use rustix::process::Signal;
 use std::time::Duration;
 
@@ -38,15 +38,13 @@ async fn a_slow_survivor_is_awaited() {
 async fn strict_bootstrap_waits_for_a_survivor_that_is_down() {
     let mut cluster = Cluster::of_three(&["--strict-bootstrap"]).await;
     // The write makes the commit index of the members' attributes durable.
-    cluster.members[2].kv().put(crate::processes::put("a", "1")).await.unwrap();
+    cluster.members[2].kv().put(detcd_testkit::put("a", "1")).await.unwrap();
     cluster.members[2].kill();
     let waits = |cluster: &Cluster| cluster.members[0].log().matches("waiting for every member").count();
     let before = waits(&cluster);
     wipe_two(&mut cluster);
-    crate::processes::eventually("three attempts", || async {
-        (waits(&cluster) >= before + 3).then_some(())
-    })
-    .await;
+    detcd_testkit::eventually("three attempts", || async { (waits(&cluster) >= before + 3).then_some(()) })
+        .await;
     cluster.members[2].start();
     assert_both_exit(&mut cluster).await;
 }

@@ -1,9 +1,9 @@
 //! Changes of members, as etcdctl asks for them. A cluster that has just changed may not be well enough for the next one:
 //! it is asked again.
 
-use crate::processes::{Process, eventually};
 use detcd::pb;
 use detcd::pb::cluster_client::ClusterClient;
+use detcd_testkit::{Process, eventually};
 use std::cell::Cell;
 use std::future::Future;
 use tonic::transport::Channel;

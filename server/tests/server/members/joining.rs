@@ -1,7 +1,7 @@
 //! Who may join, by what `--initial-cluster` says and what the cluster knows.
 
 use super::changes::{AT_ONCE, QUICK, add, id_of, remove};
-use crate::processes::{Cluster, Process, eventually, local_range, put};
+use detcd_testkit::{Cluster, Process, eventually, local_range, put};
 use std::fs;
 use std::time::Duration;
 use tokio::sync::watch;

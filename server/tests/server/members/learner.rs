@@ -3,7 +3,6 @@
 use super::changes::QUICK;
 use super::{add_learner, watch};
 use crate::mute::Mute;
-use crate::processes::{Cluster, eventually, local_range, put};
 use detcd::callers::Callers;
 use detcd::clock::{Clock, RealClock};
 use detcd::disk::real::RealDisk;
@@ -23,6 +22,7 @@ use detcd::readers::OnTheSpot;
 use detcd::wire;
 use detcd_engine::config::Config;
 use detcd_engine::membership::InitialCluster;
+use detcd_testkit::{Cluster, eventually, local_range, put};
 use std::path::Path;
 use std::sync::Arc;
 use tonic::{Code, Request, Response, Status};

@@ -1,7 +1,7 @@
 //! What becomes of a member that was removed, and of one that is reached elsewhere.
 
 use super::changes::{AT_ONCE, QUICK, add, id_of, move_to, remove};
-use crate::processes::{Cluster, Process, eventually, free_port, put};
+use detcd_testkit::{Cluster, Process, eventually, free_port, put};
 
 /// The process ends in order; started again, it is refused.
 async fn has_left(member: &mut Process) {

@@ -2,10 +2,10 @@
 
 use super::changes::{QUICK, add};
 use super::watch;
-use crate::processes::{Cluster, Process, eventually, local_range, put};
 use detcd::pb::auth_client::AuthClient;
 use detcd::pb::lease_client::LeaseClient;
 use detcd::pb::{self, WatchResponse};
+use detcd_testkit::{Cluster, Process, eventually, local_range, put};
 use std::fs;
 
 const FLAG: &str = "--force-new-cluster";

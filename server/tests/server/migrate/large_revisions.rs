@@ -1,9 +1,9 @@
 //! Revisions whose events do not fit one plain transaction.
 
 use super::{assert_ends, delete, migrate, restored_from};
-use crate::processes::{Cluster, put};
 use crate::restore::hash;
 use detcd::pb::{self, request_op::Request};
+use detcd_testkit::{Cluster, put};
 
 fn txn(ops: impl IntoIterator<Item = Request>) -> pb::TxnRequest {
     pb::TxnRequest {

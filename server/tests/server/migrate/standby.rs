@@ -1,8 +1,8 @@
 //! A restored cluster keeps its leases until clients use it.
 
 use super::{assert_ends, ctl, grant, migrate, restored_from};
-use crate::processes::{Cluster, Process, eventually, local_range};
 use detcd::pb::{self, lease_client::LeaseClient};
+use detcd_testkit::{Cluster, Process, eventually, local_range};
 use std::time::Duration;
 use tokio::task::JoinSet;
 use tokio::time::sleep;

@@ -1,8 +1,8 @@
 //! Every kind of difference makes `migrate` and `verify` fail, and is named.
 
 use super::{assert_ends, ctl, ended, grant, migrate, put_arrives, restored_from, two_members};
-use crate::processes::{Cluster, Process, detcd, put};
 use detcd::pb;
+use detcd_testkit::{Cluster, Process, detcd, put};
 use std::process::{Command, Stdio};
 
 fn verify(source: &Process, target: &Process) -> Command {

@@ -1,10 +1,10 @@
 //! What administrators say of users and roles, and what everybody is told of them from then on.
 
 use super::{CHEAP, Tokens, Who, log_in, set_up};
-use crate::processes::{Cluster, Process, put};
 use detcd::pb;
 use detcd::pb::auth_client::AuthClient;
 use detcd::pb::authpb::{Permission, UserAddOptions};
+use detcd_testkit::{Cluster, Process, put};
 use tonic::transport::Channel;
 use tonic::{Code, Request};
 

@@ -1,10 +1,10 @@
 //! `--auth-audit`: who was refused what, who logged in and who administered, in the log, each with its call and its address.
 
 use super::{CHEAP, Who, log_in, set_up};
-use crate::processes::{Cluster, eventually, put};
 use detcd::pb;
 use detcd::pb::maintenance_client::MaintenanceClient;
 use detcd::pb::watch_client::WatchClient;
+use detcd_testkit::{Cluster, eventually, put};
 use serde_json::Value;
 use std::collections::BTreeSet;
 

@@ -2,8 +2,8 @@
 
 use super::{CHEAP, Who, set_up};
 use crate::connections::http_requests::{address, say};
-use crate::processes::{Cluster, eventually, put};
 use detcd::pb::{AuthenticateRequest, auth_client::AuthClient};
+use detcd_testkit::{Cluster, eventually, put};
 use tokio::net::TcpStream;
 
 #[tokio::test]
@@ -67,7 +67,7 @@ async fn authenticate_that_cannot_finish_before_shutdown_is_retryable() {
     let mut auth = AuthClient::new(channel.clone());
     let (response, ()) = tokio::join!(biased; auth.authenticate(request), async {
         // A later call on the same connection has returned, so the first one has arrived.
-        drop(detcd::pb::kv_client::KvClient::new(channel).range(crate::processes::local_range("a")).await);
+        drop(detcd::pb::kv_client::KvClient::new(channel).range(detcd_testkit::local_range("a")).await);
         member.ask_to_stop();
     });
     let error = response.unwrap_err();

@@ -1,10 +1,10 @@
 //! TLS files as operators handle them: checked before a start, replaced while running, shared between members.
 
 use super::{Site, address, borrowed, get, say, with_tls_and_without};
-use crate::processes::certificates::{Issued, write};
-use crate::processes::{Cluster, detcd, dns_server, eventually, output};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
+use detcd_testkit::certificates::{Issued, write};
+use detcd_testkit::{Cluster, detcd, dns_server, eventually, output};
 use tokio::net::{TcpSocket, TcpStream};
 
 fn without_a_line(pem: &str) -> String {

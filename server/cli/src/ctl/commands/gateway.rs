@@ -1,0 +1,52 @@
+//! `gateway`: `etcd gateway`, by its flags.
+
+use crate::ctl::command::{Call, Command, Does, PLAIN, Section};
+use crate::ctl::failure::Failure;
+use crate::ctl::flag::{Flag, Kind};
+use crate::ctl::serving;
+use crate::proxy::tcp::{self, Settings};
+use detcd_flags::LogLevel;
+
+pub(in crate::ctl) const COMMAND: Command = Command {
+    name: "gateway",
+    about: "Pass connections on to the members of a cluster",
+    // They may stand before `start`.
+    shared_flags: &[
+        serving::LISTEN,
+        serving::ENDPOINTS,
+        serving::DOMAIN,
+        serving::SERVICE,
+        serving::INSECURE,
+        Flag::text(
+            "trusted-ca-file",
+            "",
+            "means nothing here: TLS is between clients and members, and clients look at certificates",
+        ),
+        Flag::new(
+            Kind::Duration,
+            "retry-delay",
+            "1m0s",
+            "how long a member that cannot be reached is passed over",
+        ),
+    ],
+    does: Does::Choose(&[Section {
+        heading: "Commands",
+        commands: &[&Command {
+            name: "start",
+            about: "Start the gateway",
+            does: Does::Work(|call| Box::pin(serving::logged(LogLevel::Info, start(call)))),
+            ..PLAIN
+        }],
+    }]),
+    ..PLAIN
+};
+
+async fn start(call: Call) -> Result<(), Failure> {
+    let endpoints = serving::endpoints(&call.given, false).await?;
+    let settings = Settings {
+        listen: serving::listen(&call.given, false)?,
+        endpoints: endpoints.iter().map(|url| url.address()).collect(),
+        retry_delay: call.given.duration("retry-delay"),
+    };
+    tcp::serve(settings).await.map_err(Failure::error)
+}

@@ -1,0 +1,187 @@
+//! `detcd util`: work on files, without any member.
+
+use crate::ctl::command::{Call, Command, Does, PLAIN, Section, Work};
+use crate::ctl::failure::{BAD_FEATURE, Failure};
+use crate::ctl::flag::{Flag, Kind};
+use crate::ctl::formats::{Answer, FileHash, FileStatus, Format, Rows, rendered};
+use crate::ctl::go_text::system_error;
+use crate::ctl::output;
+use crate::restore;
+use detcd_embed::restore::file;
+use detcd_engine::etcd_file::HashKv;
+use detcd_engine::ids::ClusterId;
+use detcd_engine::membership::InitialCluster;
+use detcd_member::wire::KeyValue;
+use prost::Message;
+use std::collections::{BTreeMap, BTreeSet};
+use std::path::{Path, PathBuf};
+
+const RESTORE_FLAGS: &[Flag] = &[
+    Flag::new(Kind::Count, "bump-revision", "0", "move the revision on by so much; needs --mark-compacted"),
+    Flag::text("data-dir", "", "the directory to be made (default: NAME.etcd)"),
+    Flag::text("initial-advertise-peer-urls", "", "peer URLs of this member"),
+    Flag::text("initial-cluster", "", "the members of the new cluster: NAME=URL,..."),
+    Flag::text("initial-cluster-token", "", "the new cluster's token"),
+    Flag::new(Kind::Count, "initial-memory-map-size", "0", "means nothing here"),
+    Flag::switch("mark-compacted", "compact at the revision that results; needs --bump-revision"),
+    Flag::text("name", "", "name of this member (default: default)"),
+    Flag::switch("skip-hash-check", "take a file without a checksum, or with a wrong one"),
+    Flag::text("wal-dir", "", "a directory for the log alone"),
+];
+
+pub(in crate::ctl) const SNAPSHOT: Command = Command {
+    name: "snapshot",
+    about: "Backups: what is in them, and new clusters of them",
+    does: Does::Choose(&[Section {
+        heading: "Commands",
+        commands: &[
+            &Command {
+                name: "restore",
+                takes: "[flags] FILE",
+                about: "Make the data directory of a member of a new cluster: as `detcd restore`",
+                flags: RESTORE_FLAGS,
+                does: Does::Work(|call| Box::pin(restore(call))),
+                ..PLAIN
+            },
+            &Command {
+                name: "status",
+                takes: "FILE",
+                about: "Print hash, revision, keys, size and version of a backup",
+                does: Does::Work(|call| Box::pin(status(call))),
+                ..PLAIN
+            },
+        ],
+    }]),
+    ..PLAIN
+};
+
+pub(in crate::ctl) const HASHKV: Command = Command {
+    name: "hashkv",
+    takes: "[flags] FILE",
+    about: "Print the hash of a backup's keys: that of `endpoint hashkv`",
+    flags: &[Flag::number("rev", "the revision that it is of (0: the newest)")],
+    does: Does::Work(|call| Box::pin(hash(call))),
+    ..PLAIN
+};
+
+pub(in crate::ctl) const DEFRAG: Command = Command {
+    name: "defrag",
+    takes: "[flags]",
+    about: "Nothing to do in a data directory of detcd: ends well, for scripts that go on with it",
+    flags: &[Flag::text("data-dir", "", "the directory of a member that does not run")],
+    does: Does::Work(|call| Box::pin(defragment(call))),
+    ..PLAIN
+};
+
+pub(in crate::ctl) const MIGRATE: Command = Command {
+    name: "migrate",
+    takes: "[flags]",
+    about: "Refused: members read what the release before has written",
+    flags: &[Flag::text("data-dir", "", ""), Flag::switch("force", ""), Flag::text("target-version", "", "")],
+    does: Does::Work(|_| {
+        refuse(
+            "a data directory of detcd is not migrated by hand",
+            "before members of an older release start, `detcd ctl downgrade enable VERSION`; from etcd to detcd leads `detcd migrate`",
+        )
+    }),
+    ..PLAIN
+};
+
+async fn defragment(call: Call) -> Result<(), Failure> {
+    let dir = PathBuf::from(call.given.text("data-dir"));
+    if !call.given.has("data-dir") {
+        return Err(Failure::error(r#"required flag(s) "data-dir" not set"#));
+    }
+    if !dir.join("member/meta").exists() {
+        return Err(Failure::error(format!(
+            "Failed to defragment etcd data[{}] (no member of detcd in it)",
+            dir.display()
+        )));
+    }
+    eprintln!("finished defragmenting directory {}: nothing in it needs that", dir.display());
+    Ok(())
+}
+
+fn refuse(text: &'static str, hint: &'static str) -> Work {
+    Box::pin(async move { Err(Failure::error(text).hint(hint)) })
+}
+
+fn print(call: &Call, rows: Rows) -> Result<(), Failure> {
+    let format = Format::named(&call.given.text("write-out"));
+    let format = format.ok_or_else(|| Failure::new(BAD_FEATURE, "unsupported output format"))?;
+    if format == Format::Protobuf {
+        return Err(Failure::new(BAD_FEATURE, "protobuf not supported as output format"));
+    }
+    output::write(&rendered(&Answer::Rows(rows), format, false)?)
+}
+
+/// The only word, which names a file that is there.
+fn path(call: &Call, missing: Failure) -> Result<PathBuf, Failure> {
+    let [path] = call.given.plain.as_slice() else { return Err(missing) };
+    let path = PathBuf::from(String::from_utf8_lossy(path).into_owned());
+    let found = std::fs::metadata(&path);
+    found.map_err(|error| Failure::error(format!("stat {}: {}", path.display(), system_error(&error))))?;
+    Ok(path)
+}
+
+async fn status(call: Call) -> Result<(), Failure> {
+    let path = path(&call, Failure::bad_arguments("snapshot status requires exactly one argument"))?;
+    print(&call, Rows::FileStatus(look_at(&path).map_err(Failure::error)?))
+}
+
+/// The hash is of every name, key and value in the file.
+fn look_at(path: &Path) -> Result<FileStatus, String> {
+    let (mut reader, bytes) = file::open(std::fs::File::open(path).map_err(|error| error.to_string())?)?;
+    let (mut hash, mut revision, mut version, mut keys) = (0, 0, String::new(), BTreeSet::new());
+    for (name, bucket) in reader.buckets().map_err(|error| file::told(error.into()))? {
+        hash = crc32c::crc32c_append(hash, &name);
+        let mut visit = |key: &[u8], value: &[u8]| {
+            hash = crc32c::crc32c_append(crc32c::crc32c_append(hash, key), value);
+            if name == b"meta" && key == b"storageVersion" {
+                version = String::from_utf8_lossy(value).into_owned();
+            }
+            if name == b"key" {
+                let main = key.first_chunk().ok_or("a key that is no revision")?;
+                revision = i64::from_be_bytes(*main);
+                let pair = KeyValue::decode(value).map_err(|error| error.to_string())?;
+                // What ends with a letter is a deletion.
+                if key.ends_with(b"t") && key.len() == 18 {
+                    keys.remove(pair.key());
+                } else {
+                    keys.insert(pair.key().to_vec());
+                }
+            }
+            Ok(())
+        };
+        reader.walk(&bucket, &mut visit).map_err(|error| file::told(error.into()))?;
+    }
+    Ok(FileStatus { hash, revision, keys: keys.len(), bytes, version })
+}
+
+async fn hash(call: Call) -> Result<(), Failure> {
+    let received = call.given.plain.len();
+    let path = path(&call, Failure::error(format!("accepts 1 arg(s), received {received}")))?;
+    let contents = file::read(&path, true).map_err(Failure::error)?;
+    // Who its members are says nothing of its keys.
+    let nobody = InitialCluster { members: BTreeMap::new(), id: ClusterId(0) };
+    let state = contents.into_state(&nobody).map_err(Failure::error)?;
+    let hash = HashKv::begin(state.store().current(), call.given.number("rev"));
+    let hash = hash.map_err(|error| Failure::error(error.to_string()))?.finish();
+    let (revision, compacted_revision) = (hash.revision, hash.compacted_revision);
+    print(&call, Rows::FileHash(FileHash { hash: hash.crc, revision, compacted_revision }))
+}
+
+async fn restore(call: Call) -> Result<(), Failure> {
+    let [path] = call.given.plain.as_slice() else {
+        return Err(Failure::bad_arguments("snapshot restore requires exactly one argument"));
+    };
+    let flags = RESTORE_FLAGS.iter().filter(|flag| call.given.has(flag.name));
+    let mut words: Vec<String> =
+        flags.map(|flag| format!("--{}={}", flag.name, call.given.text(flag.name))).collect();
+    words.push(String::from_utf8_lossy(path).into_owned());
+    let seed = call.seed;
+    let restored =
+        tokio::task::spawn_blocking(move || restore::run_for(words, seed)).await.expect("it does not panic");
+    eprintln!("{}", restored.map_err(Failure::error)?);
+    Ok(())
+}

@@ -1,0 +1,97 @@
+//! `snapshot save`: a backup of one member, whole or not at all.
+
+use crate::ctl::command::{Call, Command, Does, PLAIN, Section};
+use crate::ctl::failure::{Failure, INTERRUPTED};
+use crate::ctl::go_text::system_error;
+use crate::ctl::output;
+use crate::ctl::session::{Member, Session, Times};
+use detcd_embed::status_line::StatusLine;
+use detcd_member::pb::SnapshotRequest;
+use std::fs::{self, OpenOptions};
+use std::io::Write;
+use std::os::unix::fs::OpenOptionsExt;
+use tokio::time::timeout;
+
+/// What stands behind whole pages, each of which is a multiple of that.
+const CHECKSUM_BYTES: u64 = 32;
+const SECTOR_BYTES: u64 = 512;
+
+pub(in crate::ctl) const COMMAND: Command = Command {
+    name: "snapshot",
+    about: "Backups of a member while it serves",
+    does: Does::Choose(&[Section {
+        heading: "Commands",
+        commands: &[&Command {
+            name: "save",
+            takes: "FILE",
+            about: "Write a backup to a file",
+            details: "`detcd util snapshot status FILE` looks at it, and `detcd restore FILE` makes a new cluster of it.",
+            does: Does::Work(|call| Box::pin(save(call))),
+            ..PLAIN
+        }],
+    }]),
+    ..PLAIN
+};
+
+async fn save(mut call: Call) -> Result<(), Failure> {
+    let [path] = call.given.plain.as_slice() else {
+        return Err(Failure::bad_arguments("snapshot save expects one argument <filename>"));
+    };
+    let path = String::from_utf8_lossy(path).into_owned();
+    let mut session = Session::open(&mut call).await?;
+    let [_] = session.settings.endpoints.as_slice() else {
+        let endpoints = session.settings.endpoints.join(" ");
+        let text = format!("snapshot must be requested to one selected node, not multiple [{endpoints}]");
+        return Err(Failure::new(INTERRUPTED, text).hint("give --endpoints with one of them"));
+    };
+    let part = format!("{path}.part");
+    // It takes as long as it takes, unless a time is given.
+    let saved = match call.given.has("command-timeout") {
+        false => write(&mut session, &part).await,
+        true => match timeout(session.settings.answer_max, write(&mut session, &part)).await {
+            Ok(saved) => saved,
+            Err(_) => Err(session.too_late()),
+        },
+    };
+    let renamed = saved.and_then(|version| match fs::rename(&part, &path) {
+        Ok(()) => Ok(version),
+        Err(error) => {
+            let why = system_error(&error);
+            Err(Failure::error(format!("could not rename {part} to {path} (rename {part} {path}: {why})")))
+        }
+    });
+    let version = renamed.map_err(|failure| {
+        // It may never have been made.
+        drop(fs::remove_file(&part));
+        failure.code(INTERRUPTED)
+    })?;
+    output::line(format!("Snapshot saved at {path}"))?;
+    if version.is_empty() { Ok(()) } else { output::line(format!("Server version {version}")) }
+}
+
+/// Writes all of it and has it on the disk; the version of who sent it.
+async fn write(session: &mut Session, part: &str) -> Result<String, Failure> {
+    let file = OpenOptions::new().write(true).create(true).truncate(true).mode(0o600).open(part);
+    let mut file = file.map_err(|error| {
+        Failure::error(format!("could not open {part} (open {part}: {})", system_error(&error)))
+    })?;
+    let call =
+        async |mut member: Member, request: SnapshotRequest| member.maintenance.snapshot(request).await;
+    let mut pieces = session.ask_for_long(Times::Any, SnapshotRequest {}, call).await?;
+    let (mut length, mut version, mut status) = (0, String::new(), StatusLine::new());
+    let failed = |error: std::io::Error| {
+        Failure::error(format!("could not write snapshot: write {part}: {}", system_error(&error)))
+    };
+    while let Some(piece) = pieces.message().await? {
+        file.write_all(&piece.blob).map_err(failed)?;
+        length += piece.blob.len() as u64;
+        status.bytes("saving", length, length + piece.remaining_bytes);
+        version = piece.version;
+    }
+    if length % SECTOR_BYTES != CHECKSUM_BYTES {
+        return Err(Failure::error(format!("sha256 checksum not found [bytes: {length}]")));
+    }
+    file.sync_all()
+        .map_err(|error| Failure::error(format!("could not fsync snapshot: {}", system_error(&error))))?;
+    Ok(version)
+}

@@ -1,0 +1,119 @@
+//! `detcd ctl` and `detcd util`: the command lines of etcd, etcdctl and etcdutl, and the same program under their names; and
+//! `detcd gateway` and `detcd grpc-proxy`, whose flags are read in the same way.
+//!
+//! ```text
+//!   words ── command ── words by its flags ── what it does ── session ── the cluster
+//!            └─ table: name, flags, function; help and completion are made from it, too
+//!                                                      answer ── formats ── standard output
+//! ```
+//!
+//! What scripts rely on is equal to etcd 3.7.1: names, flags, variables, exit codes, outputs and the texts of errors. Help is in
+//! our own words, and a line that begins with `Hint:` says what to try next. docs/ctl.md tells what differs, and
+//! `server/tests/ctl` holds all of it against the originals.
+
+mod child;
+mod command;
+mod commands;
+mod completion;
+mod failure;
+mod flag;
+mod formats;
+mod global_flags;
+mod go_text;
+mod go_values;
+mod help;
+mod key_range;
+mod output;
+mod password;
+mod serving;
+mod session;
+mod settings;
+mod table;
+mod watching;
+mod words;
+mod wrong_tls;
+
+use command::{Call, Command, Does, Found, Path, find};
+use failure::Failure;
+use std::ffi::OsString;
+use std::os::unix::ffi::OsStringExt;
+use std::process::ExitCode;
+use words::{Stop, Word, parse};
+
+/// Runs the command that a line asks for, where it is one of these: by the name of the program, or by its first word.
+/// `seed` is never the same twice.
+pub(crate) fn run_if_called(
+    line: impl IntoIterator<Item = OsString>,
+    seed: impl Fn() -> u64,
+) -> Option<ExitCode> {
+    let mut words = line.into_iter().map(OsString::into_vec).peekable();
+    let called = words.next().unwrap_or_default();
+    let name = called.rsplit(|byte| *byte == b'/').next().unwrap_or_default();
+    // How many words are part of the program's name.
+    let (program, root, in_name) = match name {
+        b"etcdctl" => ("etcdctl", &table::CTL, 0),
+        b"etcdutl" => ("etcdutl", &table::UTIL, 0),
+        _ => match words.peek()?.as_slice() {
+            b"ctl" => ("detcd ctl", &table::CTL, 1),
+            b"util" => ("detcd util", &table::UTIL, 1),
+            b"gateway" | b"grpc-proxy" => ("detcd", &table::PROXIES, 0),
+            _ => return None,
+        },
+    };
+    Some(match run(program, root, words.skip(in_name).collect(), seed()) {
+        Ok(()) => ExitCode::SUCCESS,
+        Err(failure) => {
+            if !failure.text.is_empty() {
+                eprintln!("Error: {}", failure.text);
+            }
+            failure.say_hint();
+            ExitCode::from(failure.code)
+        }
+    })
+}
+
+/// The name of a command that is one only behind `detcd ctl`.
+pub(crate) fn command_named(word: &str) -> Option<&'static str> {
+    table::CTL.commands().map(|command| command.name).find(|name| *name == word)
+}
+
+fn run(program: &str, root: &'static Command, words: Vec<Word>, seed: u64) -> Result<(), Failure> {
+    let Found { path, words, unknown } = find(root, words);
+    let command = path.last();
+    if path.0.len() == 1
+        && let Some(unknown) = unknown
+    {
+        return Err(unknown_command(program, root, &unknown));
+    }
+    let given = match parse(words, path.flags()) {
+        Ok(given) => given,
+        Err(Stop::HelpWanted) => return output::write(help::help(program, &path).as_bytes()),
+        Err(Stop::Wrong(text)) => return Err(wrong_use(program, &path, text)),
+    };
+    let Does::Work(work) = command.does else {
+        return output::write(help::help(program, &path).as_bytes());
+    };
+    let own_flags = command.flags.len();
+    let call = Call { program: program.to_owned(), root, given, own_flags, seed };
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
+    let runtime = runtime.map_err(|error| Failure::error(error.to_string()))?;
+    let done = runtime.block_on(work(call));
+    // A thread may still wait for standard input.
+    runtime.shutdown_background();
+    done
+}
+
+fn unknown_command(program: &str, root: &Command, word: &[u8]) -> Failure {
+    let word = String::from_utf8_lossy(word);
+    let text = format!("unknown command {} for {program:?}", go_text::quoted(word.as_bytes()));
+    let close = detcd_flags::nearest(&word, root.commands().map(|command| command.name));
+    let hint = close
+        .map_or_else(|| format!("`{program} help` lists them"), |name| format!("did you mean {name:?}?"));
+    Failure::error(text).hint(hint)
+}
+
+/// The usage goes where the error goes.
+fn wrong_use(program: &str, path: &Path, text: String) -> Failure {
+    eprintln!("Error: {text}\n{}", help::usage(program, path));
+    Failure::silent(failure::ERROR)
+}

@@ -1,0 +1,99 @@
+//! A cluster's RBAC configuration, as far as the API shows it.
+
+use super::super::cluster::Cluster;
+use super::super::error::{At, Error};
+use bytes::Bytes;
+use detcd_engine::auth::ROOT;
+use detcd_engine::request::{Access, Permission};
+use detcd_member::pb::{
+    AuthRoleGetRequest, AuthRoleListRequest, AuthStatusRequest, AuthUserGetRequest, AuthUserListRequest,
+    AuthenticateRequest,
+};
+use std::collections::{BTreeMap, BTreeSet};
+use tonic::Code;
+
+pub(super) struct AuthState {
+    is_enabled: bool,
+    /// etcd 3.4 does not report it.
+    pub(super) revision: Option<u64>,
+    users: BTreeMap<String, BTreeSet<String>>,
+    roles: BTreeMap<String, BTreeSet<(Bytes, Bytes, i32)>>,
+}
+
+impl AuthState {
+    pub(super) async fn read(cluster: &Cluster) -> Result<AuthState, Error> {
+        let (mut auth, name) = (cluster.auth(), cluster.name);
+        let (is_enabled, revision) = match auth.auth_status(AuthStatusRequest {}).await {
+            Err(status) if status.code() == Code::Unimplemented => (is_enabled(cluster).await?, None),
+            status => status.at(name).map(|status| (status.enabled, Some(status.auth_revision)))?,
+        };
+        let (mut users, mut roles) = (BTreeMap::new(), BTreeMap::new());
+        for user in auth.user_list(AuthUserListRequest {}).await.at(name)?.users {
+            let found = listed(auth.user_get(AuthUserGetRequest { name: user.clone() }).await, name)?;
+            users.insert(user, found.roles.into_iter().collect());
+        }
+        for role in auth.role_list(AuthRoleListRequest {}).await.at(name)?.roles {
+            let found = listed(auth.role_get(AuthRoleGetRequest { role: role.clone() }).await, name)?;
+            // The root role may do everything, and etcd versions list its permissions differently.
+            let effective =
+                found.perm.into_iter().filter(|permission| role != ROOT && grants_access(permission));
+            let permissions = effective
+                .map(|permission| (permission.key, permission.range_end, permission.perm_type))
+                .collect();
+            roles.insert(role, permissions);
+        }
+        Ok(AuthState { is_enabled, revision, users, roles })
+    }
+
+    pub(super) fn has_users(&self) -> bool {
+        !self.users.is_empty()
+    }
+
+    pub(super) fn difference(&self, target: &AuthState) -> Option<String> {
+        if self.is_enabled != target.is_enabled {
+            let (on, off) = if self.is_enabled { ("source", "target") } else { ("target", "source") };
+            return Some(format!("auth is enabled at the {on} and disabled at the {off}"));
+        }
+        first_difference(("user", "roles"), &self.users, &target.users)
+            .or_else(|| first_difference(("role", "permissions"), &self.roles, &target.roles))
+    }
+}
+
+/// etcd 3.4 has no `AuthStatus`, but a login attempt tells.
+async fn is_enabled(cluster: &Cluster) -> Result<bool, Error> {
+    match cluster.auth().authenticate(AuthenticateRequest::default()).await {
+        Err(status) if status.message().ends_with("authentication is not enabled") => Ok(false),
+        Err(status) if status.message().contains("authentication failed") => Ok(true),
+        response => response.at(cluster.name).map(|_| true),
+    }
+}
+
+/// A user or role can be deleted after it was listed.
+fn listed<T>(response: Result<tonic::Response<T>, tonic::Status>, cluster: &str) -> Result<T, Error> {
+    match response {
+        Err(status) if status.message().ends_with("name not found") => {
+            Err(Error::transient(format!("{cluster}: {}", status.message())))
+        }
+        response => response.at(cluster),
+    }
+}
+
+/// A restore drops the others.
+fn grants_access(permission: &detcd_member::pb::authpb::Permission) -> bool {
+    let (key, range_end) = (permission.key.clone(), permission.range_end.clone());
+    Access::of_number(permission.perm_type)
+        .is_some_and(|access| Permission { access, key, range_end }.is_valid())
+}
+
+fn first_difference<T: PartialEq>(
+    (kind, content): (&str, &str),
+    source: &BTreeMap<String, T>,
+    target: &BTreeMap<String, T>,
+) -> Option<String> {
+    let name = source.keys().chain(target.keys()).find(|name| source.get(*name) != target.get(*name))?;
+    Some(match (source.contains_key(name), target.contains_key(name)) {
+        (true, true) => format!("{kind} {name:?} has other {content} at the target"),
+        (true, false) => format!("{kind} {name:?} is missing at the target"),
+        (false, _) => format!("{kind} {name:?} exists only at the target"),
+    })
+}

@@ -1,0 +1,4 @@
+//! `detcd gateway` and `detcd grpc-proxy`.
+
+pub(crate) mod grpc;
+pub(crate) mod tcp;

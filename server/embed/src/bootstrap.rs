@@ -1,0 +1,156 @@
+//! What becomes of an empty data directory: by `--initial-cluster-state` the member founds a cluster with the others, or
+//! joins the one that they have.
+
+use detcd_engine::config::Config;
+use detcd_engine::ids::{ClusterId, MemberId};
+use detcd_engine::membership::InitialCluster;
+use detcd_flags::{FirstMembers, Settings};
+use detcd_frontend::peers;
+use detcd_member::config::{InitialClusterState, JoinError, ServerConfig, has_started};
+use detcd_member::disk::wal::SEGMENT_BYTES;
+use detcd_member::member::{self, Deps, Member, MemberConfig};
+use detcd_member::url::Url;
+use detcd_net::dial::DialPeers;
+use detcd_net::listen::Bound;
+use detcd_net::members::members_at;
+use detcd_net::{discovery, peer_urls};
+use futures_util::stream::{FuturesUnordered, StreamExt};
+use std::error::Error;
+use std::time::Duration;
+use tokio::time::{sleep, timeout};
+use tracing::{info, warn};
+
+/// For the answer of one URL.
+const ANSWER_MAX: Duration = Duration::from_secs(5);
+/// Between two requests to a founder that `--strict-bootstrap` waits for.
+const RETRY: Duration = Duration::from_secs(1);
+
+/// Starts the member in a new directory. `seed` as in `member::start`.
+pub async fn first_start(
+    settings: &Settings,
+    deps: Deps,
+    dialer: &DialPeers,
+    listeners: &[Bound],
+    seed: u64,
+) -> Result<Member, Box<dyn Error>> {
+    let config = &discovery::listed(settings).await?;
+    if let FirstMembers::InDns { domain, .. } = &settings.first_members
+        && settings.peer_tls.settings.trusted_ca.is_none()
+    {
+        // Whoever could forge the records could show a good certificate of their own host.
+        dialer.tls().expect_name(domain.trim_end_matches('.'));
+    }
+    let begin = |(initial_cluster, me): (InitialCluster, MemberId)| MemberConfig {
+        engine: Config { member: me, cluster: initial_cluster.id, ..config.engine() },
+        data_dir: config.data_dir.clone(),
+        initial_cluster,
+        wal_segment_bytes: SEGMENT_BYTES,
+    };
+    if config.initial_cluster_state == InitialClusterState::New {
+        let (cluster, me) = config.first_cluster()?;
+        let is_founder = tokio::select! {
+            biased;
+            is_founder = is_founder(config, (cluster.id, me), settings.is_strict_bootstrap, dialer) => is_founder?,
+            () = peers::serve_bootstrap(listeners, dialer.tls()) => unreachable!("it serves until it is dropped"),
+        };
+        if is_founder {
+            return Ok(member::start(begin((cluster, me)), deps, seed).await?);
+        }
+    }
+    Ok(member::join(begin(running_cluster(config, dialer).await?), deps, seed).await?)
+}
+
+/// The peer URLs of the others.
+fn others(config: &ServerConfig) -> Vec<Url> {
+    let others = config.initial_cluster.iter().filter(|(name, _)| **name != config.name);
+    let mut urls: Vec<Url> = others.flat_map(|(_, urls)| urls.clone()).collect();
+    urls.sort();
+    urls
+}
+
+/// Asks the other founders whether the cluster exists. Without this check, a majority that lost its data would bootstrap an
+/// empty cluster. With `is_strict`, every founder must respond, and `false` means that this member has to join their cluster.
+///
+/// # Errors
+/// The cluster knows this member, so it has lost its data directory.
+async fn is_founder(
+    config: &ServerConfig,
+    (cluster_id, me): (ClusterId, MemberId),
+    is_strict: bool,
+    dialer: &DialPeers,
+) -> Result<bool, JoinError> {
+    let others = config.initial_cluster.iter().filter(|(name, _)| **name != config.name);
+    let mut responses: FuturesUnordered<_> =
+        others.map(|(_, urls)| ask_founder(urls, is_strict, dialer)).collect();
+    while let Some(response) = responses.next().await {
+        let Some(cluster) = response else { continue };
+        if cluster.members.get(&me).is_some_and(has_started) {
+            return Err(JoinError::HasStarted { id: me });
+        }
+        if is_strict && (cluster.id != cluster_id || !cluster.members.contains_key(&me)) {
+            return Ok(false);
+        }
+    }
+    Ok(true)
+}
+
+async fn ask_founder(urls: &[Url], is_strict: bool, dialer: &DialPeers) -> Option<InitialCluster> {
+    loop {
+        for url in urls {
+            match ask(url, dialer).await {
+                Ok(cluster) => return cluster,
+                Err(error) if is_strict => {
+                    warn!(address = %url, error, "waiting for every member of --initial-cluster to respond (--strict-bootstrap)");
+                }
+                Err(error) => info!(address = %url, error, "bootstrapping without a response from this peer"),
+            }
+        }
+        if !is_strict {
+            return None;
+        }
+        sleep(RETRY).await;
+    }
+}
+
+async fn ask(url: &Url, dialer: &DialPeers) -> Result<Option<InitialCluster>, String> {
+    let response = timeout(ANSWER_MAX, members_at(url.clone(), dialer)).await;
+    response.map_err(|late| late.to_string())?.map_err(|error| error.to_string())
+}
+
+/// The cluster that this member was added to, and who it is there. One that is behind may not know of that yet: the next
+/// one is asked.
+async fn running_cluster(
+    config: &ServerConfig,
+    dialer: &DialPeers,
+) -> Result<(InitialCluster, MemberId), Box<dyn Error>> {
+    let mut refusal = None;
+    for url in others(config) {
+        let address = format!("{url}/members");
+        let cluster = match ask(&url, dialer).await {
+            Ok(Some(cluster)) => cluster,
+            failed => {
+                let error = failed.err().unwrap_or_else(|| "that member has no data yet".to_owned());
+                warn!(address, error, "failed to get cluster response");
+                continue;
+            }
+        };
+        let mut config = config.clone();
+        peer_urls::match_registered(&mut config, &cluster).await;
+        match config.member_of(&cluster) {
+            Ok(me) => {
+                info!(member = %me, cluster = %cluster.id, address, "joining a running cluster");
+                return Ok((cluster, me));
+            }
+            Err(started @ JoinError::HasStarted { .. }) => return Err(started.into()),
+            Err(other) => refusal = Some(other),
+        }
+    }
+    Err(refusal.map_or_else(
+        || {
+            "cannot fetch cluster info from peer urls: could not retrieve cluster information from the given URLs; start \
+             the other members of --initial-cluster first, or found a new cluster with --initial-cluster-state=new"
+                .into()
+        },
+        Into::into,
+    ))
+}

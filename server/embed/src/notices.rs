@@ -1,0 +1,68 @@
+//! Logs the configuration warnings at startup.
+
+use detcd_flags::{Notice, PassedOver};
+use tracing::{info, warn};
+
+/// One line, in etcd's words where etcd has some. No value that was given is in it.
+pub fn log(notice: &Notice) {
+    match notice {
+        Notice::OnlyTheFile { path, ignored } => {
+            info!(
+                path,
+                "loaded server configuration, other configuration command line flags and environment variables will be \
+                 ignored if provided"
+            );
+            if !ignored.is_empty() {
+                let ignored = ignored.join(", ");
+                warn!(
+                    path,
+                    ignored, "ignored flags and variables that are given beside the configuration file"
+                );
+            }
+        }
+        Notice::PassedOver(PassedOver::Unknown { place, key, meant: Some(meant) }) => {
+            warn!(place, key, did_you_mean = meant, "ignored an unknown key of the configuration file");
+        }
+        Notice::PassedOver(PassedOver::Unknown { place, key, meant: None }) => {
+            warn!(place, key, "ignored an unknown key of the configuration file");
+        }
+        Notice::PassedOver(PassedOver::More(count)) => {
+            warn!(count, "ignored more unknown keys of the configuration file");
+        }
+        Notice::PassedOver(PassedOver::Repeated { place, key }) => {
+            warn!(place, key, "ignored a value of the configuration file: the key has a later one");
+        }
+        Notice::PassedOver(PassedOver::Documents { path }) => {
+            warn!(path, "ignored what follows the first document of the configuration file");
+        }
+        Notice::UnknownVariable(name) => {
+            warn!(environment_variable = name, "unrecognized environment variable");
+        }
+        Notice::NoLongerSupported(name) => {
+            warn!(flag_name = name, "flag is no longer supported - ignoring");
+        }
+        Notice::Deprecated(text) => warn!("{text}"),
+        Notice::MeansNothing { name, why } => {
+            warn!(setting = name, reason = why, "a setting of etcd's means nothing here");
+        }
+        Notice::UnusedCertificate(side) => {
+            warn!(
+                side,
+                "every listen URL is without TLS while key/cert files are presented: they are not used"
+            );
+        }
+        Notice::ProgressIntervalRaised => {
+            let min = "100ms";
+            warn!(
+                min_watch_progress_notify_interval = min,
+                "adjusting watch progress notify interval to minimum period"
+            );
+        }
+        Notice::NoLocalAddress => {
+            warn!("unable to set a member local address due to lack of suitable local addresses");
+        }
+        Notice::LargeQuota(bytes) => {
+            warn!(quota_size_bytes = bytes, "quota exceeds suggested maximum of 8 GiB");
+        }
+    }
+}

@@ -1,0 +1,152 @@
+//! A snapshot file on the disk: its checksum, and its bytes page by page. Both are read at once, each by a thread.
+
+use crate::status_line::StatusLine;
+use aws_lc_rs::digest::{Context, SHA256};
+use detcd_engine::bbolt::{ReadError, Reader, Source};
+use detcd_engine::etcd_file::{Contents, ImportError};
+use std::fs::File;
+use std::io;
+use std::os::unix::fs::FileExt;
+use std::path::Path;
+use std::thread;
+
+/// How much is read at once for the checksum.
+const READ_BYTES: usize = 1024 * 1024;
+/// Length of the checksum, behind the pages.
+const CHECKSUM_BYTES: u64 = 32;
+/// Every size of a page is a multiple of it: what is left over tells whether there is a checksum, as for etcd's tools.
+const SECTOR_BYTES: u64 = 512;
+
+/// What to do where a file is no good.
+const NEXT_STEP: &str = "nothing was written; restore another backup, or save this one anew";
+/// etcd's tool opens a file to write in it, and leaves the checksum as it was.
+const REWRITTEN: &str = "if `etcdutl hashkv` was run on it, that has rewritten it, and --skip-hash-check takes it as it is \
+                         (`detcd util hashkv` leaves a file alone)";
+
+/// Reads a file whole. Errors name it, and where it is damaged the page, and what to do.
+pub fn read(path: &Path, skips_hash_check: bool) -> Result<Contents, String> {
+    let named = |problem: String| format!("{}: {problem}", path.display());
+    let (file, length) = open_file(path).map_err(|error| named(error.to_string()))?;
+    let pages_length = pages_length(length, skips_hash_check).map_err(named)?;
+    let pages = file.try_clone().map_err(|error| named(error.to_string()))?;
+    let (checked, contents) = thread::scope(|scope| {
+        let checking = (!skips_hash_check).then(|| scope.spawn(|| check(&file, pages_length)));
+        let contents = Reader::open(Pages::of(pages, pages_length), pages_length)
+            .map_err(ImportError::from)
+            .and_then(|mut reader| Contents::read(&mut reader));
+        (checking.map_or(Ok(()), |checking| checking.join().expect("it does not panic")), contents)
+    });
+    // A wrong checksum says more than what is wrong with some page because of it.
+    checked.map_err(|problem| format!("{problem}: {}; {NEXT_STEP}; {REWRITTEN}", path.display()))?;
+    contents.map_err(|error| named(told(error)))
+}
+
+/// Opens a file to read its buckets, after verifying its checksum if it has one. Also returns its length without the checksum.
+pub fn open(file: File) -> Result<(Reader<Pages>, u64), String> {
+    let length = file.metadata().map_err(|error| error.to_string())?.len();
+    let pages_length = pages_length(length, true)?;
+    if pages_length < length {
+        check(&file, pages_length).map_err(|problem| {
+            format!("{problem}: the snapshot is corrupt, or `etcdutl hashkv` has rewritten it")
+        })?;
+    }
+    let reader = Reader::open(Pages::of(file, pages_length), pages_length);
+    Ok((reader.map_err(|error| told(error.into()))?, pages_length))
+}
+
+/// A bucket's keys and values.
+pub(crate) type Entries = Vec<(Vec<u8>, Vec<u8>)>;
+
+/// Reads small buckets by name. A missing one is empty.
+pub fn buckets<const N: usize>(file: File, names: [&str; N]) -> Result<[Entries; N], String> {
+    let ((mut reader, _), mut all) = (open(file)?, names.map(|_| Vec::new()));
+    for (name, bucket) in reader.buckets().map_err(|error| told(error.into()))? {
+        let Some(index) = names.iter().position(|wanted| wanted.as_bytes() == name) else { continue };
+        let mut collect = |key: &[u8], value: &[u8]| {
+            all[index].push((key.to_vec(), value.to_vec()));
+            Ok(())
+        };
+        reader.walk(&bucket, &mut collect).map_err(|error| told(error.into()))?;
+    }
+    Ok(all)
+}
+
+fn open_file(path: &Path) -> io::Result<(File, u64)> {
+    let file = File::open(path)?;
+    let length = file.metadata()?.len();
+    Ok((file, length))
+}
+
+/// Why it cannot be read, in words.
+pub fn told(error: ImportError<io::Error>) -> String {
+    match error {
+        ImportError::Read(ReadError::Source(error)) => error.to_string(),
+        ImportError::Read(ReadError::Damaged(damage)) => format!("{damage}; {NEXT_STEP}"),
+        ImportError::Content(problem) => format!("{problem}; nothing was written"),
+    }
+}
+
+/// The length of the file without its checksum.
+fn pages_length(length: u64, skips_hash_check: bool) -> Result<u64, String> {
+    if length % SECTOR_BYTES == CHECKSUM_BYTES {
+        return Ok(length - CHECKSUM_BYTES);
+    }
+    if skips_hash_check {
+        return Ok(length);
+    }
+    Err(format!(
+        "{length} bytes are no snapshot with its checksum: it was cut off, or copied from a data directory, where \
+         there is none (--skip-hash-check takes it as it is); nothing was written"
+    ))
+}
+
+/// Whether the checksum behind the pages is theirs. As etcdutl says it, which scripts look for.
+fn check(file: &File, pages_length: u64) -> Result<(), String> {
+    let read = |offset: u64, bytes: usize| read_at(file, offset, bytes).map_err(|error| error.to_string());
+    let mut sha256 = Context::new(&SHA256);
+    let mut at = 0;
+    while at < pages_length {
+        let piece = read(at, READ_BYTES.min(usize::try_from(pages_length - at).unwrap_or(READ_BYTES)))?;
+        sha256.update(&piece);
+        at += piece.len() as u64;
+    }
+    let stored = read(pages_length, CHECKSUM_BYTES as usize)?;
+    let computed = sha256.finish();
+    if stored != computed.as_ref() {
+        let hex = |bytes: &[u8]| bytes.iter().map(|byte| format!("{byte:02x}")).collect::<String>();
+        return Err(format!("expected sha256 {}, got {}", hex(&stored), hex(computed.as_ref())));
+    }
+    Ok(())
+}
+
+fn read_at(file: &File, offset: u64, bytes: usize) -> io::Result<Vec<u8>> {
+    let mut found = vec![0; bytes];
+    file.read_exact_at(&mut found, offset)?;
+    Ok(found)
+}
+
+/// The file as its pages lie there.
+#[derive(Debug)]
+pub struct Pages {
+    file: File,
+    /// How much was read, of all there is.
+    read: u64,
+    length: u64,
+    status: StatusLine,
+}
+
+impl Pages {
+    fn of(file: File, length: u64) -> Pages {
+        Pages { file, read: 0, length, status: StatusLine::new() }
+    }
+}
+
+impl Source for Pages {
+    type Error = io::Error;
+
+    fn read(&mut self, offset: u64, bytes: usize) -> io::Result<Vec<u8>> {
+        self.read += bytes as u64;
+        self.status.bytes("reading", self.read, self.length);
+        read_at(&self.file, offset, bytes)
+    }
+}

@@ -1,0 +1,130 @@
+//! `detcd restore`: a snapshot file becomes the data directory of a member of a new cluster.
+//!
+//! The file is read whole before anything is written, and the directory gets its name when all is in it, as at a first
+//! start: what fails leaves nothing that a member would start from.
+
+mod etcd_request;
+mod etcd_wal;
+pub mod file;
+mod take_over;
+
+use crate::status_line::StatusLine;
+use detcd_engine::config::Config;
+use detcd_engine::ids::MemberId;
+use detcd_engine::membership::InitialCluster;
+use detcd_engine::state::State;
+use detcd_flags::Settings;
+use detcd_frontend::standby;
+use detcd_member::config::ServerConfig;
+use detcd_member::disk::real::RealDisk;
+use detcd_member::disk::wal::SEGMENT_BYTES;
+use detcd_member::member::{self, MemberConfig};
+use detcd_member::metrics::Metrics;
+use etcd_wal::EtcdWal;
+use std::fs;
+use std::io;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+pub use take_over::take_over;
+
+/// What to restore, and where.
+#[derive(Debug)]
+pub struct Arguments {
+    /// The snapshot file.
+    pub file: PathBuf,
+    /// By how much the revision is moved on; 0 is not at all.
+    pub bump_revision: u64,
+    /// `--skip-hash-check`.
+    pub skips_hash_check: bool,
+    /// The member to create.
+    pub settings: Box<Settings>,
+}
+
+/// Creates the data directory and returns a report.
+pub fn restore(arguments: Arguments, seed: u64) -> Result<String, String> {
+    let Arguments { file: path, bump_revision, skips_hash_check, settings } = arguments;
+    let Settings { server, .. } = *settings;
+    let dir = server.data_dir.clone();
+    let (initial_cluster, me) = server.first_cluster().map_err(|refusal| refusal.to_string())?;
+    if !is_empty(&dir).map_err(|error| format!("{}: {error}", dir.display()))? {
+        return Err(format!(
+            "data directory {} is not empty; give another one with --data-dir, or move it away",
+            dir.display()
+        ));
+    }
+    let mut contents = file::read(&path, skips_hash_check)?;
+    let (applied_index, dropped) = (contents.applied_index(), contents.dropped().to_vec());
+    let in_file = |problem: String| format!("{}: {problem}; nothing was written", path.display());
+    if bump_revision > 0 {
+        contents.bump(bump_revision).map_err(in_file)?;
+    }
+    let (revision, compacted, (versions, leases)) =
+        (contents.revision(), contents.compacted_revision(), contents.counts());
+    let state = contents.into_state(&initial_cluster).map_err(in_file)?;
+    check_log_beside(&path, applied_index, &state)?;
+    for permission in dropped {
+        eprintln!("warning: dropped a permission that grants nothing in etcd: {permission}");
+    }
+    let cluster = initial_cluster.id;
+    // A line each, as etcdutl has it.
+    let added = initial_cluster.members.iter().map(|(id, member)| {
+        format!("added member {id} of cluster {cluster}: {}\n", member.peer_urls.join(","))
+    });
+    let mut told: String = added.collect();
+    let runtime = tokio::runtime::Builder::new_current_thread().build().map_err(|error| error.to_string())?;
+    let mut status = StatusLine::new();
+    status.say(&format!("writing {}", dir.display()));
+    runtime.block_on(found(&server, (initial_cluster, me), state, seed))?;
+    standby::mark(&dir).map_err(|error| format!("{}: {error}", dir.display()))?;
+    drop(status);
+    told += &format!(
+        "restored {} to {}: member {me} of cluster {cluster}, revision {revision}, compacted {compacted}, {versions} \
+         versions, {leases} leases",
+        path.display(),
+        dir.display()
+    );
+    Ok(told)
+}
+
+/// Makes the directory of a member that begins with a state.
+async fn found(
+    server: &ServerConfig,
+    (initial_cluster, me): (InitialCluster, MemberId),
+    state: State,
+    seed: u64,
+) -> Result<(), String> {
+    let engine = Config { member: me, cluster: initial_cluster.id, ..server.engine() };
+    let data_dir = server.data_dir.clone();
+    let config = MemberConfig { engine, data_dir, initial_cluster, wal_segment_bytes: SEGMENT_BYTES };
+    let disk = RealDisk::start(Metrics::new().disk).map_err(|error| error.to_string())?;
+    let disk = disk.with_log_dir(server.wal_dir.clone());
+    member::found(config, state, Arc::new(disk), seed).await.map_err(|error| error.to_string())
+}
+
+/// Whether the file has all that an etcd's log has, if it is that etcd's `member/snap/db` and still lies beside the log.
+fn check_log_beside(file: &Path, applied_index: u64, state: &State) -> Result<(), String> {
+    let Some(log) = log_beside(file) else { return Ok(()) };
+    EtcdWal::read(&log, applied_index).and_then(|wal| wal.check_applied(state)).map_err(|why| {
+        format!(
+            "{}: {why}; nothing was written; start that etcd once more and stop it in order, or copy the file elsewhere to do \
+             without what only the log has",
+            file.display()
+        )
+    })
+}
+
+fn log_beside(file: &Path) -> Option<PathBuf> {
+    let file = fs::canonicalize(file).ok().filter(|file| file.ends_with("snap/db"))?;
+    let log = file.parent()?.with_file_name("wal");
+    log.is_dir().then_some(log)
+}
+
+/// Whether a directory is empty, or is not there.
+fn is_empty(dir: &Path) -> io::Result<bool> {
+    match fs::read_dir(dir) {
+        Ok(mut entries) => Ok(entries.next().is_none()),
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(true),
+        Err(error) => Err(error),
+    }
+}

@@ -1,0 +1,80 @@
+//! Connections of other members. There is a handful of members, each with two connections and a few calls: whatever is
+//! beyond that comes from nobody we know.
+
+use crate::acceptor::Port;
+use crate::acceptor::handshake::{Door, Side};
+use crate::connection::{Limits, Unread};
+use crate::http::Site;
+use detcd_member::peer::grpc::FRAME_BYTES_MAX;
+use detcd_net::listen::{Acceptor, Bound, Listener, stopped};
+use detcd_net::tls::Tls;
+use futures_util::future::{join_all, pending};
+use futures_util::{FutureExt, StreamExt, stream};
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::sync::{Semaphore, watch};
+use tokio::task::JoinSet;
+
+/// Bytes of frames on their way in, of all members together: two of the largest.
+const UNREAD_BYTES_MAX: usize = 2 * FRAME_BYTES_MAX;
+/// Concurrent connections to a listener before the member exists.
+const BOOTSTRAP_CONNECTIONS_MAX: usize = 16;
+/// Calls at once on a connection, and how long one may be without any: members keep theirs busy or open them again.
+pub const LIMITS: Limits = Limits { calls_max: 16, idle_max: Some(Duration::from_secs(60)), pings: None };
+
+/// Serves other members on all listeners, until `stop` becomes true and open calls have ended. Connections
+/// beyond `connections_max` are closed at once.
+pub async fn serve(
+    listeners: Vec<(Listener, Arc<Port>)>,
+    connections_max: usize,
+    stop: watch::Receiver<bool>,
+) {
+    let unread = Unread::new(UNREAD_BYTES_MAX);
+    let slots = Arc::new(Semaphore::new(connections_max));
+    let mut serving = JoinSet::new();
+    for (listener, port) in listeners {
+        serving.spawn(serve_one(listener, port, Arc::clone(&slots), unread.clone(), stop.clone()));
+    }
+    while serving.join_next().await.is_some() {}
+}
+
+async fn serve_one(
+    listener: Listener,
+    port: Arc<Port>,
+    slots: Arc<Semaphore>,
+    unread: Unread,
+    stop: watch::Receiver<bool>,
+) {
+    let mut connections = JoinSet::new();
+    let mut acceptor = Acceptor::new(listener, stop.clone());
+    while let Some((socket, remote)) = acceptor.next().await {
+        while connections.try_join_next().is_some() {}
+        if let Ok(slot) = Arc::clone(&slots).try_acquire_owned() {
+            let served = Arc::clone(&port).serve(socket, remote, unread.clone(), stopped(stop.clone()));
+            connections.spawn(served.map(|()| drop(slot)));
+        }
+    }
+    drop(acceptor);
+    while connections.join_next().await.is_some() {}
+}
+
+/// Tells other founders that this member has no data, for as long as it is polled. They can then distinguish it from a member
+/// that has data and responds slowly.
+pub async fn serve_bootstrap(listeners: &[Bound], tls: &Arc<Tls>) {
+    let serve = async |bound: &Bound| {
+        let door = Door::new(Side::Peer, bound.is_plain(), bound.is_tls().then(|| Arc::clone(tls)));
+        let http = Some(Arc::new(Site::Bootstrap));
+        let port = Arc::new(Port { door, services: None, http, limits: LIMITS, is_audited: false });
+        let connections = stream::repeat(()).then(|()| bound.listener.accept());
+        let serving =
+            connections.for_each_concurrent(BOOTSTRAP_CONNECTIONS_MAX, async |accepted| match accepted {
+                Ok((socket, remote)) => {
+                    Arc::clone(&port).serve(socket, remote, Unread::new(0), pending()).await
+                }
+                Err(_) => tokio::time::sleep(Duration::from_secs(1)).await,
+            });
+        serving.await;
+    };
+    join_all(listeners.iter().map(serve)).await;
+    pending::<()>().await;
+}

@@ -1,0 +1,16 @@
+//! Sockets, TLS, DNS, discovery and outgoing connections.
+
+#![allow(missing_docs, reason = "an internal crate: `pub` only reaches the other crates of the server")]
+
+pub mod client;
+pub mod dial;
+pub mod discovery;
+pub mod dns;
+pub mod fetch;
+pub mod listen;
+pub mod members;
+pub mod peer_urls;
+pub mod reload;
+pub mod resources;
+pub mod stream;
+pub mod tls;

@@ -1,0 +1,107 @@
+//! Limits that the host imposes: file descriptors and memory.
+//!
+//! A member that cannot open its next WAL segment must exit, so connections never get the last descriptors.
+
+use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
+use std::path::Path;
+use tracing::{info, warn};
+
+/// For storage, outgoing peer connections, DNS, logs and TLS reloads.
+const RESERVED_DESCRIPTORS: usize = 64;
+/// Each member opens two, and as many may be dead but not yet detected.
+const PEER_CONNECTIONS_MAX: usize = 128;
+const MONITORING_CONNECTIONS_MAX: usize = 1024;
+
+/// Raises the soft descriptor limit to the hard limit, as the Go runtime does.
+pub fn raise_descriptor_limit() {
+    let maximum = getrlimit(Resource::Nofile).maximum;
+    if let Err(error) = setrlimit(Resource::Nofile, Rlimit { current: maximum, maximum }) {
+        warn!(%error, "failed to raise the file descriptor limit");
+    }
+}
+
+fn descriptor_limit() -> usize {
+    getrlimit(Resource::Nofile).current.unwrap_or(u64::MAX).min(1 << 24) as usize
+}
+
+/// Each worker's runtime holds four descriptors. On a host with many cores they get at most an eighth of the limit.
+pub fn workers_max() -> usize {
+    descriptor_limit().div_ceil(32)
+}
+
+/// Concurrent connections by kind of port. They are separate so that clients cannot lock out peers or probes.
+#[derive(Debug)]
+pub struct ConnectionLimits {
+    pub clients: usize,
+    pub peers: usize,
+    pub monitoring: usize,
+}
+
+impl ConnectionLimits {
+    /// Divides the descriptors that are still free. Call it after starting the threads and binding the listeners.
+    pub fn of_process() -> ConnectionLimits {
+        let limit = descriptor_limit();
+        let open = std::fs::read_dir("/proc/self/fd").map_or(RESERVED_DESCRIPTORS, Iterator::count);
+        let available = limit.saturating_sub(open + RESERVED_DESCRIPTORS);
+        let peers = (available / 5).clamp(8, PEER_CONNECTIONS_MAX);
+        let monitoring = (available / 10).clamp(2, MONITORING_CONNECTIONS_MAX);
+        let clients = available.saturating_sub(peers + monitoring).max(4);
+        info!(file_descriptor_limit = limit, clients, peers, monitoring, "set connection limits");
+        if clients + peers + monitoring > available {
+            warn!(limit, "the file descriptor limit is too low to protect storage; raise it with ulimit -n");
+        }
+        ConnectionLimits { clients, peers, monitoring }
+    }
+}
+
+/// The state is held in memory, so under a lower limit the kernel kills the member before it raises NOSPACE.
+pub fn check_memory_limit(quota_bytes: u64) {
+    let groups = std::fs::read_to_string("/proc/self/cgroup").unwrap_or_default();
+    if let Some(memory_limit_bytes) = memory_limit_bytes(&groups, Path::new("/sys/fs/cgroup"))
+        && memory_limit_bytes <= quota_bytes
+    {
+        warn!(
+            memory_limit_bytes,
+            quota_bytes,
+            "the cgroup memory limit does not cover the quota; raise it or lower --quota-backend-bytes"
+        );
+    }
+}
+
+/// The lowest limit of the process's cgroup and its ancestors, in cgroup v2 or v1.
+fn memory_limit_bytes(groups: &str, mount: &Path) -> Option<u64> {
+    let limits = groups.lines().filter_map(|line| {
+        let (controller, group) = line.split_once(':')?.1.split_once(":/")?;
+        let file = if controller.is_empty() { "memory.max" } else { "memory.limit_in_bytes" };
+        let read = |group| std::fs::read_to_string(mount.join(controller).join(group).join(file)).ok();
+        Path::new(group).ancestors().filter_map(|group| read(group)?.trim().parse::<u64>().ok()).min()
+    });
+    // cgroup v1 reports "unlimited" as a number just below 2^63.
+    limits.min().filter(|limit| *limit < 1 << 62)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_lowest_memory_limit_of_the_hierarchy_applies() {
+        let mount = tempfile::tempdir().unwrap();
+        for (file, limit) in [
+            ("pod/memory.max", "500\n"),
+            ("pod/a/memory.max", "max\n"),
+            ("pod/a/b/memory.max", "900\n"),
+            ("memory/memory.limit_in_bytes", "9223372036854771712\n"),
+            ("memory/old/memory.limit_in_bytes", "700\n"),
+        ] {
+            let path = mount.path().join(file);
+            std::fs::create_dir_all(path.parent().unwrap()).unwrap();
+            std::fs::write(path, limit).unwrap();
+        }
+        let groups = ["0::/pod/a/b\n", "5:cpu:/pod\n4:memory:/old\n", "4:memory:/\n", "0::/\n"];
+        assert_eq!(
+            groups.map(|groups| memory_limit_bytes(groups, mount.path())),
+            [Some(500), Some(700), None, None]
+        );
+    }
+}

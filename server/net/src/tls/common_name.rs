@@ -1,0 +1,17 @@
+//! The name that a certificate gives its owner, as Go reads it: the last one.
+
+use super::TlsError;
+use super::files::certificates;
+use super::x509;
+use rustls::pki_types::CertificateDer;
+use std::path::Path;
+
+/// `None` where it has none.
+pub fn common_name(leaf: &CertificateDer<'_>) -> Option<String> {
+    x509::common_name(&x509::parse(leaf).ok()?)
+}
+
+/// Of the certificate that a file begins with.
+pub fn common_name_in(path: &Path) -> Result<Option<String>, TlsError> {
+    Ok(certificates(path)?.first().and_then(common_name))
+}

@@ -1,0 +1,99 @@
+//! TLS of one side: what each handshake takes, and what is asked besides.
+
+use super::config::Configs;
+use super::expiry::Expiry;
+use super::sources::Sources;
+use super::{TlsError, cipher_suites};
+use crate::reload::poll;
+use detcd_flags::TlsSettings;
+use rustls::{ClientConfig, ServerConfig};
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock};
+use tracing::warn;
+
+/// TLS of one side. What changes with its files is taken by each handshake anew.
+#[derive(Debug)]
+pub struct Tls {
+    settings: TlsSettings,
+    sources: Sources,
+    configs: Mutex<Configs>,
+    /// See `expect_name`.
+    name: OnceLock<String>,
+}
+
+impl Tls {
+    /// Reads the files for the first time.
+    pub fn new(settings: TlsSettings) -> Result<Tls, TlsError> {
+        let sources = Sources::load(&settings)?;
+        let configs = Mutex::new(sources.configs(&settings)?);
+        Ok(Tls { settings, sources, configs, name: OnceLock::new() })
+    }
+
+    /// For a handshake with one that connects; `None` without a certificate.
+    pub fn server(&self) -> Option<Arc<ServerConfig>> {
+        self.configs().server.clone()
+    }
+
+    /// For a handshake with one to whom we connect.
+    pub fn client(&self) -> Result<Arc<ClientConfig>, String> {
+        self.configs().client.clone()
+    }
+
+    /// From now on, those to whom we connect must show a certificate for this name, whatever the URL's host is.
+    pub fn expect_name(&self, name: &str) {
+        self.name.get_or_init(|| name.to_owned());
+    }
+
+    /// The name that the certificate of a host must be for.
+    pub(crate) fn name_of<'a>(&'a self, host: &'a str) -> &'a str {
+        self.name.get().map_or(host, String::as_str)
+    }
+
+    /// See `TlsSettings::checks_address`.
+    pub fn checks_address(&self) -> bool {
+        self.settings.checks_address
+    }
+
+    /// Whether the common name of a certificate says whose calls they are: only where `--client-cert-auth` is given, as with
+    /// etcd.
+    pub fn names_users(&self) -> bool {
+        self.settings.client_cert_auth
+    }
+
+    /// All loaded certificates.
+    pub fn expiries(&self) -> Vec<Expiry> {
+        self.sources.expiries()
+    }
+
+    /// Problems that do not prevent a start.
+    pub fn warnings(&self) -> Vec<String> {
+        let skipped = cipher_suites::unsupported(&self.settings.cipher_suites).join(",");
+        let skipped = (!skipped.is_empty()).then(|| format!("ignoring unsupported cipher suites {skipped}"));
+        self.expiries().into_iter().filter_map(|expiry| expiry.problem).chain(skipped).collect()
+    }
+
+    /// Logs the warnings, then reloads changed files for as long as it is polled.
+    pub async fn keep_current(self: Arc<Tls>) {
+        self.log_warnings();
+        if !self.settings.files().is_empty() {
+            poll(self, Tls::look).await;
+        }
+    }
+
+    /// Reloads changed files now.
+    pub(super) fn look(&self) {
+        if self.sources.reload() {
+            let configs =
+                self.sources.configs(&self.settings).expect("only the settings can be invalid here");
+            *self.configs() = configs;
+            self.log_warnings();
+        }
+    }
+
+    fn log_warnings(&self) {
+        self.warnings().iter().for_each(|warning| warn!("{warning}"));
+    }
+
+    fn configs(&self) -> MutexGuard<'_, Configs> {
+        self.configs.lock().expect("no panic while it is held")
+    }
+}

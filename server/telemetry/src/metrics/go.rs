@@ -1,0 +1,157 @@
+//! What Go's client library tells of every process, told of this one: dashboards for etcd have panels for it.
+//!
+//! Tasks stand for goroutines, and what the process occupies for what Go's runtime has from the system. What has no like
+//! here is in `unused`.
+
+use super::family::{family, labelled, number};
+use prometheus::core::Collector;
+use prometheus::process_collector::ProcessCollector;
+use prometheus::proto::{MetricFamily, MetricType};
+use prometheus::{PullingGauge, Registry};
+use rustix::process::{Resource, getrlimit};
+use std::fs::read_to_string;
+use std::thread::available_parallelism;
+use tokio::runtime::RuntimeMetrics;
+
+use MetricType::{COUNTER, GAUGE};
+
+/// What the library's collector tells under a name, told under another, too: with that one's help.
+const ALSO: &[(&str, &str, &str)] = &[
+    ("process_open_fds", "os_fd_used", "Open file descriptors."),
+    ("process_max_fds", "os_fd_limit", "How many there may be."),
+    ("process_threads", "go_threads", "Threads of the process."),
+    (
+        "process_resident_memory_bytes",
+        "go_memstats_sys_bytes",
+        "What the process occupies in memory, by /proc: process_resident_memory_bytes.",
+    ),
+];
+
+/// What is looked at.
+struct Seen {
+    heap_bytes: u64,
+    received_bytes: u64,
+    sent_bytes: u64,
+}
+
+/// Name, type, help, value.
+type Row = (&'static str, MetricType, &'static str, fn(&Seen) -> u64);
+
+const HEAP: &str =
+    "Memory that no file backs, by /proc: what is in use, with what the allocator keeps for the next.";
+
+const ROWS: &[Row] = &[
+    ("go_memstats_alloc_bytes", GAUGE, HEAP, |seen| seen.heap_bytes),
+    ("go_memstats_heap_alloc_bytes", GAUGE, HEAP, |seen| seen.heap_bytes),
+    ("go_memstats_heap_inuse_bytes", GAUGE, HEAP, |seen| seen.heap_bytes),
+    ("go_memstats_heap_sys_bytes", GAUGE, HEAP, |seen| seen.heap_bytes),
+    // 0 would be a limit that is exceeded.
+    (
+        "go_gc_gomemlimit_bytes",
+        GAUGE,
+        "There is no such limit: always the number that Go has for none.",
+        |_| i64::MAX.unsigned_abs(),
+    ),
+    ("go_sched_gomaxprocs_threads", GAUGE, "Threads that serve clients: one for each core.", |_| {
+        available_parallelism().map_or(1, usize::from) as u64
+    }),
+    (
+        "process_network_receive_bytes_total",
+        COUNTER,
+        "Bytes received over IP by all that shares this process' network.",
+        |seen| seen.received_bytes,
+    ),
+    (
+        "process_network_transmit_bytes_total",
+        COUNTER,
+        "Bytes sent over IP by all that shares this process' network.",
+        |seen| seen.sent_bytes,
+    ),
+    // The highest number is the system's word for no limit.
+    ("process_virtual_memory_max_bytes", GAUGE, "How much address space there may be.", |_| {
+        getrlimit(Resource::As).current.unwrap_or(u64::MAX)
+    }),
+];
+
+/// Gauges of 1 that are there for a version.
+const VERSIONS: [(&str, &str); 2] = [("go_info", "version"), ("etcd_server_go_version", "server_go_version")];
+
+/// As `--version` has it.
+const GO_VERSION: &str = "none (Rust)";
+
+/// Tells how many tasks these runtimes have.
+pub fn tell_tasks(registry: &Registry, runtimes: Vec<RuntimeMetrics>) {
+    let alive = move || runtimes.iter().map(RuntimeMetrics::num_alive_tasks).sum::<usize>() as f64;
+    let help = "Tasks that have not ended: they are here what goroutines are in Go.";
+    let gauge =
+        PullingGauge::new("go_goroutines", help, Box::new(alive)).expect("a name that is well formed");
+    registry.register(Box::new(gauge)).expect("no name is registered twice");
+}
+
+/// What the process has now.
+pub(super) fn families() -> Vec<MetricFamily> {
+    let mut families = ProcessCollector::for_self().collect();
+    let also = ALSO.iter().filter_map(|(name, other, help)| {
+        let mut family = families.iter().find(|family| family.name() == *name)?.clone();
+        family.set_name((*other).to_owned());
+        family.set_help((*help).to_owned());
+        Some(family)
+    });
+    let also: Vec<MetricFamily> = also.collect();
+    families.extend(also);
+    let seen = look();
+    families.extend(ROWS.iter().map(|(name, kind, help, value)| {
+        family(name, *kind, help, vec![number(*kind, value(&seen) as f64)])
+    }));
+    families.extend(VERSIONS.iter().map(|(name, label)| {
+        family(name, GAUGE, "There is no Go in this program.", vec![labelled(&[(label, GO_VERSION)])])
+    }));
+    families
+}
+
+/// What the process occupies in memory.
+pub fn resident_bytes() -> Option<u64> {
+    let process = ProcessCollector::for_self().collect();
+    let resident = process.iter().find(|family| family.name() == "process_resident_memory_bytes")?;
+    // A gauge has a fraction, which bytes do not.
+    Some(resident.get_metric().first()?.get_gauge().get_value() as u64)
+}
+
+/// 0 where a system does not tell.
+fn look() -> Seen {
+    let read = |path: &str| read_to_string(path).unwrap_or_default();
+    let netstat = read("/proc/self/net/netstat");
+    Seen {
+        heap_bytes: anonymous_bytes(&read("/proc/self/status")).unwrap_or(0),
+        received_bytes: ip_count(&netstat, "InOctets").unwrap_or(0),
+        sent_bytes: ip_count(&netstat, "OutOctets").unwrap_or(0),
+    }
+}
+
+fn anonymous_bytes(status: &str) -> Option<u64> {
+    let told = status.lines().find_map(|line| line.strip_prefix("RssAnon:"))?;
+    let kib: u64 = told.trim().strip_suffix(" kB")?.parse().ok()?;
+    Some(kib * 1024)
+}
+
+/// One line has the names, the next their numbers.
+fn ip_count(netstat: &str, wanted: &str) -> Option<u64> {
+    let mut lines = netstat.lines().filter_map(|line| line.strip_prefix("IpExt: "));
+    let (names, numbers) = (lines.next()?, lines.next()?);
+    let place = names.split(' ').position(|name| name == wanted)?;
+    numbers.split(' ').nth(place)?.parse().ok()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn files_of_the_system_are_read_by_name() {
+        let status = "VmRSS:\t    1624 kB\nRssAnon:\t     112 kB\nThreads:\t1\n";
+        assert_eq!((anonymous_bytes(status), anonymous_bytes("VmRSS:\t1 kB\n")), (Some(112 * 1024), None));
+        let netstat = "TcpExt: InOctets\nTcpExt: 1\nIpExt: InNoRoutes InOctets OutOctets\nIpExt: 0 44 38\n";
+        let counts = ["InOctets", "OutOctets", "InMcastOctets"].map(|name| ip_count(netstat, name));
+        assert_eq!(counts, [Some(44), Some(38), None]);
+    }
+}

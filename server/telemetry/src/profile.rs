@@ -1,0 +1,72 @@
+//! Where the processor's time goes: the stacks of what runs, noted a hundred times in each second of it.
+//!
+//! A signal interrupts whichever thread is running, and the crate pprof notes its stack there and then. What is interrupted in
+//! the C library or the loader is passed over: unwinding needs both, and they may hold a lock just then. So system calls are not
+//! in a profile, nor is the kernel's work; `perf` has them.
+
+mod format;
+
+use format::{Line, Stack};
+use pprof::{Frames, ProfilerGuardBuilder};
+use std::sync::mpsc::{self, RecvTimeoutError};
+use std::sync::{Mutex, TryLockError};
+use std::thread;
+use std::time::{Duration, SystemTime};
+use tokio::sync::oneshot;
+
+/// In a second of the processor's time, as Go's.
+const SAMPLES_A_SECOND: u32 = 100;
+/// Parts of the names of libraries in which nothing is noted.
+const PASSED_OVER: [&str; 5] = ["libc.so", "libgcc_s.so", "libpthread.so", "ld-linux", "vdso.so"];
+
+/// There is one timer and one signal for the whole process.
+static IN_USE: Mutex<()> = Mutex::new(());
+
+/// Profiles the process for so long, in pprof's format. Ends early where nobody waits for it.
+pub async fn record(time: Duration) -> Result<Vec<u8>, String> {
+    let (answer, answered) = oneshot::channel();
+    let (waiting, gone) = mpsc::channel();
+    // Symbols are looked up in files, which takes a second or more: no thread of clients does that.
+    let profiler = thread::Builder::new().name("profile".to_owned());
+    let begun = profiler.spawn(move || drop(answer.send(record_here(time, &gone))));
+    begun.map_err(|error| error.to_string())?;
+    let profile = answered.await.unwrap_or_else(|_| Err("the profiler panicked".to_owned()));
+    drop(waiting);
+    profile
+}
+
+fn record_here(time: Duration, gone: &mpsc::Receiver<()>) -> Result<Vec<u8>, String> {
+    let _alone = match IN_USE.try_lock() {
+        Ok(alone) => alone,
+        Err(TryLockError::Poisoned(alone)) => alone.into_inner(),
+        Err(TryLockError::WouldBlock) => return Err("cpu profiling already in use".to_owned()),
+    };
+    let failed = |error: pprof::Error| format!("{error}; it needs a directory for temporary files (TMPDIR)");
+    let began = SystemTime::now();
+    let settings =
+        ProfilerGuardBuilder::default().frequency(SAMPLES_A_SECOND.cast_signed()).blocklist(&PASSED_OVER);
+    let profiler = settings.build().map_err(failed)?;
+    if gone.recv_timeout(time) != Err(RecvTimeoutError::Timeout) {
+        return Err("nobody waits for it any more".to_owned());
+    }
+    let report = profiler.report().build().map_err(failed)?;
+    drop(profiler);
+    let stacks = report.data.iter().map(|(frames, count)| stack(frames, *count as i64));
+    Ok(format::encode(stacks, began, time, SAMPLES_A_SECOND))
+}
+
+fn stack(sampled: &Frames, samples: i64) -> Stack {
+    let line = |symbol: &pprof::Symbol| Line {
+        function: symbol.name(),
+        file: symbol.filename().into_owned(),
+        number: symbol.lineno().into(),
+    };
+    // The innermost are those that noted the stack.
+    let is_noting = |frame: &&Vec<pprof::Symbol>| {
+        let mut names = frame.iter().map(pprof::Symbol::name);
+        names.any(|name| ["backtrace::", "pprof::"].iter().any(|part| name.contains(part)))
+    };
+    let frames = sampled.frames.iter().skip_while(is_noting);
+    let frames = frames.map(|frame| frame.iter().map(line).collect());
+    Stack { thread: sampled.thread_name_or_id(), frames: frames.collect(), samples }
+}
