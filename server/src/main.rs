@@ -1,6 +1,6 @@
 //! The `detcd` binary.
 
-/// Requests are small allocations that move between threads. mimalloc takes a tenth off their CPU time.
+/// Requests are small allocations that move between threads. mimalloc serves them with less CPU time than glibc.
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 

@@ -10,7 +10,7 @@
 use crate::{signals, systemd};
 use detcd_flags::{Access, Settings, SideTls};
 use detcd_frontend::acceptor::Port;
-use detcd_frontend::acceptor::handshake::{Door, Side};
+use detcd_frontend::acceptor::handshake::{Handshake, Side};
 use detcd_frontend::connection::Pings;
 use detcd_frontend::http::{Gateway, Http, Others, PROFILES, Paths, Site};
 use detcd_frontend::peers;
@@ -292,7 +292,7 @@ impl<'a> ClientPorts<'a> {
         };
         let has_grpc = matches!(traffic, Traffic::All | Traffic::Grpc);
         Port {
-            door: door(Side::Client, bound, tls),
+            handshake: handshake(Side::Client, bound, tls),
             services: has_grpc.then(|| Arc::clone(&self.services)),
             http: paths.map(|paths| {
                 let has_gateway = settings.has_gateway && paths == Paths::Clients;
@@ -319,15 +319,18 @@ fn peer_ports(
     let (services, http) = (Services::of_peers(service), Site::Member(Box::new(http)));
     let (services, http) = (Arc::new(services), Arc::new(http));
     let port = |bound: Bound| {
-        let door = door(Side::Peer, &bound, &encryption.peers);
+        let handshake = handshake(Side::Peer, &bound, &encryption.peers);
         let (services, http) = (Some(Arc::clone(&services)), Some(Arc::clone(&http)));
-        (bound.listener, Arc::new(Port { door, services, http, limits: peers::LIMITS, is_audited: false }))
+        (
+            bound.listener,
+            Arc::new(Port { handshake, services, http, limits: peers::LIMITS, is_audited: false }),
+        )
     };
     listeners.into_iter().map(port).collect()
 }
 
-fn door(side: Side, bound: &Bound, tls: &Arc<Tls>) -> Door {
-    Door::new(side, bound.is_plain(), bound.is_tls().then(|| Arc::clone(tls)))
+fn handshake(side: Side, bound: &Bound, tls: &Arc<Tls>) -> Handshake {
+    Handshake::new(side, bound.is_plain(), bound.is_tls().then(|| Arc::clone(tls)))
 }
 
 /// The lines that operators and test frameworks wait for.

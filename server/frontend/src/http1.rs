@@ -1,6 +1,6 @@
 //! A connection on HTTP/1.1, which hyper speaks: requests one after the other, the last of which may make a WebSocket of it.
 
-use crate::acceptor::linger::ClosedBehind;
+use crate::acceptor::linger::Linger;
 use crate::http::Site;
 use detcd_net::stream::Stream;
 use detcd_telemetry::audit_log;
@@ -26,7 +26,7 @@ const HEADERS_MAX: usize = 128;
 
 /// Serves a connection until the client closes it, or, once `stop` is ready, until its request has ended.
 pub(crate) async fn serve(
-    stream: ClosedBehind<Stream>,
+    stream: Linger<Stream>,
     http: Arc<Site>,
     is_tls: bool,
     remote: Option<SocketAddr>,

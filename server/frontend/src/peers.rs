@@ -2,7 +2,7 @@
 //! beyond that comes from nobody we know.
 
 use crate::acceptor::Port;
-use crate::acceptor::handshake::{Door, Side};
+use crate::acceptor::handshake::{Handshake, Side};
 use crate::connection::{Limits, Unread};
 use crate::http::Site;
 use detcd_member::peer::grpc::FRAME_BYTES_MAX;
@@ -62,9 +62,9 @@ async fn serve_one(
 /// that has data and responds slowly.
 pub async fn serve_bootstrap(listeners: &[Bound], tls: &Arc<Tls>) {
     let serve = async |bound: &Bound| {
-        let door = Door::new(Side::Peer, bound.is_plain(), bound.is_tls().then(|| Arc::clone(tls)));
+        let handshake = Handshake::new(Side::Peer, bound.is_plain(), bound.is_tls().then(|| Arc::clone(tls)));
         let http = Some(Arc::new(Site::Bootstrap));
-        let port = Arc::new(Port { door, services: None, http, limits: LIMITS, is_audited: false });
+        let port = Arc::new(Port { handshake, services: None, http, limits: LIMITS, is_audited: false });
         let connections = stream::repeat(()).then(|()| bound.listener.accept());
         let serving =
             connections.for_each_concurrent(BOOTSTRAP_CONNECTIONS_MAX, async |accepted| match accepted {

@@ -1,8 +1,8 @@
 //! Client connections, spread over one thread a core.
 //!
 //! Each worker is a runtime of its own on one thread and keeps a connection for its life: no task is stolen, no wake-up
-//! crosses threads but the two to the main loop and back. Measured against one work-stealing runtime this takes a
-//! quarter off the CPU of a request (docs/performance.md). Connections are dealt out in turn by whoever accepts them,
+//! crosses threads but the two to the main loop and back. This needs less CPU time
+//! per request than one work-stealing runtime. Connections are dealt out in turn by whoever accepts them,
 //! which is fairer than the kernel's hashing with SO_REUSEPORT, and leaves a port in use an error.
 
 use crate::acceptor::Port;

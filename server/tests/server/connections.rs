@@ -2,7 +2,7 @@
 //! frames that no client of gRPC sends. Over real sockets, frame by frame. Floods are in `tests/alone`.
 
 mod deadlines;
-mod door;
+mod handshakes;
 pub(crate) mod http_requests;
 mod odd_calls;
 mod peers;

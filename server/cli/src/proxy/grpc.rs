@@ -3,7 +3,7 @@
 use detcd_embed::signals::asked_to_stop;
 use detcd_embed::systemd;
 use detcd_frontend::acceptor::Port;
-use detcd_frontend::acceptor::handshake::{Door, Side};
+use detcd_frontend::acceptor::handshake::{Handshake, Side};
 use detcd_frontend::connection::Pings;
 use detcd_frontend::forward::{self, Forward};
 use detcd_frontend::http::{ProxyPages, Site};
@@ -64,10 +64,10 @@ pub(crate) async fn serve(settings: Settings) -> Result<(), Box<dyn Error>> {
     let connections = ConnectionLimits::of_process();
     let clients = clients.into_iter().map(|bound| (bound, Some(Arc::clone(&services))));
     for (bound, services) in clients.chain(metrics.into_iter().map(|bound| (bound, None))) {
-        let (door, http) = (door(&bound, &settings.tls), Some(Arc::clone(&site)));
+        let (handshake, http) = (handshake(&bound, &settings.tls), Some(Arc::clone(&site)));
         let slots =
             Semaphore::new(if services.is_some() { connections.clients } else { connections.monitoring });
-        let port = Port { door, services, http, limits, is_audited: false };
+        let port = Port { handshake, services, http, limits, is_audited: false };
         workers.accept(bound.listener, Arc::new(port), Arc::new(slots), stopping.clone());
     }
     if let Some(interval) = settings.sync_interval {
@@ -89,6 +89,6 @@ pub(crate) async fn serve(settings: Settings) -> Result<(), Box<dyn Error>> {
     Ok(())
 }
 
-fn door(bound: &Bound, tls: &Arc<Tls>) -> Door {
-    Door::new(Side::Client, bound.is_plain(), bound.is_tls().then(|| Arc::clone(tls)))
+fn handshake(bound: &Bound, tls: &Arc<Tls>) -> Handshake {
+    Handshake::new(Side::Client, bound.is_plain(), bound.is_tls().then(|| Arc::clone(tls)))
 }

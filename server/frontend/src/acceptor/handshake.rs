@@ -1,12 +1,12 @@
-//! From an accepted socket to a stream that is known to speak HTTP/1.1 or HTTP/2: what a port admits.
+//! Performs the TLS handshake, if any, and detects the HTTP version.
 //!
 //! ```text
-//!    socket ── TLS? (first byte) ── handshake ── whose certificate? ─┬─ HTTP/2 (ALPN, or its preface)
-//!          └── not ──────────────────────────────────────────────────┴─ HTTP/1.1 (anything else)
+//!    socket ── TLS? (first byte) ── handshake ── client certificate ─┬─ HTTP/2 (ALPN, or its preface)
+//!          └── no ───────────────────────────────────────────────────┴─ HTTP/1.1 (anything else)
 //! ```
 //!
-//! URLs of both schemes may share an address. All of this is one connection's own time, which is bounded: whoever says
-//! nothing, or half a word, delays nobody else.
+//! TLS and plaintext URLs may share an address. This runs in the connection's own task and has a timeout, so a silent
+//! client delays no other.
 
 use detcd_codec::sniff::{self, Rewound, Version};
 use detcd_member::clock::{Clock, RealClock};
@@ -27,9 +27,9 @@ use tracing::warn;
 /// From the socket to the first bytes of HTTP, a handshake of TLS included. etcd gives the handshake as much.
 const OPEN_MAX: Duration = Duration::from_secs(10);
 
-/// What may come in at a port.
+/// The protocols that a port accepts.
 #[derive(Debug)]
-pub struct Door {
+pub struct Handshake {
     /// Whose port it is, for the log.
     side: Side,
     /// Whether a connection may be without TLS.
@@ -58,11 +58,11 @@ pub struct Admitted {
     pub(crate) certificate_name: Option<HeaderValue>,
 }
 
-impl Door {
+impl Handshake {
     /// For the connections of one address: `is_plain` and `tls` as the URLs are that name it.
-    pub fn new(side: Side, is_plain: bool, tls: Option<Arc<Tls>>) -> Door {
+    pub fn new(side: Side, is_plain: bool, tls: Option<Arc<Tls>>) -> Handshake {
         assert!(is_plain || tls.is_some(), "a port admits something");
-        Door { side, is_plain, tls, clock: RealClock::start(), rejected: LineLimit::new() }
+        Handshake { side, is_plain, tls, clock: RealClock::start(), rejected: LineLimit::new() }
     }
 
     /// Finds out what a connection is; `None` where it is not admitted, has ended, or took too long.
@@ -91,7 +91,7 @@ impl Door {
             },
         };
         let Some(tls) = tls else { return Ok(versioned(Rewound::new(Either::Left(socket)), false).await) };
-        let Some(stream) = self.handshake(tls, socket, remote).await? else { return Ok(None) };
+        let Some(stream) = self.accept_tls(tls, socket, remote).await? else { return Ok(None) };
         let certificate_name = match (self.side, stream.get_ref().1.peer_certificates()) {
             (Side::Client, Some([leaf, ..])) if tls.names_users() => {
                 // Without a name that metadata can hold it says nothing of who asks.
@@ -112,7 +112,7 @@ impl Door {
     }
 
     /// `None` for those that ended before they said hello: whoever looks whether a port is open does so.
-    async fn handshake(
+    async fn accept_tls(
         &self,
         tls: &Tls,
         socket: Rewound<Socket>,

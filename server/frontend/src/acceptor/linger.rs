@@ -1,8 +1,7 @@
-//! A socket that is closed behind its client.
+//! A lingering close.
 //!
-//! One that is given up while something is unread tells the client's machine that the connection was reset: a client that
-//! still writes then never reads the answers that it was sent before. So once all is said, what still comes is passed over until
-//! the client has closed its side, too.
+//! Closing a socket with unread input resets the connection, and a client that is still writing then never reads the
+//! responses it was sent. So after the last response, input is discarded until the client closes its side.
 
 use std::future::Future;
 use std::io;
@@ -15,21 +14,21 @@ use tokio::time::{Sleep, sleep};
 /// How long the client is waited for: as long as Go's servers of gRPC do.
 const CLOSING_MAX: Duration = Duration::from_secs(1);
 
-/// See the module.
+/// A socket whose shutdown waits for the client's.
 #[derive(Debug)]
-pub(crate) struct ClosedBehind<S> {
+pub(crate) struct Linger<S> {
     socket: S,
     /// Nothing more is said, and the client is waited for until then.
     until: Option<Pin<Box<Sleep>>>,
 }
 
-impl<S> ClosedBehind<S> {
-    pub(crate) fn new(socket: S) -> ClosedBehind<S> {
-        ClosedBehind { socket, until: None }
+impl<S> Linger<S> {
+    pub(crate) fn new(socket: S) -> Linger<S> {
+        Linger { socket, until: None }
     }
 }
 
-impl<S: AsyncRead + Unpin> AsyncRead for ClosedBehind<S> {
+impl<S: AsyncRead + Unpin> AsyncRead for Linger<S> {
     fn poll_read(
         mut self: Pin<&mut Self>,
         cx: &mut Context<'_>,
@@ -39,7 +38,7 @@ impl<S: AsyncRead + Unpin> AsyncRead for ClosedBehind<S> {
     }
 }
 
-impl<S: AsyncRead + AsyncWrite + Unpin> AsyncWrite for ClosedBehind<S> {
+impl<S: AsyncRead + AsyncWrite + Unpin> AsyncWrite for Linger<S> {
     fn poll_write(mut self: Pin<&mut Self>, cx: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
         Pin::new(&mut self.socket).poll_write(cx, bytes)
     }
@@ -90,7 +89,7 @@ mod tests {
     async fn a_client_that_still_writes_reads_what_it_was_sent() {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let mut client = TcpStream::connect(listener.local_addr().unwrap()).await.unwrap();
-        let mut socket = ClosedBehind::new(listener.accept().await.unwrap().0);
+        let mut socket = Linger::new(listener.accept().await.unwrap().0);
         socket.write_all(b"answer").await.unwrap();
         client.write_all(b"unread").await.unwrap();
         let closing = tokio::spawn(async move { socket.shutdown().await });

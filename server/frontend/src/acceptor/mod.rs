@@ -1,10 +1,10 @@
-//! What is served on a port, and one of its connections from accept to end.
+//! Takes an accepted socket through the TLS handshake and protocol detection, serves it, and closes it.
 
 pub mod handshake;
 pub(crate) mod linger;
 
-use crate::acceptor::handshake::{Admitted, Door};
-use crate::acceptor::linger::ClosedBehind;
+use crate::acceptor::handshake::{Admitted, Handshake};
+use crate::acceptor::linger::Linger;
 use crate::connection::{self, Unread};
 use crate::http::Site;
 use crate::http1;
@@ -19,7 +19,7 @@ use std::sync::Arc;
 /// Everything that the connections of one address need.
 #[derive(Debug)]
 pub struct Port {
-    pub door: Door,
+    pub handshake: Handshake,
     /// For calls of gRPC.
     pub services: Option<Arc<Services>>,
     /// For everything else; over HTTP/2 with TLS alone, as with etcd.
@@ -40,14 +40,14 @@ impl Port {
     ) {
         let mut stop = pin!(stop);
         // On the heap: what a handshake needs is not kept for as long as the connection is open.
-        let opened = Box::pin(self.door.open(socket, remote));
+        let opened = Box::pin(self.handshake.open(socket, remote));
         let admitted = tokio::select! {
             biased;
             () = &mut stop => return,
             admitted = opened => admitted,
         };
         let Some(Admitted { stream, version, is_tls, certificate_name }) = admitted else { return };
-        let stream = ClosedBehind::new(stream);
+        let stream = Linger::new(stream);
         let audited =
             self.is_audited.then(|| Arc::from(remote.map_or(String::new(), |remote| remote.to_string())));
         match version {
