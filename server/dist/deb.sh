@@ -74,6 +74,18 @@ document() {
         "$(date -u -R -d "@$SOURCE_DATE_EPOCH")" | gzip -9n >"$to/changelog.gz"
 }
 
+# check_links DIR: fails if a Markdown page under DIR links to a local file that does not exist. Skips code blocks.
+check_links() {
+    local page link status=0
+    # shellcheck disable=SC2016 # The backticks are Markdown code fences.
+    while read -r page; do
+        while read -r link; do
+            [ -e "$(dirname "$page")/$link" ] || { echo "dead link in packaged ${page#"$1"/}: $link" >&2; status=1; }
+        done < <(sed '/^ *```/,/^ *```/d' "$page" | grep -o ']([^)]*)' | sed -e '\|://|d' -e 's/^](//; s/[#)].*//')
+    done < <(find "$1" -name '*.md')
+    return "$status"
+}
+
 # pack PACKAGE ARCHITECTURE: with the fields that standard input has.
 pack() {
     local tree="$work/$1" size
@@ -113,10 +125,14 @@ manual detcd-migrate "have a restored cluster follow the one in use" "$binary" m
     gzip -9n >"$man/detcd-migrate.1.gz"
 manual detcd-verify "compare two clusters" "$binary" verify --help | gzip -9n >"$man/detcd-verify.1.gz"
 "$here/notices.sh" | gzip -9n >"$tree/usr/share/doc/detcd/third-party-notices.gz"
-# What an operator reads. Links among them hold.
-install -D -m 644 -t "$tree/usr/share/doc/detcd/docs" \
-    "$root"/docs/{coming-from-etcd,compatibility,ctl,data-format,metrics,migration,operating,security}.md
-install -m 644 "$root/README.md" "$tree/usr/share/doc/detcd"
+# Links in the manual never leave docs/, so packaging all of it keeps them valid.
+doc=$tree/usr/share/doc/detcd
+install -D -m 644 -t "$doc/docs" "$root"/docs/*.md
+install -D -m 644 -t "$doc/docs/images" "$root"/docs/images/*
+install -m 644 "$root/CHANGELOG.md" "$doc"
+# These two pages describe the source tree and are not packaged, so links to them become plain text.
+sed -E 's/\[([^]]*)\]\(((ARCHITECTURE|CONTRIBUTING)\.md)[^)]*\)/\1 (\2 in the repository)/g' "$root/README.md" >"$doc/README.md"
+check_links "$doc"
 
 # It looks at the libraries of this machine, and wants to be in a source package. Relocations say nothing of libraries, and take
 # it seconds to read.
