@@ -17,7 +17,7 @@ pub struct Release {
 }
 
 /// The formats of entries and snapshots, each with the release that brought it, oldest first
-/// (docs/data-format.md#releases).
+/// (docs/data-format.md#format-versioning).
 const FORMATS: &[(Release, u8)] = &[(Release::FIRST, 1)];
 
 /// The newest of them.

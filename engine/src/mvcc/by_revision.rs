@@ -75,7 +75,7 @@ impl View {
     /// What etcd's hash of a revision is made of (0: the current one), and that revision. Of the changes up to the
     /// compacted revision, that is what can be seen at the revision that is asked for; but where no key at all can be seen
     /// there, what could be seen at the compacted one, and never a tombstone
-    /// (docs/etcd-notes.md#the-hash-of-a-revision).
+    /// (docs/etcd-notes.md#hashkv).
     ///
     /// # Errors
     /// A revision that is compacted or in the future.

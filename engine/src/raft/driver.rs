@@ -307,7 +307,7 @@ impl Driver {
 
     /// Whether raft-rs can begin an election right now. A follower whose installed snapshot is not persisted yet has
     /// no entries between `applied` and the log, which `hup` reads. A lone voter wins at once and must have its log
-    /// persisted: docs/raft-rs-hazards.md#elections-while-the-log-is-not-settled.
+    /// persisted: docs/raft-rs-hazards.md#elections-with-an-unpersisted-log.
     fn can_campaign(&self) -> bool {
         let raft = &self.raw.raft;
         let is_contiguous = raft.raft_log.applied >= self.raw.store().first() - 1;

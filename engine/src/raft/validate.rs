@@ -4,7 +4,7 @@
 //! it should not. A member of another cluster, an operator's wrong directory, a disk that lost what it had
 //! persisted: none of these may take this member down. Whatever could reach such a place is refused here first,
 //! with the values that an operator needs. What is left to raft-rs is what its authors proved it for.
-//! docs/raft-rs-hazards.md#what-other-members-say tells what each would do.
+//! docs/raft-rs-hazards.md#messages-from-peers tells what each would do.
 
 use super::log::LogStore;
 use super::{RaftMessage, RaftMessageKind, SnapshotMeta};
@@ -133,7 +133,7 @@ fn check_entries(message: &RaftMessage) -> Result<(), String> {
         return Ok(());
     }
     // raft-rs answers term 0 for any index it does not have, so (index 900, term 0) "matches" a log of 5:
-    // docs/raft-rs-hazards.md#terms-of-entries-that-are-not-there.
+    // docs/raft-rs-hazards.md#terms-of-missing-entries.
     if (message.index == 0) != (message.log_term == 0) {
         return Err(format!("index {} of term {}", message.index, message.log_term));
     }

@@ -5,7 +5,7 @@
 //! sets may be in use at any time:
 //!
 //! - A leader proposes a change only once it has applied the one before, and an entry of its own term (the fault that
-//!   Ongaro found in 2015: docs/raft-rs-hazards.md#changes-of-members).
+//!   Ongaro found in 2015: docs/raft-rs-hazards.md#membership-changes).
 //! - raft-rs uses the set that is applied, not the one that is written. So whoever writes a change to its disk writes
 //!   with it that the one before is committed (I21): recovered from there, no member counts votes by a set that is two
 //!   changes old.

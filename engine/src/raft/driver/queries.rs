@@ -65,7 +65,7 @@ impl Driver {
     }
 
     /// This member leads and has committed an entry of its own term: before that it does not know what is committed
-    /// (raft §8), and raft-rs would drop the read: docs/raft-rs-hazards.md#reads-that-are-dropped.
+    /// (raft §8), and raft-rs would drop the read: docs/raft-rs-hazards.md#dropped-reads.
     pub fn can_read(&self) -> bool {
         self.is_leader() && self.raw.raft.commit_to_current_term()
     }

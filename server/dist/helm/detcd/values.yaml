@@ -1,7 +1,7 @@
 # Every value with its default. values.schema.json refuses what is not here, so that a misspelled name is an error.
 
 image:
-  # Where the cluster finds the image (docs/operating.md#install). Must be given: nobody publishes one yet.
+  # Where the cluster finds the image (docs/installation.md#container-image). Must be given: nobody publishes one yet.
   repository: ""
   # Without one it is the chart's appVersion.
   tag: ""
@@ -39,7 +39,7 @@ service:
   annotations: {}
 
 persistence:
-  # Five times the data and 256 MiB (docs/operating.md#a-full-disk), of which there may be 2 GB unless --quota-backend-bytes says
+  # Five times the data and 256 MiB (docs/tuning.md#disk-space), of which there may be 2 GB unless --quota-backend-bytes says
   # otherwise. Cannot be changed here later: StatefulSets do not allow it.
   size: 12Gi
   # Every write waits for this disk. Without a name it is the cluster's default class.
