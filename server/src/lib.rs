@@ -1,4 +1,10 @@
 //! detcd, an etcd v3 server.
+//!
+//! The `embed` module starts a complete member or cluster inside a program or test. The other modules are the parts of a
+//! member, and [`pb`] has the gRPC messages and clients.
+
+#[cfg(feature = "embed")]
+pub mod embed;
 
 #[doc(inline)]
 pub use detcd_member::{

@@ -31,6 +31,6 @@ pub(crate) async fn run(mut settings: Settings) -> ExitCode {
     if !errors.is_empty() {
         return ExitCode::FAILURE;
     }
-    println!("the configuration is fine");
+    println!("the configuration is valid");
     ExitCode::SUCCESS
 }

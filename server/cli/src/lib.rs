@@ -6,6 +6,23 @@ mod migrate;
 mod proxy;
 mod restore;
 mod server;
+mod signals;
 mod subcommand;
+mod systemd;
 
-pub use server::main;
+use detcd_embed::lifecycle::seed;
+use std::process::ExitCode;
+
+/// Runs the command that the process was started with.
+pub fn main() -> ExitCode {
+    if let Some(status) = ctl::run_if_called(std::env::args_os(), seed) {
+        return status;
+    }
+    let mut arguments = std::env::args().skip(1).peekable();
+    match arguments.peek().map(String::as_str) {
+        Some("restore") => restore::run(arguments.skip(1), seed()),
+        Some("migrate") => migrate::run(arguments.skip(1)),
+        Some("verify") => migrate::run_verify(arguments.skip(1)),
+        _ => server::run(arguments),
+    }
+}

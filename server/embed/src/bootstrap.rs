@@ -1,5 +1,4 @@
-//! What becomes of an empty data directory: by `--initial-cluster-state` the member founds a cluster with the others, or
-//! joins the one that they have.
+//! Starts a member whose data directory is empty. Depending on `--initial-cluster-state`, it bootstraps a cluster or joins one.
 
 use detcd_engine::config::Config;
 use detcd_engine::ids::{ClusterId, MemberId};
@@ -26,7 +25,7 @@ const ANSWER_MAX: Duration = Duration::from_secs(5);
 const RETRY: Duration = Duration::from_secs(1);
 
 /// Starts the member in a new directory. `seed` as in `member::start`.
-pub async fn first_start(
+pub(crate) async fn first_start(
     settings: &Settings,
     deps: Deps,
     dialer: &DialPeers,
@@ -148,7 +147,7 @@ async fn running_cluster(
     Err(refusal.map_or_else(
         || {
             "cannot fetch cluster info from peer urls: could not retrieve cluster information from the given URLs; start \
-             the other members of --initial-cluster first, or found a new cluster with --initial-cluster-state=new"
+             the other members of --initial-cluster first, or bootstrap a new cluster with --initial-cluster-state=new"
                 .into()
         },
         Into::into,

@@ -9,14 +9,14 @@ use tracing::warn;
 
 /// A flag that was ignored.
 #[derive(Debug, PartialEq, Eq)]
-pub struct Ignored {
+pub(crate) struct Ignored {
     flag: &'static str,
     given: String,
     stored: String,
 }
 
 impl Ignored {
-    pub fn warn(&self) {
+    pub(crate) fn warn(&self) {
         let Ignored { flag, given, stored } = self;
         warn!(
             flag = format!("--{flag}"),
@@ -30,7 +30,7 @@ impl Ignored {
 ///
 /// Names are not compared, as each member publishes its own at every start. The token itself is not stored, but the ids
 /// that were derived from it are: they tell of it as long as the members are those that founded the cluster.
-pub fn ignored(
+pub(crate) fn ignored(
     config: &ServerConfig,
     flags_given: &BTreeSet<&'static str>,
     (cluster, me): (ClusterId, MemberId),

@@ -68,7 +68,7 @@ struct NoTokens;
 ///
 /// # Errors
 /// A key is missing, cannot be read, or does not fit the method or the other key.
-pub fn signed_tokens(kind: &TokenKind) -> Result<Option<Arc<dyn SignedTokens>>, String> {
+pub(crate) fn signed_tokens(kind: &TokenKind) -> Result<Option<Arc<dyn SignedTokens>>, String> {
     match kind {
         TokenKind::Simple => Ok(None),
         TokenKind::None => Ok(Some(Arc::new(NoTokens))),

@@ -1,14 +1,20 @@
-//! Starts, serves and stops a member.
+//! Starts, serves and stops members. `detcd::embed` re-exports the stable API, and the binary uses [`lifecycle`].
+//!
+//! Nothing here installs a logger or a signal handler, or exits the process.
 
-pub mod bootstrap;
-pub mod initial_flags;
-pub mod jwt;
-pub mod notices;
-pub mod passwords;
-pub mod reader_threads;
+mod bootstrap;
+mod cluster;
+mod initial_flags;
+mod jwt;
+pub mod lifecycle;
+mod notices;
+mod passwords;
+mod reader_threads;
 pub mod restore;
-pub mod serve;
-pub mod signals;
-pub mod start_line;
+mod serve;
+mod start_line;
+mod startup;
+#[doc(hidden)]
 pub mod status_line;
-pub mod systemd;
+
+pub use cluster::{Builder, Certificates, Cluster, Error, Member};

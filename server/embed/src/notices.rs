@@ -4,7 +4,7 @@ use detcd_flags::{Notice, PassedOver};
 use tracing::{info, warn};
 
 /// One line, in etcd's words where etcd has some. No value that was given is in it.
-pub fn log(notice: &Notice) {
+pub(crate) fn log(notice: &Notice) {
     match notice {
         Notice::OnlyTheFile { path, ignored } => {
             info!(

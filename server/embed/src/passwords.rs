@@ -21,7 +21,7 @@ const TOKEN_LETTERS: usize = 16;
 
 /// See the module.
 #[derive(Debug)]
-pub struct Bcrypt {
+pub(crate) struct Bcrypt {
     /// `--bcrypt-cost`.
     cost: u32,
     threads: ReaderThreads,
@@ -39,7 +39,7 @@ impl Drop for Waiting {
 
 impl Bcrypt {
     /// Starts the threads. A cost outside of 4 to 31 has been refused.
-    pub fn start(cost: u32) -> io::Result<Bcrypt> {
+    pub(crate) fn start(cost: u32) -> io::Result<Bcrypt> {
         Ok(Bcrypt { cost, threads: ReaderThreads::start("passwords")?, waiting: Arc::default() })
     }
 }

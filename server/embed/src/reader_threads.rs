@@ -14,14 +14,14 @@ const NICENESS: i32 = 5;
 
 /// See the module.
 #[derive(Debug)]
-pub struct ReaderThreads {
+pub(crate) struct ReaderThreads {
     jobs: mpsc::Sender<Job>,
     waiting: Arc<AtomicUsize>,
 }
 
 impl ReaderThreads {
     /// Starts one for two cores, named after what they do.
-    pub fn start(what: &str) -> io::Result<ReaderThreads> {
+    pub(crate) fn start(what: &str) -> io::Result<ReaderThreads> {
         let count = thread::available_parallelism().map_or(1, |cores| cores.get().div_ceil(2));
         let (jobs, queue) = mpsc::channel::<Job>();
         let (queue, waiting) = (Arc::new(Mutex::new(queue)), Arc::<AtomicUsize>::default());

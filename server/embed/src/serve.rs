@@ -1,13 +1,12 @@
-//! From a started member to a process that serves it, and back to nothing.
+//! Serves a started member on its sockets, and drains them when it stops.
 //!
 //! ```text
-//!    bind ── start the member ── serve peers and metrics ── ready? ── serve clients ── signal? ── drain ── stop the member
+//!    bind ── start the member ── serve peers and metrics ── ready ── serve clients ── stop requested ── drain ── stop
 //! ```
 //!
-//! Sockets are bound first, so that a port in use changes nothing on disk. Clients are served only once the member
-//! can serve them: until then their connections wait in the listen queue, as with etcd.
+//! Sockets are bound first, so that a port in use changes nothing on disk. Until the member is ready, client connections
+//! wait in the listen queue, as with etcd.
 
-use crate::{signals, systemd};
 use detcd_flags::{Access, Settings, SideTls};
 use detcd_frontend::acceptor::Port;
 use detcd_frontend::acceptor::handshake::{Handshake, Side};
@@ -43,9 +42,21 @@ const FINISH_TIMEOUT: Duration = Duration::from_secs(2);
 /// How long no request must be running before it stops. This covers requests that are still in the network.
 const QUIET: Duration = Duration::from_millis(25);
 
+/// The program that runs the member.
+pub trait Host {
+    /// The member has opened its data directory and serves its peers.
+    fn started(&self) {}
+    /// The member serves clients.
+    fn ready(&self, member: &MemberHandle);
+    /// The member is about to disconnect its clients.
+    fn stopping(&self) {}
+    /// Resolves when the member should stop gracefully. It is first polled after [`Host::started`].
+    fn stop_requested(&self) -> impl Future<Output = io::Result<()>>;
+}
+
 /// All sockets of a member.
 #[derive(Debug)]
-pub struct Listeners {
+pub(crate) struct Listeners {
     clients: Vec<Bound>,
     /// `--listen-client-http-urls`: HTTP then has ports of its own.
     http: Vec<Bound>,
@@ -55,13 +66,13 @@ pub struct Listeners {
 
 /// TLS of both sides.
 #[derive(Clone, Debug)]
-pub struct Encryption {
+pub(crate) struct Encryption {
     pub clients: Arc<Tls>,
     pub peers: Arc<Tls>,
 }
 
 /// A member that was started.
-pub struct Started<Ready, Stop> {
+pub(crate) struct Started<Ready, Stop> {
     /// For the services.
     pub handle: MemberHandle,
     /// What other members call.
@@ -70,7 +81,7 @@ pub struct Started<Ready, Stop> {
     pub dialer: Arc<DialPeers>,
     /// Resolves once the member can serve.
     pub ready: Ready,
-    /// Told when the member was removed from its cluster: the process ends as if it were asked to.
+    /// Told when the member was removed from its cluster: it then stops as if on request.
     pub removed: oneshot::Receiver<()>,
     /// When polled, transfers leadership and stops the member; resolves when that is done.
     pub stop: Stop,
@@ -78,7 +89,7 @@ pub struct Started<Ready, Stop> {
 
 impl Encryption {
     /// Reads what the flags name, and makes the certificates that they ask for.
-    pub fn of(settings: &Settings) -> Result<Encryption, Box<dyn Error>> {
+    pub(crate) fn of(settings: &Settings) -> Result<Encryption, Box<dyn Error>> {
         let config = &settings.server;
         let for_clients = [&config.listen_client_urls, &settings.listen_client_http_urls];
         let side = |tls: &SideTls, name: &str, urls: Vec<&Url>| -> Result<Arc<Tls>, Box<dyn Error>> {
@@ -101,7 +112,7 @@ impl Encryption {
 
 impl Listeners {
     /// Binds every listen URL.
-    pub async fn bind(settings: &Settings) -> Result<Listeners, BindError> {
+    pub(crate) async fn bind(settings: &Settings) -> Result<Listeners, BindError> {
         let (config, is_shared) = (&settings.server, settings.shares_ports);
         Ok(Listeners {
             peers: listen::bind("listen-peer-urls", &config.listen_peer_urls, is_shared).await?,
@@ -113,12 +124,13 @@ impl Listeners {
     }
 }
 
-/// Serves until a signal asks to stop, or the member is removed. An error means that a socket could not be served any more.
-pub async fn serve<Ready, Stop>(
+/// Serves until the host requests a stop or the member is removed. An error means that a socket could not be served any more.
+pub(crate) async fn serve<Ready, Stop>(
     settings: &Settings,
     listeners: Listeners,
     encryption: Encryption,
     member: Started<Ready, Stop>,
+    host: &impl Host,
 ) -> Result<(), Box<dyn Error>>
 where
     Ready: Future<Output = ()>,
@@ -150,7 +162,8 @@ where
     let limits = ConnectionLimits::of_process();
     let peers = tokio::spawn(peers::serve(peer_ports, limits.peers, peers_stopping));
     ports.accept(listeners.metrics, Traffic::Monitoring, &Arc::new(Semaphore::new(limits.monitoring)));
-    let end = told_to_end(removed);
+    host.started();
+    let end = stop_requested(host, removed);
     tokio::pin!(end);
     let is_ready = tokio::select! {
         biased;
@@ -162,16 +175,17 @@ where
     };
     if is_ready {
         ports.serve_clients(listeners.clients, listeners.http, limits.clients);
+        host.ready(&ports.handle);
     }
     let mut clients = tokio::spawn(ports.workers.ended());
     if is_ready {
         tokio::select! {
             biased;
             told = &mut end => told?,
-            _ = &mut clients => return Err("the threads that serve clients ended on their own".into()),
+            _ = &mut clients => return Err("the client worker threads exited unexpectedly".into()),
         }
     }
-    systemd::stopping();
+    host.stopping();
     // Clients do not retry a write that fails, so they are sent away while the member can still respond.
     stop_clients.send_replace(true);
     _ = tokio::time::timeout(FINISH_TIMEOUT, requests_finished(&ports.services)).await;
@@ -179,14 +193,14 @@ where
     stop_peers.send_replace(true);
     let drained = async {
         if !clients.await? {
-            return Err("a thread that serves clients did not end in order".into());
+            return Err("a client worker thread panicked".into());
         }
         peers.await?;
         Ok::<(), Box<dyn Error>>(())
     };
     match tokio::time::timeout(DRAIN_TIMEOUT, drained).await {
         Ok(ended) => ended?,
-        Err(_) => warn!("open calls did not end in time"),
+        Err(_) => warn!("timed out waiting for open requests to finish"),
     }
     if let Some(exporter) = exporter {
         exporter.end().await;
@@ -195,11 +209,10 @@ where
     Ok(())
 }
 
-/// Returns when the process is to end.
-async fn told_to_end(removed: oneshot::Receiver<()>) -> io::Result<()> {
+async fn stop_requested(host: &impl Host, removed: oneshot::Receiver<()>) -> io::Result<()> {
     tokio::select! {
         biased;
-        signal = signals::asked_to_stop() => info!(signal = signal?, "received signal; shutting down"),
+        requested = host.stop_requested() => requested?,
         Ok(()) = removed => {}
     }
     Ok(())
@@ -271,8 +284,6 @@ impl<'a> ClientPorts<'a> {
         let slots = Arc::new(Semaphore::new(connections_max));
         self.accept(clients, if http.is_empty() { Traffic::All } else { Traffic::Grpc }, &slots);
         self.accept(http, Traffic::Http, &slots);
-        systemd::ready();
-        tokio::spawn(systemd::keep_alive(self.handle.clone()));
     }
 
     fn accept(&self, listeners: Vec<Bound>, traffic: Traffic, slots: &Arc<Semaphore>) {

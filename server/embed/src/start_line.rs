@@ -13,7 +13,7 @@ fn texts<'a>(urls: impl IntoIterator<Item = &'a Url>) -> String {
 }
 
 /// Logs it.
-pub fn log(settings: &Settings) {
+pub(crate) fn log(settings: &Settings) {
     let ServerConfig { name, data_dir, wal_dir, initial_cluster, .. } = &settings.server;
     let config = &settings.server;
     let listed = initial_cluster.iter().flat_map(|(name, urls)| urls.iter().map(move |url| (name, url)));

@@ -1,9 +1,8 @@
-//! Client connections, spread over one thread a core.
+//! Distributes client connections over one thread per core.
 //!
-//! Each worker is a runtime of its own on one thread and keeps a connection for its life: no task is stolen, no wake-up
-//! crosses threads but the two to the main loop and back. This needs less CPU time
-//! per request than one work-stealing runtime. Connections are dealt out in turn by whoever accepts them,
-//! which is fairer than the kernel's hashing with SO_REUSEPORT, and leaves a port in use an error.
+//! Each worker is a single-threaded runtime that keeps a connection for its lifetime, so the only cross-thread wake-ups are
+//! to the main loop and back. This needs less CPU time per request than one work-stealing runtime. Connections are assigned
+//! round-robin, which is fairer than SO_REUSEPORT's hashing and keeps a port in use an error.
 
 use crate::acceptor::Port;
 use crate::connection::{self, Pings, Unread};
@@ -66,13 +65,14 @@ impl Dealt {
 
 /// The workers' queues, and the end of each of them.
 ///
-/// Nobody joins the threads: a client that is frozen holds its worker for ever, and joining it would hold the process.
+/// A frozen client would hold its worker forever, so the threads are not joined. Dropping this closes their connections.
 #[derive(Debug)]
 pub struct Workers {
     queues: Vec<mpsc::Sender<(Dealt, OwnedSemaphorePermit)>>,
     ends: Vec<oneshot::Receiver<()>>,
     /// Of this process, the workers' among them.
     runtimes: Vec<RuntimeMetrics>,
+    abort: watch::Sender<()>,
 }
 
 impl Workers {
@@ -80,15 +80,23 @@ impl Workers {
     pub fn start(stop: &watch::Receiver<bool>) -> io::Result<Workers> {
         let count = thread::available_parallelism().map_or(1, usize::from).min(resources::workers_max());
         let runtimes = vec![Handle::current().metrics()];
-        let mut workers = Workers { queues: Vec::new(), ends: Vec::new(), runtimes };
+        let mut workers =
+            Workers { queues: Vec::new(), ends: Vec::new(), runtimes, abort: watch::Sender::new(()) };
         let unread = Unread::new(ALL_UNREAD_MAX_BYTES);
         for worker in 0..count {
             let (queue, connections) = mpsc::channel(CONNECTIONS_WAITING);
             let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
             let (stop, unread, tasks) = (stop.clone(), unread.clone(), runtime.metrics());
             let (ended, end) = oneshot::channel();
+            let mut abort = workers.abort.subscribe();
             let serve = move || {
-                runtime.block_on(serve_connections(connections, unread, stop));
+                runtime.block_on(async {
+                    tokio::select! {
+                        biased;
+                        () = serve_connections(connections, unread, stop) => {}
+                        _ = abort.changed() => {}
+                    }
+                });
                 // Nobody asks any more where the process is ending.
                 _ = ended.send(());
             };
@@ -133,7 +141,7 @@ impl Workers {
                         drop(queues[next % queues.len()].send((connection, slot)).await);
                         next += 1;
                     }
-                    Err(error) => warn!(%error, "failed to take a connection off its runtime"),
+                    Err(error) => warn!(%error, "failed to hand a connection to a worker"),
                 }
             }
         });
@@ -167,7 +175,7 @@ async fn serve_connections(
                     let served = port.serve(socket, remote, all_unread.share(UNREAD_BYTES_MAX), stopped(stop.clone()));
                     serving.spawn(served.map(|()| drop(slot)));
                 }
-                Some((Err(error), _)) => warn!(%error, "failed to take a connection onto its runtime"),
+                Some((Err(error), _)) => warn!(%error, "failed to register a connection with its worker"),
                 None => break,
             },
         }

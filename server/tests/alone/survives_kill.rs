@@ -157,7 +157,7 @@ async fn sigterm_hands_leadership_on_and_ends_quickly_with_0() {
     writing.check(&cluster).await;
     let log = cluster.members[leader].log();
     assert!(!log.contains("without having handed leadership on"), "{log}");
-    assert!(!log.contains("open calls did not end in time"), "{log}");
+    assert!(!log.contains("timed out waiting for open requests"), "{log}");
 }
 
 /// A watch and a keepalive stream, open.

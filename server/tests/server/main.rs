@@ -11,6 +11,7 @@ mod connections;
 mod ctl;
 mod discovery;
 mod disk;
+mod embed;
 mod hosts;
 mod idle_memory;
 mod initial_flags;

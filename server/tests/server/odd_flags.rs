@@ -15,7 +15,7 @@ async fn without_syncs_a_process_may_end_at_any_time() {
     member.start();
     member.ready().await;
     assert_eq!(member.kv().range(local_range("key")).await.unwrap().into_inner().count, 1);
-    for text in ["--unsafe-no-fsync: what was acknowledged may be lost", "apply request took too long"] {
+    for text in ["--unsafe-no-fsync: acknowledged writes may be lost", "apply request took too long"] {
         member.has_logged(text).await;
     }
 }

@@ -1,7 +1,7 @@
 //! Passwords: asked for without showing them on a terminal, and read from standard input where that is none.
 
 use super::failure::Failure;
-use detcd_embed::signals::asked_to_stop;
+use crate::signals::asked_to_stop;
 use rustix::termios::{LocalModes, OptionalActions, tcgetattr, tcsetattr};
 use std::io::{self, Read, Write, stdin};
 

@@ -17,10 +17,10 @@ mod renewal;
 mod replay;
 mod verify;
 
+use crate::signals::asked_to_stop;
 use crate::subcommand;
 use arguments::{Arguments, Mode};
 use cluster::Endpoints;
-use detcd_embed::signals::asked_to_stop;
 use error::Error;
 use follow::Follower;
 use progress::Progress;

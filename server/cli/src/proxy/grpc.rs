@@ -1,7 +1,7 @@
 //! `etcd grpc-proxy`: a port of its own, on which every call is one to the cluster behind it (`forward`), and pages about both.
 
-use detcd_embed::signals::asked_to_stop;
-use detcd_embed::systemd;
+use crate::signals::asked_to_stop;
+use crate::systemd;
 use detcd_frontend::acceptor::Port;
 use detcd_frontend::acceptor::handshake::{Handshake, Side};
 use detcd_frontend::connection::Pings;

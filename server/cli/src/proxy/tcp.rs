@@ -1,8 +1,8 @@
 //! `etcd gateway`: connections go to the members of a cluster in turn, byte by byte. Whatever is said on them, TLS too, is between
 //! clients and members.
 
-use detcd_embed::signals::asked_to_stop;
-use detcd_embed::systemd;
+use crate::signals::asked_to_stop;
+use crate::systemd;
 use detcd_member::url::Url;
 use detcd_net::listen::{self, Acceptor, Bound};
 use detcd_net::stream::Socket;

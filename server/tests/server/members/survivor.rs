@@ -122,5 +122,5 @@ async fn without_data_it_is_a_first_start() {
     let cluster = Cluster::alone(&[FLAG]).await;
     let member = &cluster.members[0];
     assert_eq!(member.revision().await, 1);
-    assert!(member.log().contains("--force-new-cluster found no data to go on with"), "{}", member.log());
+    assert!(member.log().contains("--force-new-cluster is ignored"), "{}", member.log());
 }

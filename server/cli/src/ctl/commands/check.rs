@@ -6,7 +6,7 @@ use crate::ctl::command::{Call, Command, Does, PLAIN, Section};
 use crate::ctl::failure::{ERROR, Failure};
 use crate::ctl::output;
 use crate::ctl::session::Session;
-use detcd_embed::signals::asked_to_stop;
+use crate::signals::asked_to_stop;
 use std::time::Duration;
 
 const SECONDS: u64 = 60;

@@ -8,7 +8,7 @@ use crate::ctl::flag::Flag;
 use crate::ctl::formats::Answer;
 use crate::ctl::session::{Member, Session, Times, is_passing};
 use crate::ctl::words::Word;
-use detcd_embed::signals::asked_to_stop;
+use crate::signals::asked_to_stop;
 use detcd_member::pb::RangeResponse;
 use detcd_member::pb::v3electionpb::{CampaignRequest, LeaderRequest};
 use std::pin::pin;

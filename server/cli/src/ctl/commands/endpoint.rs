@@ -6,7 +6,7 @@ use crate::ctl::flag::Flag;
 use crate::ctl::formats::{Answer, Format, Health, Rows};
 use crate::ctl::output;
 use crate::ctl::session::{Member, Session, Times};
-use detcd_embed::signals::asked_to_stop;
+use crate::signals::asked_to_stop;
 use detcd_member::pb::alarm_request::AlarmAction;
 use detcd_member::pb::{
     AlarmRequest, AlarmType, HashKvRequest, MemberListRequest, RangeRequest, StatusRequest, StatusResponse,

@@ -1,5 +1,4 @@
-//! What is said to systemd, where it has started the process and listens (`Type=notify`): that it serves, that it stops,
-//! and, as often as `WatchdogSec=` asks, that the member still answers.
+//! Notifies systemd (`Type=notify`) of readiness and shutdown, and feeds its watchdog.
 
 use detcd_frontend::probe;
 use detcd_member::handle::MemberHandle;
@@ -11,7 +10,7 @@ use tokio::time::timeout;
 use tracing::{error, info};
 
 /// The member serves clients.
-pub fn ready() {
+pub(crate) fn ready() {
     if std::env::var_os("NOTIFY_SOCKET").is_some() {
         info!("notifying init daemon");
         say(&[NotifyState::Ready, NotifyState::Status("serving clients")]);
@@ -19,13 +18,13 @@ pub fn ready() {
 }
 
 /// The member stops.
-pub fn stopping() {
+pub(crate) fn stopping() {
     say(&[NotifyState::Stopping, NotifyState::Status("stopping")]);
 }
 
 /// Says that the member answers, twice as often as is asked for, for as long as it does. One whose main loop stands still
 /// is then ended and started again.
-pub async fn keep_alive(member: MemberHandle) {
+pub(crate) async fn keep_alive(member: MemberHandle) {
     let interval = sd_notify::watchdog_enabled().map(|interval| interval / 2);
     let Some(interval) = interval.filter(|interval| !interval.is_zero()) else { return };
     let mut ticks = tokio::time::interval(interval);

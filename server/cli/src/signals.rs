@@ -1,10 +1,9 @@
-//! SIGTERM and SIGINT ask for an orderly stop: leadership is transferred first. SIGKILL asks for nothing and loses
-//! nothing that was acknowledged.
+//! SIGTERM and SIGINT request a graceful stop.
 
 use tokio::signal::unix::{SignalKind, signal};
 
 /// Waits for either signal and says which came.
-pub async fn asked_to_stop() -> std::io::Result<&'static str> {
+pub(crate) async fn asked_to_stop() -> std::io::Result<&'static str> {
     let mut terminate = signal(SignalKind::terminate())?;
     let mut interrupt = signal(SignalKind::interrupt())?;
     Ok(tokio::select! {

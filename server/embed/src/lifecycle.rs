@@ -1,0 +1,171 @@
+//! Runs one member from its settings until it stops. The binary and [`Cluster`](crate::Cluster) both use this path.
+
+use crate::serve::{self, Encryption, Listeners, Started};
+use crate::{notices, start_line, startup};
+use detcd_flags::{CONFIG_FILE_BYTES_MAX, Settings};
+use detcd_member::disk::Disk;
+use detcd_member::handle::MemberHandle;
+use detcd_member::member::{Member, MemberError};
+use detcd_member::metrics::Metrics;
+use detcd_member::peer::grpc::PeerService;
+use detcd_member::scrub;
+use detcd_net::resources;
+use std::error::Error;
+use std::fs::File;
+use std::io::{self, Read};
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::sync::oneshot;
+use tracing::warn;
+
+pub use serve::Host;
+pub use startup::seed;
+
+/// How often a member that is not ready logs what it waits for.
+const WAITING_LOG_INTERVAL: Duration = Duration::from_secs(5);
+
+/// Why a member stopped without being asked to.
+#[derive(Debug, thiserror::Error)]
+pub enum RunError {
+    /// It could not start, or could not serve a socket.
+    #[error("{0}")]
+    Serve(Box<dyn Error>),
+    /// Its state can no longer be trusted. The host must stop its tasks at once; the next start recovers from disk.
+    #[error(transparent)]
+    Fatal(MemberError),
+}
+
+/// A member that has not touched its sockets or files yet.
+#[derive(Debug)]
+pub struct Launch {
+    settings: Settings,
+    metrics: Metrics,
+    disk: Arc<dyn Disk>,
+}
+
+impl Launch {
+    /// Logs the settings and starts the disk thread.
+    pub fn new(settings: Settings) -> io::Result<Launch> {
+        start_line::log(&settings);
+        settings.notices.iter().for_each(notices::log);
+        resources::check_memory_limit(settings.server.quota_bytes);
+        let metrics = Metrics::new();
+        let disk = Arc::new(startup::disk(&settings.server, &metrics)?);
+        Ok(Launch { settings, metrics, disk })
+    }
+
+    /// The member's disk. A host that outlives an aborted member closes it to wait for the writes still queued.
+    pub fn disk(&self) -> Arc<dyn Disk> {
+        Arc::clone(&self.disk)
+    }
+
+    /// Serves until the host requests a stop or the member is removed from its cluster.
+    ///
+    /// It spawns tasks that end only with the runtime, so each member needs a runtime of its own.
+    pub async fn run(self, host: &impl Host) -> Result<(), RunError> {
+        let (tell_failure, failure) = oneshot::channel();
+        tokio::select! {
+            biased;
+            Ok(failure) = failure => Err(RunError::Fatal(failure)),
+            served = self.serve(host, tell_failure) => served.map_err(RunError::Serve),
+        }
+    }
+
+    async fn serve(
+        self,
+        host: &impl Host,
+        tell_failure: oneshot::Sender<MemberError>,
+    ) -> Result<(), Box<dyn Error>> {
+        let Launch { mut settings, metrics, disk } = self;
+        let listeners = Listeners::bind(&settings).await?;
+        let encryption = Encryption::of(&settings)?;
+        let (member, dialer) =
+            startup::start(&mut settings, disk, metrics, &encryption.peers, &listeners.peers).await?;
+        let handle = member.handle();
+        let peer_service = PeerService::new(member.peer_inbox());
+        let (stop, stop_requested) = oneshot::channel();
+        let (tell_removed, removed) = oneshot::channel();
+        let corrupt = scrub::damage_found(handle.clone(), member.files_at_rest(), settings.scrub_interval_ms);
+        let supervisor = tokio::spawn(supervise(member, corrupt, stop_requested, tell_removed, tell_failure));
+        let started = Started {
+            removed,
+            ready: wait_until_ready(handle.clone()),
+            handle,
+            peer_service,
+            dialer,
+            stop: async move {
+                _ = stop.send(());
+                if supervisor.await.is_err() {
+                    tracing::error!("the member did not stop cleanly");
+                }
+            },
+        };
+        serve::serve(&settings, listeners, encryption, started, host).await
+    }
+}
+
+async fn wait_until_ready(handle: MemberHandle) {
+    let mut serves = std::pin::pin!(handle.serves());
+    let is_ready = loop {
+        if let Ok(is_ready) = tokio::time::timeout(WAITING_LOG_INTERVAL, &mut serves).await {
+            break is_ready;
+        }
+        let status = handle.status();
+        let error = match status.leader {
+            None => {
+                "waiting for a leader; a majority of the members must be running and reachable".to_owned()
+            }
+            Some(leader) => format!("waiting to catch up with leader {leader}"),
+        };
+        warn!(
+            local_member_id = %handle.member_id(),
+            applied_index = status.applied,
+            error,
+            "failed to publish local member to cluster through raft"
+        );
+    };
+    if !is_ready {
+        // The member ended first, and its supervisor reports why.
+        std::future::pending::<()>().await;
+    }
+}
+
+/// Stops the member on request. Removal is a clean stop, as in etcd, so that a service manager does not restart the member.
+async fn supervise(
+    mut member: Member,
+    corrupt: impl Future<Output = MemberError>,
+    mut stop_requested: oneshot::Receiver<()>,
+    removed: oneshot::Sender<()>,
+    failed: oneshot::Sender<MemberError>,
+) {
+    let failure = tokio::select! {
+        biased;
+        failure = member.failed() => Some(failure),
+        failure = corrupt => Some(failure),
+        _ = &mut stop_requested => None,
+    };
+    match failure {
+        None => {}
+        Some(failure @ MemberError::Removed) => {
+            warn!(error = %failure, "server error");
+            warn!("data-dir used by this member must be removed");
+            // If nothing receives this, the member is already stopping.
+            if removed.send(()).is_ok() {
+                drop(stop_requested.await);
+            }
+        }
+        Some(failure) => {
+            _ = failed.send(failure);
+            // Keep the data directory locked, and do not let a concurrent stop finish as if it were clean.
+            std::future::pending::<()>().await;
+        }
+    }
+    member.stop().await;
+}
+
+/// Reads `--config-file`, but at most one byte beyond the limit: the path may be a device.
+pub fn read_config_file(path: &str) -> io::Result<Vec<u8>> {
+    let mut bytes = Vec::new();
+    File::open(path)?.take(CONFIG_FILE_BYTES_MAX as u64 + 1).read_to_end(&mut bytes)?;
+    Ok(bytes)
+}
