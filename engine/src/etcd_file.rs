@@ -1,9 +1,8 @@
-//! The state as etcd keeps it on disk: what its hashes are made of, and its snapshot files.
+//! etcd's on-disk representation of the state, which its hashes and snapshot files are built from.
 //!
-//! etcd's database is a file of bbolt's (`bbolt`) with a bucket for each part of the state. `key_bucket` is the largest:
-//! every version of every key under its revision; `small_buckets` are all but that one and the leases, `users` the three of them about who may do what. `protobuf` is the
-//! little of that encoding that their values need. `export` makes such a file of a state, `import` a state of such a file.
-//! `hash_kv` is etcd's checksum of the versions, `file_hash` that of all. `log` reads what lies beside the database of a member.
+//! etcd's database is a bbolt file with one bucket for each part of the state: `key_bucket` has every version of every key,
+//! `users` the three auth buckets, and `small_buckets` the rest except leases. `export` and `import` convert between a state
+//! and such a file. `hash_kv` hashes the versions and `file_hash` all buckets. `log` reads etcd's WAL.
 
 mod export;
 mod file_hash;

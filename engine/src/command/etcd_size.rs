@@ -3,6 +3,7 @@
 use super::{Caller, Command, Proposal};
 use crate::key_range::KeyRange;
 use crate::request::{CompareOperand, PutLease, PutRequest, PutValue, Txn, TxnOp};
+use prost::encoding::encoded_len_varint as varint;
 
 /// The request ID in the header is a varint of usually 9 or 10 bytes.
 const ID_FIELD_BYTES: usize = 10;
@@ -62,8 +63,4 @@ fn bytes_field(length: usize) -> usize {
 
 fn message_field(length: usize) -> usize {
     1 + varint(length as u64) + length
-}
-
-fn varint(value: u64) -> usize {
-    (value | 1).ilog2() as usize / 7 + 1
 }

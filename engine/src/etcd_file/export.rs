@@ -5,13 +5,14 @@
 //! it, and what `ByRevision` gathers of versions that are older than the compacted revision.
 
 use super::key_bucket;
-use super::protobuf::PutField;
+use super::protobuf;
 use super::small_buckets::{self, Small};
 use crate::bbolt::{PAGE_BYTES, Pages, TreeWriter, meta_pages, write_root};
 use crate::ids::LeaseId;
 use crate::lease::Lease;
 use crate::mvcc::{ByRevision, RecordRef, Recount};
 use crate::state::{MemoryDamage, StateView};
+use prost::Message;
 use std::vec::IntoIter;
 
 /// Keys or changes that are looked at in one go: below a millisecond.
@@ -216,9 +217,6 @@ pub(super) fn leases_from(state: &StateView, last: Option<LeaseId>) -> impl Iter
 
 /// etcd's `leasepb.Lease`.
 pub(super) fn lease_value(lease: &Lease) -> Vec<u8> {
-    let mut value = Vec::new();
-    value.put_varint_field(1, lease.id.0.cast_unsigned());
-    value.put_varint_field(2, lease.granted_ttl_secs.cast_unsigned());
-    value.put_varint_field(3, lease.remaining_ttl_secs.unwrap_or(0).cast_unsigned());
-    value
+    let remaining_ttl_secs = lease.remaining_ttl_secs.unwrap_or(0);
+    protobuf::Lease { id: lease.id.0, ttl_secs: lease.granted_ttl_secs, remaining_ttl_secs }.encode_to_vec()
 }

@@ -4,7 +4,7 @@
 //! cannot be carried over is refused and never left out: what a release writes that is newer than ours.
 
 use super::key_bucket;
-use super::protobuf::{Field, Fields, Value};
+use super::protobuf::{self, AlarmMember};
 use super::small_buckets::alarm_number;
 use super::users::ReadUsers;
 use crate::bbolt::{Bucket, ReadError, Reader, Source};
@@ -241,15 +241,7 @@ impl Contents {
 
 /// `leasepb.Lease`.
 pub(super) fn lease(value: &[u8]) -> Result<Lease, String> {
-    let (mut id, mut granted, mut remaining) = (0, 0, 0);
-    for field in Fields(value) {
-        match field? {
-            Field { number: 1, value: Value::Varint(number) } => id = number.cast_signed(),
-            Field { number: 2, value: Value::Varint(number) } => granted = number.cast_signed(),
-            Field { number: 3, value: Value::Varint(number) } => remaining = number.cast_signed(),
-            _ => {}
-        }
-    }
+    let protobuf::Lease { id, ttl_secs: granted, remaining_ttl_secs: remaining } = protobuf::decode(value)?;
     if id == 0 || granted < 1 {
         return Err(format!("lease {id} has a TTL of {granted} s"));
     }
@@ -260,14 +252,7 @@ pub(super) fn lease(value: &[u8]) -> Result<Lease, String> {
 
 /// `etcdserverpb.AlarmMember`; none where its kind is none.
 fn alarm(key: &[u8]) -> Result<Option<Alarm>, String> {
-    let (mut member, mut found) = (0, 0);
-    for field in Fields(key) {
-        match field? {
-            Field { number: 1, value: Value::Varint(number) } => member = number,
-            Field { number: 2, value: Value::Varint(number) } => found = number,
-            _ => {}
-        }
-    }
+    let AlarmMember { member, kind: found } = protobuf::decode(key)?;
     let kinds = [AlarmKind::NoSpace, AlarmKind::Corrupt];
     let kind = kinds.into_iter().find(|kind| alarm_number(*kind) == found);
     Ok(kind.map(|kind| Alarm { kind, member: MemberId(member) }))

@@ -4,25 +4,16 @@
 //! big-endian), and a `t` behind that where it is a tombstone. Its value is an `mvccpb.KeyValue`; a tombstone's has the
 //! key alone.
 
-use super::protobuf::{Field, Fields, PutField, Value, length_field_bytes, varint_field_bytes};
+use super::protobuf::{self, KeyValue};
 use crate::ids::LeaseId;
 use crate::mvcc::{RecordHeader, RecordRef};
+use prost::encoding::{WireType, encode_key, encode_varint, encoded_len_varint, key_len};
 
 /// The bucket's name.
 pub(super) const NAME: &[u8] = b"key";
 
 /// Main revision, `_`, sub revision.
 const REVISION_BYTES: usize = 17;
-
-/// Fields of `mvccpb.KeyValue`.
-mod field {
-    pub(super) const KEY: u32 = 1;
-    pub(super) const CREATE_REVISION: u32 = 2;
-    pub(super) const MOD_REVISION: u32 = 3;
-    pub(super) const VERSION: u32 = 4;
-    pub(super) const VALUE: u32 = 5;
-    pub(super) const LEASE: u32 = 6;
-}
 
 /// A main revision alone, as etcd notes one.
 pub(super) fn revision(main: i64, sub: u32) -> [u8; REVISION_BYTES] {
@@ -40,57 +31,62 @@ pub(super) fn put_key(out: &mut Vec<u8>, record: &RecordRef) {
     }
 }
 
+/// Calls `visit` with the tag, wire type, varint and payload of each field of the version's `KeyValue` that is not at its
+/// default. Hashes and backups encode every version, and the derived encoder would need a copy of each value.
+fn for_each_field(record: &RecordRef, mut visit: impl FnMut(u32, WireType, u64, &[u8])) {
+    let bytes = |payload| (WireType::LengthDelimited, <[u8]>::len(payload) as u64, payload);
+    let number = |number: i64| (WireType::Varint, number.cast_unsigned(), &[][..]);
+    let fields = [
+        bytes(record.key()),
+        number(record.create_revision()),
+        number(record.mod_revision()),
+        number(record.version()),
+        bytes(record.value()),
+        number(record.lease().0),
+    ];
+    let count = if record.is_tombstone() { 1 } else { fields.len() };
+    for (tag, (wire_type, varint, payload)) in (1..).zip(fields).take(count) {
+        if varint != 0 {
+            visit(tag, wire_type, varint, payload);
+        }
+    }
+}
+
 /// Appends its value.
 pub(super) fn put_value(out: &mut Vec<u8>, record: &RecordRef) {
-    out.put_length_field(field::KEY, record.key());
-    if !record.is_tombstone() {
-        out.put_varint_field(field::CREATE_REVISION, record.create_revision().cast_unsigned());
-        out.put_varint_field(field::MOD_REVISION, record.mod_revision().cast_unsigned());
-        out.put_varint_field(field::VERSION, record.version().cast_unsigned());
-        out.put_length_field(field::VALUE, record.value());
-        out.put_varint_field(field::LEASE, record.lease().0.cast_unsigned());
-    }
+    for_each_field(record, |tag, wire_type, varint, payload| {
+        encode_key(tag, wire_type, out);
+        encode_varint(varint, out);
+        out.extend_from_slice(payload);
+    });
 }
 
 /// How many bytes `put_value` appends.
 pub(super) fn value_bytes(record: &RecordRef) -> usize {
-    let key = length_field_bytes(record.key().len());
-    if record.is_tombstone() {
-        return key;
-    }
-    let numbers =
-        [record.create_revision(), record.mod_revision(), record.version(), record.lease().0].into_iter();
-    let numbers: usize = numbers.map(|number| varint_field_bytes(number.cast_unsigned())).sum();
-    key + numbers + length_field_bytes(record.value().len())
+    let mut bytes = 0;
+    for_each_field(record, |tag, _, varint, payload| {
+        bytes += key_len(tag) + encoded_len_varint(varint) + payload.len()
+    });
+    bytes
 }
 
 /// A version as it was read. The key of what etcd notes to move its revision on is empty.
 pub(super) fn decode(key: &[u8], value: &[u8]) -> Result<RecordRef, String> {
     let (mod_revision, sub, is_tombstone) = decode_key(key)?;
-    let mut header = RecordHeader { create_revision: 0, mod_revision: 0, sub, version: 0, lease: LeaseId(0) };
-    let (mut name, mut content): (&[u8], &[u8]) = (&[], &[]);
-    for field in Fields(value) {
-        let Field { number, value } = field?;
-        match (u32::try_from(number).unwrap_or(0), value) {
-            (field::KEY, Value::Bytes(bytes)) => name = bytes,
-            (field::VALUE, Value::Bytes(bytes)) => content = bytes,
-            (field::CREATE_REVISION, Value::Varint(number)) => header.create_revision = number.cast_signed(),
-            (field::MOD_REVISION, Value::Varint(number)) => header.mod_revision = number.cast_signed(),
-            (field::VERSION, Value::Varint(number)) => header.version = number.cast_signed(),
-            (field::LEASE, Value::Varint(number)) => header.lease = LeaseId(number.cast_signed()),
-            _ => {}
-        }
+    let kv: KeyValue = protobuf::decode(value)?;
+    if is_tombstone || kv.key.is_empty() {
+        return Ok(RecordRef::tombstone(mod_revision, sub, &kv.key));
     }
-    if is_tombstone || name.is_empty() {
-        return Ok(RecordRef::tombstone(mod_revision, sub, name));
-    }
+    let KeyValue { create_revision, version, lease, .. } = kv;
+    let header =
+        RecordHeader { create_revision, mod_revision: kv.mod_revision, sub, version, lease: LeaseId(lease) };
     if header.mod_revision != mod_revision {
         return Err(format!("a version of revision {} under revision {mod_revision}", header.mod_revision));
     }
     if header.version < 1 {
         return Err(format!("version {} under revision {mod_revision}", header.version));
     }
-    Ok(RecordRef::new(header, name, content))
+    Ok(RecordRef::new(header, &kv.key, &kv.value))
 }
 
 /// Main and sub revision, and whether a tombstone stands there.

@@ -8,7 +8,7 @@
 //!   checksum  CRC32C of the data of all records up to and with this one, over all files
 //! ```
 
-use super::protobuf::{Field, Fields, Value};
+use super::protobuf::{RaftEntry, WalMetadata, WalRecord, decode};
 use crate::ids::{ClusterId, MemberId};
 
 /// What a record is (`walpb.Record.type`).
@@ -70,39 +70,28 @@ impl EtcdLog {
         record: &[u8],
         visit: &mut impl FnMut(u64, u64, &[u8]) -> Result<(), String>,
     ) -> Result<(), String> {
-        let (mut kind, mut checksum, mut data) = (0, 0, &[][..]);
-        for field in Fields(record) {
-            match field? {
-                Field { number: 1, value: Value::Varint(number) } => kind = number,
-                Field { number: 2, value: Value::Varint(number) } => checksum = number,
-                Field { number: 3, value: Value::Bytes(bytes) } => data = bytes,
-                _ => {}
-            }
-        }
+        let WalRecord { kind, checksum, data } = decode(record)?;
         // The first file begins with none, and a log whose first files were removed with that of those.
         if kind == CHECKSUM && self.checksum == 0 {
             self.checksum = checksum as u32;
         }
-        self.checksum = crc32c::crc32c_append(self.checksum, data);
+        self.checksum = crc32c::crc32c_append(self.checksum, &data);
         if u64::from(self.checksum) != checksum {
             return Err(format!("has the checksum {:08x}, and says {checksum:08x}", self.checksum));
         }
         match kind {
             METADATA => {
-                let [member, cluster, _] = varints(data)?;
+                let WalMetadata { member, cluster } = decode(&data)?;
                 self.owner = Some((ClusterId(cluster), MemberId(member)));
             }
             ENTRY => {
-                let [kind, _, index] = varints(data)?;
-                for field in Fields(data) {
-                    // A new leader's entry has no data.
-                    if let Field { number: 4, value: Value::Bytes(data) } = field? {
-                        // Other types change only the members.
-                        if kind == 0 {
-                            self.newest_request = self.newest_request.max(index);
-                        }
-                        visit(kind, index, data)?;
+                // A new leader's entry has no data.
+                if let RaftEntry { kind, index, data: Some(data) } = decode(&data)? {
+                    // Other types change only the members.
+                    if kind == 0 {
+                        self.newest_request = self.newest_request.max(index);
                     }
+                    visit(kind, index, &data)?;
                 }
             }
             _ => {}
@@ -121,21 +110,10 @@ impl EtcdLog {
     }
 }
 
-/// The first three fields of a message, which are integers.
-fn varints(message: &[u8]) -> Result<[u64; 3], String> {
-    let mut found = [0; 3];
-    for field in Fields(message) {
-        if let Field { number: number @ 1..=3, value: Value::Varint(value) } = field? {
-            found[number as usize - 1] = value;
-        }
-    }
-    Ok(found)
-}
-
 #[cfg(test)]
 mod tests {
-    use super::super::protobuf::PutField;
     use super::*;
+    use prost::Message;
 
     /// As etcd would write it.
     #[derive(Default)]
@@ -147,10 +125,8 @@ mod tests {
     impl Writer {
         fn record(&mut self, kind: u64, data: &[u8]) {
             self.checksum = crc32c::crc32c_append(self.checksum, data);
-            let mut record = Vec::new();
-            record.put_varint_field(1, kind);
-            record.put_varint_field(2, u64::from(self.checksum));
-            record.put_length_field(3, data);
+            let record =
+                WalRecord { kind, checksum: self.checksum.into(), data: data.to_vec() }.encode_to_vec();
             let padding = (8 - record.len() % 8) % 8;
             let marked = if padding == 0 { 0 } else { (0x80 | padding as u64) << 56 };
             self.file.extend_from_slice(&(record.len() as u64 | marked).to_le_bytes());
@@ -159,20 +135,13 @@ mod tests {
         }
 
         fn entry(&mut self, kind: u64, index: u64, data: &[u8]) {
-            let mut entry = Vec::new();
-            entry.put_varint_field(1, kind);
-            entry.put_varint_field(2, 1);
-            entry.put_varint_field(3, index);
-            entry.put_length_field(4, data);
-            self.record(ENTRY, &entry);
+            let data = (!data.is_empty()).then(|| data.to_vec());
+            self.record(ENTRY, &RaftEntry { kind, index, data }.encode_to_vec());
         }
 
         fn begin(&mut self) {
             self.record(CHECKSUM, &[]);
-            let mut metadata = Vec::new();
-            metadata.put_varint_field(1, 0xa);
-            metadata.put_varint_field(2, 0xc);
-            self.record(METADATA, &metadata);
+            self.record(METADATA, &WalMetadata { member: 0xa, cluster: 0xc }.encode_to_vec());
         }
     }
 

@@ -1,190 +1,116 @@
-//! Single protobuf fields, as Go's marshaller writes them: in ascending order of their numbers, those at their default
-//! left out.
+//! The protobuf messages in etcd's database and WAL. prost encodes them as Go does: fields in ascending order, without
+//! those at their default. Hashes depend on that.
 
-/// What a field holds, by its first bytes.
-const VARINT: u64 = 0;
-const BYTES: u64 = 2;
+use prost::Message;
 
-/// Appends fields to a buffer.
-pub(super) trait PutField {
-    /// An integer; negative ones are given as two's complement.
-    fn put_varint_field(&mut self, number: u32, value: u64);
-    /// A `bytes` or a `string`.
-    fn put_length_field(&mut self, number: u32, value: &[u8]);
-    /// A message that is there, with nothing in it or not.
-    fn put_message_field(&mut self, number: u32, encoded: &[u8]);
+pub(super) fn decode<M: Message + Default>(bytes: &[u8]) -> Result<M, String> {
+    M::decode(bytes).map_err(|error| error.to_string())
 }
 
-impl PutField for Vec<u8> {
-    fn put_varint_field(&mut self, number: u32, value: u64) {
-        if value != 0 {
-            put_varint(self, u64::from(number) << 3 | VARINT);
-            put_varint(self, value);
-        }
-    }
-
-    fn put_length_field(&mut self, number: u32, value: &[u8]) {
-        if !value.is_empty() {
-            self.put_message_field(number, value);
-        }
-    }
-
-    fn put_message_field(&mut self, number: u32, encoded: &[u8]) {
-        put_varint(self, u64::from(number) << 3 | BYTES);
-        put_varint(self, encoded.len() as u64);
-        self.extend_from_slice(encoded);
-    }
+/// `mvccpb.KeyValue`.
+#[derive(Message)]
+pub(super) struct KeyValue {
+    #[prost(bytes = "vec", tag = "1")]
+    pub(super) key: Vec<u8>,
+    #[prost(int64, tag = "2")]
+    pub(super) create_revision: i64,
+    #[prost(int64, tag = "3")]
+    pub(super) mod_revision: i64,
+    #[prost(int64, tag = "4")]
+    pub(super) version: i64,
+    #[prost(bytes = "vec", tag = "5")]
+    pub(super) value: Vec<u8>,
+    #[prost(int64, tag = "6")]
+    pub(super) lease: i64,
 }
 
-/// Bytes that `put_varint_field` writes. Field numbers here are below 16: their first byte is one.
-pub(super) fn varint_field_bytes(value: u64) -> usize {
-    if value == 0 { 0 } else { 1 + varint_bytes(value) }
+/// `leasepb.Lease`.
+#[derive(Message)]
+pub(super) struct Lease {
+    #[prost(int64, tag = "1")]
+    pub(super) id: i64,
+    #[prost(int64, tag = "2")]
+    pub(super) ttl_secs: i64,
+    #[prost(int64, tag = "3")]
+    pub(super) remaining_ttl_secs: i64,
 }
 
-/// Bytes that `put_length_field` writes for so many of content.
-pub(super) fn length_field_bytes(length: usize) -> usize {
-    if length == 0 { 0 } else { 1 + varint_bytes(length as u64) + length }
+/// `etcdserverpb.AlarmMember`.
+#[derive(Message)]
+pub(super) struct AlarmMember {
+    #[prost(uint64, tag = "1")]
+    pub(super) member: u64,
+    #[prost(uint64, tag = "2")]
+    pub(super) kind: u64,
 }
 
-fn varint_bytes(value: u64) -> usize {
-    let bits = 64 - (value | 1).leading_zeros() as usize;
-    bits.div_ceil(7)
+/// `authpb.Role`. Names are bytes so that an error can show one that is not UTF-8.
+#[derive(Message)]
+pub(super) struct Role {
+    #[prost(bytes = "vec", tag = "1")]
+    pub(super) name: Vec<u8>,
+    #[prost(message, repeated, tag = "2")]
+    pub(super) permissions: Vec<Permission>,
 }
 
-fn put_varint(out: &mut Vec<u8>, mut value: u64) {
-    while value >= 0x80 {
-        out.push(value as u8 | 0x80);
-        value >>= 7;
-    }
-    out.push(value as u8);
+/// `authpb.Permission`.
+#[derive(Message)]
+pub(super) struct Permission {
+    #[prost(uint64, tag = "1")]
+    pub(super) access: u64,
+    #[prost(bytes = "bytes", tag = "2")]
+    pub(super) key: bytes::Bytes,
+    #[prost(bytes = "bytes", tag = "3")]
+    pub(super) range_end: bytes::Bytes,
 }
 
-/// A field that was read.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct Field<'a> {
-    pub(super) number: u64,
-    pub(super) value: Value<'a>,
+/// `authpb.User`.
+#[derive(Message)]
+pub(super) struct User {
+    #[prost(bytes = "vec", tag = "1")]
+    pub(super) name: Vec<u8>,
+    #[prost(bytes = "vec", tag = "2")]
+    pub(super) password_hash: Vec<u8>,
+    #[prost(bytes = "vec", repeated, tag = "3")]
+    pub(super) roles: Vec<Vec<u8>>,
+    #[prost(message, optional, tag = "4")]
+    pub(super) options: Option<UserAddOptions>,
 }
 
-/// What a field holds; those of a fixed width are of no message here, and passed over.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Value<'a> {
-    Varint(u64),
-    Bytes(&'a [u8]),
-    Fixed,
+/// `authpb.UserAddOptions`.
+#[derive(Message)]
+pub(super) struct UserAddOptions {
+    #[prost(bool, tag = "1")]
+    pub(super) no_password: bool,
 }
 
-/// The fields of a message, one after the other.
-#[derive(Debug)]
-pub(super) struct Fields<'a>(pub(super) &'a [u8]);
-
-impl<'a> Iterator for Fields<'a> {
-    type Item = Result<Field<'a>, String>;
-
-    fn next(&mut self) -> Option<Self::Item> {
-        if self.0.is_empty() {
-            return None;
-        }
-        let field = self.field();
-        if field.is_none() {
-            self.0 = &[];
-        }
-        Some(field.ok_or_else(|| "not a protobuf message".to_owned()))
-    }
+/// `walpb.Record`.
+#[derive(Message)]
+pub(super) struct WalRecord {
+    #[prost(uint64, tag = "1")]
+    pub(super) kind: u64,
+    #[prost(uint64, tag = "2")]
+    pub(super) checksum: u64,
+    #[prost(bytes = "vec", tag = "3")]
+    pub(super) data: Vec<u8>,
 }
 
-impl<'a> Fields<'a> {
-    fn field(&mut self) -> Option<Field<'a>> {
-        let tag = self.varint()?;
-        let value = match tag & 7 {
-            VARINT => Value::Varint(self.varint()?),
-            BYTES => {
-                let length = usize::try_from(self.varint()?).ok()?;
-                Value::Bytes(self.take(length)?)
-            }
-            1 => self.take(8).map(|_| Value::Fixed)?,
-            5 => self.take(4).map(|_| Value::Fixed)?,
-            _ => return None,
-        };
-        Some(Field { number: tag >> 3, value })
-    }
-
-    fn varint(&mut self) -> Option<u64> {
-        let mut value = 0_u64;
-        for shift in (0..64).step_by(7) {
-            let byte = *self.take(1)?.first()?;
-            value |= u64::from(byte & 0x7f) << shift;
-            if byte < 0x80 {
-                return Some(value);
-            }
-        }
-        None
-    }
-
-    fn take(&mut self, length: usize) -> Option<&'a [u8]> {
-        let (taken, rest) = self.0.split_at_checked(length)?;
-        self.0 = rest;
-        Some(taken)
-    }
+/// `etcdserverpb.Metadata`.
+#[derive(Message)]
+pub(super) struct WalMetadata {
+    #[prost(uint64, tag = "1")]
+    pub(super) member: u64,
+    #[prost(uint64, tag = "2")]
+    pub(super) cluster: u64,
 }
 
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn fields_are_as_long_as_is_said() {
-        for value in [0, 1, 127, 128, 16383, 16384, u64::from(u32::MAX), u64::MAX] {
-            let mut out = Vec::new();
-            out.put_varint_field(3, value);
-            assert_eq!(out.len(), varint_field_bytes(value), "{value}");
-        }
-        for length in [0, 1, 127, 128, 20000] {
-            let mut out = Vec::new();
-            out.put_length_field(5, &vec![7; length]);
-            assert_eq!(out.len(), length_field_bytes(length), "{length}");
-        }
-    }
-
-    #[test]
-    fn a_message_as_go_writes_it() {
-        let mut out = Vec::new();
-        out.put_length_field(1, b"a");
-        out.put_varint_field(2, 0);
-        out.put_varint_field(3, 300);
-        out.put_varint_field(4, (-1_i64).cast_unsigned());
-        let negative = [0xff; 9];
-        assert_eq!(out, [&b"\x0a\x01a\x18\xac\x02\x20"[..], &negative, &[1]].concat());
-        let read: Result<Vec<Field>, String> = Fields(&out).collect();
-        let field = |number, value| Field { number, value };
-        let expected = vec![
-            field(1, Value::Bytes(b"a")),
-            field(3, Value::Varint(300)),
-            field(4, Value::Varint(u64::MAX)),
-        ];
-        assert_eq!(read, Ok(expected));
-    }
-
-    #[test]
-    fn fields_of_a_fixed_width_are_passed_over() {
-        let read: Result<Vec<Field>, String> = Fields(b"\x0912345678\x151234\x18\x07").collect();
-        let field = |number, value| Field { number, value };
-        assert_eq!(
-            read,
-            Ok(vec![field(1, Value::Fixed), field(2, Value::Fixed), field(3, Value::Varint(7))])
-        );
-    }
-
-    #[test]
-    fn what_is_cut_off_is_no_message() {
-        for bytes in [
-            &b"\x0a"[..],
-            b"\x0a\x05ab",
-            b"\x18\x80",
-            b"\x0b",
-            b"\xff\xff\xff\xff\xff\xff\xff\xff\xff\xff\xff",
-        ] {
-            assert!(Fields(bytes).any(|field| field.is_err()), "{bytes:?}");
-        }
-    }
+/// `raftpb.Entry`, without its term.
+#[derive(Message)]
+pub(super) struct RaftEntry {
+    #[prost(uint64, tag = "1")]
+    pub(super) kind: u64,
+    #[prost(uint64, tag = "3")]
+    pub(super) index: u64,
+    #[prost(bytes = "vec", optional, tag = "4")]
+    pub(super) data: Option<Vec<u8>>,
 }

@@ -1,12 +1,13 @@
 //! What etcd's file holds besides versions and leases: a few entries a bucket (`users` are the larger ones of them).
 
-use super::protobuf::PutField;
+use super::protobuf::AlarmMember;
 use super::users;
 use super::{Entry, key_bucket};
 use crate::membership::Member;
 use crate::release::Release;
 use crate::request::AlarmKind;
 use crate::state::StateView;
+use prost::Message;
 
 /// The entries of a bucket, in ascending order.
 pub(super) fn entries(bucket: Small, state: &StateView) -> Vec<Entry> {
@@ -56,10 +57,7 @@ pub(super) fn storage_version(state: &StateView) -> String {
 /// Alarms are keys (`etcdserverpb.AlarmMember`) without values.
 fn alarms(state: &StateView) -> Vec<Entry> {
     let alarms = state.alarms.iter().map(|alarm| {
-        let mut key = Vec::new();
-        key.put_varint_field(1, alarm.member.0);
-        key.put_varint_field(2, alarm_number(alarm.kind));
-        (key, Vec::new())
+        (AlarmMember { member: alarm.member.0, kind: alarm_number(alarm.kind) }.encode_to_vec(), Vec::new())
     });
     alarms.collect()
 }

@@ -1,11 +1,11 @@
 //! Users, roles and permissions, as etcd keeps them: three buckets, of flags, of roles and of users by name.
 
 use super::Entry;
-use super::protobuf::{Field, Fields, PutField, Value};
+use super::protobuf::{self, Role, User, UserAddOptions};
 use crate::auth::{Auth, KeptRole, KeptUser};
 use crate::request::{Access, Permission, Secret};
 use bytes::Bytes;
-use std::collections::BTreeSet;
+use prost::Message;
 
 /// The bucket `auth`: whether callers are held to what was granted, and how often that was changed.
 pub(super) fn flags(auth: &Auth) -> Vec<Entry> {
@@ -18,15 +18,13 @@ pub(super) fn flags(auth: &Auth) -> Vec<Entry> {
 /// The bucket `authRoles`: `authpb.Role` by name.
 pub(super) fn roles(auth: &Auth) -> Vec<Entry> {
     let roles = auth.kept_roles().map(|KeptRole { name, permissions }| {
-        let mut role = Vec::new();
-        role.put_length_field(1, name.as_bytes());
-        for permission in &permissions {
-            let mut encoded = Vec::new();
-            encoded.put_varint_field(1, u64::from(permission.access.number()));
-            encoded.put_length_field(2, &permission.key);
-            encoded.put_length_field(3, &permission.range_end);
-            role.put_message_field(2, &encoded);
-        }
+        let encode = |Permission { access, key, range_end }| protobuf::Permission {
+            access: access.number().into(),
+            key,
+            range_end,
+        };
+        let permissions = permissions.into_iter().map(encode).collect();
+        let role = Role { name: name.clone().into_bytes(), permissions }.encode_to_vec();
         (name.into_bytes(), role)
     });
     roles.collect()
@@ -35,16 +33,13 @@ pub(super) fn roles(auth: &Auth) -> Vec<Entry> {
 /// The bucket `authUsers`: `authpb.User` by name.
 pub(super) fn users(auth: &Auth) -> Vec<Entry> {
     let users = auth.kept_users().map(|KeptUser { name, password, roles }| {
-        let mut user = Vec::new();
-        user.put_length_field(1, name.as_bytes());
-        user.put_length_field(2, password.as_ref().map_or(&[][..], |hash| hash.expose()));
-        for role in &roles {
-            user.put_length_field(3, role.as_bytes());
-        }
-        let mut options = Vec::new();
-        options.put_varint_field(1, u64::from(password.is_none()));
-        user.put_message_field(4, &options);
-        (name.into_bytes(), user)
+        let user = User {
+            name: name.into_bytes(),
+            password_hash: password.as_ref().map_or(Vec::new(), |hash| hash.expose().to_vec()),
+            roles: roles.into_iter().map(String::into_bytes).collect(),
+            options: Some(UserAddOptions { no_password: password.is_none() }),
+        };
+        (user.name.clone(), user.encode_to_vec())
     });
     users.collect()
 }
@@ -76,12 +71,10 @@ impl ReadUsers {
     /// An entry of the bucket `authRoles`.
     pub(super) fn role(&mut self, key: &[u8], value: &[u8]) -> Result<(), String> {
         let (name, mut permissions) = (text("role", key)?, Vec::new());
-        for field in Fields(value) {
-            if let Field { number: 2, value: Value::Bytes(permission) } = field? {
-                match permission_of(permission)? {
-                    Ok(permission) => permissions.push(permission),
-                    Err(description) => self.dropped.push(format!("role {name:?}, {description}")),
-                }
+        for permission in protobuf::decode::<Role>(value)?.permissions {
+            match permission_of(permission) {
+                Ok(permission) => permissions.push(permission),
+                Err(description) => self.dropped.push(format!("role {name:?}, {description}")),
             }
         }
         permissions.sort_by(|one, next| one.key.cmp(&next.key));
@@ -91,22 +84,11 @@ impl ReadUsers {
 
     /// An entry of the bucket `authUsers`.
     pub(super) fn user(&mut self, key: &[u8], value: &[u8]) -> Result<(), String> {
-        let (mut hash, mut has_password, mut roles) = (&[][..], true, BTreeSet::new());
-        for field in Fields(value) {
-            match field? {
-                Field { number: 2, value: Value::Bytes(bytes) } => hash = bytes,
-                // The hash is also empty after a change to the empty password, but such a user can get a new one.
-                Field { number: 4, value: Value::Bytes(options) } => {
-                    let no_password = Ok(Field { number: 1, value: Value::Varint(1) });
-                    has_password = !Fields(options).any(|option| option == no_password);
-                }
-                Field { number: 3, value: Value::Bytes(role) } => {
-                    _ = roles.insert(text("role of a user", role)?)
-                }
-                _ => {}
-            }
-        }
-        let password = has_password.then(|| Secret::new(Bytes::copy_from_slice(hash)));
+        let User { password_hash, roles, options, .. } = protobuf::decode(value)?;
+        let roles = roles.iter().map(|role| text("role of a user", role)).collect::<Result<_, _>>()?;
+        // The hash is also empty after a change to the empty password, but such a user can get a new one.
+        let has_password = options.is_none_or(|options| !options.no_password);
+        let password = has_password.then(|| Secret::new(Bytes::from(password_hash)));
         self.users.push(KeptUser { name: text("user", key)?, password, roles });
         Ok(())
     }
@@ -120,23 +102,12 @@ impl ReadUsers {
 }
 
 /// `authpb.Permission`, or the description of an invalid one.
-fn permission_of(encoded: &[u8]) -> Result<Result<Permission, String>, String> {
-    let (mut access, mut key, mut range_end) = (0, Bytes::new(), Bytes::new());
-    for field in Fields(encoded) {
-        match field? {
-            Field { number: 1, value: Value::Varint(number) } => access = number,
-            Field { number: 2, value: Value::Bytes(bytes) } => key = Bytes::copy_from_slice(bytes),
-            Field { number: 3, value: Value::Bytes(bytes) } => range_end = Bytes::copy_from_slice(bytes),
-            _ => {}
-        }
-    }
+fn permission_of(stored: protobuf::Permission) -> Result<Permission, String> {
+    let protobuf::Permission { access, key, range_end } = stored;
     let description =
         format!("type {access}, key \"{}\", range end \"{}\"", key.escape_ascii(), range_end.escape_ascii());
     let access = i32::try_from(access).ok().and_then(Access::of_number);
-    Ok(access
-        .map(|access| Permission { access, key, range_end })
-        .filter(Permission::is_valid)
-        .ok_or(description))
+    access.map(|access| Permission { access, key, range_end }).filter(Permission::is_valid).ok_or(description)
 }
 
 fn text(what: &str, bytes: &[u8]) -> Result<String, String> {
