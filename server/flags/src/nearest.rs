@@ -1,29 +1,13 @@
-//! What was meant by a name that nothing has.
+//! Suggests the name that a misspelled one was meant to be.
 
-/// Longer names are compared with nothing: the work grows with the square of the length.
+/// Longer names get no suggestion, because the comparison takes quadratic time.
 const NAME_BYTES_MAX: usize = 64;
 
-/// The one of `names` that differs in the fewest letters, where that is a third of them at most.
+/// The name with the smallest edit distance, if that is at most a third of its length.
 pub fn nearest<'a>(name: &str, names: impl Iterator<Item = &'a str>) -> Option<&'a str> {
     if name.len() > NAME_BYTES_MAX {
         return None;
     }
-    let close = names.map(|known| (distance(name.as_bytes(), known.as_bytes()), known));
-    let (distance, known) = close.min()?;
+    let (distance, known) = names.map(|known| (strsim::levenshtein(name, known), known)).min()?;
     (distance * 3 <= name.len().max(known.len())).then_some(known)
-}
-
-/// Letters to put in, take out or replace.
-fn distance(a: &[u8], b: &[u8]) -> usize {
-    let mut row: Vec<usize> = (0..=b.len()).collect();
-    for (i, from) in a.iter().enumerate() {
-        let mut diagonal = row[0];
-        row[0] = i + 1;
-        for (j, to) in b.iter().enumerate() {
-            let replaced = diagonal + usize::from(from != to);
-            diagonal = row[j + 1];
-            row[j + 1] = replaced.min(row[j] + 1).min(diagonal + 1);
-        }
-    }
-    row[b.len()]
 }

@@ -1,10 +1,7 @@
-//! Spans of clients' calls, for a collector of OpenTelemetry: named and described as etcd's are, and sent as it sends them, in
-//! batches.
+//! OpenTelemetry spans for client requests, with etcd's names, attributes and batching.
 //!
-//! A call whose client traces it is a part of that trace, and is sampled where that is; of the others so many in a million begin
-//! a trace of their own. No call waits for any of it: what the collector does not take in time is lost.
-//!
-//! OpenTelemetry's own SDK would be two dozen crates for ids, a queue and one call of gRPC.
+//! A request with a `traceparent` joins that trace and follows its sampling decision. Other requests start a trace at the
+//! configured rate. No request waits for the export: spans are dropped when the collector falls behind.
 
 mod otlp;
 mod parent;
@@ -122,7 +119,7 @@ impl Exporter {
             self.task.await
         };
         if timeout(END_MAX, sent).await.is_err() {
-            warn!("the last spans were not sent in time");
+            warn!("timed out exporting the remaining spans");
         }
     }
 }
@@ -136,7 +133,7 @@ async fn send(collector: Collector, ended: mpsc::Receiver<Option<Ended>>) {
         if let Err(error) = collector.take(batch).await
             && let Some(left_out) = lines.due(Time::from_ms(since.elapsed().as_millis() as u64))
         {
-            warn!(address = collector.address(), spans, error, left_out, "the collector did not take spans");
+            warn!(address = collector.address(), spans, error, left_out, "failed to export spans");
         }
     }
 }

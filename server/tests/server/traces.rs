@@ -1,107 +1,40 @@
-//! Spans of calls, as a collector of OpenTelemetry is told them.
+//! Request spans, as an OTLP collector receives them.
 
-use bytes::{Bytes, BytesMut};
 use detcd::pb::RangeRequest;
 use detcd_testkit::{Cluster, free_port, put};
-use prost::Message;
+use opentelemetry_proto::tonic::collector::trace::v1::trace_service_server::{
+    TraceService, TraceServiceServer,
+};
+use opentelemetry_proto::tonic::collector::trace::v1::{
+    ExportTraceServiceRequest, ExportTraceServiceResponse,
+};
+use opentelemetry_proto::tonic::common::v1::{KeyValue, any_value};
+use opentelemetry_proto::tonic::trace::v1::ResourceSpans;
 use tokio::net::TcpListener;
 use tokio::sync::mpsc;
-use tonic::Request;
+use tokio_stream::wrappers::TcpListenerStream;
 use tonic::metadata::MetadataValue;
+use tonic::transport::Server;
+use tonic::{Request, Response, Status};
 
-/// OTLP's messages, with what is looked at here.
-#[derive(Clone, PartialEq, Message)]
-struct Export {
-    #[prost(message, repeated, tag = "1")]
-    resources: Vec<ResourceSpans>,
-}
-
-#[derive(Clone, PartialEq, Message)]
-struct ResourceSpans {
-    #[prost(message, optional, tag = "1")]
-    resource: Option<Resource>,
-    #[prost(message, repeated, tag = "2")]
-    scopes: Vec<ScopeSpans>,
-}
-
-#[derive(Clone, PartialEq, Message)]
-struct Resource {
-    #[prost(message, repeated, tag = "1")]
-    attributes: Vec<Attribute>,
-}
-
-#[derive(Clone, PartialEq, Message)]
-struct ScopeSpans {
-    #[prost(message, repeated, tag = "2")]
-    spans: Vec<Span>,
-}
-
-#[derive(Clone, PartialEq, Message)]
-struct Span {
-    #[prost(bytes = "vec", tag = "1")]
-    trace: Vec<u8>,
-    #[prost(bytes = "vec", tag = "2")]
-    id: Vec<u8>,
-    #[prost(bytes = "vec", tag = "4")]
-    parent: Vec<u8>,
-    #[prost(string, tag = "5")]
-    name: String,
-    #[prost(fixed64, tag = "7")]
-    began_ns: u64,
-    #[prost(fixed64, tag = "8")]
-    ended_ns: u64,
-    #[prost(message, repeated, tag = "9")]
-    attributes: Vec<Attribute>,
-}
-
-#[derive(Clone, PartialEq, Message)]
-struct Attribute {
-    #[prost(string, tag = "1")]
-    key: String,
-    #[prost(message, optional, tag = "2")]
-    value: Option<Value>,
-}
-
-#[derive(Clone, PartialEq, Message)]
-struct Value {
-    #[prost(string, tag = "1")]
-    text: String,
-}
-
-fn told(attributes: &[Attribute]) -> Vec<(&str, &str)> {
-    let pairs = attributes.iter().map(|Attribute { key, value }| {
-        let text = value.as_ref().map_or("", |value| value.text.as_str());
-        (key.as_str(), text)
+fn told(attributes: &[KeyValue]) -> Vec<(&str, &str)> {
+    let pairs = attributes.iter().map(|attribute| match &attribute.value.as_ref().unwrap().value {
+        Some(any_value::Value::StringValue(text)) => (attribute.key.as_str(), text.as_str()),
+        other => panic!("{other:?} is not a string"),
     });
     pairs.collect()
 }
 
-/// Takes whatever is handed over, and passes it on.
-async fn collect(listener: TcpListener, exports: mpsc::UnboundedSender<Export>) {
-    while let Ok((socket, _)) = listener.accept().await {
-        let mut connection = h2::server::handshake(socket).await.unwrap();
-        while let Some(Ok((request, mut respond))) = connection.accept().await {
-            let exports = exports.clone();
-            tokio::spawn(async move {
-                assert_eq!(
-                    request.uri().path(),
-                    "/opentelemetry.proto.collector.trace.v1.TraceService/Export"
-                );
-                let (mut body, mut message) = (request.into_body(), BytesMut::new());
-                while let Some(data) = body.data().await {
-                    let data = data.unwrap();
-                    body.flow_control().release_capacity(data.len()).unwrap();
-                    message.extend_from_slice(&data);
-                }
-                exports.send(Export::decode(&message[5..]).unwrap()).unwrap();
-                let head = http::Response::builder().header("content-type", "application/grpc");
-                let mut answer = respond.send_response(head.body(()).unwrap(), false).unwrap();
-                answer.send_data(Bytes::from_static(&[0; 5]), false).unwrap();
-                let ok =
-                    [(http::HeaderName::from_static("grpc-status"), http::HeaderValue::from_static("0"))];
-                answer.send_trailers(http::HeaderMap::from_iter(ok)).unwrap();
-            });
-        }
+struct Collector(mpsc::UnboundedSender<ExportTraceServiceRequest>);
+
+#[tonic::async_trait]
+impl TraceService for Collector {
+    async fn export(
+        &self,
+        request: Request<ExportTraceServiceRequest>,
+    ) -> Result<Response<ExportTraceServiceResponse>, Status> {
+        self.0.send(request.into_inner()).unwrap();
+        Ok(Response::new(ExportTraceServiceResponse::default()))
     }
 }
 
@@ -110,7 +43,8 @@ async fn a_collector_is_told_of_the_calls_that_their_clients_trace() {
     let port = free_port();
     let listener = TcpListener::bind(("127.0.0.1", port)).await.unwrap();
     let (exports, mut exported) = mpsc::unbounded_channel();
-    tokio::spawn(collect(listener, exports));
+    let collector = TraceServiceServer::new(Collector(exports));
+    tokio::spawn(Server::builder().serve_with_incoming(collector, TcpListenerStream::new(listener)));
     let address = format!("--distributed-tracing-address=127.0.0.1:{port}");
     let flags = ["--enable-distributed-tracing", "--distributed-tracing-instance-id=m1", &address];
     let mut cluster = Cluster::alone(&flags).await;
@@ -128,23 +62,23 @@ async fn a_collector_is_told_of_the_calls_that_their_clients_trace() {
     assert!(cluster.members[0].ended().await.success());
 
     let mut spans = Vec::new();
-    while let Ok(Export { resources }) = exported.try_recv() {
-        for ResourceSpans { resource, scopes } in resources {
+    while let Ok(export) = exported.try_recv() {
+        for ResourceSpans { resource, scope_spans, .. } in export.resource_spans {
             let resource = resource.unwrap();
             let names = [("service.name", "etcd"), ("service.instance.id", "m1")];
             assert_eq!(told(&resource.attributes), names);
-            spans.extend(scopes.into_iter().flat_map(|scope| scope.spans));
+            spans.extend(scope_spans.into_iter().flat_map(|scope| scope.spans));
         }
     }
     let expected = [("etcdserverpb.KV/Put", 0xaa, "OK"), ("etcdserverpb.KV/Range", 0xbb, "INVALID_ARGUMENT")];
     assert_eq!(spans.len(), expected.len(), "{spans:?}");
     for (span, (name, parent, code)) in spans.iter().zip(expected) {
         assert_eq!(
-            (span.name.as_str(), span.parent.as_slice()),
+            (span.name.as_str(), span.parent_span_id.as_slice()),
             (name, [0, 0, 0, 0, 0, 0, 0, parent].as_slice())
         );
-        assert_eq!((span.trace.len(), span.trace[15], span.id.len()), (16, 7, 8), "{span:?}");
-        assert!(0 < span.began_ns && span.began_ns <= span.ended_ns, "{span:?}");
+        assert_eq!((span.trace_id.len(), span.trace_id[15], span.span_id.len()), (16, 7, 8), "{span:?}");
+        assert!((1..=span.end_time_unix_nano).contains(&span.start_time_unix_nano), "{span:?}");
         let attributes =
             [("rpc.method", name), ("rpc.system.name", "grpc"), ("rpc.response.status_code", code)];
         assert_eq!(told(&span.attributes), attributes);

@@ -1,4 +1,4 @@
-//! The header `traceparent`, by which a client says of which trace a call is (W3C Trace Context).
+//! Parses the W3C `traceparent` header.
 
 /// Whoever called.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
