@@ -1,4 +1,4 @@
-//! Names that etcd 3.6 knew and 3.7 does not, and those that etcd has long ignored: manifests still have them.
+//! Flag names that etcd 3.7 dropped or has long ignored. Existing manifests still use them.
 
 use super::table::{self, Flag};
 

@@ -1,5 +1,5 @@
-//! How clients prove who they are: the flags about tokens and passwords, read. etcd reads the options of `--auth-token`
-//! where it makes the tokens; files that they name are read there here too.
+//! Parses the authentication flags. As in etcd, key files named in `--auth-token` are read later, when the token
+//! provider is created.
 
 use super::duration;
 use super::reading::Reading;
@@ -83,7 +83,7 @@ fn token_kind(text: &str) -> Result<TokenKind, String> {
     let mut options = BTreeMap::new();
     for option in parts {
         let Some((name, value)) = option.split_once('=').filter(|(_, value)| !value.contains('=')) else {
-            return Err(format!("{option:?} is no option"));
+            return Err(format!("{option:?} is not a name=value option"));
         };
         if options.insert(name, value).is_some() {
             return Err(format!("{name} is given twice"));
@@ -97,7 +97,7 @@ fn token_kind(text: &str) -> Result<TokenKind, String> {
             let ttl_secs = match options.get("ttl").copied().filter(|ttl| !ttl.is_empty()) {
                 None => SIGNED_TTL_SECS,
                 Some(ttl) => duration::parse_ms(ttl)
-                    .ok_or_else(|| format!("ttl {ttl:?} is no duration"))?
+                    .ok_or_else(|| format!("ttl {ttl:?} is not a valid duration"))?
                     .div_ceil(1000),
             };
             Ok(TokenKind::Signed(SignedSettings {
@@ -107,7 +107,7 @@ fn token_kind(text: &str) -> Result<TokenKind, String> {
                 ttl_secs,
             }))
         }
-        other => Err(format!("unknown kind of token {other:?}")),
+        other => Err(format!("unknown token type {other:?}; expected simple or jwt")),
     }
 }
 

@@ -1,5 +1,6 @@
-//! The command line, as Go programs read it: `-x v`, `--x v`, `-x=v` and `--x=v` are one; a boolean takes its value after
-//! an equals sign, and is true without; the last of several wins; flags end at the first word that is none.
+//! Parses the command line with Go's rules. `-x v`, `--x v`, `-x=v` and `--x=v` are equivalent. A boolean takes a
+//! value only after `=` and is true without one. The last occurrence wins, and parsing stops at the first non-flag
+//! argument.
 
 use super::aliases::{self, Meant};
 use super::nearest::nearest;

@@ -1,4 +1,4 @@
-//! How the first members of a cluster learn of each other: the flags about that, read.
+//! Parses the flags that select how the initial members discover each other.
 
 use super::duration;
 use super::reading::Reading;
@@ -128,8 +128,8 @@ impl Reading<'_> {
         };
         if user.is_empty() != password.is_empty() {
             self.contradiction(
-                "--discovery-user and --discovery-password: a user needs a password, and a password a user; nobody is \
-                 asked for what is missing",
+                "--discovery-user and --discovery-password: set both a user and a password; detcd does \
+                 not prompt for them",
             );
         }
         (!user.is_empty()).then(|| (user.to_owned(), Secret::new(password.to_owned())))

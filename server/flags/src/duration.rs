@@ -1,5 +1,5 @@
-//! Durations as Go writes them: `1h30m`, `1.5h`, `300ms`. Other notations read some of these differently (`m`, `M`),
-//! and the operator's manifests were written for Go.
+//! Parses Go durations such as `1h30m`, `1.5h` and `300ms`. Existing manifests use this syntax, and other syntaxes
+//! interpret some units differently (`m`, `M`).
 
 /// Milliseconds in a Go duration, rounded down. `None` where the text is none, is negative or exceeds `u64`.
 pub fn parse_ms(text: &str) -> Option<u64> {

@@ -1,6 +1,6 @@
-//! `ETCD_*` variables: every flag can come as one, and a variable that is no flag's is worth a warning.
+//! Reads `ETCD_*` environment variables. Every setting has one, and an unrecognized variable causes a warning.
 //!
-//! Values are never repeated in a message: tokens and passwords live in the environment.
+//! Messages never include a value, because the environment holds tokens and passwords.
 
 use super::aliases;
 use super::problem::Problem;

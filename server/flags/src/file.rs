@@ -1,7 +1,7 @@
-//! `--config-file`: etcd's keys and blocks, each value turned into the text that its flag would take.
+//! Reads `--config-file` and converts each value to the syntax of its flag.
 //!
-//! A value of the wrong type is refused with its place; a key that nothing has is passed over, as in etcd, and warned
-//! of with the name that was meant.
+//! A value of the wrong type is rejected with its file and line. An unknown key is ignored, as in etcd, with a
+//! warning that suggests the closest name.
 
 use super::aliases::{self, Meant};
 use super::file_blocks::{self, BLOCKS};
@@ -72,7 +72,7 @@ impl Walk<'_> {
                 match &entry.value {
                     Value::Block(entries) => self.block(&key, entries),
                     Value::Null => {}
-                    other => self.wrong(entry.line, &key, "keys with values", other),
+                    other => self.wrong(entry.line, &key, "a mapping", other),
                 }
                 continue;
             }
@@ -109,7 +109,7 @@ impl Walk<'_> {
     fn wrong(&mut self, line: usize, key: &str, expected: &str, found: &Value) {
         let is_secret =
             file_blocks::flag_of(key).and_then(table::find).is_some_and(|flag| flag.form == Form::Secret);
-        let found = if is_secret { "a value that is not shown".to_owned() } else { described(found) };
+        let found = if is_secret { "a redacted value".to_owned() } else { described(found) };
         let text = format!("{}:{line}: {key}: expected {expected}, found {found}", self.path);
         self.contents.problems.push(Problem::setting(text));
     }
@@ -180,7 +180,7 @@ fn text_of(form: Form, value: &Value) -> Result<Option<String>, String> {
     }
     let texts = items.iter().map(|item| match item {
         Value::Scalar(scalar) => Ok(scalar.text.as_str()),
-        _ => Err("a list of texts".to_owned()),
+        _ => Err("a list of strings".to_owned()),
     });
     let texts = texts.collect::<Result<Vec<&str>, String>>()?;
     Ok((!texts.is_empty()).then(|| texts.join(",")))
@@ -207,6 +207,6 @@ fn described(value: &Value) -> String {
             format!("{shown:?}")
         }
         Value::List(_) => "a list".to_owned(),
-        Value::Block(_) => "keys with values".to_owned(),
+        Value::Block(_) => "a mapping".to_owned(),
     }
 }

@@ -1,4 +1,4 @@
-//! The keys of a configuration file that are not the names of flags: those in blocks, and flags that have none.
+//! Configuration file keys that differ from flag names: nested keys, and flags that have no key.
 
 /// Blocks, those within others by their way.
 pub(super) const BLOCKS: [&str; 7] = [

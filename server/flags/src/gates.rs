@@ -1,4 +1,4 @@
-//! `--feature-gates`: what can be switched on and off by a name of its own, and what becomes of each here.
+//! The gates of `--feature-gates` and their status in detcd.
 
 use super::go_syntax;
 use super::table::Kind;
@@ -26,60 +26,63 @@ pub struct GateState {
 pub(super) const SET_MEMBER_LOCAL_ADDR: &str = "SetMemberLocalAddr";
 const ALL_ALPHA: &str = "AllAlpha";
 const ALL_BETA: &str = "AllBeta";
-const LEASES: &str = "remaining times of leases are always recorded, and survive a restart";
+const LEASES: &str = "remaining lease TTLs are always checkpointed and survive a restart";
 
 /// All of them, by name.
 pub(crate) const GATES: [Gate; 11] = [
-    works(ALL_ALPHA, "ALPHA", "Switch all gates that are alpha, but for those that are named"),
-    works(ALL_BETA, "BETA", "Switch all gates that are beta, but for those that are named"),
+    works(ALL_ALPHA, "ALPHA", "Set every alpha gate that is not set explicitly"),
+    works(ALL_BETA, "BETA", "Set every beta gate that is not set explicitly"),
     means_nothing(
         "CompactHashCheck",
         "ALPHA",
         false,
-        "Compare members' hashes after compactions",
-        "members compare the hashes of their states at every 64th entry",
+        "Compare hashes between members after a compaction",
+        "members compare state hashes at every 64th log entry",
     ),
     means_nothing(
         "FastLeaseKeepAlive",
         "BETA",
         true,
-        "Renew leases without waiting for what is being applied",
-        "the leader renews a lease without writing anything, and waits for nothing else",
+        "Renew leases without waiting for pending entries to be applied",
+        "a renewal always waits for a quorum to confirm the leader, and writes a log entry only to clear \
+         a checkpointed TTL",
     ),
     means_nothing(
         "InitialCorruptCheck",
         "ALPHA",
         false,
-        "Look for damage before serving",
-        "every start verifies the checksums of all that it reads, and members compare their states as they go on",
+        "Check for corruption before serving clients",
+        "startup always verifies the checksums of the data it reads, and members compare state hashes \
+         continuously",
     ),
-    means_nothing("LeaseCheckpoint", "ALPHA", false, "Record the remaining times of leases", LEASES),
-    means_nothing("LeaseCheckpointPersist", "ALPHA", false, "Keep those records over a restart", LEASES),
+    means_nothing("LeaseCheckpoint", "ALPHA", false, "Checkpoint remaining lease TTLs", LEASES),
+    means_nothing("LeaseCheckpointPersist", "ALPHA", false, "Keep lease checkpoints across restarts", LEASES),
     means_nothing(
         "PriorityRequest",
         "ALPHA",
         false,
-        "Take requests to revoke leases where others are refused",
-        "leases that run out end under any load, and any request is taken until 100,000 wait",
+        "Accept lease revocations while other requests are rejected for overload",
+        "leases expire under any load, and all requests are accepted until 100,000 are pending",
     ),
     works(
         SET_MEMBER_LOCAL_ADDR,
         "ALPHA",
-        "Call members from the first address of --initial-advertise-peer-urls that is not this machine's alone",
+        "Connect to peers from the first IP address in --initial-advertise-peer-urls that is not loopback \
+         or unspecified",
     ),
     means_nothing(
         "StopGRPCServiceOnDefrag",
         "ALPHA",
         false,
-        "Serve nobody while defragmenting",
-        "nothing is ever defragmented",
+        "Stop serving clients during defragmentation",
+        "detcd never defragments",
     ),
     means_nothing(
         "TxnModeWriteWithSharedBuffer",
         "BETA",
         true,
-        "Share a buffer between writing transactions and reads",
-        "reads of a transaction see the state itself",
+        "Share the read buffer with write transactions",
+        "transactions read the in-memory state directly",
     ),
 ];
 
@@ -106,7 +109,7 @@ pub(super) fn parse(text: &str) -> Result<BTreeMap<&'static str, bool>, String> 
         };
         let (name, value) = (name.trim(), value.trim());
         let Some(on) = go_syntax::boolean(value) else {
-            return Err(format!("invalid value of {name}={value}, true or false was expected"));
+            return Err(format!("invalid value of {name}={value}, expected true or false"));
         };
         let Some(found) = GATES.iter().find(|gate| gate.name == name) else {
             return Err(format!("unrecognized feature gate: {name}"));

@@ -1,4 +1,5 @@
-//! Numbers and booleans as Go reads them: `0x10`, `1_000` and `T` stand in operators' manifests because Go took them.
+//! Parses integers and booleans with Go's syntax. Existing manifests contain values such as `0x10`, `1_000` and
+//! `T`.
 
 /// A whole number: decimal, or with `0x`, `0o`, `0` or `0b` before it, and underscores between digits.
 pub(super) fn number(text: &str) -> Option<i128> {

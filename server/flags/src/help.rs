@@ -1,4 +1,4 @@
-//! `--help`: one table of all flags, in etcd's groups.
+//! Renders `--help`: one table of all flags, in etcd's groups.
 
 use super::gates::GATES;
 use super::table::{Flag, Form, GROUPS, Kind};
@@ -11,21 +11,21 @@ const DEFAULT_WIDTH: usize = 24;
 
 const HEAD: &str = "\
 Usage: detcd [flags]
-       detcd restore FILE [flags]    a new member from a snapshot file: detcd restore --help
-       detcd migrate --from --to     a restored cluster follows the one in use: detcd migrate --help
+       detcd restore FILE [flags]    create a member from a snapshot file: detcd restore --help
+       detcd migrate --from --to     replicate a live cluster to a restored one: detcd migrate --help
        detcd verify --from --to      compare two clusters: detcd verify --help
-       detcd ctl COMMAND             ask a cluster, as etcdctl does: detcd ctl help
-       detcd util COMMAND            look into snapshot files, as etcdutl does: detcd util help
-       detcd gateway start           pass connections on to a cluster: detcd gateway --help
-       detcd grpc-proxy start        answer clients in a cluster's place: detcd grpc-proxy --help
+       detcd ctl COMMAND             send requests to a cluster, like etcdctl: detcd ctl help
+       detcd util COMMAND            inspect snapshot files, like etcdutl: detcd util help
+       detcd gateway start           run a TCP proxy for a cluster: detcd gateway --help
+       detcd grpc-proxy start        run a gRPC proxy for a cluster: detcd grpc-proxy --help
 
-A consensus store that every etcd v3 client can use, started as etcd is: -x v, --x v, -x=v and --x=v are one.
-Every flag --x-y can be set by the variable ETCD_X_Y too, though not by both at once. With --config-file the file
-alone counts. The --experimental-... flags of etcd 3.6 are taken as what they were renamed to.
+A distributed key-value store compatible with etcd v3. The forms -x v, --x v, -x=v and --x=v are equivalent.
+A flag --x-y can also be set with the environment variable ETCD_X_Y; setting both is an error. With --config-file,
+other flags and variables are ignored. The --experimental-... flags of etcd 3.6 are aliases for their current names.
 
   (no mark)  works as in etcd
-  -          accepted, and means nothing here: the text says why
-  !          not available in this release: its default is accepted, any other value is refused
+  -          accepted but ignored, for the reason given
+  !          unsupported: any value other than the default is rejected
 ";
 
 /// All of it.
@@ -37,7 +37,7 @@ pub(super) fn text() -> String {
             put_row(&mut out, flag.kind, &named(flag), flag.default, flag.meaning);
         }
     }
-    out.push_str("\nGates of --feature-gates:\n");
+    out.push_str("\nFeature gates (--feature-gates):\n");
     for gate in &GATES {
         put_row(&mut out, gate.kind, gate.name, if gate.default { "true" } else { "false" }, gate.meaning);
     }
@@ -52,7 +52,7 @@ fn named(flag: &Flag) -> String {
         Form::Duration => " duration",
         Form::Urls => " urls",
         Form::List => " list",
-        Form::Text | Form::Secret | Form::Choice(_) => " text",
+        Form::Text | Form::Secret | Form::Choice(_) => " string",
     };
     format!("--{}{form}", flag.name)
 }
@@ -60,8 +60,8 @@ fn named(flag: &Flag) -> String {
 fn put_row(out: &mut String, kind: Kind, name: &str, default: &str, meaning: &str) {
     let (mark, meaning) = match kind {
         Kind::Works => (' ', meaning.to_owned()),
-        Kind::MeansNothing(why) => ('-', format!("{meaning}. Nothing here: {why}")),
-        Kind::NotBuilt(what) => ('!', format!("{meaning}. Not available: {what}")),
+        Kind::MeansNothing(why) => ('-', format!("{meaning}. Ignored: {why}")),
+        Kind::NotBuilt(what) => ('!', format!("{meaning}. Unsupported: {what}")),
     };
     let mut lines = wrapped(&meaning, WIDTH - FLAG_WIDTH - DEFAULT_WIDTH).into_iter();
     let first = format!("{mark} {name}");

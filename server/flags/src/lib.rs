@@ -1,8 +1,8 @@
-//! How the process is called: the command line, `ETCD_*` variables and the configuration file, as etcd reads them.
+//! Parses the command line, `ETCD_*` variables and the configuration file with etcd's rules.
 //!
-//! A command line that cannot be read ends the process with 2, whatever else is wrong with 1, both as etcd; all that is
-//! wrong is said, not only the first thing. A configuration file stands alone: other flags and variables are ignored.
-//! Nothing here reads the clock, the disk or the environment: those are handed in.
+//! As in etcd, a command line syntax error exits with status 2 and any other error with 1. All errors are reported,
+//! not only the first. With a configuration file, other flags and variables are ignored. This crate does not read
+//! the clock, the disk or the environment: the caller passes them in.
 
 #![allow(missing_docs, reason = "an internal crate: `pub` only reaches the other crates of the server")]
 

@@ -1,4 +1,4 @@
-//! What is logged, how and where.
+//! Parses the logging flags: level, format, outputs and rotation.
 
 use super::go_syntax;
 use super::reading::Reading;

@@ -45,42 +45,42 @@ impl fmt::Display for Notice {
         if let Notice::OnlyTheFile { path, ignored } = self
             && ignored.is_empty()
         {
-            return write!(f, "all settings are those of {path}");
+            return write!(f, "all settings are read from {path}");
         }
         f.write_str("warning: ")?;
         match self {
             Notice::OnlyTheFile { path, ignored } => {
-                write!(f, "only {path} counts: {} ignored", ignored.join(", "))
+                write!(f, "{path} takes precedence; ignoring {}", ignored.join(", "))
             }
             Notice::PassedOver(PassedOver::Unknown { place, key, meant: Some(meant) }) => {
-                write!(f, "{place}: {key} is no key and is ignored (did you mean {meant}?)")
+                write!(f, "{place}: unknown key {key} is ignored (did you mean {meant}?)")
             }
             Notice::PassedOver(PassedOver::Unknown { place, key, meant: None }) => {
-                write!(f, "{place}: {key} is no key and is ignored")
+                write!(f, "{place}: unknown key {key} is ignored")
             }
             Notice::PassedOver(PassedOver::More(count)) => write!(f, "{count} more unknown keys are ignored"),
             Notice::PassedOver(PassedOver::Repeated { place, key }) => {
-                write!(f, "{place}: {key} comes again later, and this value is ignored")
+                write!(f, "{place}: duplicate key {key}; only its last value is used")
             }
             Notice::PassedOver(PassedOver::Documents { path }) => {
-                write!(f, "{path}: what follows the first document is ignored")
+                write!(f, "{path}: YAML documents after the first are ignored")
             }
-            Notice::UnknownVariable(name) => write!(f, "{name} is no flag's variable"),
+            Notice::UnknownVariable(name) => write!(f, "unrecognized environment variable {name}"),
             Notice::NoLongerSupported(name) => write!(f, "--{name} is no longer supported and is ignored"),
             Notice::Deprecated(text) => f.write_str(text),
-            Notice::MeansNothing { name, why } => write!(f, "{name} means nothing here: {why}"),
+            Notice::MeansNothing { name, why } => write!(f, "{name} is ignored: {why}"),
             Notice::UnusedCertificate(side) => {
-                write!(f, "certificate and key of the {side} side are not used: no URL of it is https")
+                write!(f, "the {side} certificate and key are unused: no {side} listen URL uses TLS")
             }
             Notice::ProgressIntervalRaised => {
                 f.write_str("--watch-progress-notify-interval is raised to its minimum of 100ms")
             }
             Notice::NoLocalAddress => f.write_str(
-                "no URL of --initial-advertise-peer-urls has an address that members could be called from: the \
-                 system chooses one (SetMemberLocalAddr)",
+                "SetMemberLocalAddr: --initial-advertise-peer-urls has no usable IP address; the system \
+                 chooses the source address for peer connections",
             ),
             Notice::LargeQuota(bytes) => {
-                write!(f, "a quota of {bytes} bytes is more than the 8 GiB that etcd suggests")
+                write!(f, "the quota of {bytes} bytes exceeds etcd's suggested maximum of 8 GiB")
             }
         }
     }

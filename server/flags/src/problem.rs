@@ -1,4 +1,4 @@
-//! Why the process cannot start: everything that is wrong with how it was called, not only the first thing.
+//! Configuration errors that prevent a start. All of them are collected, not only the first.
 
 use super::notice::Notice;
 use std::fmt;

@@ -1,4 +1,4 @@
-//! Values on their way to settings, with all that is wrong with them.
+//! Converts raw values to settings and collects the errors.
 
 use super::problem::Problem;
 use super::table::{self, Form};

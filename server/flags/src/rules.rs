@@ -1,4 +1,4 @@
-//! What etcd refuses only once everything is read: values that it can read and that do not go together, in its words.
+//! Validates combinations of flags after parsing, with etcd's error messages.
 
 use super::duration;
 use super::gates;

@@ -1,4 +1,4 @@
-//! What the flags say together: how a member is to run, each value read as etcd reads it.
+//! Builds a member's settings from the flag values, interpreting each as etcd does.
 
 use super::auth_settings::AuthSettings;
 use super::discovery_settings::FirstMembers;

@@ -1,5 +1,5 @@
-//! Settings as operators may see them: `--print-config` has every one, its value as it takes effect, and where it comes
-//! from; `/debug/vars` has the command line. Neither has a secret.
+//! Displays the settings with secrets redacted. `--print-config` lists each effective value and its source, and
+//! `/debug/vars` shows the command line.
 
 use super::command_line::after_dashes;
 use super::settings::data_dir;

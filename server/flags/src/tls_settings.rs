@@ -1,4 +1,4 @@
-//! TLS of the two sides, clients and other members, and who may ask what over HTTP: the flags about both, read.
+//! Parses the flags for client TLS, peer TLS and HTTP access control.
 
 use super::reading::Reading;
 use detcd_member::url::Url;

@@ -1,4 +1,4 @@
-//! Where spans of calls go, and of how many.
+//! Parses the distributed tracing flags: collector address, names and sampling rate.
 
 use super::reading::Reading;
 use detcd_member::url::Url;

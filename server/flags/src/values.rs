@@ -1,4 +1,4 @@
-//! The settings that were given, each as text in the form of its flag, with the place where it was given.
+//! The raw value of each setting that was given, in its flag's syntax, with its source.
 
 use super::aliases::{self, Meant};
 use super::gates::{self, GateState};
@@ -59,7 +59,7 @@ impl Form {
     /// In words.
     pub(super) fn expected(self) -> String {
         match self {
-            Form::Text | Form::Secret => "a text".to_owned(),
+            Form::Text | Form::Secret => "a string".to_owned(),
             Form::Boolean => "true or false".to_owned(),
             Form::Number { of, min: 0, max } if max >= i128::from(u64::MAX) => {
                 format!("a number of {of}, 0 or more")
@@ -70,8 +70,8 @@ impl Form {
             }
             Form::Number { of, min, max } => format!("a number of {of} from {min} to {max}"),
             Form::Duration => "a duration such as 300ms, 5m or 1h30m, not negative".to_owned(),
-            Form::Urls => "URLs, comma-separated".to_owned(),
-            Form::List => "texts, comma-separated".to_owned(),
+            Form::Urls => "a comma-separated list of URLs".to_owned(),
+            Form::List => "a comma-separated list".to_owned(),
             Form::Choice(choices) => format!("one of {}", choices.join(", ")),
         }
     }

@@ -1,7 +1,7 @@
-//! A configuration file as keys, values and lines. YAML, and with it JSON, which is a part of it.
+//! Parses a YAML or JSON configuration file into keys, values and line numbers.
 //!
-//! The file is an operator's, but it is read before anything else can say no: how deep it nests, how many parts it has
-//! and how often one of them is repeated are bounded, and so is what reading it costs.
+//! The file comes from the operator, but it is parsed before any validation. Nesting depth, element count and alias
+//! size are therefore limited, which bounds the cost of parsing.
 
 use granit_parser::{Event, Parser, ScalarStyle, ScanError};
 use std::collections::BTreeMap;
@@ -100,10 +100,7 @@ pub(super) fn read(text: &str) -> Result<Document, Unreadable> {
                 Value::Null => {}
                 Value::Block(found) => entries = found,
                 Value::Scalar(_) | Value::List(_) => {
-                    return Err(Unreadable {
-                        line,
-                        why: "expected keys with values (key: value)".to_owned(),
-                    });
+                    return Err(Unreadable { line, why: "expected a mapping (key: value)".to_owned() });
                 }
             },
         }
@@ -148,7 +145,7 @@ impl<'a> Reader<'a> {
                 Some(Value::Scalar(scalar)) if scalar.text.len() <= 1024 => Ok(Value::Scalar(scalar.clone())),
                 _ => Err(Unreadable {
                     line,
-                    why: "only a short text or number can be repeated (*)".to_owned(),
+                    why: "an alias (*) must refer to a scalar of at most 1024 bytes".to_owned(),
                 }),
             },
             Event::SequenceStart(..) => {
@@ -171,7 +168,7 @@ impl<'a> Reader<'a> {
                         Value::Scalar(key) => key.text,
                         Value::Null => String::new(),
                         Value::List(_) | Value::Block(_) => {
-                            return Err(Unreadable { line, why: "a key must be a text".to_owned() });
+                            return Err(Unreadable { line, why: "a key must be a string".to_owned() });
                         }
                     };
                     let (event, value_line) = self.next()?;
@@ -179,7 +176,7 @@ impl<'a> Reader<'a> {
                     entries.push(Entry { key, line, value });
                 }
             }
-            Event::StreamEnd => Err(Unreadable { line, why: "it ends too early".to_owned() }),
+            Event::StreamEnd => Err(Unreadable { line, why: "unexpected end of file".to_owned() }),
             _ => Ok(Value::Null),
         }
     }

@@ -1,166 +1,154 @@
-//! A member of its own: where it listens, what it stores, what a request may cost.
+//! Flags for a single member: listeners, storage and request limits.
 
 use super::{Flag, Form, means_nothing, number, works};
 
-const NO_BBOLT: &str =
-    "there is no bbolt database file: the state is in memory, with a log and snapshots on disk";
-const SEGMENTS: &str =
-    "kept is what a restart and members that catch up need: two snapshots and the log since";
-const PEER_STREAMS: &str = "streams between members have deadlines of their own";
-const PINGS: &str = "a client may ping as often as it likes: answers cost next to nothing";
+const NO_BBOLT: &str = "detcd does not use bbolt; the state is in memory, with a WAL and snapshots on disk";
+const SEGMENTS: &str = "detcd retains two snapshots and the WAL after them";
+const PEER_STREAMS: &str = "peer streams have their own timeouts";
+const PINGS: &str = "client pings are cheap and are not rate-limited";
 
 pub(super) const FLAGS: &[Flag] = &[
     works("name", Form::Text, "default", "Human-readable name of this member"),
-    works("data-dir", Form::Text, "", "Path to the data directory; empty is <name>.etcd"),
+    works("data-dir", Form::Text, "", "Data directory; defaults to <name>.etcd"),
     works(
         "wal-dir",
         Form::Text,
         "",
-        "Path to a directory for the log alone, on another disk for example; counts at the first start",
+        "Separate directory for the WAL, for example on another disk; set it on the first start",
     ),
-    works(
-        "snapshot-count",
-        number("commands"),
-        "10000",
-        "Commands between two snapshots of the state, at least",
-    ),
-    works("heartbeat-interval", number("milliseconds"), "100", "Milliseconds between heartbeats"),
+    works("snapshot-count", number("commands"), "10000", "Minimum number of commands between snapshots"),
+    works("heartbeat-interval", number("milliseconds"), "100", "Raft heartbeat interval in milliseconds"),
     works(
         "election-timeout",
         number("milliseconds"),
         "1000",
-        "Milliseconds without a heartbeat before an election; five heartbeats at least",
+        "Milliseconds without a heartbeat before an election starts; at least five heartbeat intervals",
     ),
     means_nothing(
         "initial-election-tick-advance",
         Form::Boolean,
         "true",
-        "Wait less for the first election after a start",
+        "Shorten the first election timeout after a start",
         "a member waits for an election timeout after every start",
     ),
     works(
         "listen-peer-urls",
         Form::Urls,
         "http://localhost:2380",
-        "URLs to listen on for the other members: addresses, or localhost",
+        "URLs to listen on for peers; each host must be an IP address or localhost",
     ),
     works(
         "listen-client-urls",
         Form::Urls,
         "http://localhost:2379",
-        "URLs to listen on for clients: addresses, or localhost",
+        "URLs to listen on for clients; each host must be an IP address or localhost",
     ),
     works(
         "listen-client-http-urls",
         Form::Urls,
         "",
-        "URLs to listen on for HTTP alone, which --listen-client-urls then does without",
+        "URLs to listen on for HTTP only; --listen-client-urls then serves only gRPC",
     ),
-    means_nothing("max-snapshots", number("files"), "5", "Snapshot files to keep", SEGMENTS),
-    means_nothing("max-wals", number("files"), "5", "Files of the log to keep", SEGMENTS),
-    means_nothing(
-        "memory-mlock",
-        Form::Boolean,
-        "false",
-        "Lock the pages of the database in memory",
-        NO_BBOLT,
-    ),
+    means_nothing("max-snapshots", number("files"), "5", "Number of snapshot files to retain", SEGMENTS),
+    means_nothing("max-wals", number("files"), "5", "Number of WAL files to retain", SEGMENTS),
+    means_nothing("memory-mlock", Form::Boolean, "false", "Lock database pages in memory", NO_BBOLT),
     works(
         "quota-backend-bytes",
         Form::Number { of: "bytes", min: i64::MIN as i128, max: i64::MAX as i128 },
         "0",
-        "Size of the state above which writes are refused, in bytes; 0 is 2 GiB, negative is no quota",
+        "Space quota in bytes, above which writes are rejected; 0 means 2 GiB, and a negative value \
+         disables the quota",
     ),
     means_nothing(
         "backend-bbolt-freelist-type",
         Form::Text,
         "map",
-        "How bbolt lists its free pages: array or map",
+        "bbolt freelist type: array or map",
         NO_BBOLT,
     ),
     means_nothing(
         "backend-batch-interval",
         Form::Duration,
         "0s",
-        "Longest time between two commits of the database; 0s is 100ms",
+        "Maximum time between database commits; 0s means 100ms",
         NO_BBOLT,
     ),
     means_nothing(
         "backend-batch-limit",
         Form::Number { of: "operations", min: i64::MIN as i128, max: i64::MAX as i128 },
         "0",
-        "Most operations between two commits of the database; 0 is 10000",
+        "Maximum operations per database commit; 0 means 10000",
         NO_BBOLT,
     ),
     works(
         "max-txn-ops",
         Form::Number { of: "operations", min: 1, max: u32::MAX as i128 },
         "128",
-        "Most operations in a transaction",
+        "Maximum operations per transaction",
     ),
     works(
         "max-request-bytes",
         Form::Number { of: "bytes", min: 1, max: u32::MAX as i128 },
         "1572864",
-        "Largest request of a client, in bytes",
+        "Maximum size of a client request in bytes",
     ),
     works(
         "max-concurrent-streams",
         Form::Number { of: "streams", min: 0, max: u32::MAX as i128 },
         "4294967295",
-        "Most calls that a connection of a client may have open at a time; 0 is no bound",
+        "Maximum concurrent streams per client connection; 0 means unlimited",
     ),
     means_nothing(
         "grpc-keepalive-min-time",
         Form::Duration,
         "5s",
-        "Least time between two pings of a client",
+        "Minimum interval between client pings",
         PINGS,
     ),
     works(
         "grpc-keepalive-interval",
         Form::Duration,
         "2h",
-        "How often a client is pinged, a second at least; 0s is never",
+        "Interval between pings to each client, at least 1s; 0s disables pings",
     ),
     works(
         "grpc-keepalive-timeout",
         Form::Duration,
         "20s",
-        "Time for the answer to a ping before the connection ends; 0s is to send none",
+        "Close a connection whose ping is not acknowledged within this time; 0s disables pings",
     ),
     works(
         "socket-reuse-port",
         Form::Boolean,
         "false",
-        "Set SO_REUSEPORT on listening sockets: another process may have the port too",
+        "Set SO_REUSEPORT on listening sockets, so that other processes can bind the same port",
     ),
     means_nothing(
         "socket-reuse-address",
         Form::Boolean,
         "false",
-        "Set SO_REUSEADDR on listening sockets: a port can be had again at once",
-        "it is always set",
+        "Set SO_REUSEADDR on listening sockets, so that a port can be rebound immediately",
+        "SO_REUSEADDR is always set",
     ),
     works("enable-grpc-gateway", Form::Boolean, "true", "Serve the JSON gateway on the client port"),
     means_nothing(
         "raft-read-timeout",
         Form::Duration,
         "5s",
-        "Longest silence while reading from a member",
+        "Read timeout for peer connections",
         PEER_STREAMS,
     ),
     means_nothing(
         "raft-write-timeout",
         Form::Duration,
         "5s",
-        "Longest wait while writing to a member",
+        "Write timeout for peer connections",
         PEER_STREAMS,
     ),
     works(
         "feature-gates",
         Form::Text,
         "",
-        "What is to be switched on or off, as Name=true,Other=false; the gates are listed below",
+        "Feature gates to enable or disable, as Name=true,Other=false; see the list below",
     ),
 ];

@@ -1,7 +1,7 @@
-//! Every flag there is, as data: its name, the form of its value, its default, what it means, and what becomes of it here.
+//! The table of all flags: name, value syntax, default, help text and status.
 //!
-//! `--help`, the variables, the configuration file and docs/compatibility.md all follow this table. Whoever builds what a
-//! flag asks for changes its kind here: `not_built` becomes `works`.
+//! `--help`, the environment variables, the configuration file and docs/compatibility.md all follow this table.
+//! When you implement a flag, change its `not_built` to `works` here.
 
 mod clustering;
 mod features;

@@ -1,4 +1,4 @@
-//! What a member tells of itself.
+//! Flags for monitoring, logging and tracing.
 
 use super::{Flag, Form, works};
 
@@ -7,57 +7,52 @@ pub(super) const MONITORING: &[Flag] = &[
         "enable-pprof",
         Form::Boolean,
         "false",
-        "Serve profiles of the processor's time at /debug/pprof/profile of the client port",
+        "Serve CPU profiles at /debug/pprof/profile on the client port",
     ),
     works(
         "metrics",
         Form::Choice(&["basic", "extensive"]),
         "basic",
-        "Which metrics there are; extensive has histograms of calls",
+        "Metrics to export: basic, or extensive to add gRPC latency histograms",
     ),
-    works("listen-metrics-urls", Form::Urls, "", "URLs to listen on for health checks and metrics alone"),
+    works("listen-metrics-urls", Form::Urls, "", "Additional URLs that serve only health checks and metrics"),
     works(
         "console",
         Form::Choice(&["off", "loopback", "on"]),
         "loopback",
-        "Which client ports have /console/, a page about the member: none (off), those that only this machine \
-         reaches (loopback), or all (on)",
+        "Client ports that serve the web console at /console/: none (off), those reachable only from this \
+         machine (loopback) or all (on)",
     ),
 ];
 
 pub(super) const LOGGING: &[Flag] = &[
-    works("logger", Form::Text, "zap", "Whose log lines to imitate: zap's"),
+    works("logger", Form::Text, "zap", "Log style; only zap is accepted"),
     works(
         "log-outputs",
         Form::List,
         "default",
-        "Where log lines go: default (stderr), stderr, stdout, paths of files, or systemd/journal alone",
+        "Log destinations: any of stderr, stdout and file paths, or just default (stderr) or systemd/journal",
     ),
     works(
         "log-level",
         Form::Choice(&["debug", "info", "warn", "error", "panic", "fatal"]),
         "info",
-        "The least level that is logged; panic and fatal are logged as error",
+        "Minimum log level: debug, info, warn or error; panic and fatal are treated as error",
     ),
-    works("log-format", Form::Text, "json", "How lines are written: json, or console with tabs in between"),
-    works(
-        "enable-log-rotation",
-        Form::Boolean,
-        "false",
-        "Set the file of --log-outputs aside when it has grown large",
-    ),
+    works("log-format", Form::Text, "json", "Log format: json, or console (tab-separated)"),
+    works("enable-log-rotation", Form::Boolean, "false", "Rotate the file in --log-outputs by size"),
     works(
         "log-rotation-config-json",
         Form::Text,
         "{\"maxsize\": 100, \"maxage\": 0, \"maxbackups\": 0, \"localtime\": false, \"compress\": false}",
-        "When: maxsize (MiB); what is kept of it: maxage (days), maxbackups (files), 0 is any; \
-         localtime (in names of files); compress (gzip)",
+        "Log rotation settings: maxsize (MiB per file), maxage (days) and maxbackups (files) to retain, \
+         where 0 means unlimited, localtime (in file names) and compress (gzip)",
     ),
     works(
         "warning-unary-request-duration",
         Form::Duration,
         "300ms",
-        "A call that took longer is logged, one a second at most",
+        "Log unary requests that take longer than this; at most one line per second",
     ),
 ];
 
@@ -66,20 +61,20 @@ pub(super) const TRACING: &[Flag] = &[
         "enable-distributed-tracing",
         Form::Boolean,
         "false",
-        "Send spans of calls to a collector of OpenTelemetry",
+        "Export request spans to an OpenTelemetry collector",
     ),
+    works("distributed-tracing-address", Form::Text, "localhost:4317", "Collector address (OTLP over gRPC)"),
     works(
-        "distributed-tracing-address",
+        "distributed-tracing-service-name",
         Form::Text,
-        "localhost:4317",
-        "The collector's address, for OTLP over gRPC",
+        "etcd",
+        "Service name in spans; identifies the cluster",
     ),
-    works("distributed-tracing-service-name", Form::Text, "etcd", "What the cluster is called in spans"),
-    works("distributed-tracing-instance-id", Form::Text, "", "What this member is called in spans"),
+    works("distributed-tracing-instance-id", Form::Text, "", "Instance ID in spans; identifies this member"),
     works(
         "distributed-tracing-sampling-rate",
         Form::Number { of: "spans per million", min: i64::MIN as i128, max: i64::MAX as i128 },
         "0",
-        "Of a million calls that their clients do not trace, how many are",
+        "Requests sampled per million, among those that the client does not trace",
     ),
 ];

@@ -134,7 +134,7 @@ fn everything_that_is_wrong_is_said() {
         "binding (http://a:1)",
         "\"http://a:1,b\"",
         "unknown log format: xml",
-        "--discovery: discovery of version 2",
+        "--discovery: v2 discovery",
         "--nme (did you mean --name?)",
         "ETCD_SNAPSHOT_COUNT",
     ] {

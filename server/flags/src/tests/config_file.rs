@@ -80,13 +80,13 @@ fn values_of_another_type_are_refused_with_their_place() {
             "heartbeat-interval: '100'",
             "f.yml:1: heartbeat-interval: expected a number of milliseconds, 0 or more, without quotes, found \"100\"",
         ),
-        ("name: [a]", "f.yml:1: name: expected a text, found a list"),
-        ("name: {a: b}", "f.yml:1: name: expected a text, found keys with values"),
+        ("name: [a]", "f.yml:1: name: expected a string, found a list"),
+        ("name: {a: b}", "f.yml:1: name: expected a string, found a mapping"),
         (
             "log-outputs: stderr",
             "f.yml:1: log-outputs: expected a list, such as [one, two], found \"stderr\"",
         ),
-        ("log-outputs: [[a]]", "f.yml:1: log-outputs: expected a list of texts, found a list"),
+        ("log-outputs: [[a]]", "f.yml:1: log-outputs: expected a list of strings, found a list"),
         ("pre-vote: 'yes'", "f.yml:1: pre-vote: expected true or false, found \"yes\""),
         (
             "watch-progress-notify-interval: 10m",
@@ -94,7 +94,7 @@ fn values_of_another_type_are_refused_with_their_place() {
         ),
         (
             "\n\npeer-transport-security: 3",
-            "f.yml:3: peer-transport-security: expected keys with values, found \"3\"",
+            "f.yml:3: peer-transport-security: expected a mapping, found \"3\"",
         ),
         (
             "peer-transport-security:\n  auto-tls: 1",
@@ -113,7 +113,7 @@ fn values_of_another_type_are_refused_with_their_place() {
             "client-transport-security:\n  allowed-cn: [x]",
             "f.yml:2: client-transport-security.allowed-cn is not",
         ),
-        ("discovery-config: {client: {auth: {password: [hush]}}}", "found a value that is not shown"),
+        ("discovery-config: {client: {auth: {password: [hush]}}}", "found a redacted value"),
         ("feature-gates: Foo=true", "f.yml:1: feature-gates: unrecognized feature gate: Foo"),
         ("experimental-max-learners: 1\nmax-learners: 2", "to different values: use --max-learners alone"),
     ] {
@@ -202,12 +202,12 @@ fn a_file_stands_alone() {
 fn files_that_cannot_be_read_say_where() {
     for (text, expected) in [
         ("name: m\na: b: c\n", "f.yml:2: "),
-        ("- a\n", "f.yml:1: expected keys with values"),
-        ("just a text", "f.yml:1: expected keys with values"),
+        ("- a\n", "f.yml:1: expected a mapping"),
+        ("just a text", "f.yml:1: expected a mapping"),
         ("name: *a\n", "f.yml:1: "),
         ("name: \"a\n", "f.yml:1: "),
-        ("? [a]\n: b\n", "f.yml:1: a key must be a text"),
-        ("a: &a [1]\nname: *a\n", "f.yml:2: only a short text or number can be repeated"),
+        ("? [a]\n: b\n", "f.yml:1: a key must be a string"),
+        ("a: &a [1]\nname: *a\n", "f.yml:2: an alias (*) must refer to a scalar of at most 1024 bytes"),
     ] {
         let refusal = refusal(text);
         assert!(refusal.starts_with(expected), "{text:?}: {refusal}");
@@ -232,7 +232,7 @@ fn files_that_mean_harm_are_refused() {
     let many: String = (0..20_000).map(|number| format!("k{number}: 1\n")).collect();
     assert!(refusal(&many).contains("more than 10000 keys and values"));
     let repeated = format!("a: &a {}\nb: [{}]\n", "x".repeat(10_000), "*a, ".repeat(5000));
-    assert!(refusal(&repeated).contains("only a short text"));
+    assert!(refusal(&repeated).contains("must refer to a scalar"));
 }
 
 #[test]

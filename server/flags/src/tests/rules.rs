@@ -109,8 +109,8 @@ fn a_member_that_joins_must_be_listed_and_is_reached_where_the_cluster_says() {
 #[test]
 fn what_is_not_there_is_refused_but_for_its_default() {
     for (argument, text) in [
-        ("--auth-token=other", "--auth-token: invalid auth options: unknown kind of token \"other\""),
-        ("--discovery=x", "which etcd 3.7 has no more is not available in this release"),
+        ("--auth-token=other", "--auth-token: invalid auth options: unknown token type \"other\""),
+        ("--discovery=x", "v2 discovery (removed in etcd 3.7) is not available in this release"),
     ] {
         refused(&[argument], 1, text);
     }
@@ -273,7 +273,7 @@ fn what_is_told_of_a_discovery_service_must_be_whole() {
         (&["--discovery-endpoints=a", "--discovery-token=x"], "expected a port: http://host:port"),
         (
             &["--discovery-endpoints=a:1", "--discovery-token=x", "--discovery-user=me"],
-            "--discovery-user and --discovery-password: a user needs a password",
+            "--discovery-user and --discovery-password: set both a user and a password",
         ),
         (
             &["--discovery-endpoints=a:1", "--discovery-token=x", "--discovery-cert=c"],

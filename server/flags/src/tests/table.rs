@@ -65,7 +65,7 @@ fn the_names_are_etcds_and_six_of_ours() {
         ]
     );
     for name in aliases::names() {
-        assert!(aliases::meant(&name).is_some(), "{name} means nothing");
+        assert!(aliases::meant(&name).is_some(), "{name} is unknown");
     }
 }
 
@@ -80,8 +80,8 @@ fn defaults_have_the_form_of_their_flags() {
 fn kind(kind: Kind) -> (&'static str, &'static str) {
     match kind {
         Kind::Works => ("works", ""),
-        Kind::MeansNothing(why) => ("means nothing", why),
-        Kind::NotBuilt(what) => ("not built", what),
+        Kind::MeansNothing(why) => ("ignored", why),
+        Kind::NotBuilt(what) => ("unsupported", what),
     }
 }
 
@@ -94,7 +94,7 @@ fn expected() -> String {
     let mut page = String::new();
     for group in GROUPS {
         page.push_str(&format!(
-            "\n### {}\n\n| flag | default | | |\n| --- | --- | --- | --- |\n",
+            "\n### {}\n\n| Flag | Default | Status | Reason |\n| --- | --- | --- | --- |\n",
             group.title
         ));
         for flag in group.flags {
@@ -102,7 +102,7 @@ fn expected() -> String {
             page.push_str(&format!("| `--{}` | {} | {word} | {why} |\n", flag.name, default(flag)));
         }
     }
-    page.push_str("\n### Gates of --feature-gates\n\n| gate | default | | |\n| --- | --- | --- | --- |\n");
+    page.push_str("\n### Feature gates\n\n| Gate | Default | Status | Reason |\n| --- | --- | --- | --- |\n");
     for gate in &GATES {
         let (word, why) = kind(gate.kind);
         page.push_str(&format!("| `{}` | `{}` | {word} | {why} |\n", gate.name, gate.default));

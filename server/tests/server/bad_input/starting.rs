@@ -106,8 +106,8 @@ fn a_check_says_everything_and_touches_nothing() {
     let (code, said) = check(&["--log-outputs=a.log", "--max-wals=9"]);
     assert_eq!(code, Some(0), "{said}");
     let lines: Vec<&str> = said.lines().collect();
-    assert!(lines[0].starts_with("warning: --max-wals means nothing here: "), "{said}");
     assert_eq!(lines[1..], ["the configuration is valid"]);
+    assert!(lines[0].starts_with("warning: --max-wals is ignored: "), "{said}");
     let (code, said) = check(&["--max-txn-ops=0", "--nme=x", "--cert-file=x"]);
     assert_eq!((code, said.lines().count()), (Some(1), 3), "{said}");
     // What only a start would find out.
