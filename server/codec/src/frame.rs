@@ -1,4 +1,4 @@
-//! How gRPC frames a message: five bytes in front of it say whether it is compressed and how long it is.
+//! gRPC message framing: a five-byte prefix holds the compression flag and the length.
 
 use bytes::{BufMut, Bytes, BytesMut};
 use detcd_member::wire::RangeAnswer;

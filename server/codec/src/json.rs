@@ -1,5 +1,6 @@
-//! Messages as JSON, by their descriptors, as protobuf's mapping says and etcd chooses: names as in the .proto files, what
-//! is zero or empty left out, 64-bit numbers as text. Names in camel case, nulls and unknown fields are taken.
+//! Converts messages to and from JSON by their descriptors, using protobuf's JSON mapping with etcd's options:
+//! field names as in the .proto files, zero and empty values omitted, 64-bit integers as strings. Input may contain
+//! camel-case names, nulls and unknown fields.
 
 use detcd_member::pb;
 use prost_reflect::{

@@ -1,5 +1,5 @@
-//! The body of a request: JSON values, one after the other, each a message. It is read as it comes, within bounds of size
-//! and, for all requests together, of what is held.
+//! Reads a request body as a sequence of JSON values, one per message. The body is parsed incrementally, with a
+//! size limit per message and a limit on the bytes buffered by all requests together.
 
 use crate::frame::Framed;
 use crate::json;
@@ -72,7 +72,7 @@ impl Messages {
 
     /// The first message, framed. No body at all is an empty message, but for a stream, which ends with it.
     pub async fn first(&mut self, is_stream: bool) -> Result<Option<Bytes>, Status> {
-        let late = |_| Status::deadline_exceeded("the request's body did not come in time");
+        let late = |_| Status::deadline_exceeded("timed out reading the request body");
         match timeout(FIRST_MESSAGE_MAX, self.next()).await.map_err(late)?? {
             Some(message) => Ok(Some(message)),
             None if is_stream => Ok(None),
@@ -137,7 +137,9 @@ impl Messages {
         let before = self.held.0.fetch_add(bytes, Ordering::Relaxed);
         if before + bytes > HELD_BYTES_MAX {
             self.held.0.fetch_sub(bytes, Ordering::Relaxed);
-            return Err(Status::resource_exhausted("too much of other requests waits for the rest of them"));
+            return Err(Status::resource_exhausted(
+                "too much data is buffered for incomplete requests; retry later",
+            ));
         }
         Ok(())
     }

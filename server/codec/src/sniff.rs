@@ -1,4 +1,4 @@
-//! What a connection speaks, by its first bytes: they are read to see it, and read again by whoever serves it.
+//! Detects a connection's protocol from its first bytes, then replays those bytes to the protocol handler.
 
 use bytes::{Buf, Bytes, BytesMut};
 use std::io;

@@ -1,4 +1,4 @@
-//! `grpc-timeout`: how long a client waits, as one to eight digits and a unit.
+//! Parses the `grpc-timeout` header: one to eight digits and a unit.
 
 use http::HeaderName;
 use std::time::Duration;
