@@ -1,5 +1,5 @@
-//! A cluster as its clients see it: the first of its members that can be reached, and what each call to it carries. Commands
-//! of `detcd ctl` and `detcd migrate` ask through it.
+//! A cluster client for `detcd ctl` and `detcd migrate`. It connects to the first reachable member and attaches the
+//! metadata that each request needs.
 
 use crate::dial::{self, Pings};
 use crate::tls::Tls;
@@ -44,7 +44,7 @@ pub async fn reach(
         match timeout(each_max, answering(url, tls, pings)).await {
             Ok(Ok(channel)) => return Ok((url.clone(), channel)),
             Ok(Err(reason)) => reasons.push(format!("{url}: {reason}")),
-            Err(_) => reasons.push(format!("{url}: no answer within {each_max:?}")),
+            Err(_) => reasons.push(format!("{url}: no response within {each_max:?}")),
         }
     }
     Err(reasons.join("; "))

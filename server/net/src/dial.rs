@@ -1,4 +1,4 @@
-//! Connections to other members: each peer URL as its scheme says, with TLS as this member's settings for peers say.
+//! Opens connections to peers, using each URL's scheme and this member's peer TLS settings.
 
 use crate::stream::Socket;
 use crate::tls::{Tls, readable, reason};
@@ -60,8 +60,8 @@ impl DialPeers {
         if let Some(address) = from {
             UdpSocket::bind((address, 0)).map_err(|error| {
                 format!(
-                    "--feature-gates: SetMemberLocalAddr: members cannot be called from {address}, which \
-                     --initial-advertise-peer-urls names: {error}"
+                    "--feature-gates: SetMemberLocalAddr: cannot bind to {address} from \
+                     --initial-advertise-peer-urls: {error}"
                 )
             })?;
             info!("LocalAddr" = %address, "setting member local address");
@@ -118,7 +118,7 @@ impl Default for Pings {
 
 /// A connection to the client port of a member of another cluster, with the settings for that one.
 pub(crate) async fn to_client_port(url: &Url, tls: &Arc<Tls>, pings: Pings) -> Result<Channel, String> {
-    let endpoint = endpoint(url).ok_or_else(|| "it cannot be called".to_owned())?;
+    let endpoint = endpoint(url).ok_or_else(|| "invalid URL".to_owned())?;
     let endpoint = endpoint
         .http2_keep_alive_interval(pings.after.max(PING_AFTER))
         .keep_alive_timeout(pings.answer_max)
@@ -140,7 +140,7 @@ pub async fn log_in(channel: Channel, name: &str, password: &str) -> Result<Meta
     let proof = AuthenticateRequest { name: name.to_owned(), password: password.to_owned() };
     let answer = AuthClient::new(channel).authenticate(proof).await?.into_inner();
     MetadataValue::try_from(answer.token)
-        .map_err(|_| Status::unauthenticated("the token that it gave is none"))
+        .map_err(|_| Status::unauthenticated("the server returned an invalid auth token"))
 }
 
 /// A connection whenever a channel wants one.
@@ -191,7 +191,7 @@ pub async fn connect(
         Ok(stream) => Ok(TokioIo::new(Either::Right(stream))),
         Err(error) => {
             // At most as often as connections are tried: once a second.
-            warn!(url = %url, error = reason(&error), "failed to connect: TLS");
+            warn!(url = %url, error = reason(&error), "failed to connect: TLS handshake failed");
             Err(readable(error))
         }
     }
@@ -215,7 +215,7 @@ async fn reach(url: &Url, from: Option<IpAddr>) -> io::Result<Socket> {
 async fn connect_from(from: IpAddr, address: &str) -> io::Result<TcpStream> {
     let mut failure = io::Error::new(
         io::ErrorKind::AddrNotAvailable,
-        format!("{address} has no address that can be called from {from}"),
+        format!("{address} has no address that is reachable from {from}"),
     );
     for meaning in lookup_host(address).await?.filter(|meaning| meaning.is_ipv4() == from.is_ipv4()) {
         let socket = if from.is_ipv4() { TcpSocket::new_v4()? } else { TcpSocket::new_v6()? };
@@ -247,12 +247,12 @@ mod tests {
         assert_eq!(listener.accept().await.unwrap().1.ip().to_string(), "127.0.0.2");
         drop(connection);
         let other = dialer.connect(Url::parse("http://[::1]:1").unwrap(), HTTP2).await.unwrap_err();
-        assert!(other.to_string().contains("no address that can be called from 127.0.0.2"), "{other}");
+        assert!(other.to_string().contains("no address that is reachable from 127.0.0.2"), "{other}");
     }
 
     #[test]
     fn an_address_of_another_machine_is_refused() {
         let refused = DialPeers::new(tls(), Some("203.0.113.1".parse().unwrap())).unwrap_err();
-        assert!(refused.contains("members cannot be called from 203.0.113.1"), "{refused}");
+        assert!(refused.contains("cannot bind to 203.0.113.1"), "{refused}");
     }
 }

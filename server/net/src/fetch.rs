@@ -1,4 +1,4 @@
-//! One question over HTTP/1.1 to a member, on a connection of its own.
+//! Sends one HTTP/1.1 request to a member on a new connection.
 
 use crate::dial::Connection;
 use bytes::Bytes;

@@ -1,4 +1,4 @@
-//! Sockets: all of them are bound before anything else happens, and accepted from until the member stops.
+//! Listening sockets. All are bound before anything else starts, and accept connections until the member stops.
 
 use crate::stream::Socket;
 use detcd_member::clock::{Clock, RealClock};

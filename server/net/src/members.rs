@@ -1,4 +1,4 @@
-//! Who the members of a running cluster are, asked over HTTP/1.1 on a peer URL: `GET /members`, as in etcd.
+//! Fetches a running cluster's membership with `GET /members` on a peer URL, over HTTP/1.1 as in etcd.
 
 use crate::dial::DialPeers;
 use crate::fetch::{HTTP1, fetch};
@@ -25,7 +25,7 @@ pub async fn members_at(
     if body.trim_ascii() == b"[]" {
         return Ok(None);
     }
-    read(&headers, &body).map(Some).ok_or_else(|| "its answer is no list of members".into())
+    read(&headers, &body).map(Some).ok_or_else(|| "the response is not a member list".into())
 }
 
 fn read(headers: &HeaderMap, body: &[u8]) -> Option<InitialCluster> {

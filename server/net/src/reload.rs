@@ -1,7 +1,7 @@
-//! What is made of files, and made again when they change: certificates and keys are renewed while members run.
+//! Reloads values from files when they change, so that certificates and keys can be rotated without a restart.
 //!
-//! Files are looked at, not watched: Kubernetes changes them by a link to another directory. Where the new ones cannot be
-//! used what was made of the old ones stays, and the log says so, once for each change.
+//! Files are polled, not watched, because Kubernetes updates them by swapping a symlink to another directory. If
+//! the new files are invalid, the previous value stays in use and one warning is logged per change.
 
 use std::fmt;
 use std::path::{Path, PathBuf};
@@ -83,7 +83,7 @@ impl<T: Send + Sync + 'static, E: fmt::Display + 'static> FromFiles<T, E> {
             }
             Err(error) => {
                 if has_changed || previous_failure.as_ref() != Some(&error) {
-                    warn!(%error, "cannot use changed {} files: the ones before stay in use", self.kind);
+                    warn!(%error, "cannot use changed {} files; keeping the previous ones", self.kind);
                 }
                 current.failure = Some(error);
             }

@@ -1,4 +1,4 @@
-//! The bytes of a connection: of TCP or of a socket's file, with TLS or without, from the first one on.
+//! A connection's byte stream from its first byte: TCP or a Unix socket, with or without TLS.
 
 use detcd_codec::sniff::Rewound;
 use tokio::net::{TcpStream, UnixStream};

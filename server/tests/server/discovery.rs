@@ -231,7 +231,7 @@ async fn what_finds_no_cluster_is_told_and_writes_nothing() {
         (
             vec![srv("empty")],
             &*server,
-            "for _etcd-server-ssl._tcp.empty.example and _etcd-server._tcp.empty.example: there are none",
+            "for _etcd-server-ssl._tcp.empty.example and _etcd-server._tcp.empty.example: no records found",
         ),
         (vec![srv("strangers")], &server, "cannot find local etcd member \\\"m1\\\" in SRV records"),
         (vec![srv("broken")], &server, "records for _etcd-server-ssl._tcp.broken.example: DNS server"),

@@ -1,5 +1,5 @@
-//! Who the members of a new cluster are, where `--initial-cluster` does not list them. It is asked once, before anything is
-//! written: a member that has a data directory knows them.
+//! Discovers the members of a new cluster when `--initial-cluster` does not list them. Discovery runs once, before
+//! anything is written; a member with a data directory uses its stored membership.
 //!
 //! ```text
 //!   --discovery-srv         dns ────── srv ───────┐
@@ -24,8 +24,8 @@ use srv::SrvError;
 #[derive(Debug, thiserror::Error)]
 pub enum DiscoveryError {
     #[error(
-        "discovery URL should not be set when joining existing initial cluster: give --initial-cluster in place of \
-         --discovery-endpoints, or found a new cluster with --initial-cluster-state=new"
+        "discovery URL should not be set when joining existing initial cluster: use --initial-cluster \
+         instead of --discovery-endpoints, or bootstrap a new cluster with --initial-cluster-state=new"
     )]
     Existing,
     #[error(transparent)]

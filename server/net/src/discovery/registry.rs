@@ -1,12 +1,12 @@
-//! The first members by the keys of another etcd, in which each registers itself and waits for the others: etcd's own
-//! protocol (its package `v3discovery`), key by key.
+//! etcd's `v3discovery` protocol: each initial member registers itself in another etcd cluster and waits for the
+//! others.
 //!
 //! ```text
-//!   /_etcd/registry/TOKEN/_config/size        how many they are: an operator writes it
-//!   /_etcd/registry/TOKEN/members/MEMBER-ID   NAME=PEER-URL[,NAME=PEER-URL]: a member writes it
+//!   /_etcd/registry/TOKEN/_config/size        the cluster size, written by the operator
+//!   /_etcd/registry/TOKEN/members/MEMBER-ID   NAME=PEER-URL[,NAME=PEER-URL], written by each member
 //! ```
 //!
-//! The first so many by the revision at which they registered are the cluster; one that comes later is refused.
+//! The first `size` members, in order of registration revision, form the cluster. Later members are rejected.
 
 use super::service::{Service, ServiceError};
 use bytes::Bytes;
@@ -33,28 +33,28 @@ pub enum RegistryError {
     #[error(transparent)]
     Service(#[from] ServiceError),
     #[error(
-        "discovery: size key not found: write the number of members to /_etcd/registry/TOKEN/_config/size first, TOKEN being \
-         that of --discovery-token"
+        "discovery: size key not found: write the number of members to /_etcd/registry/TOKEN/_config/size \
+         first, where TOKEN is the value of --discovery-token"
     )]
     SizeNotFound,
     #[error(
-        "discovery: size key is bad: /_etcd/registry/TOKEN/_config/size has {found:?}, and a number of members above 0 is \
-         expected"
+        "discovery: size key is bad: /_etcd/registry/TOKEN/_config/size is {found:?}; expected a number \
+         of members above 0"
     )]
     BadSize { found: String },
     #[error(
-        "discovery: cluster is full: {size} others have registered; a member that joins them is added by etcdctl member add, \
-         and a new cluster needs a new --discovery-token"
+        "discovery: cluster is full: {size} other members have registered; join them with etcdctl member \
+         add, or use a new --discovery-token for a new cluster"
     )]
     Full { size: usize },
     #[error(
-        "discovery: invalid peer URL: member {member} has registered {found:?}, and name=http://host:port is expected; delete \
-         that key, or take a new --discovery-token"
+        "discovery: invalid peer URL: member {member} registered {found:?}, expected \
+         name=http://host:port; delete that key or use a new --discovery-token"
     )]
     InvalidUrl { member: String, found: String },
     #[error(
-        "discovery: members {first} and {second} have both {what}: each needs a --name and --initial-advertise-peer-urls of \
-         its own; where both have registered, take a new --discovery-token"
+        "discovery: members {first} and {second} both have {what}: each needs a unique --name and \
+         --initial-advertise-peer-urls; if both have registered, use a new --discovery-token"
     )]
     Twice { first: String, second: String, what: String },
 }
@@ -273,14 +273,14 @@ mod tests {
         ] {
             let error = cluster(&[registered("7", value)]).unwrap_err().to_string();
             assert!(
-                error.starts_with("discovery: invalid peer URL: member 7 has registered"),
+                error.starts_with("discovery: invalid peer URL: member 7 registered"),
                 "{value}: {error}"
             );
         }
         for (second, what) in [("a=http://b:1", "a"), ("b=http://a:1", "http://a:1")] {
             let error =
                 cluster(&[registered("7", "a=http://a:1"), registered("8", second)]).unwrap_err().to_string();
-            assert!(error.starts_with(&format!("discovery: members 7 and 8 have both {what}:")), "{error}");
+            assert!(error.starts_with(&format!("discovery: members 7 and 8 both have {what}:")), "{error}");
         }
     }
 

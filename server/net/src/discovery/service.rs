@@ -1,5 +1,4 @@
-//! Calls to the etcd that serves as discovery service: to any of its endpoints, each within its time, and again while none
-//! can answer.
+//! The client for the discovery service. It tries each endpoint with a timeout and retries while none responds.
 
 use crate::client::reason;
 use crate::dial::{connect, endpoint, log_in};
@@ -38,8 +37,8 @@ pub enum ServiceError {
     #[error("{endpoint}: {reason}")]
     Refused { endpoint: String, reason: String },
     #[error(
-        "discovery: too many retries: {endpoint}: {reason}; see that the discovery service runs and that \
-         --discovery-endpoints leads to it"
+        "discovery: too many retries: {endpoint}: {reason}; check that the discovery service is running \
+         and that --discovery-endpoints is correct"
     )]
     TooManyRetries { endpoint: String, reason: String },
 }
@@ -73,7 +72,7 @@ impl<'a> Service<'a> {
                 let status = match timeout(answer_max, attempt).await {
                     Ok(Ok(answer)) => return Ok(answer),
                     Ok(Err(status)) => status,
-                    Err(_) => Status::deadline_exceeded(format!("no answer within {answer_max:?}")),
+                    Err(_) => Status::deadline_exceeded(format!("no response within {answer_max:?}")),
                 };
                 let (endpoint, reason) = (url.text.clone(), reason(&status));
                 if is_final(status.code()) {

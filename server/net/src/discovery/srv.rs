@@ -1,8 +1,9 @@
-//! The first members by the SRV records of a domain: each record is a member, reached with TLS where the service's name
-//! ends in `-ssl`. Which one this member is says the URL that it advertises.
+//! Discovers the initial members from a domain's SRV records. Each record is one member, which uses TLS if the
+//! service name ends in `-ssl`. This member finds its own record by its advertised URL.
 //!
-//! Members are known by the URLs that the records make, so founders agree that see the same records. Where etcd would found
-//! clusters whose members never agree, or found one without those whose address it cannot find just then, this differs.
+//! Members are identified by the URLs built from the records, so members that see the same records bootstrap the
+//! same cluster. Unlike etcd, this rejects records on which the members would never agree, and keeps members whose
+//! address does not resolve yet.
 
 use crate::dns::{Dns, DnsError, Place};
 use detcd_member::config::{InitialClusterState, ServerConfig};
@@ -19,26 +20,28 @@ pub enum SrvError {
     #[error(transparent)]
     Dns(#[from] DnsError),
     #[error(
-        "error querying DNS SRV records for {with_tls} and {without_tls}: there are none; make one for each member, with \
-         its host and port"
+        "error querying DNS SRV records for {with_tls} and {without_tls}: no records found; create one \
+         for each member, with its host and port"
     )]
     None { with_tls: String, without_tls: String },
-    #[error("the SRV record of {name} for {host}:{port} is none of a member: expected {expected}")]
+    #[error("the SRV record of {name} for {host}:{port} is invalid: expected {expected}")]
     Target { name: String, host: String, port: u16, expected: &'static str },
     #[error(
-        "SRV records name {address} with TLS and without: remove it from _etcd-server-ssl._tcp or from _etcd-server._tcp"
+        "SRV records list {address} both with and without TLS: remove it from _etcd-server-ssl._tcp or \
+         from _etcd-server._tcp"
     )]
     BothSchemes { address: String },
-    #[error("--initial-advertise-peer-urls: cannot find the address of {url}: {reason}")]
+    #[error("--initial-advertise-peer-urls: cannot resolve {url}: {reason}")]
     Advertised { url: String, reason: io::Error },
     #[error(
-        "cannot find local etcd member {name:?} in SRV records: they have {found}, and --initial-advertise-peer-urls is \
-         {advertised}; one of them must be the same, or lead to the same address and port by the same scheme"
+        "cannot find local etcd member {name:?} in SRV records: they list {found}, but \
+         --initial-advertise-peer-urls is {advertised}; one record must match it, or resolve to the same \
+         address and port with the same scheme"
     )]
     NotThere { name: String, found: String, advertised: String },
     #[error(
-        "SRV records have {found} of this member, and --initial-advertise-peer-urls is {advertised}: a member of a cluster \
-         that is found by DNS has one URL, and one record"
+        "SRV records list {found} for this member, and --initial-advertise-peer-urls is {advertised}: DNS \
+         discovery requires one URL and one record per member"
     )]
     SeveralUrls { found: String, advertised: String },
 }
@@ -194,38 +197,33 @@ mod tests {
                 &[][..],
                 &[][..],
                 a,
-                "records for _etcd-server-ssl-x._tcp.a.example and _etcd-server-x._tcp.a.example: there are none",
+                "records for _etcd-server-ssl-x._tcp.a.example and _etcd-server-x._tcp.a.example: no records found",
             ),
             (
                 &[],
                 &[("localhost", 2)],
                 a,
-                "cannot find local etcd member \"m\" in SRV records: they have http://localhost:2",
+                "cannot find local etcd member \"m\" in SRV records: they list http://localhost:2",
             ),
             (
                 &[("localhost", 1)],
                 &[],
                 a,
-                "cannot find local etcd member \"m\" in SRV records: they have https://localhost:1",
+                "cannot find local etcd member \"m\" in SRV records: they list https://localhost:1",
             ),
-            (&[("a", 1), ("b", 1)], &[("a", 1)], a, "SRV records name a:1 with TLS and without"),
-            (
-                &[],
-                &[("a/b", 1)],
-                a,
-                "the SRV record of _etcd-server-x._tcp.a.example for a/b:1 is none of a member",
-            ),
+            (&[("a", 1), ("b", 1)], &[("a", 1)], a, "SRV records list a:1 both with and without TLS"),
+            (&[], &[("a/b", 1)], a, "the SRV record of _etcd-server-x._tcp.a.example for a/b:1 is invalid"),
             (
                 &[],
                 &[("a", 1), ("b", 1), ("c", 1)],
                 "http://a:1,http://b:1",
-                "SRV records have http://a:1, http://b:1 of this member, and",
+                "SRV records list http://a:1, http://b:1 for this member, and",
             ),
             (
                 &[],
                 &[("localhost", 1)],
                 "http://127.0.0.1:1,http://127.0.0.1:2",
-                "SRV records have http://localhost:1 of this member, and",
+                "SRV records list http://localhost:1 for this member, and",
             ),
         ] {
             let error = found(with_tls, without_tls, advertised).await.unwrap_err();

@@ -1,4 +1,4 @@
-//! Cipher suites by the names that Go gives them, as etcd's flag has them.
+//! Looks up cipher suites by their Go names, which `--cipher-suites` uses.
 
 use super::TlsError;
 use rustls::CipherSuite;

@@ -1,4 +1,4 @@
-//! The name that a certificate gives its owner, as Go reads it: the last one.
+//! Extracts a certificate's common name (CN). As in Go, the last one wins.
 
 use super::TlsError;
 use super::files::certificates;

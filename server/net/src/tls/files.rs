@@ -92,14 +92,14 @@ pub(super) fn key_pair(pair: &KeyPair) -> Result<CertifiedKey, TlsError> {
 
 /// The serial numbers in all CRLs of a DER or PEM file.
 pub(super) fn revoked(path: &Path) -> Result<Revoked, TlsError> {
-    read(path, "a list of revoked certificates (PEM or DER)", |bytes| {
+    read(path, "a certificate revocation list (PEM or DER)", |bytes| {
         let der = if CertificateRevocationList::from_der(bytes).is_ok() {
             bytes.to_vec()
         } else {
             let lists: Vec<CertificateRevocationListDer<'static>> = blocks(bytes)?;
             // A skipped block would silently readmit the certificates that it revokes.
             if String::from_utf8_lossy(bytes).matches("X509 CRL-").count() != 2 * lists.len() {
-                return Err("a CRL has a damaged BEGIN or END line".to_owned());
+                return Err("a CRL has a malformed BEGIN or END line".to_owned());
             }
             lists.iter().flat_map(|list| list.iter().copied()).collect()
         };

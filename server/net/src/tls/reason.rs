@@ -1,5 +1,5 @@
-//! Why a handshake failed, in the words of Go's programs where the other side said so: `remote error: tls: bad certificate` is
-//! what operators know, and what they look for.
+//! Describes a handshake failure. Alerts from the remote side use Go's wording, such as `remote error: tls: bad
+//! certificate`, because operators search for it.
 
 use rustls::{AlertDescription, CertificateError, Error};
 use std::io;

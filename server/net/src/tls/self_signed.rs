@@ -1,5 +1,5 @@
-//! `--auto-tls` and `--peer-auto-tls`: a certificate that we make ourselves, once for each data directory. It encrypts
-//! and proves nothing.
+//! Generates the self-signed certificate for `--auto-tls` and `--peer-auto-tls`, once per data directory. It
+//! encrypts traffic but does not authenticate the member.
 
 use detcd_flags::KeyPair;
 use rcgen::{BasicConstraints, CertificateParams, DistinguishedName, DnType, IsCa, KeyPair as Key};

@@ -1,4 +1,4 @@
-//! TLS of one side: what each handshake takes, and what is asked besides.
+//! The TLS state of the client or the peer side: the configuration for each handshake, and the additional checks.
 
 use super::config::Configs;
 use super::expiry::Expiry;

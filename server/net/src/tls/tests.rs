@@ -264,5 +264,5 @@ fn a_file_that_cannot_be_used_is_named() {
     assert!(text(of(&certificate, &certificate)).contains("a private key is expected"));
     assert!(text(of(&ca, &key)).contains("is not the key of the certificate"));
     let crl = TlsSettings { revoked: Some(ca), ..site.server.clone() };
-    assert!(text(crl).contains("a list of revoked certificates"), "a certificate is no list");
+    assert!(text(crl).contains("a certificate revocation list"), "a certificate is no list");
 }
