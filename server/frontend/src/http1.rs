@@ -1,4 +1,4 @@
-//! A connection on HTTP/1.1, which hyper speaks: requests one after the other, the last of which may make a WebSocket of it.
+//! Serves an HTTP/1.1 connection with hyper: sequential requests, the last of which may upgrade it to a WebSocket.
 
 use crate::acceptor::linger::Linger;
 use crate::http::Site;

@@ -1,4 +1,4 @@
-//! When to renew each lease of a cluster whose clients are elsewhere.
+//! Schedules lease renewals for a cluster whose lease holders are connected to another cluster.
 
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};

@@ -1,5 +1,5 @@
-//! Connections of other members. There is a handful of members, each with two connections and a few calls: whatever is
-//! beyond that comes from nobody we know.
+//! Serves and limits peer connections. A cluster has few members, each with two connections and a few calls, so any
+//! load beyond that is not from a member.
 
 use crate::acceptor::Port;
 use crate::acceptor::handshake::{Handshake, Side};

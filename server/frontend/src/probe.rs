@@ -1,4 +1,4 @@
-//! Whether a member answers: a read of a key, whose it may be. What counts is that there is an answer.
+//! Checks that a member responds by reading a key. Any response counts, whatever the key's permissions.
 
 use bytes::Bytes;
 use detcd_engine::key_range::KeyRange;

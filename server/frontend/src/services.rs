@@ -1,7 +1,7 @@
-//! What can be called on a port, and who answers.
+//! Routes gRPC methods to their handlers.
 //!
-//! The calls that most clients make most of the time go straight from their message to the handler and back; the others
-//! go through tonic's services. A method that is not built is refused in grpc-go's words: clients show them to users.
+//! The most frequent calls go directly from the message to the handler; the others go through tonic's services. An
+//! unimplemented method is rejected with grpc-go's message, because clients show it to users.
 
 use crate::forward::Forward;
 use crate::standby::Standby;

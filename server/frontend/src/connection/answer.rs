@@ -1,4 +1,4 @@
-//! The way of an answer back to its client: HTTP/2 frames as fast as the client reads them, and the status at the end.
+//! Sends a response as HTTP/2 frames at the rate that the client reads them, followed by the status.
 
 use super::gzip;
 use super::head::{Encoding, Refusal};

@@ -1,7 +1,7 @@
-//! One call from its head to the last byte of its answer.
+//! Runs one call from its request headers to the last byte of its response.
 //!
-//! A call ends when its answer is sent, when its client cancels it, or when the time that its client gave it is over.
-//! Whatever was done for it is dropped then, which tells the engine that nobody waits any more.
+//! A call ends when its response is sent, the client cancels it or its deadline expires. Its pending work is then
+//! dropped, which tells the engine that the result is no longer needed.
 
 use super::Answers;
 use super::answer::{self, Answer};

@@ -1,4 +1,4 @@
-//! Messages that a client compressed, and answers compressed for it: `grpc-encoding: gzip`.
+//! Decompresses requests and compresses responses for `grpc-encoding: gzip`.
 
 use bytes::{BufMut, Bytes, BytesMut};
 use detcd_codec::frame::PREFIX_BYTES;

@@ -1,8 +1,8 @@
-//! The head of a call: what its HTTP/2 headers ask for, or why it cannot be served.
+//! Parses and validates a call's HTTP/2 request headers.
 //!
-//! Checked in grpc-go's order and refused with its codes, texts and HTTP status, since that is what etcd's clients have
-//! been told so far. Of the metadata only what a service reads is kept: a mesh may add what it likes to each of ten
-//! thousand open streams.
+//! The checks use grpc-go's order, codes, messages and HTTP statuses, because etcd's clients expect them. Only
+//! metadata that a service reads is kept: a service mesh may add arbitrary headers to each of ten thousand open
+//! streams.
 
 use super::limits::METADATA_BYTES_MAX;
 use base64::Engine;

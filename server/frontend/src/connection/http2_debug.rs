@@ -1,5 +1,5 @@
-//! `GODEBUG=http2debug=2`: what clients send in the heads of their calls, a line each on stderr, in the words of Go's programs.
-//! Whoever looks for what a proxy or a balancer makes of a call starts etcd so.
+//! `GODEBUG=http2debug=2`: prints each request header to stderr in Go's format. Operators use this with etcd to see
+//! how a proxy or load balancer changes a request.
 
 use http::request::Parts;
 use std::sync::LazyLock;

@@ -1,8 +1,8 @@
-//! What one connection may cost, each bound with its reason.
+//! Per-connection resource limits, each with its reason.
 //!
-//! A bound that a client can meet by ordinary use slows a stream down or refuses one call; only what no client of ours
-//! does ends a connection. Where HTTP/2 lets the other side make us remember something, the bound is either the pace at
-//! which we read (see `paced`) or a number here.
+//! A limit that normal use can reach slows a stream or rejects one call. Only behaviour that no legitimate client
+//! shows closes the connection. Wherever HTTP/2 lets the remote side allocate state here, it is bounded by the read
+//! rate (see `paced`) or by a constant in this file.
 
 use super::pings::Pings;
 use std::time::Duration;

@@ -1,8 +1,8 @@
-//! The request messages of one call: taken out of HTTP/2 as they come, handed over whole when they are asked for.
+//! Buffers a call's request messages as they arrive over HTTP/2 and yields complete messages on demand.
 //!
-//! `begin_turn` moves everything that came into memory of the call's own, where a message of one byte costs one byte; the
-//! connection calls it once a turn. What a client may go on to send is decided apart from that: its window is given back
-//! only for what was asked for, so a client whose call does not read is slowed down, alone.
+//! The connection calls `begin_turn` once per iteration to move received data into the call's own buffer, which has
+//! no per-frame overhead. Flow control is separate: window capacity is released only for data that the call has
+//! requested, so a call that does not read slows only its own sender.
 
 use super::gzip;
 use super::head::Encoding;

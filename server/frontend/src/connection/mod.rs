@@ -1,4 +1,4 @@
-//! Connections: from a stream to services and back, on HTTP/2.
+//! Serves an HTTP/2 connection: routes its streams to services and sends the responses.
 //!
 //! ```text
 //!    stream ── paced ── h2 ─┬─ call: head ── messages ── service ── answer
@@ -6,10 +6,10 @@
 //!                           └─ call ...
 //! ```
 //!
-//! A connection is one task, and its calls are futures within it. A turn of the task reads a bounded number of bytes,
-//! then polls each call that something came for: so every call takes what came for it before more is read, whatever
-//! runtime the task is on. HTTP/2 itself (frames, header compression, windows, streams) is the crate h2's; what a
-//! connection may cost is said in `limits`.
+//! A connection is one task, and its calls are futures within it. Each iteration reads a bounded number of bytes,
+//! then polls every call that received data. Calls therefore consume their input before more is read, on any
+//! runtime. The h2 crate implements HTTP/2 itself (frames, header compression, flow control, streams); `limits`
+//! bounds a connection's resources.
 
 mod answer;
 mod call;

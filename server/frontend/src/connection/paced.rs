@@ -1,9 +1,9 @@
-//! A socket that is read in turns.
+//! Limits how much is read from a socket per iteration.
 //!
-//! h2 reads a socket for as long as there is something to read, and keeps what came for each call until the call
-//! takes it: frame by frame, with some hundred bytes of bookkeeping for each. After `TURN_BYTES` this socket says that
-//! there is no more for now, and wakes its reader for the next turn. So the calls take what came for them before more is
-//! read, and a client that sends as fast as it can gets a turn among others.
+//! h2 reads as long as data is available and buffers each frame until its call takes it, with a few hundred bytes
+//! of overhead per frame. After `TURN_BYTES`, this socket reports that no data is ready and wakes its reader for
+//! the next iteration. Calls then consume their input before more is read, and a fast sender cannot starve other
+//! connections.
 
 use super::limits::TURN_BYTES;
 use std::io;

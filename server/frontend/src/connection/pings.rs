@@ -1,4 +1,4 @@
-//! Pings: a client that answers none is gone, though the kernel at its end may live on and answer for it.
+//! HTTP/2 keepalive pings. They detect a dead client whose kernel still acknowledges TCP traffic.
 
 use h2::{Ping, PingPong};
 use std::future::pending;

@@ -1,5 +1,5 @@
-//! The members of the cluster that calls go to, each with one connection, made when a call needs it. They take turns; one that
-//! cannot be reached is passed over, and tried again after a moment.
+//! The proxy's endpoints, each with one connection that is opened on demand. Calls are distributed round-robin. An
+//! unreachable endpoint is skipped and retried after a short delay.
 
 use detcd_member::url::Url;
 use detcd_net::dial::{self, Pings};
@@ -65,7 +65,7 @@ impl Members {
             return;
         }
         let endpoints: Vec<&str> = urls.iter().map(|url| url.text.as_str()).collect();
-        info!(?endpoints, "calls go to these endpoints");
+        info!(?endpoints, "forwarding requests to these endpoints");
         let member = |url: Url| {
             let known = all.iter().find(|member| member.url == url).cloned();
             known.unwrap_or_else(|| Arc::new(Member { url, connection: Mutex::new(Connection::None) }))
@@ -134,7 +134,7 @@ async fn open(
     tokio::spawn(async move {
         // Its calls have failed, and say so.
         let ended = connection.await;
-        debug!(endpoint, ?ended, "a connection to an endpoint has ended");
+        debug!(endpoint, ?ended, "connection to an endpoint closed");
     });
     Ok(calls)
 }

@@ -1,8 +1,7 @@
-//! The messages of a call on their way through: whole ones, however HTTP/2 has cut them, so that they can be counted,
-//! compressed and changed.
+//! Reassembles a proxied call's messages from HTTP/2 frames, so that they can be counted, compressed and rewritten.
 //!
-//! Those of the client are taken by the task that serves its connection, which counts what it may send, and handed over to
-//! the task of the member's connection.
+//! The client connection's task, which does the flow control accounting, reads request messages and passes them to
+//! the member connection's task.
 
 use super::namespace::Change;
 use bytes::{Bytes, BytesMut};

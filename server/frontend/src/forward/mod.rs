@@ -1,13 +1,13 @@
-//! Calls on their way to a cluster, for a proxy that stands before it: each goes to one of the members as it came, and the
-//! answer comes back as it is, with its status. Streams are streams.
+//! Forwards calls from a proxy to a cluster. Each request goes unchanged to one member, and the response and status
+//! return unchanged. Streaming calls stay streams.
 //!
 //! ```text
-//!    client ── messages ── (namespace) ──▶ members: whose turn is it? ── the member
+//!    client ── messages ── (namespace) ──▶ members: round-robin order ── the member
 //!           ◀── (namespace) ── messages ──────────────────────────────────┘
 //! ```
 //!
-//! A call that was not sent because its connection had ended goes to another member. Whatever may have been done is not done
-//! again: whoever asked is told, and knows better.
+//! A call that was not sent because its connection had closed is retried on another member. A call that may have
+//! been executed is never retried: the client gets the error and decides.
 
 mod members;
 mod messages;
@@ -128,7 +128,7 @@ impl Forward {
 
     /// What a member says at a path over HTTP.
     pub async fn fetch(&self, path: &str) -> Result<Bytes, String> {
-        let mut failure = "no endpoint is known".to_owned();
+        let mut failure = "no endpoints are available".to_owned();
         for member in self.0.members.in_turn() {
             let url = &member.url;
             let asked = async {
@@ -161,7 +161,7 @@ impl Forward {
                     }
                 }
                 Err(status) => {
-                    warn!(error = status.message(), "failed to ask for the members of the cluster")
+                    warn!(error = status.message(), "failed to fetch the cluster's member list")
                 }
             }
         }
@@ -194,7 +194,7 @@ impl tower::Service<Request<Body>> for Forward {
 fn uri(member: &Member, path: &str) -> Result<Uri, Status> {
     let authority = dial::authority(&member.url);
     let uri = authority.and_then(|authority| Uri::try_from(format!("http://{authority}{path}")).ok());
-    uri.ok_or_else(|| Status::internal(format!("{} cannot be called", member.url)))
+    uri.ok_or_else(|| Status::internal(format!("invalid endpoint URL {}", member.url)))
 }
 
 /// The member may have done what was asked or not.

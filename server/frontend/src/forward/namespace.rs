@@ -1,8 +1,8 @@
-//! `--namespace`: keys of requests get a prefix, and keys of answers lose it, so that clients see a part of the cluster's keys as
-//! if there were no others.
+//! `--namespace`: adds a prefix to request keys and strips it from response keys, so that clients see only part of
+//! the keyspace.
 //!
-//! Messages are changed as bytes, by tables of where keys stand in them: the rest of them stays as it is, whatever release it
-//! comes from. What cannot be read is refused: a key that was not seen would be somebody else's.
+//! Messages are rewritten in their encoded form, using tables of key fields, so other fields survive unchanged from
+//! any release. A malformed message is rejected, because a key without the prefix would escape the namespace.
 
 use bytes::{BufMut, Bytes, BytesMut};
 use detcd_codec::frame::PREFIX_BYTES;
@@ -146,9 +146,7 @@ impl Change {
         let changed = message.and_then(|message| self.namespace.changed(self.shape, message, DEPTH_MAX));
         let changed = changed.and_then(|changed| Some((u32::try_from(changed.len()).ok()?, changed)));
         let Some((length, changed)) = changed else {
-            return Err(Status::internal(
-                "grpc: error unmarshalling a message, whose keys are in a namespace",
-            ));
+            return Err(Status::internal("grpc: error unmarshalling a message while applying the namespace"));
         };
         let mut framed = BytesMut::with_capacity(PREFIX_BYTES + changed.len());
         framed.put_u8(0);

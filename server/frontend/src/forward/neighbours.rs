@@ -1,5 +1,6 @@
-//! Whom clients are told to call in place of the cluster's members: this proxy, and with `--resolver-prefix` all that stand
-//! before the same cluster. Those find each other by keys with leases, in the form that etcd's proxies and clients read.
+//! The endpoints that a proxy advertises instead of the cluster's members: itself and, with `--resolver-prefix`,
+//! all proxies of the same cluster. Proxies register under leased keys in the format that etcd's proxies and
+//! clients read.
 
 use super::Forward;
 use bytes::Bytes;
@@ -82,7 +83,7 @@ async fn all(forward: &Forward, registered: &Registered, caller: HeaderMap) -> V
         Ok(found) => found.into_inner().kvs.iter().filter_map(read).collect(),
         Err(status) => {
             // Any caller can cause it, as often as they like.
-            debug!(prefix, error = status.message(), "failed to find the other proxies");
+            debug!(prefix, error = status.message(), "failed to list the other proxies");
             Vec::new()
         }
     }
@@ -100,7 +101,7 @@ pub(super) async fn stay_registered(forward: &Forward, advertised: &Advertised) 
     let Some(registered) = &advertised.registered else { return };
     loop {
         let Err(status) = register(forward, &advertised.address, registered).await;
-        warn!(error = status.message(), "this proxy is not registered, and tries again");
+        warn!(error = status.message(), "failed to register this proxy; retrying");
         tokio::time::sleep(REGISTER_AGAIN).await;
     }
 }
@@ -124,7 +125,7 @@ async fn register(
         let request = tokio_stream::once(LeaseKeepAliveRequest { id: lease.id });
         let answer = leases.lease_keep_alive(request).await?.into_inner().message().await?;
         if answer.is_none_or(|answer| answer.ttl <= 0) {
-            return Err(Status::not_found("its lease has ended"));
+            return Err(Status::not_found("the registration lease expired"));
         }
     }
 }

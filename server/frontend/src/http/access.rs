@@ -1,7 +1,8 @@
-//! Who may ask over HTTP: `--host-whitelist` and `--cors`.
+//! HTTP access control: `--host-whitelist` and `--cors`.
 //!
-//! A page in a browser can be made to ask a member under a name that leads to it (DNS rebinding, CVE-2018-5702); without
-//! TLS only the `Host` header tells. What other pages may read of an answer is the browser's to keep: CORS tells it.
+//! A web page can reach a member through a name that resolves to it (DNS rebinding, CVE-2018-5702). Without TLS,
+//! only the `Host` header reveals this. CORS headers tell the browser which origins may read a response; the
+//! browser enforces them.
 
 use super::reply;
 use bytes::Bytes;

@@ -1,8 +1,8 @@
-//! `/console/`: a page that shows in a browser what a member does and holds.
+//! Serves the web console at `/console/`.
 //!
-//! It is files that never change. What they show they ask of the JSON gateway, `/health` and `/metrics`, as any client
-//! could: so users, tokens and TLS count for the page as for everybody, and it opens nothing that was closed. Of the other
-//! members it is told what `/metrics` tells of each, through this one (`others`).
+//! The console is static files. It gets its data from the JSON gateway, `/health` and `/metrics` like any other
+//! client, so authentication and TLS apply and it grants no additional access. For the other members, it shows only
+//! data that their `/metrics` exposes, relayed by this member (`others`).
 
 use super::{Others, reply};
 use bytes::Bytes;

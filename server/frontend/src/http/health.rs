@@ -1,7 +1,7 @@
-//! `/health`, `/livez` and `/readyz`: what says whether a member serves.
+//! The health endpoints: `/health`, `/livez` and `/readyz`.
 //!
-//! `/health` asks what a client would: alarms, then the leader, then a read. The probes are lists of checks, each of which
-//! can be asked for alone; an alarm for lack of space fails none of them, as the member still serves reads.
+//! `/health` checks alarms, then the leader, then a read. `/livez` and `/readyz` run lists of checks, each of which
+//! can also be requested alone. A NOSPACE alarm fails none of those checks, because the member still serves reads.
 
 use super::query;
 use super::reply;

@@ -1,4 +1,4 @@
-//! `/members` on the peer URLs: who the members are, for those that are to join.
+//! Serves `/members` on the peer URLs: the member list, for members that are joining.
 
 use super::reply;
 use bytes::Bytes;
@@ -15,7 +15,7 @@ pub(super) async fn members(member: &MemberHandle, request: &Parts) -> Response<
         return refusal;
     }
     let Some(members) = member.members().await else {
-        return reply::error(503, "this member has no state of its cluster");
+        return reply::error(503, "this member has no cluster state");
     };
     let members: Value = members.values().map(told).collect();
     let mut response = reply::json(format!("{members}\n"));

@@ -1,6 +1,6 @@
-//! What a port answers over HTTP, to programs that have no gRPC: load balancers, Kubernetes' probes, people with curl.
+//! The HTTP endpoints, for clients without gRPC such as load balancers, Kubernetes probes and curl.
 //!
-//! Statuses, headers and bodies are etcd's, which come from Go's net/http and from the library of its gateway.
+//! Statuses, headers and bodies match etcd's, which come from Go's net/http and its gateway library.
 
 mod access;
 mod console;

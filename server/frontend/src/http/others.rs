@@ -1,5 +1,5 @@
-//! `/console/members`: how the other members are, so that one page shows the whole cluster. This member asks them on their peer
-//! URLs, since a browser may reach none but the one that served the page.
+//! `/console/members`: the status of the other members, so that the console shows the whole cluster. This member
+//! queries their peer URLs, because a browser may be able to reach only the member that served the page.
 
 use super::reply;
 use bytes::Bytes;

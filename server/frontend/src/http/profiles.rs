@@ -1,6 +1,6 @@
-//! `/debug/pprof/`: where the processor's time goes, for `go tool pprof`, as Go's net/http/pprof serves it.
+//! Serves CPU profiles at `/debug/pprof/` for `go tool pprof`, like Go's net/http/pprof.
 //!
-//! Go's other profiles are of its own memory and of its goroutines.
+//! Go's other profiles describe its heap and goroutines and do not apply.
 
 use super::{query, reply};
 use bytes::Bytes;
@@ -17,7 +17,7 @@ pub const PATH: &str = "/debug/pprof/";
 const SECONDS: u64 = 30;
 const SECONDS_MAX: u64 = 600;
 
-const THERE_IS: &str = "there is /debug/pprof/profile?seconds=30, of the processor's time";
+const THERE_IS: &str = "only the CPU profile is available: /debug/pprof/profile?seconds=30";
 const BINARY: HeaderValue = HeaderValue::from_static("application/octet-stream");
 
 /// Answers for what follows `PATH`.
@@ -36,7 +36,7 @@ async fn profile(request: &Parts) -> Response<Bytes> {
     let asked = query(request, "seconds").first().and_then(|seconds| seconds.parse().ok());
     let seconds = asked.filter(|seconds| *seconds > 0).unwrap_or(SECONDS);
     if seconds > SECONDS_MAX {
-        return reply::error(400, &format!("seconds: expected {SECONDS_MAX} at most"));
+        return reply::error(400, &format!("seconds: expected at most {SECONDS_MAX}"));
     }
     match profile::record(Duration::from_secs(seconds)).await {
         Ok(profile) => {

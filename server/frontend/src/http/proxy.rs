@@ -1,4 +1,4 @@
-//! What a proxy answers over HTTP: what the cluster behind it says, and under `/proxy/` the same of itself.
+//! A proxy's HTTP endpoints: the cluster's health and metrics, and the proxy's own under `/proxy/`.
 
 use super::{PROFILES, profiles, reply};
 use crate::forward::Forward;

@@ -1,4 +1,5 @@
-//! `/version`, and `/downgrade/enabled` on the peer URLs: as which release a member and its cluster behave.
+//! Serves `/version`, and `/downgrade/enabled` on the peer URLs: the versions that the member and the cluster run
+//! as.
 
 use super::reply;
 use crate::probe;

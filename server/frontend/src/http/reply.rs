@@ -1,4 +1,4 @@
-//! Answers as Go's net/http gives them.
+//! Builds HTTP responses that match those of Go's net/http.
 
 use bytes::Bytes;
 use http::header::{ALLOW, CONTENT_TYPE, HeaderValue};

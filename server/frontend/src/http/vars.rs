@@ -1,7 +1,7 @@
-//! `/debug/vars`: the process and its raft as JSON, by the names of Go's package expvar and of etcd.
+//! `/debug/vars`: process and Raft state as JSON, under the names that Go's expvar and etcd use.
 //!
-//! What only Go's allocator has to tell is absent, and so are the vote and the progress of followers (`/metrics` has
-//! what operators watch).
+//! Go's allocator statistics are omitted, as are the vote and follower progress (`/metrics` has what operators
+//! monitor).
 
 use super::reply;
 use bytes::Bytes;

@@ -46,14 +46,14 @@ func TestAllMembersAreOnOnePage(t *testing.T) {
 	}
 	// Name, role, term, lag, health: of each, and all are of one term.
 	const cells = `Array.from(document.querySelectorAll('#members tbody tr'), (row) => row.cells[%d].innerText).join()`
-	p.until(fmt.Sprintf(cells, 4) + " === 'healthy,answers,answers'")
+	p.until(fmt.Sprintf(cells, 4) + " === 'healthy,responding,responding'")
 	p.until(fmt.Sprintf(`/^([1-9]\d*),\1,\1$/.test(%s)`, fmt.Sprintf(cells, 2)))
 	p.until(fmt.Sprintf(cells, 3) + " === '0,0,0'")
 	members[2].end()
-	p.says(row(3), "does not answer")
-	p.says(row(2), "answers")
+	p.says(row(3), "unreachable")
+	p.says(row(2), "responding")
 	members[2].again()
-	p.until(fmt.Sprintf(cells, 4) + " === 'healthy,answers,answers'")
+	p.until(fmt.Sprintf(cells, 4) + " === 'healthy,responding,responding'")
 }
 
 func TestAMemberWithoutAQuorumStillTellsWhatItHas(t *testing.T) {
@@ -70,7 +70,7 @@ func TestAMemberWithoutAQuorumStillTellsWhatItHas(t *testing.T) {
 	p.says("#state", "RAFT NO LEADER")
 	p.until("document.querySelector('#charts .line').getAttribute('d')")
 	ask[string](p, "location.hash = '#keys'")
-	p.says("#page", "1 to 1 of 1, as this member has it, which may be old")
+	p.says("#page", "1 to 1 of 1, local data that may be stale")
 }
 
 func TestAHundredThousandKeysArePages(t *testing.T) {
@@ -143,8 +143,8 @@ func TestAWatchGoesOnAfterARestart(t *testing.T) {
 	m.put("harbour", "is not watched")
 	p.says("#events tbody", "ship/one")
 	m.end()
-	p.says("#watch-state", "does not answer")
-	p.says("#state", "does not answer")
+	p.says("#watch-state", "unreachable")
+	p.says("#state", "unreachable")
 	m.again()
 	// Perhaps before the page is back: it is told all the same.
 	m.put("ship/two", "anchors")
@@ -192,7 +192,7 @@ func TestItAsksForAPassword(t *testing.T) {
 	})
 	p := open(t, m.url+"/console/#keys")
 	p.until("document.querySelector('#log-in').open")
-	p.says("#page", "Not listed")
+	p.says("#page", "Cannot list keys")
 	logIn := func(password string) {
 		p.fillIn("#log-in [name=name]", "root")
 		p.fillIn("#log-in [name=password]", password)

@@ -63,9 +63,13 @@ async fn other_profiles_are_not_there_and_without_the_flag_none_is() {
     let cluster = Cluster::alone(&["--enable-pprof"]).await;
     let member = &cluster.members[0];
     for (path, status, text) in [
-        ("/debug/pprof/", 200, "there is /debug/pprof/profile?seconds=30"),
-        ("/debug/pprof/heap", 404, "Unknown profile: there is /debug/pprof/profile"),
-        ("/debug/pprof/profile?seconds=601", 400, "seconds: expected 600 at most"),
+        ("/debug/pprof/", 200, "only the CPU profile is available: /debug/pprof/profile?seconds=30"),
+        (
+            "/debug/pprof/heap",
+            404,
+            "Unknown profile: only the CPU profile is available: /debug/pprof/profile",
+        ),
+        ("/debug/pprof/profile?seconds=601", 400, "seconds: expected at most 600"),
     ] {
         let answer = say(connect(member).await, &get(path)).await;
         assert_eq!(answer.status, status, "{path}: {answer:?}");

@@ -5,19 +5,19 @@ import { element, hexId } from './element.js';
 /** By their names: what it means, and the steps out of it, each with its command if there is one. */
 const KINDS = {
   NOSPACE: {
-    meaning: 'The data has reached its quota. Puts and new leases are refused; reads, deletes and compactions go on.',
+    meaning: 'The space quota is exceeded. Puts and new leases are rejected; reads, deletes and compactions still work.',
     steps: [
-      ['Delete what is not needed, or start all members with a larger --quota-backend-bytes'],
-      ['Forget old versions and what was deleted', (revision) => `detcd ctl compaction ${revision}`],
-      ['Allow puts again', () => 'detcd ctl alarm disarm'],
+      ['Delete unneeded keys, or restart all members with a larger --quota-backend-bytes'],
+      ['Compact the history', (revision) => `detcd ctl compaction ${revision}`],
+      ['Clear the alarm', () => 'detcd ctl alarm disarm'],
     ],
   },
   CORRUPT: {
-    meaning: 'Members hold different data, and no majority says which is right. Nothing is written until you have decided.',
+    meaning: 'Members hold different data, and no majority agrees. Writes are rejected until you clear the alarm.',
     steps: [
-      ['See who differs; the leader’s log names the entry', () => 'detcd ctl endpoint hashkv --cluster'],
-      ['Remove the member that is wrong', () => 'detcd ctl member remove ID'],
-      ['Allow writes again, then add a member in its place', () => 'detcd ctl alarm disarm'],
+      ['Compare the members’ hashes; the leader’s log names the entry', () => 'detcd ctl endpoint hashkv --cluster'],
+      ['Remove the diverged member', () => 'detcd ctl member remove ID'],
+      ['Clear the alarm, then add a replacement member', () => 'detcd ctl alarm disarm'],
     ],
   },
 };
@@ -31,7 +31,7 @@ export function showAlarms(place, alarms, members, revision) {
 }
 
 function shown({ alarm, memberID = '0' }, members, revision) {
-  const { meaning, steps } = KINDS[alarm] ?? { meaning: 'This page does not know what it means.', steps: [] };
+  const { meaning, steps } = KINDS[alarm] ?? { meaning: 'Unknown alarm type.', steps: [] };
   const raisedBy = members.find(({ ID }) => ID === memberID)?.name || hexId(memberID);
   const step = ([what, command]) => element('li', {}, what, ...(command ? [': ', element('code', {}, command(revision))] : []));
   return element(

@@ -51,7 +51,7 @@ export function read(bytes) {
 export function shown(bytes) {
   if (bytes.length === 0) return element('span', { class: 'note' }, 'empty');
   const { text, isHex } = read(bytes);
-  return element('span', { class: isHex ? 'bytes hex' : 'bytes', title: isHex ? 'not text: hexadecimal' : null }, text);
+  return element('span', { class: isHex ? 'bytes hex' : 'bytes', title: isHex ? 'binary data, shown in hexadecimal' : null }, text);
 }
 
 /** The same, with a button for what is too long to be seen at once. */

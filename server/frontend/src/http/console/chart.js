@@ -64,6 +64,6 @@ export class Chart {
     this.top.textContent = this.say(top);
     const seconds = Math.round(width_ms / 1000);
     this.from.textContent = seconds < 120 ? `${seconds} s ago` : `${Math.round(seconds / 60)} min ago`;
-    this.picture.setAttribute('aria-label', `${this.title}: now ${this.value.textContent}, at most ${this.say(most)}`);
+    this.picture.setAttribute('aria-label', `${this.title}: now ${this.value.textContent}, maximum ${this.say(most)}`);
   }
 }

@@ -31,10 +31,10 @@ export async function showKey(key, at, close) {
     if (open !== wanted) return;
     facts.replaceChildren(
       ...(mayBeOld ? [element('p', { class: 'note' }, `This is ${MAY_BE_OLD}.`)] : []),
-      ...(found ? all(key, found, at) : [element('p', {}, 'This key is not there.')]),
+      ...(found ? all(key, found, at) : [element('p', {}, 'Key not found.')]),
     );
   } catch (error) {
-    facts.replaceChildren(element('p', {}, `Not read: ${error.message}.`));
+    facts.replaceChildren(element('p', {}, `Read failed: ${error.message}.`));
     // To be asked again, as after a log-in.
     if (open === wanted) open = 'nothing yet';
   }
@@ -64,18 +64,18 @@ function all(key, found, at) {
   });
   if (version !== '1') more.click();
   return [
-    ...(at ? [element('p', { class: 'note' }, `As it was at revision ${at}.`)] : []),
+    ...(at ? [element('p', { class: 'note' }, `Value at revision ${at}.`)] : []),
     element('div', { class: 'value' }, shownCut(ofBase64(value))),
     element(
       'dl',
       {},
-      ...fact('Changed at revision', mod_revision),
+      ...fact('Modified at revision', mod_revision),
       ...fact('Created at revision', create_revision),
       ...fact('Version', version),
       ...fact('Lease', lease === '0' ? 'none' : hexId(lease)),
     ),
-    element('h3', {}, 'Before'),
-    ...(version === '1' ? [element('p', { class: 'note' }, 'Nothing: it was created with this value.')] : [versions, end, more]),
+    element('h3', {}, 'History'),
+    ...(version === '1' ? [element('p', { class: 'note' }, 'No earlier versions: the key was created with this value.')] : [versions, end, more]),
   ];
 }
 
@@ -91,7 +91,7 @@ async function before(key, newer) {
     return { earlier, why: '' };
   } catch (error) {
     const isForgotten = error instanceof Refusal && error.message.includes('compacted');
-    return { earlier, why: isForgotten ? 'Versions before were compacted away.' : `Not read: ${error.message}.` };
+    return { earlier, why: isForgotten ? 'Earlier versions have been compacted.' : `Read failed: ${error.message}.` };
   }
 }
 

@@ -65,13 +65,13 @@ async function list(start) {
     links().forEach(mark);
     const passed = (starts.length - 1) * PAGE_KEYS;
     const places = [passed + 1, passed + kvs.length, passed + Number(left)].map(count);
-    const found = kvs.length === 0 ? 'No key begins so' : `${places[0]} to ${places[1]} of ${places[2]}`;
+    const found = kvs.length === 0 ? 'No keys with this prefix' : `${places[0]} to ${places[1]} of ${places[2]}`;
     find('#page').textContent = mayBeOld ? `${found}, ${MAY_BE_OLD}.` : `${found}${kvs.length === 0 ? '.' : ''}`;
   } catch (error) {
     if (mine !== turn) return;
     next = null;
     find('#key-list tbody').replaceChildren();
-    find('#page').textContent = `Not listed: ${error.message}.`;
+    find('#page').textContent = `Cannot list keys: ${error.message}.`;
   }
   // A button that has the focus keeps it: disabled, it would lose it.
   before.setAttribute('aria-disabled', starts.length < 2);

@@ -47,9 +47,9 @@ export async function refresh() {
     alive.forEach(update);
     more.hidden = leases.length <= most;
     find('#lease-count').textContent =
-      leases.length === 0 ? 'There are no leases.' : `${count(leases.length)} ${leases.length === 1 ? 'lease' : 'leases'}`;
+      leases.length === 0 ? 'No leases.' : `${count(leases.length)} ${leases.length === 1 ? 'lease' : 'leases'}`;
   } catch (error) {
-    find('#lease-count').textContent = `Not listed: ${error.message}.`;
+    find('#lease-count').textContent = `Cannot list leases: ${error.message}.`;
   }
 }
 
@@ -100,7 +100,7 @@ async function showKeys(ID, place) {
     if (keys.length === 0) list.append(element('li', {}, 'none'));
     if (keys.length > KEYS_SHOWN) list.append(element('li', {}, `and ${count(keys.length - KEYS_SHOWN)} more`));
   } catch (error) {
-    list.append(element('li', {}, `Not read: ${error.message}.`));
+    list.append(element('li', {}, `Read failed: ${error.message}.`));
   }
   place.replaceChildren(place.firstElementChild, list);
 }

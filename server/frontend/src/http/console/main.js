@@ -39,7 +39,7 @@ function showState(told) {
   };
   if (!told) {
     overview.interrupt();
-    return say('does not answer; trying again', false);
+    return say('unreachable; retrying', false);
   }
   overview.show(told);
   if (told.status && told.members) {
@@ -82,7 +82,7 @@ form.addEventListener('submit', async (event) => {
     await logIn(name.value, password.value);
     dialog.close();
   } catch (error) {
-    refusal.textContent = `Not logged in: ${error.message}.`;
+    refusal.textContent = `Login failed: ${error.message}.`;
   }
   password.value = '';
 });

@@ -12,7 +12,7 @@ const UNAVAILABLE = 14;
 /** How long a read may wait for the other members. */
 const QUORUM_MS = 3_000;
 /** Said of what this member alone told. */
-export const MAY_BE_OLD = 'as this member has it, which may be old: the others do not answer';
+export const MAY_BE_OLD = 'local data that may be stale: the other members are unreachable';
 
 let token = '';
 
@@ -23,7 +23,7 @@ export const session = new EventTarget();
 export class Refusal extends Error {
   constructor({ code, message = 'refused' }) {
     const wantsLogIn = WANTS_LOG_IN.some((text) => message.includes(text));
-    super(wantsLogIn ? 'log in first' : message.replace(/^rpc error: .* desc = /, '').replace(/^etcdserver: /, ''));
+    super(wantsLogIn ? 'login required' : message.replace(/^rpc error: .* desc = /, '').replace(/^etcdserver: /, ''));
     this.wantsLogIn = wantsLogIn;
     this.isPassing = code === UNAVAILABLE;
   }

@@ -19,22 +19,22 @@ function size(bytes) {
 
 /** Each chart with what it shows, out of an older reading and the newest. */
 const CHARTS = [
-  [new Chart('Puts a second', perSecond, 10), (before, now) => rate(before, now, 'etcd_mvcc_put_total')],
+  [new Chart('Puts per second', perSecond, 10), (before, now) => rate(before, now, 'etcd_mvcc_put_total')],
   // By their calls: the ranges that are counted beside are also those of every health check.
   [
-    new Chart('Gets a second', perSecond, 10),
+    new Chart('Gets per second', perSecond, 10),
     (before, now) => rate(before, now, 'grpc_server_handled_total', { grpc_service: 'etcdserverpb.KV', grpc_method: 'Range' }),
   ],
-  [new Chart('Watch events a second', perSecond, 10), (before, now) => rate(before, now, 'etcd_debugging_mvcc_events_total')],
+  [new Chart('Watch events per second', perSecond, 10), (before, now) => rate(before, now, 'etcd_debugging_mvcc_events_total')],
   [
-    new Chart('99 of 100 puts are done in', milliseconds, 0.001),
+    new Chart('Put latency (p99)', milliseconds, 0.001),
     (before, now) => quantile(0.99, before, now, 'etcd_server_request_duration_seconds', { type: 'Put' }),
   ],
   [
-    new Chart('99 of 100 disk syncs take', milliseconds, 0.001),
+    new Chart('Disk sync latency (p99)', milliseconds, 0.001),
     (before, now) => quantile(0.99, before, now, 'etcd_disk_wal_fsync_duration_seconds'),
   ],
-  [new Chart('Data with its history', size, 1024, binary), (_, now) => total(now.metrics, 'etcd_mvcc_db_total_size_in_bytes')],
+  [new Chart('Data size, including history', size, 1024, binary), (_, now) => total(now.metrics, 'etcd_mvcc_db_total_size_in_bytes')],
 ];
 
 const readings = [];
@@ -75,17 +75,17 @@ function showMembers({ members, status, others, health }) {
     const name = element('span', { title: `id ${hexId(member.ID)}` }, member.name || 'not started yet');
     if (member.ID !== self) {
       const other = others.get(member.ID);
-      if (!other) return row(name, role, '', '', mark(false, 'does not answer'), places(member));
-      return row(name, role, Number(other.term), lag(other.applied), mark(true, 'answers'), places(member));
+      if (!other) return row(name, role, '', '', mark(false, 'unreachable'), places(member));
+      return row(name, role, Number(other.term), lag(other.applied), mark(true, 'responding'), places(member));
     }
-    const here = element('span', {}, name, element('small', {}, ' this one'));
+    const here = element('span', {}, name, element('small', {}, ' this member'));
     const isWell = health.health === 'true';
     const state = mark(isWell, isWell ? 'healthy' : health.reason);
     return row(here, role, Number(status.raftTerm), lag(status.raftAppliedIndex), state, places(member));
   });
   showRows(find('#members tbody'), rows);
   find('#members-note').textContent =
-    'Lag is how many entries of the log that are committed, as this member knows it, wait to be applied.';
+    'Lag is the number of log entries that this member knows to be committed and the listed member has not applied.';
 }
 
 const mark = (isWell, text) => element('span', { class: isWell ? 'well' : 'unwell' }, text);

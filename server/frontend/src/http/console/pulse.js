@@ -47,7 +47,7 @@ async function howItIs(signal) {
     return JSON.parse(await text('health', signal));
   } catch (error) {
     if (error instanceof TypeError) throw error;
-    return { health: 'false', reason: 'slow to answer' };
+    return { health: 'false', reason: 'health check timed out' };
   }
 }
 

@@ -41,7 +41,7 @@ find('#stop').addEventListener('click', () => {
 /** Watches until it is stopped or refused. */
 async function watch(prefix, signal) {
   const { key, range_end } = prefixRange(ofText(prefix));
-  const name = prefix === '' ? 'all keys' : `keys that begin with ${prefix}`;
+  const name = prefix === '' ? 'all keys' : `keys with prefix ${prefix}`;
   // Zero is from now on.
   let from = 0n;
   again: while (!signal.aborted) {
@@ -51,7 +51,7 @@ async function watch(prefix, signal) {
         const { header, created, canceled, cancel_reason, compact_revision, events = [] } = response;
         if (canceled && compact_revision) {
           from = BigInt(compact_revision);
-          rows.prepend(row('', 'gap', '', 'What was written meanwhile was compacted away.'));
+          rows.prepend(row('', 'gap', '', 'Events in this gap have been compacted.'));
           continue again;
         }
         if (canceled) throw new Refusal({ message: cancel_reason });
@@ -66,18 +66,18 @@ async function watch(prefix, signal) {
     } catch (error) {
       if (signal.aborted) return;
       if (error.wantsLogIn) {
-        tell('Log in, and the watch goes on where it was.');
+        tell('Log in to resume the watch.');
         await new Promise((resolve) => session.addEventListener('logged-in', resolve, { once: true }));
         continue;
       }
       if (error instanceof Refusal && !error.isPassing) {
-        tell(`Not watched: ${error.message}.`);
+        tell(`Watch failed: ${error.message}.`);
         find('#stop').disabled = true;
         return;
       }
     }
     if (signal.aborted) return;
-    tell('The member does not answer. The watch goes on where it was as soon as it does.');
+    tell('The member is unreachable. The watch resumes when it reconnects.');
     await new Promise((resolve) => setTimeout(resolve, AGAIN_MS));
   }
 }

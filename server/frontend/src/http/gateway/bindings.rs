@@ -1,4 +1,4 @@
-//! Which path is which method.
+//! Maps gateway paths to gRPC methods.
 
 /// A path of the gateway.
 #[derive(Debug)]

@@ -1,4 +1,4 @@
-//! The messages of an answer, taken out of their frames of gRPC.
+//! Extracts response messages from their gRPC frames.
 
 use bytes::{Buf, Bytes, BytesMut};
 use detcd_codec::frame::PREFIX_BYTES;
@@ -50,7 +50,7 @@ impl Unframe {
     pub(super) async fn end(&mut self) -> Result<(), Status> {
         match self.next().await? {
             None => Ok(()),
-            Some(_) => Err(Status::internal("more than one answer")),
+            Some(_) => Err(Status::internal("unary call returned more than one response")),
         }
     }
 

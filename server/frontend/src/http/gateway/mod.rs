@@ -1,11 +1,11 @@
-//! etcd's JSON gateway: each method as a path, messages as JSON, on the services that gRPC's clients call.
+//! etcd's JSON gateway: one path per method and JSON messages, on top of the gRPC services.
 //!
 //! ```text
 //!    body ── json ── message ── services ── message ── json ── body
 //! ```
 //!
-//! A call through the gateway is a call: what is refused, and in which words, is the services' to say. Only what HTTP makes
-//! of it is here. Messages are known by their descriptors, so a method needs a line in `bindings` and nothing else.
+//! The services validate requests and produce the errors; this module only maps them to HTTP. Messages are
+//! converted by their descriptors, so a new method needs only a line in `bindings`.
 
 mod bindings;
 mod framing;
@@ -109,7 +109,8 @@ impl Gateway {
         };
         let mut answers = Unframe::new(response, method.output());
         if !method.is_server_streaming() {
-            let answer = answers.next().await?.ok_or_else(|| Status::internal("no answer"))?;
+            let answer =
+                answers.next().await?.ok_or_else(|| Status::internal("unary call returned no response"))?;
             answers.end().await?;
             return Ok(json_response(Full::new(Bytes::from(json::text(&answer)))));
         }

@@ -1,4 +1,4 @@
-//! gRPC's codes as statuses of HTTP, and errors as JSON.
+//! Maps gRPC codes to HTTP statuses and errors to JSON.
 
 use super::JSON;
 use bytes::Bytes;

@@ -1,5 +1,6 @@
-//! A call over a WebSocket, for browsers, which send no stream over HTTP/1.1: what the client sends is the call's body, a message
-//! at a time, and each line of the answer is a message. As in etcd, every path of the gateway can be called so, by GET.
+//! Gateway calls over WebSocket, for browsers, which cannot stream a request over HTTP/1.1. The client's messages
+//! form the request body, and each response line is sent as one message. As in etcd, every gateway path accepts a
+//! WebSocket upgrade by GET.
 
 use super::{Gateway, status};
 use base64::Engine;
@@ -47,7 +48,8 @@ fn has(headers: &HeaderMap, name: &HeaderName, word: &str) -> bool {
 pub(super) fn accept(headers: &HeaderMap) -> Response<Body> {
     let key = headers.get(SEC_WEBSOCKET_KEY);
     let Some(key) = key.filter(|_| has(headers, &SEC_WEBSOCKET_VERSION, VERSION)) else {
-        let problem = format!("a WebSocket of version {VERSION}, with a key, is expected");
+        let problem =
+            format!("expected a WebSocket handshake with version {VERSION} and a Sec-WebSocket-Key header");
         let mut refusal = status::response(&Status::invalid_argument(problem));
         refusal.headers_mut().insert(SEC_WEBSOCKET_VERSION, HeaderValue::from_static(VERSION));
         return refusal;
