@@ -1,5 +1,6 @@
-//! The `initial-*` flags found or join a cluster, once. A member that has one ignores them, as etcd does, and warns of each that
-//! was given and differs from what is stored: whoever gave it expects something that does not happen.
+//! Warns about `initial-*` flags that differ from the stored state. They apply only when a member bootstraps or
+//! joins a cluster and are ignored afterwards, as in etcd, so a differing value does not have the effect that the
+//! operator expects.
 
 use detcd_engine::ids::{ClusterId, MemberId};
 use detcd_engine::membership::{Member, cluster_id, member_id};
@@ -20,7 +21,7 @@ impl Ignored {
         let Ignored { flag, given, stored } = self;
         warn!(
             flag = format!("--{flag}"),
-            given, stored, "ignored a flag that differs from what the data directory holds"
+            given, stored, "ignored a flag that differs from the value stored in the data directory"
         );
     }
 }
@@ -58,7 +59,8 @@ pub(crate) fn ignored(
     let token = &config.initial_cluster_token;
     if are_founders && !membership.values().any(|member| member_id(&sorted(member), token) == member.id) {
         let stored = format!(
-            "cluster {cluster} and member {me}, of another token, or of URLs that were changed since"
+            "cluster {cluster} and member {me}, created with a different token or with peer URLs that \
+             have since changed"
         );
         differs("initial-cluster-token", token.clone(), stored);
     }

@@ -1,9 +1,9 @@
-//! Tokens that say themselves whose they are: JSON web tokens, signed by a key of the operator's. Any member can look at
-//! one that any other made, after a restart too; none is ever taken back before its time, but users, roles and passwords
-//! that change make it old for keys (the auth revision is in it).
+//! JSON Web Tokens (JWT), signed with the operator's key. Any member can verify a token that another issued, even
+//! after a restart. A token cannot be revoked before it expires, but it carries the auth revision, so KV requests
+//! reject it after a change to users, roles or passwords.
 //!
-//! One method is configured, and a token of another is refused before its signature is looked at: one without a signature,
-//! or one that takes a public key for a secret, gets no further.
+//! One signing method is configured, and a token with another method is rejected before its signature is checked.
+//! This stops unsigned tokens and tokens that use the public key as an HMAC secret.
 
 mod elliptic;
 #[cfg(test)]
@@ -117,9 +117,12 @@ impl Keys {
         public: Option<&[u8]>,
         private: Option<&[u8]>,
     ) -> Result<Keys, Box<dyn Error>> {
-        let method: Algorithm = method
-            .parse()
-            .map_err(|_| format!("sign-method {method:?} is none of RS, PS, ES, HS 256 to 512 and EdDSA"))?;
+        let method: Algorithm = method.parse().map_err(|_| {
+            format!(
+                "unsupported sign-method {method:?}; expected RS, PS, ES or HS with 256, 384 or 512 (such as \
+                 RS256), or EdDSA"
+            )
+        })?;
         let signing = private.map(|key| signing_key(method, key)).transpose()?;
         let verifying = match (method.family(), public, &signing) {
             (AlgorithmFamily::Rsa, Some(key), _) => DecodingKey::from_rsa_pem(key)?,

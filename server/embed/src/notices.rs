@@ -16,24 +16,24 @@ pub(crate) fn log(notice: &Notice) {
                 let ignored = ignored.join(", ");
                 warn!(
                     path,
-                    ignored, "ignored flags and variables that are given beside the configuration file"
+                    ignored, "ignored flags and environment variables because a configuration file is used"
                 );
             }
         }
         Notice::PassedOver(PassedOver::Unknown { place, key, meant: Some(meant) }) => {
-            warn!(place, key, did_you_mean = meant, "ignored an unknown key of the configuration file");
+            warn!(place, key, did_you_mean = meant, "ignored an unknown key in the configuration file");
         }
         Notice::PassedOver(PassedOver::Unknown { place, key, meant: None }) => {
-            warn!(place, key, "ignored an unknown key of the configuration file");
+            warn!(place, key, "ignored an unknown key in the configuration file");
         }
         Notice::PassedOver(PassedOver::More(count)) => {
-            warn!(count, "ignored more unknown keys of the configuration file");
+            warn!(count, "ignored more unknown keys in the configuration file");
         }
         Notice::PassedOver(PassedOver::Repeated { place, key }) => {
-            warn!(place, key, "ignored a value of the configuration file: the key has a later one");
+            warn!(place, key, "ignored an earlier value of a duplicate key in the configuration file");
         }
         Notice::PassedOver(PassedOver::Documents { path }) => {
-            warn!(path, "ignored what follows the first document of the configuration file");
+            warn!(path, "ignored YAML documents after the first in the configuration file");
         }
         Notice::UnknownVariable(name) => {
             warn!(environment_variable = name, "unrecognized environment variable");
@@ -43,13 +43,10 @@ pub(crate) fn log(notice: &Notice) {
         }
         Notice::Deprecated(text) => warn!("{text}"),
         Notice::MeansNothing { name, why } => {
-            warn!(setting = name, reason = why, "a setting of etcd's means nothing here");
+            warn!(setting = name, reason = why, "ignored an etcd setting that has no effect in detcd");
         }
         Notice::UnusedCertificate(side) => {
-            warn!(
-                side,
-                "every listen URL is without TLS while key/cert files are presented: they are not used"
-            );
+            warn!(side, "the certificate and key files are unused because no listen URL uses TLS");
         }
         Notice::ProgressIntervalRaised => {
             let min = "100ms";

@@ -1,6 +1,6 @@
-//! Passwords by bcrypt, on threads of their own: a hash takes tens of milliseconds by design. One thread for two cores, at
-//! the lower priority of threads for long reads, so a storm of log-ins delays other log-ins and nothing else; and only so
-//! many wait.
+//! Hashes and verifies passwords with bcrypt on dedicated threads, because a hash takes tens of milliseconds by
+//! design. There is one thread per two cores, at the same low priority as the reader threads, so a burst of logins
+//! delays only other logins. The queue is bounded.
 
 use crate::reader_threads::ReaderThreads;
 use detcd_engine::request::{RequestError, Secret};
@@ -62,8 +62,8 @@ impl Passwords for Bcrypt {
         if password.len() > PASSWORD_BYTES_MAX {
             return Err(RequestError::PasswordTooLong);
         }
-        let hashed =
-            bcrypt::hash_with_result(password, self.cost).expect("a cost that was checked, and chance");
+        let hashed = bcrypt::hash_with_result(password, self.cost)
+            .expect("the cost is valid and the system provides randomness");
         // The name of Go's, which is etcd's; for passwords of up to 72 bytes they are the same function.
         Ok(Secret::new(hashed.format_for_version(bcrypt::Version::TwoA)))
     }
@@ -78,7 +78,7 @@ impl Passwords for Bcrypt {
         let mut letters = String::with_capacity(TOKEN_LETTERS);
         while letters.len() < TOKEN_LETTERS {
             let mut bytes = [0; 32];
-            random.fill(&mut bytes).expect("the operating system has chance");
+            random.fill(&mut bytes).expect("the operating system provides randomness");
             // 208 is four times 52: each letter is as likely as any other.
             let fair = bytes.iter().filter(|byte| **byte < 208).map(|byte| LETTERS[usize::from(*byte) % 52]);
             letters.extend(fair.map(char::from).take(TOKEN_LETTERS - letters.len()));

@@ -1,5 +1,5 @@
-//! The threads that evaluate long reads: few, so that their memory is bounded, and of a lower priority than the threads
-//! of clients and the main loop, which answer everybody else meanwhile.
+//! The thread pool for long reads. It is small, which bounds its memory, and runs at a lower priority than the
+//! client threads and the main loop, which keep serving other requests.
 
 use detcd_member::readers::{Job, Readers};
 use std::io;
@@ -30,7 +30,7 @@ impl ReaderThreads {
             thread::Builder::new().name(format!("{what}-{number}")).spawn(move || {
                 // On Linux this is the calling thread's alone.
                 if let Err(error) = rustix::process::setpriority_process(None, NICENESS) {
-                    warn!(%error, "failed to lower the priority of a thread for long work");
+                    warn!(%error, "failed to lower the priority of a background thread");
                 }
                 loop {
                     let job = queue.lock().expect("no job runs while it is held").recv();

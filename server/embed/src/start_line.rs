@@ -1,5 +1,4 @@
-//! The first line of a member's log, by which whoever reads it later knows how the member was started: etcd's line, with the
-//! settings that mean something here.
+//! Logs the effective configuration at startup: etcd's log line, limited to the settings that apply to detcd.
 
 use detcd_flags::Settings;
 use detcd_member::config::{InitialClusterState, ServerConfig};

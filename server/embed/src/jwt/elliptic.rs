@@ -1,5 +1,5 @@
-//! Tokens signed over elliptic curves: ES256, ES384 and ES512 (RFC 7518, 3.4). The library that has the other methods knows
-//! neither the third nor private keys as `openssl ecparam -genkey` writes them, which is how etcd's users make theirs.
+//! ECDSA token signatures: ES256, ES384 and ES512 (RFC 7518, section 3.4). The library used for the other methods
+//! supports neither ES512 nor the private key format of `openssl ecparam -genkey`, which etcd's users rely on.
 
 use super::Claims;
 use aws_lc_rs::rand::SystemRandom;
@@ -59,7 +59,7 @@ impl EllipticKeys {
             (None, None) => return Err("missing key data".into()),
         };
         let public = ParsedPublicKey::new(method.verifying, public)
-            .map_err(|_| format!("pub-key is not one for {}", method.name))?;
+            .map_err(|_| format!("pub-key is not a valid key for {}", method.name))?;
         Ok(EllipticKeys { method, public, private })
     }
 
@@ -101,7 +101,7 @@ fn decoded(part: &str) -> Option<Value> {
 fn private_key(method: &Method, pem: &[u8]) -> Result<EcdsaKeyPair, Box<dyn Error>> {
     let der = PrivateKeyDer::from_pem_slice(pem).map_err(|error| format!("priv-key: {error}"))?;
     EcdsaKeyPair::from_private_key_der(method.signing, der.secret_der())
-        .map_err(|_| format!("priv-key is not one for {}", method.name).into())
+        .map_err(|_| format!("priv-key is not a valid key for {}", method.name).into())
 }
 
 /// A public key, or that of a certificate.
@@ -147,7 +147,7 @@ mod tests {
             for other in METHODS.iter().filter(|other| other.name != method.name) {
                 let error =
                     EllipticKeys::read(other.name, None, Some(key.as_bytes())).unwrap().err().unwrap();
-                assert_eq!(error.to_string(), format!("priv-key is not one for {}", other.name));
+                assert_eq!(error.to_string(), format!("priv-key is not a valid key for {}", other.name));
             }
         }
     }
