@@ -1,7 +1,7 @@
-//! The lines of `--auth-audit`: each with the call that it is about, and where that came from.
+//! Writes the `--auth-audit` log: each line has the method and the remote address.
 //!
-//! A refusal is written as it happens: a watch stream may go on for weeks. What was served is written once, when the call
-//! ends: most administrative calls ask the member more than one thing.
+//! A rejection is logged immediately, because a watch stream may stay open for weeks. A success is logged once,
+//! when the call ends, because most administrative calls make several requests to the member.
 
 use detcd_member::audit::Audit;
 use std::cell::RefCell;
@@ -25,7 +25,12 @@ struct Call {
 impl Drop for Call {
     fn drop(&mut self) {
         if let Some(user) = self.served.take() {
-            info!(remote_addr = &*self.remote, user, method = self.method, "served an administrative call");
+            info!(
+                remote_addr = &*self.remote,
+                user,
+                method = self.method,
+                "served an administrative request"
+            );
         }
     }
 }
@@ -52,11 +57,11 @@ impl Audit for AuditLog {
             let Some(call) = call else { return false };
             call.served.take();
             let (remote_addr, method) = (&*call.remote, &call.method);
-            warn!(remote_addr, user, method, error = %refusal, "refused a call");
+            warn!(remote_addr, user, method, error = %refusal, "rejected a request");
             true
         });
         if !written.unwrap_or(false) {
-            warn!(user, error = %refusal, "refused a call");
+            warn!(user, error = %refusal, "rejected a request");
         }
     }
 

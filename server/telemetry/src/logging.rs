@@ -1,5 +1,5 @@
-//! Logs as etcd's zap writes them, one line an event, because tools grep and parse them: JSON objects, or columns for
-//! people.
+//! Writes logs in the format of etcd's zap logger, because tools parse it: one line per event, as JSON or as
+//! columns.
 
 mod file_times;
 mod journal;
@@ -54,7 +54,7 @@ impl LeastLevel {
             is_usual = !is_usual;
             let level = if is_usual { self.usual } else { LevelFilter::DEBUG };
             self.current.reload(level).expect("the log is there as long as the process");
-            tracing::warn!(now = %level, "the least level that is logged was changed by SIGUSR1");
+            tracing::warn!(now = %level, "log level changed by SIGUSR1");
         }
         Ok(())
     }
@@ -86,7 +86,7 @@ pub fn finish() {
 fn writer(mut outputs: Outputs) -> io::Result<Arc<Writer<Entry>>> {
     let write = move |Entry { metadata, line, at }: Entry| outputs.write(metadata, line.as_bytes(), at);
     let writer = Writer::start(write, |lines| {
-        tracing::warn!(lines, "log lines were lost: where they go did not take them in time");
+        tracing::warn!(lines, "dropped log lines because the log output is too slow");
     });
     writer.map(Arc::new)
 }

@@ -1,8 +1,8 @@
-//! Where the processor's time goes: the stacks of what runs, noted a hundred times in each second of it.
+//! The CPU profiler, which samples stacks 100 times per second of CPU time.
 //!
-//! A signal interrupts whichever thread is running, and the crate pprof notes its stack there and then. What is interrupted in
-//! the C library or the loader is passed over: unwinding needs both, and they may hold a lock just then. So system calls are not
-//! in a profile, nor is the kernel's work; `perf` has them.
+//! A signal interrupts the running thread, and the pprof crate records its stack in the handler. Samples in the C
+//! library or the loader are skipped, because unwinding needs both and they may hold a lock. Profiles therefore
+//! omit system calls and kernel time; use `perf` for those.
 
 mod format;
 
@@ -41,13 +41,14 @@ fn record_here(time: Duration, gone: &mpsc::Receiver<()>) -> Result<Vec<u8>, Str
         Err(TryLockError::Poisoned(alone)) => alone.into_inner(),
         Err(TryLockError::WouldBlock) => return Err("cpu profiling already in use".to_owned()),
     };
-    let failed = |error: pprof::Error| format!("{error}; it needs a directory for temporary files (TMPDIR)");
+    let failed =
+        |error: pprof::Error| format!("{error}; profiling needs a writable temporary directory (TMPDIR)");
     let began = SystemTime::now();
     let settings =
         ProfilerGuardBuilder::default().frequency(SAMPLES_A_SECOND.cast_signed()).blocklist(&PASSED_OVER);
     let profiler = settings.build().map_err(failed)?;
     if gone.recv_timeout(time) != Err(RecvTimeoutError::Timeout) {
-        return Err("nobody waits for it any more".to_owned());
+        return Err("the profile request was canceled".to_owned());
     }
     let report = profiler.report().build().map_err(failed)?;
     drop(profiler);

@@ -1,4 +1,4 @@
-//! The times in the names of files that were set aside, as `2026-11-28T10-15-00.000`: of UTC, or of the machine's own zone.
+//! Timestamps in the names of rotated files, such as `2026-11-28T10-15-00.000`, in UTC or local time.
 
 use chrono::{DateTime, Local, NaiveDateTime, TimeZone, Utc};
 use std::fmt::Display;

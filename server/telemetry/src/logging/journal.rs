@@ -1,8 +1,8 @@
-//! The system's journal, written to as etcd does: a line of the log is the message, with its priority and what else
-//! `journalctl` finds it by.
+//! Writes to the systemd journal as etcd does: the log line is the message, with its priority and the fields that
+//! `journalctl` filters by.
 //!
-//! An entry is a datagram, and each of its fields a line (journald's native protocol): no line of the log has another
-//! within.
+//! In journald's native protocol, an entry is a datagram with one line per field. This is safe because log lines
+//! contain no newlines.
 
 use super::line::caller;
 use std::io;

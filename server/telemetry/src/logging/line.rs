@@ -1,4 +1,4 @@
-//! A line of the log: JSON with zap's keys, or columns with tabs between them and the fields as JSON at the end.
+//! Formats a log line: JSON with zap's keys, or tab-separated columns followed by the fields as JSON.
 
 use detcd_flags::LogFormat;
 use std::fmt::{self, Write as _};

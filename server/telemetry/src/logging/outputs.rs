@@ -1,4 +1,4 @@
-//! Where lines go: standard error, standard output, the system's journal, files.
+//! Log outputs: stderr, stdout, the systemd journal and files.
 
 use super::journal::Journal;
 use super::rotating_file::{RotatingFile, append_to};

@@ -1,7 +1,7 @@
-//! A file of the log that is set aside when it has grown large, under the names that etcd's lumberjack gives: `etcd.log`
-//! becomes `etcd-2026-11-28T10-15-00.000.log`, and `.gz` after that where it is compressed.
+//! Rotates a log file by size, with the file names of etcd's lumberjack library: `etcd.log` becomes
+//! `etcd-2026-11-28T10-15-00.000.log`, plus `.gz` if compressed.
 //!
-//! What is set aside is compressed and removed by a thread of its own: whoever logs waits for a rename alone.
+//! A separate thread compresses and removes rotated files, so logging waits only for a rename.
 
 use super::file_times;
 use detcd_flags::Rotation;

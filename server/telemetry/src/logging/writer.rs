@@ -1,7 +1,7 @@
-//! The thread that writes lines: whoever has something to say, the main loop among them, waits for no pipe and no disk.
+//! The log writer thread. It keeps other threads, including the main loop, from blocking on a pipe or a disk.
 //!
-//! An output may stand still, as a pipe does that nobody reads. Then lines wait, up to a bound; what comes beyond it is lost,
-//! and said to be lost as soon as there is room again.
+//! If an output stalls, such as a pipe without a reader, lines queue up to a limit. Further lines are dropped, and
+//! the loss is logged once the queue has space.
 
 use std::io;
 use std::sync::Arc;

@@ -1,5 +1,6 @@
-//! Calls of gRPC, counted as grpc-go's interceptors count them: by method, and those that ended by their code. All of it
-//! is there from the start, at zero: alerts divide one by the other. Calls that took long are logged, and some are traced.
+//! gRPC metrics as grpc-go's interceptors count them: by method and, for completed calls, by status code. Every
+//! series starts at zero, because alerts divide one by another. This module also logs slow calls and traces sampled
+//! ones.
 
 use super::slow_request::Details;
 use crate::traces::{Span, Traces};
@@ -107,16 +108,16 @@ impl CallMetrics {
         let with_code = ["grpc_type", "grpc_service", "grpc_method", "grpc_code"];
         let handling = || {
             let options =
-                HistogramOpts::new("grpc_server_handling_seconds", "How long calls took, to their end.");
+                HistogramOpts::new("grpc_server_handling_seconds", "Duration of gRPC calls in seconds.");
             let made = HistogramVec::new(options, &labels).expect("a name and labels that are well formed");
             registry.register(Box::new(made.clone())).expect("no name is registered twice");
             made
         };
         Arc::new(CallMetrics {
-            started: names.counters("grpc_server_started_total", "Calls that were begun.", &labels),
+            started: names.counters("grpc_server_started_total", "gRPC calls started.", &labels),
             handled: names.counters(
                 "grpc_server_handled_total",
-                "Calls that have ended, by their code.",
+                "gRPC calls completed, by status code.",
                 &with_code,
             ),
             received: names.counters(
@@ -134,7 +135,7 @@ impl CallMetrics {
                 .counter("etcd_network_client_grpc_sent_bytes_total", "Bytes of messages sent to clients."),
             by_client: names.counters(
                 "etcd_server_client_requests_total",
-                "Calls by the version that the client says it is of.",
+                "Client requests by the API version that the client reports.",
                 &["type", "client_api_version"],
             ),
             client_versions: RwLock::default(),

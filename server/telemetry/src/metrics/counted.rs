@@ -1,4 +1,4 @@
-//! The bodies of a call that a tonic service answers, counted as they pass.
+//! Counts the request and response messages of calls that a tonic service handles.
 
 use super::calls::Call;
 use bytes::{Buf, Bytes};

@@ -1,4 +1,4 @@
-//! What is not measured but known when somebody looks, in the form that Prometheus' library encodes.
+//! Builds Prometheus metric families from values that are read at scrape time.
 
 use prometheus::proto::{Counter, Gauge, LabelPair, Metric, MetricFamily, MetricType};
 

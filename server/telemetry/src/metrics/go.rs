@@ -1,7 +1,7 @@
-//! What Go's client library tells of every process, told of this one: dashboards for etcd have panels for it.
+//! The process metrics of Go's Prometheus client, which etcd dashboards expect.
 //!
-//! Tasks stand for goroutines, and what the process occupies for what Go's runtime has from the system. What has no like
-//! here is in `unused`.
+//! Tasks are reported as goroutines, and resident memory as the memory that Go's runtime obtained from the system.
+//! Metrics without an equivalent are in `unused`.
 
 use super::family::{family, labelled, number};
 use prometheus::core::Collector;
@@ -18,12 +18,12 @@ use MetricType::{COUNTER, GAUGE};
 /// What the library's collector tells under a name, told under another, too: with that one's help.
 const ALSO: &[(&str, &str, &str)] = &[
     ("process_open_fds", "os_fd_used", "Open file descriptors."),
-    ("process_max_fds", "os_fd_limit", "How many there may be."),
-    ("process_threads", "go_threads", "Threads of the process."),
+    ("process_max_fds", "os_fd_limit", "File descriptor limit."),
+    ("process_threads", "go_threads", "Number of OS threads."),
     (
         "process_resident_memory_bytes",
         "go_memstats_sys_bytes",
-        "What the process occupies in memory, by /proc: process_resident_memory_bytes.",
+        "Resident memory in bytes; equal to process_resident_memory_bytes.",
     ),
 ];
 
@@ -37,8 +37,7 @@ struct Seen {
 /// Name, type, help, value.
 type Row = (&'static str, MetricType, &'static str, fn(&Seen) -> u64);
 
-const HEAP: &str =
-    "Memory that no file backs, by /proc: what is in use, with what the allocator keeps for the next.";
+const HEAP: &str = "Anonymous memory in bytes, from /proc, including free memory that the allocator retains.";
 
 const ROWS: &[Row] = &[
     ("go_memstats_alloc_bytes", GAUGE, HEAP, |seen| seen.heap_bytes),
@@ -46,29 +45,26 @@ const ROWS: &[Row] = &[
     ("go_memstats_heap_inuse_bytes", GAUGE, HEAP, |seen| seen.heap_bytes),
     ("go_memstats_heap_sys_bytes", GAUGE, HEAP, |seen| seen.heap_bytes),
     // 0 would be a limit that is exceeded.
-    (
-        "go_gc_gomemlimit_bytes",
-        GAUGE,
-        "There is no such limit: always the number that Go has for none.",
-        |_| i64::MAX.unsigned_abs(),
-    ),
-    ("go_sched_gomaxprocs_threads", GAUGE, "Threads that serve clients: one for each core.", |_| {
+    ("go_gc_gomemlimit_bytes", GAUGE, "Not applicable: always Go's value for no limit.", |_| {
+        i64::MAX.unsigned_abs()
+    }),
+    ("go_sched_gomaxprocs_threads", GAUGE, "Threads that serve clients, one per core.", |_| {
         available_parallelism().map_or(1, usize::from) as u64
     }),
     (
         "process_network_receive_bytes_total",
         COUNTER,
-        "Bytes received over IP by all that shares this process' network.",
+        "IP bytes received in this process's network namespace.",
         |seen| seen.received_bytes,
     ),
     (
         "process_network_transmit_bytes_total",
         COUNTER,
-        "Bytes sent over IP by all that shares this process' network.",
+        "IP bytes sent in this process's network namespace.",
         |seen| seen.sent_bytes,
     ),
     // The highest number is the system's word for no limit.
-    ("process_virtual_memory_max_bytes", GAUGE, "How much address space there may be.", |_| {
+    ("process_virtual_memory_max_bytes", GAUGE, "Address space limit in bytes.", |_| {
         getrlimit(Resource::As).current.unwrap_or(u64::MAX)
     }),
 ];
@@ -82,7 +78,7 @@ const GO_VERSION: &str = "none (Rust)";
 /// Tells how many tasks these runtimes have.
 pub fn tell_tasks(registry: &Registry, runtimes: Vec<RuntimeMetrics>) {
     let alive = move || runtimes.iter().map(RuntimeMetrics::num_alive_tasks).sum::<usize>() as f64;
-    let help = "Tasks that have not ended: they are here what goroutines are in Go.";
+    let help = "Live async tasks, the equivalent of goroutines.";
     let gauge =
         PullingGauge::new("go_goroutines", help, Box::new(alive)).expect("a name that is well formed");
     registry.register(Box::new(gauge)).expect("no name is registered twice");
@@ -104,7 +100,12 @@ pub(super) fn families() -> Vec<MetricFamily> {
         family(name, *kind, help, vec![number(*kind, value(&seen) as f64)])
     }));
     families.extend(VERSIONS.iter().map(|(name, label)| {
-        family(name, GAUGE, "There is no Go in this program.", vec![labelled(&[(label, GO_VERSION)])])
+        family(
+            name,
+            GAUGE,
+            "Go version; not applicable, because detcd is written in Rust.",
+            vec![labelled(&[(label, GO_VERSION)])],
+        )
     }));
     families
 }

@@ -1,4 +1,4 @@
-//! How often and with what result the member was asked whether it is well.
+//! Counts health checks and their results.
 
 use detcd_member::clock::{Clock, RealClock};
 use detcd_member::line_limit::LineLimit;
@@ -20,16 +20,16 @@ impl HealthMetrics {
     pub(super) fn new(registry: &Registry) -> HealthMetrics {
         let names = Names(registry);
         HealthMetrics {
-            healthy: names.counter("etcd_server_health_success", "Times that /health said yes."),
-            unhealthy: names.counter("etcd_server_health_failures", "Times that /health said no."),
+            healthy: names.counter("etcd_server_health_success", "Successful /health checks."),
+            unhealthy: names.counter("etcd_server_health_failures", "Failed /health checks."),
             result: names.gauges(
                 "etcd_server_healthcheck",
-                "Whether a check of /livez or /readyz passed when it was made last.",
+                "Whether each /livez or /readyz check passed on its last run.",
                 &["type", "name"],
             ),
             checks: names.counters(
                 "etcd_server_healthchecks_total",
-                "Checks of /livez and /readyz, by their result.",
+                "/livez and /readyz checks, by result.",
                 &["type", "name", "status"],
             ),
             clock: RealClock::start(),

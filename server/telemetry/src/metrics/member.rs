@@ -1,4 +1,4 @@
-//! What a member counts and holds, and what it is: plain numbers and names of the engine's, under etcd's names.
+//! Exports the engine's counters, sizes and identity under etcd's metric names.
 
 use super::family::{family, labelled, number};
 use detcd_engine::engine::{Counters, LEASE_TTL_CLASSES, LeaseTtls, Measurements, Status};
@@ -33,117 +33,128 @@ const OF_STATUS: &[Row] = &[
     (
         "etcd_debugging_auth_revision",
         GAUGE,
-        "How often users, roles or what they may do were changed.",
+        "Auth revision: the number of changes to users, roles and permissions.",
         |seen| seen.status.auth_revision,
     ),
     (
         "etcd_debugging_mvcc_compact_revision",
         GAUGE,
-        "The oldest revision that can be read; 0 where all can.",
+        "Compaction revision, the oldest readable one; 0 before the first compaction.",
         |seen| u64::try_from(seen.status.compacted_revision).unwrap_or(0),
     ),
-    ("etcd_debugging_mvcc_current_revision", GAUGE, "The newest revision.", |seen| {
+    ("etcd_debugging_mvcc_current_revision", GAUGE, "Current revision.", |seen| {
         seen.status.revision.unsigned_abs()
     }),
     (
         "etcd_mvcc_db_total_size_in_bytes",
         GAUGE,
-        "What keys, values and their history take, with what a compaction has left to give back.",
+        "Size of keys, values and history in bytes, including compacted data that is not yet freed.",
         |seen| seen.status.state_bytes.saturating_add(seen.status.forgotten_bytes),
     ),
-    ("etcd_mvcc_db_total_size_in_use_in_bytes", GAUGE, "What of it is readable.", |seen| {
-        seen.status.state_bytes
-    }),
+    (
+        "etcd_mvcc_db_total_size_in_use_in_bytes",
+        GAUGE,
+        "Size of keys, values and history in bytes, excluding compacted data.",
+        |seen| seen.status.state_bytes,
+    ),
     (
         "detcd_live_bytes",
         GAUGE,
-        "What the newest versions of all keys take: the rest is history, which a compaction gives back.",
+        "Size of the current versions of all keys in bytes, excluding history.",
         |seen| seen.status.live_bytes,
     ),
     (
         "etcd_debugging_mvcc_db_compaction_last",
         GAUGE,
-        "When the memory was given back of what a compaction forgot, in seconds since 1970; 0 where it was not yet.",
+        "Unix time at which a compaction last finished freeing memory; 0 if none has.",
         |seen| seen.last_compaction_secs,
     ),
     ("etcd_server_has_leader", GAUGE, "Whether this member knows a leader.", |seen| {
         u64::from(seen.status.leader.is_some())
     }),
-    ("etcd_server_is_leader", GAUGE, "Whether this member leads.", |seen| u64::from(seen.status.is_leader)),
-    ("etcd_server_is_learner", GAUGE, "Whether this member only listens.", |seen| {
+    ("etcd_server_is_leader", GAUGE, "Whether this member is the leader.", |seen| {
+        u64::from(seen.status.is_leader)
+    }),
+    ("etcd_server_is_learner", GAUGE, "Whether this member is a learner.", |seen| {
         u64::from(seen.status.is_learner)
     }),
-    ("etcd_server_proposals_applied_total", GAUGE, "The last entry of the log that was applied.", |seen| {
+    ("etcd_server_proposals_applied_total", GAUGE, "Index of the last applied log entry.", |seen| {
         seen.status.applied
     }),
-    (
-        "etcd_server_proposals_committed_total",
-        GAUGE,
-        "The last entry of the log that is committed.",
-        |seen| seen.status.committed,
-    ),
+    ("etcd_server_proposals_committed_total", GAUGE, "Index of the last committed log entry.", |seen| {
+        seen.status.committed
+    }),
     ("etcd_server_quota_backend_bytes", GAUGE, "--quota-backend-bytes.", |seen| seen.status.quota_bytes),
 ];
 
 /// What the main loop is asked for.
 const OF_MEASUREMENTS: &[Row] = &[
     ("etcd_debugging_lease_granted_total", COUNTER, "Leases granted.", |seen| seen.counters().leases_granted),
-    ("etcd_debugging_lease_renewed_total", COUNTER, "Keepalives answered while this member led.", |seen| {
-        seen.counters().leases_renewed
-    }),
-    ("etcd_debugging_lease_revoked_total", COUNTER, "Leases ended, by clients or by time.", |seen| {
+    (
+        "etcd_debugging_lease_renewed_total",
+        COUNTER,
+        "Lease renewals handled by this member as leader.",
+        |seen| seen.counters().leases_renewed,
+    ),
+    ("etcd_debugging_lease_revoked_total", COUNTER, "Leases revoked or expired.", |seen| {
         seen.counters().leases_ended
     }),
-    ("etcd_debugging_server_lease_expired_total", COUNTER, "Leases ended by time.", |seen| {
+    ("etcd_debugging_server_lease_expired_total", COUNTER, "Leases expired.", |seen| {
         seen.counters().leases_expired
     }),
-    (
-        "etcd_debugging_mvcc_db_compaction_keys_total",
-        COUNTER,
-        "Versions whose memory was given back.",
-        |seen| seen.counters().compacted_versions,
-    ),
-    ("etcd_debugging_mvcc_keys_total", GAUGE, "Keys that are there.", |seen| seen.measurements.keys),
-    ("etcd_debugging_mvcc_slow_watcher_total", GAUGE, "Watchers that were not sent all yet.", |seen| {
+    ("etcd_debugging_mvcc_db_compaction_keys_total", COUNTER, "Key versions freed by compaction.", |seen| {
+        seen.counters().compacted_versions
+    }),
+    ("etcd_debugging_mvcc_keys_total", GAUGE, "Number of keys.", |seen| seen.measurements.keys),
+    ("etcd_debugging_mvcc_slow_watcher_total", GAUGE, "Watchers with unsent events.", |seen| {
         seen.measurements.slow_watchers
     }),
-    ("etcd_debugging_mvcc_total_put_size_in_bytes", GAUGE, "Keys and values of all puts.", |seen| {
-        seen.counters().put_bytes
-    }),
-    ("etcd_debugging_mvcc_watch_stream_total", GAUGE, "Watch streams.", |seen| {
+    (
+        "etcd_debugging_mvcc_total_put_size_in_bytes",
+        GAUGE,
+        "Total size of the keys and values of all puts in bytes.",
+        |seen| seen.counters().put_bytes,
+    ),
+    ("etcd_debugging_mvcc_watch_stream_total", GAUGE, "Open watch streams.", |seen| {
         seen.measurements.watch_streams
     }),
-    ("etcd_debugging_mvcc_watcher_total", GAUGE, "Watchers.", |seen| seen.measurements.watchers),
-    ("etcd_mvcc_delete_total", COUNTER, "DeleteRanges applied.", |seen| seen.counters().deletes),
+    ("etcd_debugging_mvcc_watcher_total", GAUGE, "Active watchers.", |seen| seen.measurements.watchers),
+    ("etcd_mvcc_delete_total", COUNTER, "DeleteRange operations applied.", |seen| seen.counters().deletes),
     ("etcd_mvcc_put_total", COUNTER, "Puts applied.", |seen| seen.counters().puts),
-    ("etcd_mvcc_range_total", COUNTER, "Ranges evaluated here, and those of transactions applied.", |seen| {
-        seen.counters().txn_ranges + seen.reads
-    }),
-    ("etcd_mvcc_txn_total", COUNTER, "Transactions applied that did several things.", |seen| {
+    (
+        "etcd_mvcc_range_total",
+        COUNTER,
+        "Range requests evaluated by this member, plus ranges in applied transactions.",
+        |seen| seen.counters().txn_ranges + seen.reads,
+    ),
+    ("etcd_mvcc_txn_total", COUNTER, "Applied transactions with more than one operation.", |seen| {
         seen.counters().txns
     }),
-    ("etcd_server_leader_changes_seen_total", COUNTER, "How often another leader was seen.", |seen| {
+    ("etcd_server_leader_changes_seen_total", COUNTER, "Leader changes observed by this member.", |seen| {
         seen.counters().leader_changes
     }),
-    ("etcd_server_proposals_failed_total", COUNTER, "Clients' commands whose time was over.", |seen| {
+    ("etcd_server_proposals_failed_total", COUNTER, "Client proposals that timed out.", |seen| {
         seen.counters().proposals_failed
     }),
-    ("etcd_server_proposals_pending", GAUGE, "Clients' commands that wait to be applied.", |seen| {
+    ("etcd_server_proposals_pending", GAUGE, "Client proposals waiting to be applied.", |seen| {
         seen.measurements.proposals_pending
     }),
     (
         "etcd_server_heartbeat_send_failures_total",
         COUNTER,
-        "How often this member, leading, came to its heartbeats more than an interval late.",
+        "Times that this member, as leader, sent heartbeats more than one interval late.",
         |seen| seen.counters().heartbeats_late,
     ),
-    ("etcd_server_read_indexes_failed_total", COUNTER, "Reads that no leader confirmed in time.", |seen| {
-        seen.counters().reads_failed
-    }),
+    (
+        "etcd_server_read_indexes_failed_total",
+        COUNTER,
+        "Linearizable reads that timed out waiting for the leader's confirmation.",
+        |seen| seen.counters().reads_failed,
+    ),
     (
         "etcd_server_slow_read_indexes_total",
         COUNTER,
-        "Reads that no leader confirmed in time: etcd_server_read_indexes_failed_total, where etcd tells them apart.",
+        "Equal to etcd_server_read_indexes_failed_total; detcd does not count slow reads separately.",
         |seen| seen.counters().reads_failed,
     ),
 ];
@@ -177,17 +188,22 @@ fn names(member: &MemberHandle, status: &Status) -> Vec<MetricFamily> {
         |name, help, label: &str, value: &str| family(name, GAUGE, help, vec![labelled(&[(label, value)])]);
     let id = member.member_id().to_string();
     let mut names = vec![
-        one("etcd_server_id", "This member.", "server_id", &id),
+        one("etcd_server_id", "This member's ID, as a label.", "server_id", &id),
         one(
             "etcd_server_version",
-            "What this member answers as its version.",
+            "The etcd version that this member reports, as a label.",
             "server_version",
             ETCD_VERSION,
         ),
     ];
     if status.is_ready {
         let version = status.cluster_version.to_string();
-        names.push(one("etcd_cluster_version", "The cluster's version.", "cluster_version", &version));
+        names.push(one(
+            "etcd_cluster_version",
+            "The cluster version, as a label.",
+            "cluster_version",
+            &version,
+        ));
     }
     if !status.alarms.is_empty() {
         let raised = status.alarms.iter().map(|alarm| {
@@ -197,12 +213,7 @@ fn names(member: &MemberHandle, status: &Status) -> Vec<MetricFamily> {
             };
             labelled(&[("server_id", &alarm.member.to_string()), ("alarm_type", kind)])
         });
-        names.push(family(
-            "etcd_debugging_server_alarms",
-            GAUGE,
-            "Alarms that are raised.",
-            raised.collect(),
-        ));
+        names.push(family("etcd_debugging_server_alarms", GAUGE, "Active alarms.", raised.collect()));
     }
     names
 }
@@ -225,7 +236,7 @@ fn lease_ttls(ttls: &LeaseTtls) -> MetricFamily {
     family(
         "etcd_debugging_lease_ttl_total",
         MetricType::HISTOGRAM,
-        "TTLs that leases were granted with.",
+        "TTLs of granted leases in seconds.",
         vec![metric],
     )
 }

@@ -1,5 +1,6 @@
-//! What Prometheus is told: what the member measures (`detcd_member::metrics`), what it counts and holds (`member`), what waits
-//! (`waiting`), calls (`calls`), the process (`go`), and what etcd has to tell and a detcd has not (`unused`).
+//! Assembles the Prometheus metrics: the member's measurements (`detcd_member::metrics`), its counters and sizes
+//! (`member`), queues and lag (`waiting`), gRPC calls (`calls`), the process (`go`), and etcd metrics that do not
+//! apply to detcd (`unused`).
 
 mod calls;
 mod certificates;
@@ -62,7 +63,7 @@ impl ServingMetrics {
 pub fn tell_gates(registry: &Registry, gates: &[GateState]) {
     let enabled = Names(registry).gauges(
         "etcd_server_feature_enabled",
-        "Whether a gate of --feature-gates is on: 1, or 0.",
+        "Whether each feature gate is enabled (1) or disabled (0).",
         &["name", "stage"],
     );
     for GateState { name, stage, is_on } in gates {

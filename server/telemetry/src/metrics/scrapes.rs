@@ -1,5 +1,5 @@
-//! The scrapes themselves, as Go's promhttp counts them: one is among those in flight on the page that it gets, and among those
-//! answered on the next.
+//! Counts scrapes as Go's promhttp does: a scrape appears as in flight in its own response and as completed in the
+//! next.
 
 use detcd_member::metrics::Names;
 use prometheus::{IntCounter, IntGauge, Registry};
@@ -20,12 +20,11 @@ impl ScrapeMetrics {
         let names = Names(registry);
         let by_status = names.counters(
             "promhttp_metric_handler_requests_total",
-            "Scrapes by the status of their answer, which is always 200.",
+            "Scrapes by HTTP status, which is always 200.",
             &["code"],
         );
         let [answered, _, _] = ["200", "500", "503"].map(|status| by_status.with_label_values(&[status]));
-        let in_flight =
-            names.gauge("promhttp_metric_handler_requests_in_flight", "Scrapes that wait for their answer.");
+        let in_flight = names.gauge("promhttp_metric_handler_requests_in_flight", "Scrapes in progress.");
         ScrapeMetrics { in_flight, answered }
     }
 

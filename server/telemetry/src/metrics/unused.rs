@@ -1,5 +1,5 @@
-//! Names of etcd's for what never happens in a detcd. They are there and stay 0, and their help says why: a dashboard or an
-//! alert that was made for etcd finds every name that it asks for.
+//! etcd metrics that do not apply to detcd. They are exported as 0, with the reason in their help text, so that
+//! dashboards and alerts written for etcd find every name.
 
 use super::family::{family, number, with_labels};
 use detcd_member::metrics::{Bounds, MILLISECONDS};
@@ -27,7 +27,7 @@ type Named = &'static [(&'static str, Shape)];
 /// What there is not, and the names that would tell of it.
 const UNUSED: &[(&str, Named)] = &[
     (
-        "There is no B-tree on disk",
+        "detcd has no on-disk B-tree",
         &[
             ("etcd_debugging_disk_backend_commit_rebalance_duration_seconds", Histogram(MILLISECONDS)),
             ("etcd_debugging_disk_backend_commit_spill_duration_seconds", Histogram(MILLISECONDS)),
@@ -35,14 +35,14 @@ const UNUSED: &[(&str, Named)] = &[
         ],
     ),
     (
-        "There is nothing to defragment",
+        "detcd never defragments",
         &[
             ("etcd_disk_backend_defrag_duration_seconds", Histogram(Bounds::doubling(0.1, 13))),
             ("etcd_disk_defrag_inflight", Gauge),
         ],
     ),
     (
-        "There is no pause for a compaction, which is done in slices between requests",
+        "Compaction runs incrementally between requests, without a pause",
         &[
             (
                 "etcd_debugging_mvcc_db_compaction_pause_duration_milliseconds",
@@ -55,7 +55,7 @@ const UNUSED: &[(&str, Named)] = &[
         ],
     ),
     (
-        "There is no loop of a watch stream's own that sends",
+        "Watch streams have no separate send loop",
         &[
             (
                 "etcd_debugging_server_watch_send_loop_control_stream_duration_seconds",
@@ -70,15 +70,12 @@ const UNUSED: &[(&str, Named)] = &[
         ],
     ),
     (
-        "There is no step before a snapshot is written, which is encoded piece by piece",
+        "Snapshots are encoded in chunks while they are written",
         &[("etcd_debugging_snap_save_marshalling_duration_seconds", Histogram(MILLISECONDS))],
     ),
+    ("Reads hold no database transaction open", &[("etcd_mvcc_db_open_read_transactions", Gauge)]),
     (
-        "There is no transaction that a read would hold open",
-        &[("etcd_mvcc_db_open_read_transactions", Gauge)],
-    ),
-    (
-        "There is no store of etcd's API v2",
+        "detcd has no v2 store",
         &[
             ("etcd_debugging_store_expires_total", Counter),
             ("etcd_debugging_store_reads_total", CounterOf("get")),
@@ -88,7 +85,7 @@ const UNUSED: &[(&str, Named)] = &[
         ],
     ),
     (
-        "There is no cache in the proxy, and no watch for many",
+        "The proxy does not cache responses or coalesce watches",
         &[
             ("etcd_grpc_proxy_cache_hits_total", Gauge),
             ("etcd_grpc_proxy_cache_keys_total", Gauge),
@@ -98,7 +95,7 @@ const UNUSED: &[(&str, Named)] = &[
         ],
     ),
     (
-        "There is no garbage collector",
+        "detcd has no garbage collector",
         &[
             ("go_gc_duration_seconds", Summary),
             ("go_gc_gogc_percent", Gauge),
@@ -108,7 +105,7 @@ const UNUSED: &[(&str, Named)] = &[
         ],
     ),
     (
-        "There is no count of allocations",
+        "Allocations are not counted",
         &[
             ("go_memstats_alloc_bytes_total", Counter),
             ("go_memstats_frees_total", Counter),
@@ -117,7 +114,7 @@ const UNUSED: &[(&str, Named)] = &[
         ],
     ),
     (
-        "There is no such part of the memory; see go_memstats_heap_inuse_bytes",
+        "This Go memory class does not apply (see go_memstats_heap_inuse_bytes)",
         &[
             ("go_memstats_buck_hash_sys_bytes", Gauge),
             ("go_memstats_heap_idle_bytes", Gauge),

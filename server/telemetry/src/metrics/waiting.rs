@@ -1,4 +1,4 @@
-//! What waits, and how far behind it is: requests and messages, watchers, other members, views that are held.
+//! Queue and lag metrics: pending requests and messages, watcher lag, peer lag and the age of held views.
 
 use super::family::{family, number, with_labels};
 use detcd_engine::engine::Measurements;
@@ -25,18 +25,18 @@ pub(super) fn families(
     let mut families = vec![
         gauge(
             "detcd_queue_length",
-            "What waits for the main loop (requests of clients, watches, messages of members, work done by the member's own \
-             tasks), and long reads that wait for a thread.",
+            "Items queued for the main loop (client requests, watches, peer messages, results of \
+             background tasks), and long reads waiting for a thread.",
             lengths.map(|(queue, length)| labelled(length as f64, "queue", queue)).to_vec(),
         ),
         gauge(
             "detcd_watch_lag_revisions",
-            "How many revisions the watcher is behind that is furthest behind.",
+            "Lag of the slowest watcher in revisions.",
             vec![number(MetricType::GAUGE, measurements.watch_lag_revisions as f64)],
         ),
         gauge(
             "detcd_oldest_view_seconds",
-            "For how long the oldest view is held of those that long reads, hashes, backups and snapshots hold.",
+            "Age of the oldest view held by a long read, hash, backup or snapshot, in seconds.",
             vec![number(MetricType::GAUGE, oldest_view.as_secs_f64())],
         ),
     ];
@@ -45,7 +45,7 @@ pub(super) fn families(
         let of_members = measurements.unacknowledged.iter();
         families.push(gauge(
             "detcd_peer_lag_entries",
-            "How many entries of the log a member has not acknowledged to this one, which leads.",
+            "Log entries that each peer has not acknowledged; reported by the leader.",
             of_members
                 .map(|(member, entries)| labelled(*entries as f64, "To", &member.to_string()))
                 .collect(),

@@ -1,5 +1,5 @@
-//! Profiles as `go tool pprof` reads them: its messages, as far as a profile of the processor's time needs them, and gzip
-//! around them. Texts, functions and places are in tables, and named by their numbers there.
+//! Encodes profiles for `go tool pprof`: the protobuf messages that a CPU profile needs, compressed with gzip.
+//! Strings, functions and locations are stored in tables and referenced by number.
 
 use flate2::Compression;
 use flate2::write::GzEncoder;
