@@ -1,19 +1,19 @@
-# Three members on one machine, each with a volume of its own. Made for trying things out: without TLS.
+# A three-member cluster on one machine, with one volume per member. For evaluation only: it has no TLS.
 #
 #   docker build -f server/dist/Containerfile -t detcd .
 #   docker compose -f server/dist/compose.yaml up --wait
 #   etcdctl --endpoints 127.0.0.1:2379,127.0.0.1:22379,127.0.0.1:32379 endpoint status -w table
 #
-# Tried without a container engine: Compose's own loader (compose-go 2.9) reads it, and members and checks as they stand here work
-# in namespaces.
+# Not tested with a container engine. Compose's loader (compose-go 2.9) accepts this file, and these members and health
+# checks work in Linux namespaces.
 name: detcd
 
 x-member: &member
   image: detcd
-  # A registry may have an image of that name that is somebody else's.
+  # Never pull: a registry may have an unrelated image with this name.
   pull_policy: never
   restart: unless-stopped
-  # A member that stops hands on leadership first.
+  # A stopping member transfers leadership first.
   stop_grace_period: 30s
   healthcheck:
     test: [CMD, /usr/local/bin/etcdctl, endpoint, health]

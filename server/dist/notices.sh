@@ -1,10 +1,11 @@
 #!/usr/bin/env bash
-# Prints what the authors of the program's crates ask to be handed on with it: each text once, after the crates that it is of.
+# Prints the third-party licence notices to distribute with the binary: each text once, after the crates that use it.
 #
 #   notices.sh
 #
-# They are read where cargo unpacked what Cargo.lock names, tools and tests included. What was never unpacked is in no program
-# built here. `cargo fetch --locked` unpacks all, so that every machine prints the same.
+# Notices come from the unpacked sources of the crates in Cargo.lock, including tool and test dependencies. A crate that
+# was never unpacked is in no binary built here. `cargo fetch --locked` unpacks all of them, so that the output is the
+# same on every machine.
 set -euo pipefail
 
 root=$(realpath "$(dirname "$0")/../..")
@@ -20,9 +21,9 @@ for crate in "${crates[@]}"; do
         [ ! -d "$source" ] || sources+=("$source")
     done
 done
-[ ${#sources[@]} -gt 0 ] || { echo "no crate of Cargo.lock is unpacked in $registry: cargo fetch --locked" >&2; exit 1; }
+[ ${#sources[@]} -gt 0 ] || { echo "no crate from Cargo.lock is unpacked in $registry; run cargo fetch --locked" >&2; exit 1; }
 
-# Also those of the C that some bring along. A crate that has none names its licence in its manifest.
+# Includes the notices of bundled C code. A crate without a notice file names its licence in its manifest.
 find "${sources[@]}" -type f \
     -iregex '.*/\(un\)?\(licen[cs]es?\|copying\|notice\|copyright\)\([-_.][^/]*\)?' \
     ! -iregex '.*\.\(rs\|c\|h\|go\|py\|pl\|sh\|json\|toml\|ya?ml\)' -print0 |

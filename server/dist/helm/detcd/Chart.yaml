@@ -1,9 +1,9 @@
 apiVersion: v2
 name: detcd
-description: A consistent key-value store that speaks etcd's API
+description: A consistent key-value store compatible with the etcd v3 API
 type: application
 version: 0.1.0
-# The release of detcd that it is made for, which is the image's tag too where none is given.
+# The detcd release that this chart targets, and the default image tag.
 appVersion: 0.1.0
-# The first with policy/v1 and batch/v1 for all that is used of them.
+# The first release with the policy/v1 and batch/v1 resources that the chart uses.
 kubeVersion: ">=1.21.0-0"

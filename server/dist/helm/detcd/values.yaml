@@ -1,68 +1,70 @@
-# Every value with its default. values.schema.json refuses what is not here, so that a misspelled name is an error.
+# All values and their defaults. values.schema.json rejects unknown names, so a misspelled name is an error.
 
 image:
-  # Where the cluster finds the image (docs/installation.md#container-image). Must be given: nobody publishes one yet.
+  # Image repository (docs/installation.md#container-image). Required: no image is published yet.
   repository: ""
-  # Without one it is the chart's appVersion.
+  # Defaults to the chart's appVersion.
   tag: ""
   pullPolicy: IfNotPresent
 
-# Names of secrets with which the image is pulled: [{name: registry}].
+# Secrets for pulling the image, such as [{name: registry}].
 imagePullSecrets: []
 
-# How many members: an odd number. To change it later is a step of its own: README.md, "More members, and fewer".
+# Number of members; use an odd number. Changing it later also requires a membership change: see "Scaling" in README.md.
 replicaCount: 3
 
-# What a member with an empty volume does. With `new` it asks all other members, bootstraps a cluster only if none of them has
-# one, and otherwise joins theirs. With `existing` it never bootstraps. Members that have data ignore this value.
+# Behaviour of a member with an empty volume. With `new`, it queries all other members, bootstraps a cluster only if
+# none of them has one, and otherwise joins theirs. With `existing`, it never bootstraps. Members that have data ignore
+# this value.
 initialClusterState: new
 
-# More flags for each member, as `detcd --help` has them: ["--auto-compaction-retention=1h"]. No secrets: whoever may list pods
-# reads them.
+# Additional flags for each member (see `detcd --help`), such as ["--auto-compaction-retention=1h"]. Do not put secrets
+# here: anyone who can list pods can read them.
 extraArgs: []
 
 tls:
-  # For clients. The secret has tls.crt, tls.key and ca.crt, as cert-manager makes it; README.md says which names must be in it.
-  # Without a secret the port is without TLS.
+  # Client TLS. The Secret holds tls.crt, tls.key and ca.crt, as cert-manager creates them; README.md lists the required
+  # names. Without a Secret, the client port is plaintext.
   clients:
     secretName: ""
-    # Only those are served that show a certificate which ca.crt has signed.
+    # Require a client certificate signed by ca.crt (mTLS).
     requireCertificate: true
-  # For members among each other, who always show each other their certificates. Decide before the first start: the members' URLs
-  # are kept with the data.
+  # Peer TLS, which is always mutual. Set it before the first start: the peer URLs are stored with the data.
   peers:
     secretName: ""
 
 service:
-  # How clients reach it: ClusterIP, NodePort or LoadBalancer.
+  # Type of the client Service: ClusterIP, NodePort or LoadBalancer.
   type: ClusterIP
   annotations: {}
 
 persistence:
-  # Five times the data and 256 MiB (docs/tuning.md#disk-space), of which there may be 2 GB unless --quota-backend-bytes says
-  # otherwise. Cannot be changed here later: StatefulSets do not allow it.
+  # Allow five times the data size plus 256 MiB (docs/tuning.md#disk-space). The data can reach 2 GiB unless
+  # --quota-backend-bytes is set. StatefulSets do not allow changing this value later.
   size: 12Gi
-  # Every write waits for this disk. Without a name it is the cluster's default class.
+  # Write latency depends on this disk. Empty selects the default StorageClass.
   storageClass: ""
 
-# All data is in memory, with its history since the last compaction. A limit on memory ends a member that grows beyond it.
+# All data, including its history since the last compaction, is in memory. A member that exceeds a memory limit is
+# killed.
 resources:
   requests:
     cpu: 250m
     memory: 512Mi
 
-# Over what members are spread, without the selector, which is added. `DoNotSchedule` rather leaves one out.
+# How members are spread; the chart adds the label selector. `DoNotSchedule` leaves a pod pending rather than violate
+# the constraint.
 topologySpreadConstraints:
   - maxSkew: 1
     topologyKey: kubernetes.io/hostname
     whenUnsatisfiable: ScheduleAnyway
 
-# Where pods may run, as Kubernetes has it.
+# Standard Kubernetes scheduling settings.
 affinity: {}
 nodeSelector: {}
 tolerations: []
 
-# Of the pods. The group is given the volume when it is new; later its files are left as they are.
+# Pod security context. fsGroup takes ownership of a new volume; existing files are not changed on later starts.
 podSecurityContext:
   runAsNonRoot: true
   runAsUser: 65532
@@ -72,7 +74,7 @@ podSecurityContext:
   seccompProfile:
     type: RuntimeDefault
 
-# Of each container.
+# Security context of each container.
 securityContext:
   allowPrivilegeEscalation: false
   readOnlyRootFilesystem: true
@@ -80,24 +82,24 @@ securityContext:
     drop: [ALL]
 
 backup:
-  # Saves a snapshot of one member into a volume of its own, looks through it, and removes old ones.
+  # Periodically save a snapshot of one member to a separate volume, verify it and remove old ones.
   enabled: false
-  # As cron has it, in the time zone of the cluster's controller.
+  # Cron schedule, in the time zone of the Kubernetes controller manager.
   schedule: "17 * * * *"
   # A job that runs or stays pending for longer is stopped, so that the next one can start.
   deadlineSeconds: 3000
-  # How many are kept at most. The oldest are removed earlier when the volume runs low on space.
+  # Maximum number of backups. The oldest are removed earlier when the volume runs low on space.
   keep: 24
   size: 10Gi
   storageClass: ""
-  # A secret with `username` and `password`, of a user with the role root: needed once auth is enabled.
+  # A Secret with the `username` and `password` of a user with the root role. Required once authentication is enabled.
   userSecretName: ""
-  # Removes old files: the member's image has no shell.
+  # Image for removing old backups, because the detcd image has no shell.
   shellImage: docker.io/library/busybox:1.37
 
-# For Prometheus' operator, whose kinds must be there. Without it: /metrics on port 2381 of every member.
+# Requires the Prometheus Operator's CRDs. Without the operator, scrape /metrics on port 2381 of every member.
 serviceMonitor:
   enabled: false
   interval: 30s
-  # By which Prometheus finds it.
+  # Labels by which Prometheus selects the ServiceMonitor.
   labels: {}

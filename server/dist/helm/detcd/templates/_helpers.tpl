@@ -1,4 +1,4 @@
-{{/* What all is called. Names of jobs, and of pods as labels, have room for some more behind it. */}}
+{{/* The base name of all resources, truncated to leave room for the suffixes of Job names and pod name labels. */}}
 {{- define "detcd.name" -}}
 {{- if contains .Chart.Name .Release.Name -}}
 {{- .Release.Name | trunc 40 | trimSuffix "-" -}}
@@ -7,7 +7,7 @@
 {{- end -}}
 {{- end -}}
 
-{{/* By which members are found. Never changes: a StatefulSet keeps it. */}}
+{{/* Selects the member pods. Do not change it: a StatefulSet's selector is immutable. */}}
 {{- define "detcd.selector" -}}
 app.kubernetes.io/name: {{ .Chart.Name }}
 app.kubernetes.io/instance: {{ .Release.Name }}
@@ -23,11 +23,11 @@ helm.sh/chart: {{ printf "%s-%s" .Chart.Name .Chart.Version }}
 {{- end -}}
 
 {{- define "detcd.image" -}}
-{{- $repository := required "image.repository: where does the cluster find the image? docs/operating.md says how it is built" .Values.image.repository -}}
+{{- $repository := required "image.repository is required: build and push the image as described in docs/installation.md#container-image" .Values.image.repository -}}
 {{- printf "%s:%s" $repository (.Values.image.tag | default .Chart.AppVersion) -}}
 {{- end -}}
 
-{{/* Behind a pod's name: where it is reached. */}}
+{{/* The DNS suffix after a pod's name. */}}
 {{- define "detcd.domain" -}}
 {{- printf "%s-peers.%s.svc" (include "detcd.name" .) .Release.Namespace -}}
 {{- end -}}
@@ -40,7 +40,7 @@ helm.sh/chart: {{ printf "%s-%s" .Chart.Name .Chart.Version }}
 {{- ternary "https" "http" (not (empty .Values.tls.peers.secretName)) -}}
 {{- end -}}
 
-{{/* All members by name, each with its peer URL. */}}
+{{/* The value of --initial-cluster: each member's name and peer URL. */}}
 {{- define "detcd.initialCluster" -}}
 {{- $members := list -}}
 {{- range $number := until (int .Values.replicaCount) -}}
@@ -50,7 +50,7 @@ helm.sh/chart: {{ printf "%s-%s" .Chart.Name .Chart.Version }}
 {{- join "," $members -}}
 {{- end -}}
 
-{{/* For etcdctl, where clients need TLS: the member's own certificate is good for a client, too. */}}
+{{/* etcdctl's settings for client TLS. The member's certificate also serves as a client certificate. */}}
 {{- define "detcd.ctlVariables" -}}
 - name: ETCDCTL_CACERT
   value: /etc/detcd/clients/ca.crt

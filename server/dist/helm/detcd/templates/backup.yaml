@@ -7,7 +7,7 @@ metadata:
   labels:
     {{- include "detcd.labels" . | nindent 4 }}
   annotations:
-    # Backups outlive what they are of.
+    # Keep the backups when the release is uninstalled.
     helm.sh/resource-policy: keep
 spec:
   accessModes: [ReadWriteOnce]
@@ -84,7 +84,7 @@ spec:
               imagePullPolicy: {{ .Values.image.pullPolicy }}
               command: [/usr/local/bin/detcd, ctl, snapshot, save, /backups/$(JOB_NAME).new]
               env:
-                # Ends with the time for which it was due, in minutes.
+                # The job name ends with its scheduled time in minutes.
                 - &job
                   name: JOB_NAME
                   valueFrom:
@@ -125,7 +125,7 @@ spec:
           containers:
             - name: remove-old
               image: {{ .Values.backup.shellImage }}
-              # Those that were made by hand, by a job of another name, stay.
+              # Manual backups have a different job name and are kept.
               command:
                 - sh
                 - -ec

@@ -1,4 +1,5 @@
-# What only a first start asks for. It is apart from the StatefulSet so that no member is started again when one is added.
+# Settings used only on a first start. They are outside the StatefulSet so that adding a member does not restart the
+# others.
 apiVersion: v1
 kind: ConfigMap
 metadata:

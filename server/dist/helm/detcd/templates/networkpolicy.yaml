@@ -1,4 +1,5 @@
-# Without TLS whoever reaches the peer port may speak as a member (docs/security.md): only members do.
+# Restricts the peer port to members. Without TLS, anyone who reaches it can act as a member
+# (docs/security.md#peer-port-without-tls).
 apiVersion: networking.k8s.io/v1
 kind: NetworkPolicy
 metadata:

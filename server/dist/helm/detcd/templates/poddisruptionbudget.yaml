@@ -1,4 +1,4 @@
-# Nodes are emptied one member at a time, so that the others stay a majority.
+# Node drains evict one member at a time, so that the others keep quorum.
 apiVersion: policy/v1
 kind: PodDisruptionBudget
 metadata:

@@ -9,7 +9,7 @@ metadata:
     {{- toYaml . | nindent 4 }}
     {{- end }}
 spec:
-  # The service that has all members, also those that cannot serve.
+  # Selects the Service that includes members that are not ready.
   selector:
     matchLabels:
       {{- include "detcd.selector" . | nindent 6 }}

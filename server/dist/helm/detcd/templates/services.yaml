@@ -1,4 +1,4 @@
-# For clients: members that can serve them.
+# The client Service, which routes to ready members.
 apiVersion: v1
 kind: Service
 metadata:
@@ -18,7 +18,7 @@ spec:
       port: 2379
       targetPort: client
 ---
-# Gives each member a name. They look for each other before any of them can serve.
+# Gives each member a DNS name. Members must resolve each other before any of them is ready.
 apiVersion: v1
 kind: Service
 metadata:

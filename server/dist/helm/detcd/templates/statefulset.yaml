@@ -10,7 +10,7 @@ metadata:
 spec:
   replicas: {{ .Values.replicaCount }}
   serviceName: {{ $name }}-peers
-  # Founders wait for each other. Updates still go one by one.
+  # The initial members wait for each other, so they must start together. Updates still roll one pod at a time.
   podManagementPolicy: Parallel
   selector:
     matchLabels:
@@ -21,9 +21,9 @@ spec:
         {{- include "detcd.selector" . | nindent 8 }}
     spec:
       automountServiceAccountToken: false
-      # Variables of a service called etcd-... would look like settings.
+      # The variables of a Service named etcd-... would look like ETCD_* settings.
       enableServiceLinks: false
-      # A member that stops hands on leadership first.
+      # A stopping member transfers leadership first.
       terminationGracePeriodSeconds: 30
       {{- with .Values.imagePullSecrets }}
       imagePullSecrets:
@@ -59,7 +59,7 @@ spec:
           command: [/usr/local/bin/detcd]
           args:
             - --name=$(POD_NAME)
-            # Below the volume's root, which may hold things of the file system's own.
+            # A subdirectory, because the volume's root may contain file system entries such as lost+found.
             - --data-dir=/var/lib/detcd/data
             - --listen-client-urls={{ include "detcd.clientScheme" . }}://0.0.0.0:2379
             - --advertise-client-urls={{ include "detcd.clientScheme" . }}://$(POD_NAME).{{ include "detcd.domain" . }}:2379
@@ -116,7 +116,8 @@ spec:
               containerPort: 2380
             - name: metrics
               containerPort: 2381
-          # /livez is silent while a member loads its data or waits for the other initial members. A restart helps with neither.
+          # /livez does not respond while a member loads its data or waits for the other initial members. A restart
+          # helps with neither.
           startupProbe:
             httpGet:
               path: /livez
@@ -144,7 +145,7 @@ spec:
           volumeMounts:
             - name: data
               mountPath: /var/lib/detcd
-            # A profile (--enable-pprof) needs a place for temporary files.
+            # Profiling (--enable-pprof) needs a temporary directory.
             - name: tmp
               mountPath: /tmp
             {{- if $clientTls }}
