@@ -25,12 +25,7 @@ struct Call {
 impl Drop for Call {
     fn drop(&mut self) {
         if let Some(user) = self.served.take() {
-            info!(
-                remote_addr = &*self.remote,
-                user,
-                method = self.method,
-                "served an administrative request"
-            );
+            info!(remote_addr = &*self.remote, user, method = self.method, "served an administrative call");
         }
     }
 }
@@ -57,11 +52,11 @@ impl Audit for AuditLog {
             let Some(call) = call else { return false };
             call.served.take();
             let (remote_addr, method) = (&*call.remote, &call.method);
-            warn!(remote_addr, user, method, error = %refusal, "rejected a request");
+            warn!(remote_addr, user, method, error = %refusal, "refused a call");
             true
         });
         if !written.unwrap_or(false) {
-            warn!(user, error = %refusal, "rejected a request");
+            warn!(user, error = %refusal, "refused a call");
         }
     }
 

@@ -12,9 +12,7 @@ use std::collections::BTreeSet;
 fn told(log: &str) -> BTreeSet<String> {
     let lines = log.lines().filter_map(|line| serde_json::from_str::<Value>(line).ok());
     let about_calls = lines.filter(|line| {
-        ["rejected a request", "served an administrative request"]
-            .iter()
-            .any(|message| line["msg"] == *message)
+        ["refused a call", "served an administrative call"].iter().any(|message| line["msg"] == *message)
     });
     about_calls
         .map(|line| {
