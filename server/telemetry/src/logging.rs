@@ -142,7 +142,7 @@ mod tests {
             let [priority, package, (identifier, program), (message, line)] = fields[..] else {
                 panic!("{entry}")
             };
-            assert_eq!((priority, package), (("PRIORITY", "4"), ("PACKAGE", "process")));
+            assert_eq!((priority, package), (("PRIORITY", "4"), ("PACKAGE", "telemetry")));
             assert!(identifier == "SYSLOG_IDENTIFIER" && program.starts_with("detcd"), "{entry}");
             assert!(message == "MESSAGE" && line.starts_with(begins) && line.ends_with(ends), "{entry}");
         }

@@ -97,7 +97,7 @@ impl Visit for Line {
     }
 }
 
-/// Where an event comes from: `src/listen.rs:90`.
+/// Where an event comes from: `net/listen.rs:90`.
 pub(super) fn caller(metadata: &Metadata<'_>) -> String {
     match (metadata.file(), metadata.line()) {
         (Some(file), Some(line)) => format!("{}:{line}", last_two(file)),
@@ -105,10 +105,11 @@ pub(super) fn caller(metadata: &Metadata<'_>) -> String {
     }
 }
 
-/// `src/listen.rs` of `server/net/src/listen.rs`, as zap shortens callers.
-fn last_two(path: &str) -> &str {
-    let cut = path.rmatch_indices('/').nth(1).map_or(0, |(at, _)| at + 1);
-    &path[cut..]
+/// The file and its directory, as zap shortens callers. The crate's name stands in for `src`.
+fn last_two(path: &str) -> String {
+    let mut parts = path.rsplit('/').filter(|part| *part != "src");
+    let file = parts.next().unwrap_or(path);
+    parts.next().map_or_else(|| file.to_owned(), |dir| format!("{dir}/{file}"))
 }
 
 /// A JSON string.
@@ -141,7 +142,9 @@ mod tests {
 
     #[test]
     fn callers_are_a_directory_and_a_file() {
-        for (path, short) in [("server/net/src/listen.rs", "src/listen.rs"), ("src/main.rs", "src/main.rs")] {
+        for (path, short) in
+            [("server/net/src/listen.rs", "net/listen.rs"), ("server/net/src/tls/side.rs", "tls/side.rs")]
+        {
             assert_eq!(last_two(path), short);
         }
         assert_eq!(last_two("main.rs"), "main.rs");

@@ -37,7 +37,7 @@ async fn a_busy_member_shows_what_it_does() {
     let mut kv = member.kv();
     let busy = tokio::spawn(async move { while kv.put(put("a", vec![0; 10_000])).await.is_ok() {} });
     let found = eventually("a profile that names what runs", async || {
-        profile(member).await.filter(|profile| profile.contains("detcd::"))
+        profile(member).await.filter(|profile| profile.contains("detcd_member::"))
     })
     .await;
     for text in ["samples", "nanoseconds", "thread"] {
