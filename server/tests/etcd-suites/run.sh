@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
 # etcd's own tests, those of its release 3.7.1, with detcd in etcd's place: `common`, what every etcd does, and `e2e`, what its
-# processes do. They come from Go's module proxy; nothing of them is kept here.
+# processes do. They are a dependency of the Go module in ../go.
 #
 #   run.sh DETCD BINARIES SUITE [FLAG OF GO'S TESTS..]
 #
@@ -13,22 +13,16 @@ set -euo pipefail
 detcd=$(realpath "$1") binaries=$(realpath "$2") suite=$3
 shift 3
 here=$(cd "$(dirname "$0")" && pwd)
-version=v3.7.1
 scratch=$(mktemp -d)
-trap 'chmod -R u+w "$scratch"; rm -rf "$scratch"' EXIT
+trap 'rm -rf "$scratch"' EXIT
 
-# As a module of its own: it names its neighbours in etcd's repository, and one that nothing of this needs.
-cd "$scratch"
-source=$(go mod download -json "go.etcd.io/etcd/tests/v3@$version" | sed -n 's/.*"Dir": "\(.*\)".*/\1/p')
-cp -r "$source" tests
-chmod -R u+w tests
-cd tests
-go mod edit -json | sed -n 's/.*"Path": "\(go.etcd.io\/etcd\/.*\/v3\)".*/\1/p' | sort -u | while IFS= read -r module; do
-    go mod edit -dropreplace "$module"
-done
-go mod edit -droprequire go.etcd.io/etcd/cache/v3
-GOFLAGS=-mod=mod go test -c -tags e2e -o ../suite.test "./$suite"
+module=go.etcd.io/etcd/tests/v3
+go -C "$here/../go" test -c -tags e2e -o "$scratch/suite.test" "$module/$suite"
 
+# The tests read certificates from ../fixtures, and may write to their working directory, which must not be the module cache.
+mkdir -p "$scratch/tests/$suite"
+cd "$scratch/tests"
+ln -s "$(go -C "$here/../go" list -m -f '{{.Dir}}' "$module")/fixtures" fixtures
 mkdir ../bin
 ln -s "$detcd" ../bin/etcd
 ln -s "$binaries/etcdctl" "$binaries/etcdutl" ../bin/
