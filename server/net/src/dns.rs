@@ -1,5 +1,5 @@
 //! SRV and PTR lookups at the servers in /etc/resolv.conf. The C library has no SRV lookup and returns only one name for an
-//! address, while a Kubernetes pod has one per service.
+//! address, while a Kubernetes pod has one per service. ARCHITECTURE.md explains why this is not hickory-resolver.
 
 use resolv_conf::Config;
 use simple_dns::rdata::RData;
@@ -115,13 +115,13 @@ impl Dns {
 
     /// The first answer of any server.
     async fn ask(&self, name: &str, kind: TYPE) -> Result<Vec<RData<'static>>, String> {
-        let mut reason = format!("no DNS server is known: {RESOLV_CONF} names none that has an address");
+        let mut reason = format!("{RESOLV_CONF} lists no usable name server");
         for _ in 0..self.attempts {
             for server in &self.servers {
                 reason = match timeout(self.answer_max, exchange(*server, name, kind)).await {
                     Ok(Ok(records)) => return Ok(records),
                     Ok(Err(error)) => format!("DNS server {server}: {error}"),
-                    Err(_) => format!("DNS server {server}: no answer within {:?}", self.answer_max),
+                    Err(_) => format!("DNS server {server}: no response within {:?}", self.answer_max),
                 };
             }
         }
@@ -171,12 +171,12 @@ async fn exchange(server: SocketAddr, name: &str, kind: TYPE) -> io::Result<Vec<
 fn read(answer: &[u8], name: &Name<'_>) -> io::Result<Vec<RData<'static>>> {
     let answer = Packet::parse(answer).map_err(io::Error::other)?;
     if answer.questions.first().is_none_or(|question| question.qname != *name) {
-        return Err(io::Error::other("it answered another question"));
+        return Err(io::Error::other("the response is for another query"));
     }
     match answer.rcode() {
         RCODE::NoError => {}
         RCODE::NameError => return Ok(Vec::new()),
-        other => return Err(io::Error::other(format!("it answered {other:?}"))),
+        other => return Err(io::Error::other(format!("responded with {other:?}"))),
     }
     let is_final = answer.has_flags(PacketFlag::AUTHORITATIVE_ANSWER)
         || answer.has_flags(PacketFlag::RECURSION_AVAILABLE);
@@ -287,7 +287,7 @@ mod tests {
         assert_eq!(asked(&dns, "none").await, Ok(vec![]));
         assert_eq!(asked(&dns, "odd").await, Ok(vec![]), "there is decidedly no such service");
         let error = asked(&dns, "broken").await.unwrap_err();
-        let expected = format!("SRV records for broken: DNS server {server}: it answered ServerFailure");
+        let expected = format!("SRV records for broken: DNS server {server}: responded with ServerFailure");
         assert!(error.ends_with(&expected), "{error}");
     }
 }
