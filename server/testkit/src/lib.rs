@@ -9,6 +9,7 @@
 pub mod certificates;
 mod cluster;
 pub mod dns_server;
+pub mod load;
 mod output;
 mod ports;
 pub mod raw;

@@ -1,12 +1,11 @@
-//! What measures, and what keeps a machine busy: apart from `tests/server`.
+//! Tests that saturate the machine, and would cause spurious elections in `tests/server`.
 
 #![allow(clippy::unwrap_used, reason = "a test ends by a panic")]
 
-mod canary;
 mod cancelled;
 mod fairness;
 mod floods;
 mod survives_kill;
 
-/// A test that measures time takes it whole: the others would be the load that it measures. The rest shares it.
+/// Tests that saturate every core lock it exclusively, and the others share it.
 static MACHINE: tokio::sync::RwLock<()> = tokio::sync::RwLock::const_new(());

@@ -1,7 +1,7 @@
 #!/usr/bin/env bash
 # An operator grows a cluster of real processes from one member to five and back to three, with etcdctl and with what it
 # prints, while a client puts keys all the time: every acknowledged key must be there at the end, on every member. Then two
-# of the three are lost, and the third goes on with all of it, alone first (docs/operating.md, "A quorum that is lost").
+# of the three are lost, and the third goes on with all of it, alone first (docs/disaster-recovery.md#quorum-loss).
 #
 #   run.sh ETCDCTL DETCD [PORT]
 #

@@ -142,7 +142,8 @@ async fn a_program_is_waited_for_when_its_lock_is_lost() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_lease_is_kept_when_its_token_is_void() {
-    let mut cluster = Cluster::alone(&[]).await;
+    // Logging in again must fit in the lease's TTL on a busy machine.
+    let mut cluster = Cluster::alone(&["--bcrypt-cost=4"]).await;
     for words in [
         &["user", "add", "root:secret"][..],
         &["user", "grant-role", "root", "root"],

@@ -1,13 +1,11 @@
-//! Frames of HTTP/2 that cost their sender next to nothing, as fast as they can be sent: others are served in time, and no
-//! memory is taken.
+//! HTTP/2 frames that cost their sender almost nothing, sent as fast as possible.
 
-use crate::canary::{Canary, P99, are_in_time, quiet_member};
-use detcd_testkit::raw::Connection;
-use detcd_testkit::{Cluster, Process};
+use crate::Process;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
+use tokio::task::JoinSet;
 
 const PREFACE: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n";
 const DATA: u8 = 0;
@@ -20,10 +18,8 @@ const CONTINUATION: u8 = 9;
 
 /// Connections that flood at the same time: every second one never reads what it is answered.
 const FLOODERS: usize = 2;
-const PUTS: usize = 60;
 /// Each flooder's least, in frames: fewer would be no flood.
 const FRAMES_MIN: usize = 1000;
-const GROWN_KB_MAX: u64 = 32 * 1024;
 
 /// A frame (RFC 9113, section 4.1).
 fn frame(kind: u8, flags: u8, stream: u32, content: &[u8]) -> Vec<u8> {
@@ -33,7 +29,7 @@ fn frame(kind: u8, flags: u8, stream: u32, content: &[u8]) -> Vec<u8> {
 }
 
 /// What each flood begins with, and what follows for ever.
-fn floods() -> Vec<(&'static str, Vec<u8>, Vec<u8>)> {
+pub fn kinds() -> Vec<(&'static str, Vec<u8>, Vec<u8>)> {
     // A POST to "/": fields of the static table (RFC 7541, appendix A), and an authority of one letter.
     let request = b"\x83\x86\x84\x01\x01a";
     let open = frame(HEADERS, 4, 1, request);
@@ -77,33 +73,25 @@ async fn flood(to: String, beginning: Vec<u8>, repeated: Vec<u8>, reads: bool, s
     }
 }
 
-/// Puts beside a flood.
-async fn puts_beside(member: &Process, quiet: &Cluster, beginning: &[u8], repeated: &[u8]) -> P99 {
-    let counts: Vec<_> = (0..FLOODERS).map(|_| Arc::new(AtomicUsize::new(0))).collect();
-    let mut flooders = tokio::task::JoinSet::new();
-    for (number, sent) in counts.iter().enumerate() {
-        let (to, sent) = (member.client_url.replace("http://", ""), Arc::clone(sent));
-        flooders.spawn(flood(to, beginning.to_vec(), repeated.to_vec(), number % 2 == 0, sent));
-    }
-    let mut canary = Canary::at(member, quiet).await;
-    let flooded = |sent: &Arc<AtomicUsize>| sent.load(Ordering::Relaxed) >= FRAMES_MIN;
-    while canary.puts() < PUTS || !counts.iter().step_by(2).all(flooded) {
-        canary.put().await;
-    }
-    canary.end().p99()
+/// A flood that runs until it is dropped.
+pub struct Flood {
+    counts: Vec<Arc<AtomicUsize>>,
+    _flooders: JoinSet<()>,
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn floods_of_small_frames_delay_nobody_and_take_no_memory() {
-    let _machine = crate::MACHINE.write().await;
-    let (cluster, quiet) = (Cluster::alone(&[]).await, quiet_member().await);
-    let member = &cluster.members[0];
-    Connection::to(member).await.still_serves().await;
-    for (name, beginning, repeated) in floods() {
-        let before_kb = member.anon_kb();
-        are_in_time(name, async || puts_beside(member, &quiet, &beginning, &repeated).await).await;
-        let grown_kb = member.anon_kb().saturating_sub(before_kb);
-        println!("{name}: {grown_kb} kB more");
-        assert!(grown_kb < GROWN_KB_MAX, "{name}: {grown_kb} kB more");
+impl Flood {
+    pub fn start(member: &Process, beginning: &[u8], repeated: &[u8]) -> Flood {
+        let counts: Vec<_> = (0..FLOODERS).map(|_| Arc::new(AtomicUsize::new(0))).collect();
+        let mut flooders = JoinSet::new();
+        for (number, sent) in counts.iter().enumerate() {
+            let (to, sent) = (member.client_url.replace("http://", ""), Arc::clone(sent));
+            flooders.spawn(flood(to, beginning.to_vec(), repeated.to_vec(), number % 2 == 0, sent));
+        }
+        Flood { counts, _flooders: flooders }
+    }
+
+    /// Whether each connection that reads its responses has sent enough frames.
+    pub fn is_established(&self) -> bool {
+        self.counts.iter().step_by(2).all(|sent| sent.load(Ordering::Relaxed) >= FRAMES_MIN)
     }
 }

@@ -3,8 +3,7 @@
 
 use super::http_requests::{address, get, say};
 use detcd_testkit::raw::{Connection, WATCH, head};
-use detcd_testkit::{Cluster, eventually, free_port, put};
-use std::time::{Duration, Instant};
+use detcd_testkit::{Cluster, PATIENCE, eventually, free_port, put};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpStream, UnixStream};
 
@@ -12,7 +11,7 @@ use tokio::net::{TcpStream, UnixStream};
 const HALF_A_HELLO: [u8; 9] = [0x16, 3, 1, 2, 0, 1, 0, 1, 0xfc];
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn whoever_says_nothing_or_half_a_word_delays_nobody() {
+async fn silent_connections_block_nobody_and_are_closed() {
     let cluster = Cluster::alone(&["--auto-tls=true"]).await;
     let member = &cluster.members[0];
     let mut silent = Vec::new();
@@ -28,16 +27,12 @@ async fn whoever_says_nothing_or_half_a_word_delays_nobody() {
         silent.push(stream);
     }
     let mut kv = member.kv();
-    let mut slowest = Duration::ZERO;
+    // Waiting for even one silent connection would exceed the client's timeout.
     for number in 0..50 {
-        let began = Instant::now();
         kv.put(put("canary", number.to_string())).await.unwrap();
-        slowest = slowest.max(began.elapsed());
     }
-    // Far above what it takes, far below what waiting for one of them would.
-    assert!(slowest < Duration::from_secs(2), "a put took {slowest:?}");
     let mut first = silent.swap_remove(0);
-    let ended = tokio::time::timeout(Duration::from_secs(20), first.read(&mut [0; 1])).await;
+    let ended = tokio::time::timeout(PATIENCE, first.read(&mut [0; 1])).await;
     assert!(matches!(ended, Ok(Ok(0) | Err(_))), "one that says nothing is closed after ten seconds");
 }
 

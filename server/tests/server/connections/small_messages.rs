@@ -1,10 +1,12 @@
 //! However small the pieces are that a client sends, and however many: its stream is served, at worst slowly.
 
+use super::http_requests::{address, get, say};
 use bytes::Bytes;
 use detcd::pb;
 use detcd::pb::watch_request::RequestUnion;
-use detcd_testkit::Cluster;
 use detcd_testkit::raw::{Connection, KEEP_ALIVE, PUT, WATCH, framed, head};
+use detcd_testkit::{Cluster, Process};
+use tokio::net::TcpStream;
 
 #[tokio::test]
 async fn twenty_five_thousand_renewals_on_one_stream_are_all_answered() {
@@ -96,18 +98,35 @@ async fn what_comes_for_calls_that_have_ended_does_no_harm() {
 #[tokio::test]
 async fn a_stream_that_is_not_read_stalls_alone() {
     let cluster = Cluster::alone(&[]).await;
-    let mut connection = Connection::to(&cluster.members[0]).await;
+    let member = &cluster.members[0];
+    let mut connection = Connection::to(member).await;
     let create = framed(&create(1 << 40));
-    let requests = Bytes::from(create.repeat((4 << 20) / create.len()));
-    let mut stalled = Vec::new();
-    for _ in 0..8 {
-        let mut call = connection.begin(head(WATCH)).await;
-        call.send.send_data(requests.clone(), false).unwrap();
-        stalled.push(call);
+    let count = (4 << 20) / create.len();
+    let mut stalled = connection.begin(head(WATCH)).await;
+    stalled.send.send_data(Bytes::from(create.repeat(count)), false).unwrap();
+    // The stream has stalled once the member reads none of its requests during twenty puts on the same connection.
+    let mut received = 0;
+    loop {
+        for _ in 0..20 {
+            connection.still_serves().await;
+        }
+        let before = std::mem::replace(&mut received, watch_requests_received(member).await);
+        assert!(received < count, "the member read all requests, although their responses were not read");
+        if received > 0 && received == before {
+            break;
+        }
     }
-    for _ in 0..20 {
-        connection.still_serves().await;
+    // It resumes when the client reads: there are responses to requests that had not been received.
+    for _ in 0..received + 1000 {
+        assert!(stalled.message::<pb::WatchResponse>().await.created);
     }
+}
+
+async fn watch_requests_received(member: &Process) -> usize {
+    let socket = TcpStream::connect(address(&member.client_url)).await.unwrap();
+    let metrics = say(socket, &get("/metrics")).await.body;
+    let is_wanted = |line: &&str| line.starts_with("grpc_server_msg_received_total{grpc_method=\"Watch\"");
+    metrics.lines().find(is_wanted).unwrap().rsplit(' ').next().unwrap().parse().unwrap()
 }
 
 /// Messages that are begun and never ended: the memory of a connection is bounded, and the call that goes beyond is
