@@ -43,14 +43,17 @@ const INTERRUPTED: &str = "interrupted before the clusters were equal; run it ag
 
 /// Runs `detcd migrate` with the arguments after its name.
 pub(crate) fn run(arguments: impl IntoIterator<Item = String>) -> ExitCode {
-    let arguments = arguments::read(Mode::Follow, arguments, |name| std::env::var(name).ok());
-    subcommand::run("detcd migrate", &arguments::usage(Mode::Follow), arguments, execute)
+    run_as(Mode::Follow, arguments)
 }
 
 /// Runs `detcd verify` with the arguments after its name.
 pub(crate) fn run_verify(arguments: impl IntoIterator<Item = String>) -> ExitCode {
-    let arguments = arguments::read(Mode::Verify, arguments, |name| std::env::var(name).ok());
-    subcommand::run("detcd verify", &arguments::usage(Mode::Verify), arguments, execute)
+    run_as(Mode::Verify, arguments)
+}
+
+fn run_as(mode: Mode, arguments: impl IntoIterator<Item = String>) -> ExitCode {
+    let validate = |matches: &_| arguments::validate(mode, matches, |name| std::env::var(name).ok());
+    subcommand::run(arguments::command(mode), arguments, validate, execute)
 }
 
 fn execute(Arguments { from, to, mode, waits }: Arguments) -> Result<String, String> {
