@@ -2,6 +2,11 @@
 
 use super::Answer;
 use super::rows::{Texts, of_members};
+use comfy_table::presets::UTF8_FULL_CONDENSED;
+use comfy_table::{CellAlignment, LineStyle, Table, TableStyle};
+
+const STYLE: TableStyle =
+    UTF8_FULL_CONDENSED.with_solid_inner_borders().header_separator(LineStyle::new('├', '─', '┼', '┤'));
 
 /// Members and files have it, and nothing else.
 pub(super) fn rendered(answer: &Answer) -> Option<Vec<u8>> {
@@ -12,24 +17,15 @@ pub(super) fn rendered(answer: &Answer) -> Option<Vec<u8>> {
     }
 }
 
-pub(super) fn boxed((columns, rows): &Texts) -> String {
-    let names: Vec<String> = columns.iter().map(|name| name.to_uppercase()).collect();
-    let length = |text: &String| text.chars().count();
-    let width =
-        |at: usize| rows.iter().map(|row| length(&row[at])).max().unwrap_or(0).max(length(&names[at]));
-    let widths: Vec<usize> = (0..names.len()).map(width).collect();
-    let edge = |left: &str, between: &str, right: &str| {
-        let lines: Vec<String> = widths.iter().map(|width| "─".repeat(width + 2)).collect();
-        format!("{left}{}{right}\n", lines.join(between))
-    };
-    let row = |cells: Vec<String>| format!("│ {} │\n", cells.join(" │ "));
-    let in_the_middle = names.iter().zip(&widths).map(|(name, width)| format!("{name:^width$}"));
-    let mut text = edge("┌", "┬", "┐") + &row(in_the_middle.collect());
-    if !rows.is_empty() {
-        text += &edge("├", "┼", "┤");
-    }
-    for cells in rows {
-        text += &row(cells.iter().zip(&widths).map(|(cell, width)| format!("{cell:>width$}")).collect());
-    }
-    text + &edge("└", "┴", "┘")
+fn boxed((columns, rows): &Texts) -> String {
+    let mut table = Table::new();
+    table.load_style(if rows.is_empty() { STYLE.header_separator(LineStyle::none()) } else { STYLE });
+    table.add_rows(rows).set_header(columns);
+    // When centering, etcdctl puts an odd space on the right, as `format!` does. comfy-table puts it on the left.
+    let widths = table.column_max_content_widths().into_iter().map(usize::from);
+    table.set_header(
+        columns.iter().zip(widths).map(|(name, width)| format!("{:^width$}", name.to_uppercase())),
+    );
+    table.column_iter_mut().for_each(|column| column.set_cell_alignment(CellAlignment::Right));
+    format!("{table}\n")
 }

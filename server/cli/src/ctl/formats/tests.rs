@@ -84,6 +84,16 @@ fn members_have_a_table() {
 }
 
 #[test]
+fn an_empty_table_has_no_header_separator() {
+    let table = "\
+┌──────────┬──────┬───────────────┐
+│ ENDPOINT │ HASH │ HASH REVISION │
+└──────────┴──────┴───────────────┘
+";
+    assert_eq!(said(&Answer::Rows(Rows::Hash(Vec::new())), "table", false), table);
+}
+
+#[test]
 fn a_permission_without_an_end_is_open() {
     let permission = |key: &'static str, end: &'static str, kind| pb::authpb::Permission {
         key: key.into(),
