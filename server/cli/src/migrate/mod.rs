@@ -79,7 +79,7 @@ fn execute(Arguments { from, to, mode, waits }: Arguments) -> Result<String, Str
         let renewal = background.spawn(renewal::run(Arc::clone(&run.target), grants));
         tokio::select! {
             biased;
-            () = second_signal(finish) => Err(INTERRUPTED.to_owned()),
+            () = second_signal(finish, run.progress.clone()) => Err(INTERRUPTED.to_owned()),
             result = run.with_retries() => result,
             failure = renewal => Err(failure.expect("the renewal task does not panic")),
         }
@@ -87,10 +87,10 @@ fn execute(Arguments { from, to, mode, waits }: Arguments) -> Result<String, Str
 }
 
 /// The first signal starts the cutover, and the second one aborts it.
-async fn second_signal(finish: watch::Sender<bool>) {
+async fn second_signal(finish: watch::Sender<bool>, progress: Progress) {
     if asked_to_stop().await.is_ok() {
         finish.send_replace(true);
-        Progress::new().say("finishing as soon as both are equal; press Ctrl-C again to end at once");
+        progress.say("finishing as soon as both are equal; press Ctrl-C again to end at once");
         if asked_to_stop().await.is_ok() {
             return;
         }

@@ -1,9 +1,10 @@
 //! A snapshot file on the disk: its checksum, and its bytes page by page. Both are read at once, each by a thread.
 
-use crate::status_line::StatusLine;
+use crate::status_line;
 use aws_lc_rs::digest::{Context, SHA256};
 use detcd_engine::bbolt::{ReadError, Reader, Source};
 use detcd_engine::etcd_file::{Contents, ImportError};
+use indicatif::ProgressBar;
 use std::fs::File;
 use std::io;
 use std::os::unix::fs::FileExt;
@@ -129,15 +130,12 @@ fn read_at(file: &File, offset: u64, bytes: usize) -> io::Result<Vec<u8>> {
 #[derive(Debug)]
 pub struct Pages {
     file: File,
-    /// How much was read, of all there is.
-    read: u64,
-    length: u64,
-    status: StatusLine,
+    progress: ProgressBar,
 }
 
 impl Pages {
     fn of(file: File, length: u64) -> Pages {
-        Pages { file, read: 0, length, status: StatusLine::new() }
+        Pages { file, progress: status_line::bytes("reading", length) }
     }
 }
 
@@ -145,8 +143,7 @@ impl Source for Pages {
     type Error = io::Error;
 
     fn read(&mut self, offset: u64, bytes: usize) -> io::Result<Vec<u8>> {
-        self.read += bytes as u64;
-        self.status.bytes("reading", self.read, self.length);
+        self.progress.inc(bytes as u64);
         read_at(&self.file, offset, bytes)
     }
 }

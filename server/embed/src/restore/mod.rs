@@ -8,7 +8,7 @@ mod etcd_wal;
 pub mod file;
 mod take_over;
 
-use crate::status_line::StatusLine;
+use crate::status_line;
 use detcd_engine::config::Config;
 use detcd_engine::ids::MemberId;
 use detcd_engine::membership::InitialCluster;
@@ -73,8 +73,8 @@ pub fn restore(arguments: Arguments, seed: u64) -> Result<String, String> {
     });
     let mut told: String = added.collect();
     let runtime = tokio::runtime::Builder::new_current_thread().build().map_err(|error| error.to_string())?;
-    let mut status = StatusLine::new();
-    status.say(&format!("writing {}", dir.display()));
+    let status = status_line::message();
+    status.set_message(format!("writing {}", dir.display()));
     runtime.block_on(found(&server, (initial_cluster, me), state, seed))?;
     standby::mark(&dir).map_err(|error| format!("{}: {error}", dir.display()))?;
     drop(status);

@@ -5,7 +5,7 @@ use crate::ctl::failure::{Failure, INTERRUPTED};
 use crate::ctl::go_text::system_error;
 use crate::ctl::output;
 use crate::ctl::session::{Member, Session, Times};
-use detcd_embed::status_line::StatusLine;
+use detcd_embed::status_line;
 use detcd_member::pb::SnapshotRequest;
 use std::fs::{self, OpenOptions};
 use std::io::Write;
@@ -78,14 +78,17 @@ async fn write(session: &mut Session, part: &str) -> Result<String, Failure> {
     let call =
         async |mut member: Member, request: SnapshotRequest| member.maintenance.snapshot(request).await;
     let mut pieces = session.ask_for_long(Times::Any, SnapshotRequest {}, call).await?;
-    let (mut length, mut version, mut status) = (0, String::new(), StatusLine::new());
+    let (mut length, mut version, progress) = (0, String::new(), status_line::bytes("saving", 0));
     let failed = |error: std::io::Error| {
         Failure::error(format!("could not write snapshot: write {part}: {}", system_error(&error)))
     };
     while let Some(piece) = pieces.message().await? {
         file.write_all(&piece.blob).map_err(failed)?;
         length += piece.blob.len() as u64;
-        status.bytes("saving", length, length + piece.remaining_bytes);
+        progress.update(|state| {
+            state.set_len(length + piece.remaining_bytes);
+            state.set_pos(length);
+        });
         version = piece.version;
     }
     if length % SECTOR_BYTES != CHECKSUM_BYTES {
