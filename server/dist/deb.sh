@@ -47,7 +47,7 @@ manual() {
 helps() {
     local said name
     said=$("$binary" "$1" help "${@:2}")
-    printf '%s\n\n' "$said" | sed '/^`.*` lists the flags that every command has\.$/d'
+    printf '%s\n\n' "$said" | sed '/^Run `.*` to list the global flags\.$/d'
     for name in $(sed -n 's/^  \([a-z][a-z-]*\)  .*/\1/p' <<<"$said"); do helps "$@" "$name"; done
 }
 

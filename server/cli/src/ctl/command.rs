@@ -25,20 +25,14 @@ pub(super) struct Command {
 /// What follows from its name.
 pub(super) enum Does {
     Work(fn(Call) -> Work),
-    /// Another name follows. With headings, where there are many.
-    Choose(&'static [Section]),
-}
-
-/// Commands that belong together.
-pub(super) struct Section {
-    pub(super) heading: &'static str,
-    pub(super) commands: &'static [&'static Command],
+    /// A subcommand follows.
+    Choose(&'static [&'static Command]),
 }
 
 /// A command that was asked for.
 pub(super) struct Call {
     /// `etcdctl`, or as this program calls it.
-    pub(super) program: String,
+    pub(super) program: &'static str,
     /// All commands: some are about others.
     pub(super) root: &'static Command,
     pub(super) given: Given,
@@ -62,11 +56,8 @@ pub(super) const PLAIN: Command = Command {
 impl Command {
     /// Those below it.
     pub(super) fn commands(&self) -> impl Iterator<Item = &'static Command> {
-        let sections: &'static [Section] = match self.does {
-            Does::Work(_) => &[],
-            Does::Choose(sections) => sections,
-        };
-        sections.iter().flat_map(|section| section.commands.iter().copied())
+        let commands = if let Does::Choose(commands) = self.does { commands } else { &[] };
+        commands.iter().copied()
     }
 
     /// The one of this name, or the only one that begins so.
@@ -159,21 +150,15 @@ mod tests {
     const LEAF: Command = Command { does: Does::Work(|_| unreachable!("nothing is called")), ..PLAIN };
     static ROOT: Command = Command {
         shared_flags: &[Flag::text("write-out", "", "").letter('w'), Flag::switch("hex", "")],
-        does: Does::Choose(&[Section {
-            heading: "",
-            commands: &[
-                &Command { name: "get", flags: &[Flag::switch("prefix", "")], ..LEAF },
-                &Command { name: "put", ..LEAF },
-                &Command {
-                    name: "lease",
-                    does: Does::Choose(&[Section {
-                        heading: "",
-                        commands: &[&Command { name: "list", ..LEAF }, &Command { name: "lose", ..LEAF }],
-                    }]),
-                    ..PLAIN
-                },
-            ],
-        }]),
+        does: Does::Choose(&[
+            &Command { name: "get", flags: &[Flag::switch("prefix", "")], ..LEAF },
+            &Command { name: "put", ..LEAF },
+            &Command {
+                name: "lease",
+                does: Does::Choose(&[&Command { name: "list", ..LEAF }, &Command { name: "lose", ..LEAF }]),
+                ..PLAIN
+            },
+        ]),
         ..PLAIN
     };
 

@@ -77,7 +77,7 @@ pub(crate) fn command_named(word: &str) -> Option<&'static str> {
     table::CTL.commands().map(|command| command.name).find(|name| *name == word)
 }
 
-fn run(program: &str, root: &'static Command, words: Vec<Word>, seed: u64) -> Result<(), Failure> {
+fn run(program: &'static str, root: &'static Command, words: Vec<Word>, seed: u64) -> Result<(), Failure> {
     let Found { path, words, unknown } = find(root, words);
     let command = path.last();
     if path.0.len() == 1
@@ -94,7 +94,7 @@ fn run(program: &str, root: &'static Command, words: Vec<Word>, seed: u64) -> Re
         return output::write(help::help(program, &path).as_bytes());
     };
     let own_flags = command.flags.len();
-    let call = Call { program: program.to_owned(), root, given, own_flags, seed };
+    let call = Call { program, root, given, own_flags, seed };
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
     let runtime = runtime.map_err(|error| Failure::error(error.to_string()))?;
     let done = runtime.block_on(work(call));

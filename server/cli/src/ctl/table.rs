@@ -1,6 +1,6 @@
 //! All commands.
 
-use super::command::{Command, Does, PLAIN, Section};
+use super::command::{Command, Does, PLAIN};
 use super::commands::{
     alarm, auth, check, compaction, del, downgrade, elect, endpoint, gateway, get, grpc_proxy, lease, lock,
     maintenance, make_mirror, member, offline, put, role, snapshot, txn, user, version, watch,
@@ -13,43 +13,31 @@ pub(super) static CTL: Command = Command {
     about: "Ask a cluster: `detcd ctl`, or `etcdctl` where this program has that name",
     shared_flags: global_flags::FLAGS,
     does: Does::Choose(&[
-        Section {
-            heading: "Keys",
-            commands: &[
-                &compaction::COMMAND,
-                &del::COMMAND,
-                &get::COMMAND,
-                &lease::COMMAND,
-                &put::COMMAND,
-                &txn::COMMAND,
-                &watch::COMMAND,
-            ],
-        },
-        Section {
-            heading: "The cluster",
-            commands: &[
-                &alarm::COMMAND,
-                &maintenance::DEFRAG,
-                &downgrade::COMMAND,
-                &endpoint::COMMAND,
-                &member::COMMAND,
-                &maintenance::MOVE_LEADER,
-                &snapshot::COMMAND,
-            ],
-        },
-        Section { heading: "One at a time", commands: &[&elect::COMMAND, &lock::COMMAND] },
-        Section { heading: "Who may do what", commands: &[&auth::COMMAND, &role::COMMAND, &user::COMMAND] },
-        Section {
-            heading: "More",
-            commands: &[
-                &check::COMMAND,
-                &completion::COMMAND,
-                &help::HELP,
-                &make_mirror::COMMAND,
-                &help::OPTIONS,
-                &version::CTL,
-            ],
-        },
+        &compaction::COMMAND,
+        &del::COMMAND,
+        &get::COMMAND,
+        &lease::COMMAND,
+        &put::COMMAND,
+        &txn::COMMAND,
+        &watch::COMMAND,
+        &alarm::COMMAND,
+        &maintenance::DEFRAG,
+        &downgrade::COMMAND,
+        &endpoint::COMMAND,
+        &member::COMMAND,
+        &maintenance::MOVE_LEADER,
+        &snapshot::COMMAND,
+        &elect::COMMAND,
+        &lock::COMMAND,
+        &auth::COMMAND,
+        &role::COMMAND,
+        &user::COMMAND,
+        &check::COMMAND,
+        &completion::COMMAND,
+        &help::HELP,
+        &make_mirror::COMMAND,
+        &help::OPTIONS,
+        &version::CTL,
     ]),
     ..PLAIN
 };
@@ -63,28 +51,22 @@ pub(super) static UTIL: Command = Command {
             .letter('w')
             .one_of(global_flags::FORMATS),
     ],
-    does: Does::Choose(&[Section {
-        heading: "Commands",
-        commands: &[
-            &completion::COMMAND,
-            &offline::DEFRAG,
-            &offline::HASHKV,
-            &help::HELP,
-            &offline::MIGRATE,
-            &help::OPTIONS,
-            &offline::SNAPSHOT,
-            &version::UTIL,
-        ],
-    }]),
+    does: Does::Choose(&[
+        &completion::COMMAND,
+        &offline::DEFRAG,
+        &offline::HASHKV,
+        &help::HELP,
+        &offline::MIGRATE,
+        &help::OPTIONS,
+        &offline::SNAPSHOT,
+        &version::UTIL,
+    ]),
     ..PLAIN
 };
 
 /// Those of `etcd` itself that are not a member.
 pub(super) static PROXIES: Command = Command {
     about: "Stand before a cluster",
-    does: Does::Choose(&[Section {
-        heading: "Commands",
-        commands: &[&gateway::COMMAND, &grpc_proxy::COMMAND],
-    }]),
+    does: Does::Choose(&[&gateway::COMMAND, &grpc_proxy::COMMAND]),
     ..PLAIN
 };

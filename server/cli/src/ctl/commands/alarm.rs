@@ -1,6 +1,6 @@
 //! `alarm`: what keeps members from their work until an operator has looked.
 
-use crate::ctl::command::{Call, Command, Does, PLAIN, Section};
+use crate::ctl::command::{Call, Command, Does, PLAIN};
 use crate::ctl::failure::Failure;
 use crate::ctl::formats::Answer;
 use crate::ctl::session::{Member, Session, Times};
@@ -10,23 +10,20 @@ use detcd_member::pb::{AlarmMember, AlarmRequest, AlarmResponse};
 pub(in crate::ctl) const COMMAND: Command = Command {
     name: "alarm",
     about: "Alarms: NOSPACE where there is no room, CORRUPT where members differ",
-    does: Does::Choose(&[Section {
-        heading: "Commands",
-        commands: &[
-            &Command {
-                name: "disarm",
-                about: "End all alarms",
-                does: Does::Work(|call| Box::pin(disarm(call))),
-                ..PLAIN
-            },
-            &Command {
-                name: "list",
-                about: "List all alarms",
-                does: Does::Work(|call| Box::pin(list(call))),
-                ..PLAIN
-            },
-        ],
-    }]),
+    does: Does::Choose(&[
+        &Command {
+            name: "disarm",
+            about: "End all alarms",
+            does: Does::Work(|call| Box::pin(disarm(call))),
+            ..PLAIN
+        },
+        &Command {
+            name: "list",
+            about: "List all alarms",
+            does: Does::Work(|call| Box::pin(list(call))),
+            ..PLAIN
+        },
+    ]),
     ..PLAIN
 };
 

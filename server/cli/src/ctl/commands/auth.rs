@@ -1,6 +1,6 @@
 //! `auth`: whether members ask who somebody is.
 
-use crate::ctl::command::{Call, Command, Does, PLAIN, Section};
+use crate::ctl::command::{Call, Command, Does, PLAIN};
 use crate::ctl::failure::Failure;
 use crate::ctl::formats::Answer;
 use crate::ctl::output;
@@ -12,30 +12,27 @@ use detcd_member::pb::{
 pub(in crate::ctl) const COMMAND: Command = Command {
     name: "auth",
     about: "Whether users must log in",
-    does: Does::Choose(&[Section {
-        heading: "Commands",
-        commands: &[
-            &Command {
-                name: "disable",
-                about: "Let everybody do everything",
-                does: Does::Work(|call| Box::pin(disable(call))),
-                ..PLAIN
-            },
-            &Command {
-                name: "enable",
-                about: "Let users do what their roles say",
-                details: "The user root must be there; it gets the role root.",
-                does: Does::Work(|call| Box::pin(enable(call))),
-                ..PLAIN
-            },
-            &Command {
-                name: "status",
-                about: "Say whether it is enabled, and how often users and roles have changed",
-                does: Does::Work(|call| Box::pin(status(call))),
-                ..PLAIN
-            },
-        ],
-    }]),
+    does: Does::Choose(&[
+        &Command {
+            name: "disable",
+            about: "Let everybody do everything",
+            does: Does::Work(|call| Box::pin(disable(call))),
+            ..PLAIN
+        },
+        &Command {
+            name: "enable",
+            about: "Let users do what their roles say",
+            details: "The user root must be there; it gets the role root.",
+            does: Does::Work(|call| Box::pin(enable(call))),
+            ..PLAIN
+        },
+        &Command {
+            name: "status",
+            about: "Say whether it is enabled, and how often users and roles have changed",
+            does: Does::Work(|call| Box::pin(status(call))),
+            ..PLAIN
+        },
+    ]),
     ..PLAIN
 };
 

@@ -2,7 +2,7 @@
 
 use super::datascale;
 use super::load::{Load, flags, see_that_it_is_free, size};
-use crate::ctl::command::{Call, Command, Does, PLAIN, Section};
+use crate::ctl::command::{Call, Command, Does, PLAIN};
 use crate::ctl::failure::{ERROR, Failure};
 use crate::ctl::output;
 use crate::ctl::session::Session;
@@ -16,21 +16,18 @@ const SIZES: [(u64, usize); 4] = [(150, 50), (1000, 200), (8000, 500), (15_000, 
 pub(in crate::ctl) const COMMAND: Command = Command {
     name: "check",
     about: "Measure what the cluster can do",
-    does: Does::Choose(&[Section {
-        heading: "Commands",
-        commands: &[
-            &datascale::COMMAND,
-            &Command {
-                name: "perf",
-                takes: "[flags]",
-                about: "Say whether the cluster keeps up with a load for a minute",
-                details: "s: 150 writes a second by 50 clients; m: 1000 by 200; l: 8000 by 500; xl: 15000 by 1000.",
-                flags: &flags("/etcdctl-check-perf/"),
-                does: Does::Work(|call| Box::pin(perf(call))),
-                ..PLAIN
-            },
-        ],
-    }]),
+    does: Does::Choose(&[
+        &datascale::COMMAND,
+        &Command {
+            name: "perf",
+            takes: "[flags]",
+            about: "Say whether the cluster keeps up with a load for a minute",
+            details: "s: 150 writes a second by 50 clients; m: 1000 by 200; l: 8000 by 500; xl: 15000 by 1000.",
+            flags: &flags("/etcdctl-check-perf/"),
+            does: Does::Work(|call| Box::pin(perf(call))),
+            ..PLAIN
+        },
+    ]),
     ..PLAIN
 };
 

@@ -1,6 +1,6 @@
 //! `downgrade`: before members of an older release take over.
 
-use crate::ctl::command::{Call, Command, Does, PLAIN, Section};
+use crate::ctl::command::{Call, Command, Does, PLAIN};
 use crate::ctl::failure::Failure;
 use crate::ctl::formats::Answer;
 use crate::ctl::session::{Member, Session, Times};
@@ -10,31 +10,28 @@ use detcd_member::pb::downgrade_request::DowngradeAction;
 pub(in crate::ctl) const COMMAND: Command = Command {
     name: "downgrade",
     about: "Prepare the cluster for members of the release before",
-    does: Does::Choose(&[Section {
-        heading: "Commands",
-        commands: &[
-            &Command {
-                name: "cancel",
-                about: "Stay with this release",
-                does: Does::Work(|call| Box::pin(ask(call, DowngradeAction::Cancel, String::new()))),
-                ..PLAIN
-            },
-            &Command {
-                name: "enable",
-                takes: "VERSION",
-                about: "Write everything so that the release before can read it",
-                does: Does::Work(|call| Box::pin(to_version(call, DowngradeAction::Enable))),
-                ..PLAIN
-            },
-            &Command {
-                name: "validate",
-                takes: "VERSION",
-                about: "Say whether that is possible",
-                does: Does::Work(|call| Box::pin(to_version(call, DowngradeAction::Validate))),
-                ..PLAIN
-            },
-        ],
-    }]),
+    does: Does::Choose(&[
+        &Command {
+            name: "cancel",
+            about: "Stay with this release",
+            does: Does::Work(|call| Box::pin(ask(call, DowngradeAction::Cancel, String::new()))),
+            ..PLAIN
+        },
+        &Command {
+            name: "enable",
+            takes: "VERSION",
+            about: "Write everything so that the release before can read it",
+            does: Does::Work(|call| Box::pin(to_version(call, DowngradeAction::Enable))),
+            ..PLAIN
+        },
+        &Command {
+            name: "validate",
+            takes: "VERSION",
+            about: "Say whether that is possible",
+            does: Does::Work(|call| Box::pin(to_version(call, DowngradeAction::Validate))),
+            ..PLAIN
+        },
+    ]),
     ..PLAIN
 };
 

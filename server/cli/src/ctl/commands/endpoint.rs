@@ -1,6 +1,6 @@
 //! `endpoint`: what each member says of itself, one by one.
 
-use crate::ctl::command::{Call, Command, Does, PLAIN, Section};
+use crate::ctl::command::{Call, Command, Does, PLAIN};
 use crate::ctl::failure::{ERROR, Failure};
 use crate::ctl::flag::Flag;
 use crate::ctl::formats::{Answer, Format, Health, Rows};
@@ -28,36 +28,33 @@ pub(in crate::ctl) const COMMAND: Command = Command {
     name: "endpoint",
     about: "What each member says of itself",
     shared_flags: &[CLUSTER],
-    does: Does::Choose(&[Section {
-        heading: "Commands",
-        commands: &[
-            &Command {
-                name: "hashkv",
-                takes: "[flags]",
-                about: "Print the hash of all keys with their history",
-                details: "Members that were compacted at the same revision have the same hash of a revision, or have lost data.",
-                flags: &[Flag::number("rev", "the revision that it is of (0: now)")],
-                does: Does::Work(|call| Box::pin(hash(call))),
-                ..PLAIN
-            },
-            &Command {
-                name: "health",
-                takes: "[flags]",
-                about: "Say whether members can do their work",
-                does: Does::Work(|call| Box::pin(health(call))),
-                ..PLAIN
-            },
-            &Command {
-                name: "status",
-                takes: "[flags]",
-                about: "Print version, size, leader and how far each member is",
-                details: "-w table has a heading for every column.",
-                flags: &[Flag::switch("watch", "print it again every 2 s, until Ctrl-C")],
-                does: Does::Work(|call| Box::pin(status(call))),
-                ..PLAIN
-            },
-        ],
-    }]),
+    does: Does::Choose(&[
+        &Command {
+            name: "hashkv",
+            takes: "[flags]",
+            about: "Print the hash of all keys with their history",
+            details: "Members that were compacted at the same revision have the same hash of a revision, or have lost data.",
+            flags: &[Flag::number("rev", "the revision that it is of (0: now)")],
+            does: Does::Work(|call| Box::pin(hash(call))),
+            ..PLAIN
+        },
+        &Command {
+            name: "health",
+            takes: "[flags]",
+            about: "Say whether members can do their work",
+            does: Does::Work(|call| Box::pin(health(call))),
+            ..PLAIN
+        },
+        &Command {
+            name: "status",
+            takes: "[flags]",
+            about: "Print version, size, leader and how far each member is",
+            details: "-w table has a heading for every column.",
+            flags: &[Flag::switch("watch", "print it again every 2 s, until Ctrl-C")],
+            does: Does::Work(|call| Box::pin(status(call))),
+            ..PLAIN
+        },
+    ]),
     ..PLAIN
 };
 

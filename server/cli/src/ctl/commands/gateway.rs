@@ -1,6 +1,6 @@
 //! `gateway`: `etcd gateway`, by its flags.
 
-use crate::ctl::command::{Call, Command, Does, PLAIN, Section};
+use crate::ctl::command::{Call, Command, Does, PLAIN};
 use crate::ctl::failure::Failure;
 use crate::ctl::flag::{Flag, Kind};
 use crate::ctl::serving;
@@ -29,14 +29,11 @@ pub(in crate::ctl) const COMMAND: Command = Command {
             "how long a member that cannot be reached is passed over",
         ),
     ],
-    does: Does::Choose(&[Section {
-        heading: "Commands",
-        commands: &[&Command {
-            name: "start",
-            about: "Start the gateway",
-            does: Does::Work(|call| Box::pin(serving::logged(LogLevel::Info, start(call)))),
-            ..PLAIN
-        }],
+    does: Does::Choose(&[&Command {
+        name: "start",
+        about: "Start the gateway",
+        does: Does::Work(|call| Box::pin(serving::logged(LogLevel::Info, start(call)))),
+        ..PLAIN
     }]),
     ..PLAIN
 };

@@ -1,7 +1,7 @@
 //! `lease`: keys that go when nobody renews what they hang on.
 
 use super::kept_lease::{keep, renew};
-use crate::ctl::command::{Call, Command, Does, PLAIN, Section};
+use crate::ctl::command::{Call, Command, Does, PLAIN};
 use crate::ctl::failure::{BAD_CONNECTION, Failure};
 use crate::ctl::flag::Flag;
 use crate::ctl::formats::{Answer, Format};
@@ -15,47 +15,44 @@ use tonic::Status;
 pub(in crate::ctl) const COMMAND: Command = Command {
     name: "lease",
     about: "Leases: keys that go when nobody renews what they hang on",
-    does: Does::Choose(&[Section {
-        heading: "Commands",
-        commands: &[
-            &Command {
-                name: "grant",
-                takes: "TTL",
-                about: "Make a lease that lives for so many seconds",
-                does: Does::Work(|call| Box::pin(grant(call))),
-                ..PLAIN
-            },
-            &Command {
-                name: "keep-alive",
-                takes: "[flags] ID",
-                about: "Renew a lease until it is stopped",
-                flags: &[Flag::switch("once", "renew it once")],
-                does: Does::Work(|call| Box::pin(keep_alive(call))),
-                ..PLAIN
-            },
-            &Command {
-                name: "list",
-                about: "List all leases",
-                does: Does::Work(|call| Box::pin(list(call))),
-                ..PLAIN
-            },
-            &Command {
-                name: "revoke",
-                takes: "ID",
-                about: "End a lease, and delete its keys",
-                does: Does::Work(|call| Box::pin(revoke(call))),
-                ..PLAIN
-            },
-            &Command {
-                name: "timetolive",
-                takes: "[flags] ID",
-                about: "Say how long a lease will live",
-                flags: &[Flag::switch("keys", "name its keys, too")],
-                does: Does::Work(|call| Box::pin(time_to_live(call))),
-                ..PLAIN
-            },
-        ],
-    }]),
+    does: Does::Choose(&[
+        &Command {
+            name: "grant",
+            takes: "TTL",
+            about: "Make a lease that lives for so many seconds",
+            does: Does::Work(|call| Box::pin(grant(call))),
+            ..PLAIN
+        },
+        &Command {
+            name: "keep-alive",
+            takes: "[flags] ID",
+            about: "Renew a lease until it is stopped",
+            flags: &[Flag::switch("once", "renew it once")],
+            does: Does::Work(|call| Box::pin(keep_alive(call))),
+            ..PLAIN
+        },
+        &Command {
+            name: "list",
+            about: "List all leases",
+            does: Does::Work(|call| Box::pin(list(call))),
+            ..PLAIN
+        },
+        &Command {
+            name: "revoke",
+            takes: "ID",
+            about: "End a lease, and delete its keys",
+            does: Does::Work(|call| Box::pin(revoke(call))),
+            ..PLAIN
+        },
+        &Command {
+            name: "timetolive",
+            takes: "[flags] ID",
+            about: "Say how long a lease will live",
+            flags: &[Flag::switch("keys", "name its keys, too")],
+            does: Does::Work(|call| Box::pin(time_to_live(call))),
+            ..PLAIN
+        },
+    ]),
     ..PLAIN
 };
 

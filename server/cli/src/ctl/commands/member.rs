@@ -1,7 +1,7 @@
 //! `member`: who belongs to the cluster.
 
 use super::get::is_serializable;
-use crate::ctl::command::{Call, Command, Does, PLAIN, Section};
+use crate::ctl::command::{Call, Command, Does, PLAIN};
 use crate::ctl::failure::Failure;
 use crate::ctl::flag::Flag;
 use crate::ctl::formats::{Answer, Format};
@@ -19,58 +19,55 @@ const PEER_URLS: Flag = Flag::text("peer-urls", "", "where other members reach i
 pub(in crate::ctl) const COMMAND: Command = Command {
     name: "member",
     about: "Members of the cluster: add, remove and list them",
-    does: Does::Choose(&[Section {
-        heading: "Commands",
-        commands: &[
-            &Command {
-                name: "add",
-                takes: "[flags] NAME",
-                about: "Add a member, which is started then with what this prints",
-                flags: &[
-                    Flag::switch("learner", "one that does not vote yet: `member promote` follows"),
-                    PEER_URLS,
-                ],
-                does: Does::Work(|call| Box::pin(add(call))),
-                ..PLAIN
-            },
-            &Command {
-                name: "list",
-                takes: "[flags]",
-                about: "List the members",
-                details: "With -w simple: id, whether it has started, name, peer URLs, client URLs, whether it is a learner.",
-                flags: &[Flag::text(
-                    "consistency",
-                    "l",
-                    "l for the newest list, s for what the member that answers has",
-                )
-                .one_of(&["l", "s"])],
-                does: Does::Work(|call| Box::pin(list(call))),
-                ..PLAIN
-            },
-            &Command {
-                name: "promote",
-                takes: "ID",
-                about: "Make a learner a member that votes",
-                does: Does::Work(|call| Box::pin(promote(call))),
-                ..PLAIN
-            },
-            &Command {
-                name: "remove",
-                takes: "ID",
-                about: "Remove a member, for good",
-                does: Does::Work(|call| Box::pin(remove(call))),
-                ..PLAIN
-            },
-            &Command {
-                name: "update",
-                takes: "[flags] ID",
-                about: "Say where a member is reached from now on",
-                flags: &[PEER_URLS],
-                does: Does::Work(|call| Box::pin(update(call))),
-                ..PLAIN
-            },
-        ],
-    }]),
+    does: Does::Choose(&[
+        &Command {
+            name: "add",
+            takes: "[flags] NAME",
+            about: "Add a member, which is started then with what this prints",
+            flags: &[
+                Flag::switch("learner", "one that does not vote yet: `member promote` follows"),
+                PEER_URLS,
+            ],
+            does: Does::Work(|call| Box::pin(add(call))),
+            ..PLAIN
+        },
+        &Command {
+            name: "list",
+            takes: "[flags]",
+            about: "List the members",
+            details: "With -w simple: id, whether it has started, name, peer URLs, client URLs, whether it is a learner.",
+            flags: &[Flag::text(
+                "consistency",
+                "l",
+                "l for the newest list, s for what the member that answers has",
+            )
+            .one_of(&["l", "s"])],
+            does: Does::Work(|call| Box::pin(list(call))),
+            ..PLAIN
+        },
+        &Command {
+            name: "promote",
+            takes: "ID",
+            about: "Make a learner a member that votes",
+            does: Does::Work(|call| Box::pin(promote(call))),
+            ..PLAIN
+        },
+        &Command {
+            name: "remove",
+            takes: "ID",
+            about: "Remove a member, for good",
+            does: Does::Work(|call| Box::pin(remove(call))),
+            ..PLAIN
+        },
+        &Command {
+            name: "update",
+            takes: "[flags] ID",
+            about: "Say where a member is reached from now on",
+            flags: &[PEER_URLS],
+            does: Does::Work(|call| Box::pin(update(call))),
+            ..PLAIN
+        },
+    ]),
     ..PLAIN
 };
 

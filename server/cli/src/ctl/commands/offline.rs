@@ -1,6 +1,6 @@
 //! `detcd util`: work on files, without any member.
 
-use crate::ctl::command::{Call, Command, Does, PLAIN, Section, Work};
+use crate::ctl::command::{Call, Command, Does, PLAIN, Work};
 use crate::ctl::failure::{BAD_FEATURE, Failure};
 use crate::ctl::flag::{Flag, Kind};
 use crate::ctl::formats::{Answer, FileHash, FileStatus, Format, Rows, rendered};
@@ -32,26 +32,23 @@ const RESTORE_FLAGS: &[Flag] = &[
 pub(in crate::ctl) const SNAPSHOT: Command = Command {
     name: "snapshot",
     about: "Backups: what is in them, and new clusters of them",
-    does: Does::Choose(&[Section {
-        heading: "Commands",
-        commands: &[
-            &Command {
-                name: "restore",
-                takes: "[flags] FILE",
-                about: "Make the data directory of a member of a new cluster: as `detcd restore`",
-                flags: RESTORE_FLAGS,
-                does: Does::Work(|call| Box::pin(restore(call))),
-                ..PLAIN
-            },
-            &Command {
-                name: "status",
-                takes: "FILE",
-                about: "Print hash, revision, keys, size and version of a backup",
-                does: Does::Work(|call| Box::pin(status(call))),
-                ..PLAIN
-            },
-        ],
-    }]),
+    does: Does::Choose(&[
+        &Command {
+            name: "restore",
+            takes: "[flags] FILE",
+            about: "Make the data directory of a member of a new cluster: as `detcd restore`",
+            flags: RESTORE_FLAGS,
+            does: Does::Work(|call| Box::pin(restore(call))),
+            ..PLAIN
+        },
+        &Command {
+            name: "status",
+            takes: "FILE",
+            about: "Print hash, revision, keys, size and version of a backup",
+            does: Does::Work(|call| Box::pin(status(call))),
+            ..PLAIN
+        },
+    ]),
     ..PLAIN
 };
 
@@ -178,7 +175,7 @@ async fn restore(call: Call) -> Result<(), Failure> {
     let flags = RESTORE_FLAGS.iter().filter(|flag| call.given.has(flag.name));
     let mut words: Vec<String> =
         flags.map(|flag| format!("--{}={}", flag.name, call.given.text(flag.name))).collect();
-    words.push(String::from_utf8_lossy(path).into_owned());
+    words.extend(["--".to_owned(), String::from_utf8_lossy(path).into_owned()]);
     let seed = call.seed;
     let restored =
         tokio::task::spawn_blocking(move || restore::run_for(words, seed)).await.expect("it does not panic");

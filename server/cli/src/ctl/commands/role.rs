@@ -1,7 +1,7 @@
 //! `role`: which keys may be read and written by whom has it.
 
 use super::user::words;
-use crate::ctl::command::{Call, Command, Does, PLAIN, Section};
+use crate::ctl::command::{Call, Command, Does, PLAIN};
 use crate::ctl::failure::Failure;
 use crate::ctl::flag::Flag;
 use crate::ctl::formats::Answer;
@@ -27,33 +27,30 @@ const fn command(name: &'static str, takes: &'static str, about: &'static str, d
 pub(in crate::ctl) const COMMAND: Command = Command {
     name: "role",
     about: "Roles, and the keys that they open",
-    does: Does::Choose(&[Section {
-        heading: "Commands",
-        commands: &[
-            &command("add", "NAME", "Add a role", Does::Work(|call| Box::pin(add(call)))),
-            &command("delete", "NAME", "Delete a role", Does::Work(|call| Box::pin(delete(call)))),
-            &command("get", "NAME", "Print what a role may touch", Does::Work(|call| Box::pin(get(call)))),
-            &Command {
-                flags: RANGE,
-                ..command(
-                    "grant-permission",
-                    "[flags] NAME read|write|readwrite KEY [RANGE_END]",
-                    "Let a role read or write keys",
-                    Does::Work(|call| Box::pin(grant(call))),
-                )
-            },
-            &command("list", "", "List all roles", Does::Work(|call| Box::pin(list(call)))),
-            &Command {
-                flags: RANGE,
-                ..command(
-                    "revoke-permission",
-                    "[flags] NAME KEY [RANGE_END]",
-                    "Take back what was granted, by the same keys",
-                    Does::Work(|call| Box::pin(revoke(call))),
-                )
-            },
-        ],
-    }]),
+    does: Does::Choose(&[
+        &command("add", "NAME", "Add a role", Does::Work(|call| Box::pin(add(call)))),
+        &command("delete", "NAME", "Delete a role", Does::Work(|call| Box::pin(delete(call)))),
+        &command("get", "NAME", "Print what a role may touch", Does::Work(|call| Box::pin(get(call)))),
+        &Command {
+            flags: RANGE,
+            ..command(
+                "grant-permission",
+                "[flags] NAME read|write|readwrite KEY [RANGE_END]",
+                "Let a role read or write keys",
+                Does::Work(|call| Box::pin(grant(call))),
+            )
+        },
+        &command("list", "", "List all roles", Does::Work(|call| Box::pin(list(call)))),
+        &Command {
+            flags: RANGE,
+            ..command(
+                "revoke-permission",
+                "[flags] NAME KEY [RANGE_END]",
+                "Take back what was granted, by the same keys",
+                Does::Work(|call| Box::pin(revoke(call))),
+            )
+        },
+    ]),
     ..PLAIN
 };
 

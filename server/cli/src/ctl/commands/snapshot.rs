@@ -1,6 +1,6 @@
 //! `snapshot save`: a backup of one member, whole or not at all.
 
-use crate::ctl::command::{Call, Command, Does, PLAIN, Section};
+use crate::ctl::command::{Call, Command, Does, PLAIN};
 use crate::ctl::failure::{Failure, INTERRUPTED};
 use crate::ctl::go_text::system_error;
 use crate::ctl::output;
@@ -19,16 +19,13 @@ const SECTOR_BYTES: u64 = 512;
 pub(in crate::ctl) const COMMAND: Command = Command {
     name: "snapshot",
     about: "Backups of a member while it serves",
-    does: Does::Choose(&[Section {
-        heading: "Commands",
-        commands: &[&Command {
-            name: "save",
-            takes: "FILE",
-            about: "Write a backup to a file",
-            details: "`detcd util snapshot status FILE` looks at it, and `detcd restore FILE` makes a new cluster of it.",
-            does: Does::Work(|call| Box::pin(save(call))),
-            ..PLAIN
-        }],
+    does: Does::Choose(&[&Command {
+        name: "save",
+        takes: "FILE",
+        about: "Write a backup to a file",
+        details: "`detcd util snapshot status FILE` looks at it, and `detcd restore FILE` makes a new cluster of it.",
+        does: Does::Work(|call| Box::pin(save(call))),
+        ..PLAIN
     }]),
     ..PLAIN
 };

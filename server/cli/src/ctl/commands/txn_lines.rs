@@ -9,7 +9,7 @@
 //! ```
 
 use super::{del, get, put};
-use crate::ctl::command::{Command, Does, PLAIN, Section, find};
+use crate::ctl::command::{Command, Does, PLAIN, find};
 use crate::ctl::failure::{Failure, INVALID_INPUT};
 use crate::ctl::go_text::{quoted, unquoted};
 use crate::ctl::go_values::number;
@@ -18,10 +18,8 @@ use detcd_member::pb::Compare;
 use detcd_member::pb::compare::{CompareResult, CompareTarget, TargetUnion};
 use detcd_member::pb::request_op::Request;
 
-static OPERATIONS: Command = Command {
-    does: Does::Choose(&[Section { heading: "", commands: &[&put::COMMAND, &get::COMMAND, &del::COMMAND] }]),
-    ..PLAIN
-};
+static OPERATIONS: Command =
+    Command { does: Does::Choose(&[&put::COMMAND, &get::COMMAND, &del::COMMAND]), ..PLAIN };
 
 fn invalid<T>(text: String) -> Result<T, Failure> {
     Err(Failure::new(INVALID_INPUT, text))

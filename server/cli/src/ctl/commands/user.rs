@@ -1,6 +1,6 @@
 //! `user`: who may log in, and with which roles.
 
-use crate::ctl::command::{Call, Command, Does, PLAIN, Section};
+use crate::ctl::command::{Call, Command, Does, PLAIN};
 use crate::ctl::failure::Failure;
 use crate::ctl::flag::{Flag, Kind};
 use crate::ctl::formats::Answer;
@@ -26,51 +26,38 @@ const fn command(name: &'static str, takes: &'static str, about: &'static str, d
 pub(in crate::ctl) const COMMAND: Command = Command {
     name: "user",
     about: "Users, and the roles that they have",
-    does: Does::Choose(&[Section {
-        heading: "Commands",
-        commands: &[
-            &Command {
-                flags: &[
-                    INTERACTIVE,
-                    Flag::text("new-user-password", "", "the password: others can see it while this runs"),
-                    Flag::switch("no-password", "a user who is known by a certificate alone"),
-                ],
-                ..command("add", "[flags] NAME", "Add a user", Does::Work(|call| Box::pin(add(call))))
-            },
-            &command("delete", "NAME", "Delete a user", Does::Work(|call| Box::pin(delete(call)))),
-            &Command {
-                flags: &[Flag::switch("detail", "what each of the roles may touch")],
-                ..command(
-                    "get",
-                    "[flags] NAME",
-                    "Print a user's roles",
-                    Does::Work(|call| Box::pin(get(call))),
-                )
-            },
-            &command(
-                "grant-role",
-                "NAME ROLE",
-                "Give a user a role",
-                Does::Work(|call| Box::pin(grant(call))),
-            ),
-            &command("list", "", "List all users", Does::Work(|call| Box::pin(list(call)))),
-            &Command {
-                flags: &[INTERACTIVE],
-                ..command(
-                    "passwd",
-                    "[flags] NAME",
-                    "Change a password",
-                    Does::Work(|call| Box::pin(passwd(call))),
-                )
-            },
-            &command(
-                "revoke-role",
-                "NAME ROLE",
-                "Take a role from a user",
-                Does::Work(|call| Box::pin(revoke(call))),
-            ),
-        ],
-    }]),
+    does: Does::Choose(&[
+        &Command {
+            flags: &[
+                INTERACTIVE,
+                Flag::text("new-user-password", "", "the password: others can see it while this runs"),
+                Flag::switch("no-password", "a user who is known by a certificate alone"),
+            ],
+            ..command("add", "[flags] NAME", "Add a user", Does::Work(|call| Box::pin(add(call))))
+        },
+        &command("delete", "NAME", "Delete a user", Does::Work(|call| Box::pin(delete(call)))),
+        &Command {
+            flags: &[Flag::switch("detail", "what each of the roles may touch")],
+            ..command("get", "[flags] NAME", "Print a user's roles", Does::Work(|call| Box::pin(get(call))))
+        },
+        &command("grant-role", "NAME ROLE", "Give a user a role", Does::Work(|call| Box::pin(grant(call)))),
+        &command("list", "", "List all users", Does::Work(|call| Box::pin(list(call)))),
+        &Command {
+            flags: &[INTERACTIVE],
+            ..command(
+                "passwd",
+                "[flags] NAME",
+                "Change a password",
+                Does::Work(|call| Box::pin(passwd(call))),
+            )
+        },
+        &command(
+            "revoke-role",
+            "NAME ROLE",
+            "Take a role from a user",
+            Does::Work(|call| Box::pin(revoke(call))),
+        ),
+    ]),
     ..PLAIN
 };
 

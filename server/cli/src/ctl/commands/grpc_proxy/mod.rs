@@ -3,7 +3,7 @@
 mod flags;
 mod tls;
 
-use crate::ctl::command::{Call, Command, Does, PLAIN, Section};
+use crate::ctl::command::{Call, Command, Does, PLAIN};
 use crate::ctl::failure::{ERROR, Failure};
 use crate::ctl::key_range::end_of_prefix;
 use crate::ctl::words::Given;
@@ -31,21 +31,18 @@ pub(in crate::ctl) const COMMAND: Command = Command {
     about: "Answer clients in the place of a cluster",
     // They may stand before `start`.
     shared_flags: FLAGS,
-    does: Does::Choose(&[Section {
-        heading: "Commands",
-        commands: &[&Command {
-            name: "start",
-            about: "Start the proxy",
-            does: Does::Work(|call| {
-                let tells_more = |flag: &str| call.given.is_on(flag);
-                let level = match tells_more("debug") || tells_more("experimental-enable-grpc-logging") {
-                    true => LogLevel::Debug,
-                    false => LogLevel::Info,
-                };
-                Box::pin(serving::logged(level, start(call)))
-            }),
-            ..PLAIN
-        }],
+    does: Does::Choose(&[&Command {
+        name: "start",
+        about: "Start the proxy",
+        does: Does::Work(|call| {
+            let tells_more = |flag: &str| call.given.is_on(flag);
+            let level = match tells_more("debug") || tells_more("experimental-enable-grpc-logging") {
+                true => LogLevel::Debug,
+                false => LogLevel::Info,
+            };
+            Box::pin(serving::logged(level, start(call)))
+        }),
+        ..PLAIN
     }]),
     ..PLAIN
 };
