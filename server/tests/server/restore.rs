@@ -1,13 +1,15 @@
 //! Backups over the wire, and members that are made of them: what `Maintenance.Snapshot` sends and `detcd restore` takes.
 //! That etcd's own tools read and write the same files is shown by `etcdutl/run.sh`.
 
+use crate::connections::http_requests::{address, get, say};
 use detcd::pb;
 use detcd::pb::lease_client::LeaseClient;
 use detcd::pb::maintenance_client::MaintenanceClient;
-use detcd_testkit::{Cluster, Process, detcd, local_range, output, put};
+use detcd_testkit::{Cluster, Process, detcd, eventually, local_range, output, put};
 use sha2::{Digest, Sha256};
 use std::path::{Path, PathBuf};
 use std::process::Output;
+use tokio::net::TcpStream;
 
 /// Length of the checksum behind the file.
 const CHECKSUM_BYTES: usize = 32;
@@ -210,14 +212,30 @@ async fn a_database_that_etcd_left_in_our_directory_is_ignored() {
 }
 
 #[tokio::test]
-async fn whoever_leaves_a_backup_leaves_nothing_behind() {
-    let (cluster, _dir) = with_history().await;
+async fn an_abandoned_backup_releases_its_view() {
+    let cluster = Cluster::alone(&[]).await;
     let member = &cluster.members[0];
-    for _ in 0..20 {
-        let mut client = MaintenanceClient::new(member.channel());
-        let mut messages = client.snapshot(pb::SnapshotRequest {}).await.unwrap().into_inner();
-        messages.message().await.unwrap();
+    // Far more than the HTTP/2 window and the send buffer, so that a backup cannot finish unread.
+    for number in 0..16 {
+        member.kv().put(put(format!("key{number}"), vec![b'v'; 1 << 20])).await.unwrap();
     }
+    let mut client = MaintenanceClient::new(member.channel());
+    let mut messages = client.snapshot(pb::SnapshotRequest {}).await.unwrap().into_inner();
+    messages.message().await.unwrap();
+    let is_held = || async { (oldest_view_seconds(member).await >= 1.0).then_some(()) };
+    eventually("the stalled backup to hold its view for a second", is_held).await;
+    // The connection stays open: resetting the stream must be enough.
+    drop(messages);
+    let is_released = || async { (oldest_view_seconds(member).await == 0.0).then_some(()) };
+    eventually("the view to be released", is_released).await;
+    client.status(pb::StatusRequest {}).await.unwrap();
     backup(member).await;
     member.kv().put(put("key", "value")).await.unwrap();
+}
+
+async fn oldest_view_seconds(member: &Process) -> f64 {
+    let stream = TcpStream::connect(address(&member.client_url)).await.unwrap();
+    let metrics = say(stream, &get("/metrics")).await.body;
+    let value = metrics.lines().find_map(|line| line.strip_prefix("detcd_oldest_view_seconds "));
+    value.expect("the metric is exported").parse().unwrap()
 }
