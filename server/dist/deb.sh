@@ -118,10 +118,10 @@ for script in postinst prerm postrm; do install -m 755 "$here/deb/$script" "$tre
 man=$tree/usr/share/man/man1
 manual detcd "a consistent key-value store that speaks etcd's API" "$binary" --help | gzip -9n >"$man/detcd.1.gz"
 # `man detcd ctl` finds them by these names.
-manual detcd-ctl "ask a cluster of etcd or detcd" command_line ctl | gzip -9n >"$man/detcd-ctl.1.gz"
-manual detcd-util "look into snapshot files" command_line util | gzip -9n >"$man/detcd-util.1.gz"
-manual detcd-restore "make a new member of a snapshot file" "$binary" restore --help | gzip -9n >"$man/detcd-restore.1.gz"
-manual detcd-migrate "have a restored cluster follow the one in use" "$binary" migrate --help |
+manual detcd-ctl "command-line client for detcd and etcd" command_line ctl | gzip -9n >"$man/detcd-ctl.1.gz"
+manual detcd-util "inspect and restore snapshot files" command_line util | gzip -9n >"$man/detcd-util.1.gz"
+manual detcd-restore "create a data directory from a snapshot file" "$binary" restore --help | gzip -9n >"$man/detcd-restore.1.gz"
+manual detcd-migrate "replicate a live cluster to a restored copy" "$binary" migrate --help |
     gzip -9n >"$man/detcd-migrate.1.gz"
 manual detcd-verify "compare two clusters" "$binary" verify --help | gzip -9n >"$man/detcd-verify.1.gz"
 "$here/notices.sh" | gzip -9n >"$tree/usr/share/doc/detcd/third-party-notices.gz"

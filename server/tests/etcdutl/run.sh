@@ -185,7 +185,7 @@ beside_a_log() {
     stop
     # As after a power failure, whenever this one would have written it.
     cp "$scratch/etcd/member/snap/db" "$scratch/behind/member/snap/db"
-    refused "a database that lacks what its log has" "its log goes on to index .* stop it in order" \
+    refused "a database that lacks what its log has" "the WAL ends at index .* stop it with SIGTERM" \
         "$scratch/behind/member/snap/db" --skip-hash-check
 }
 
@@ -307,10 +307,10 @@ refused() {
 damaged_files() {
     local whole=$scratch/detcd.db bad=$scratch/bad.db
     : >"$bad"
-    refused "an empty file" "bad.db: 0 bytes are no snapshot" "$bad"
+    refused "an empty file" "bad.db: snapshot checksum not found in 0 bytes" "$bad"
     refused "an empty file, unchecked" "bad.db: page 0: the file ends after 0 bytes" "$bad" --skip-hash-check
     head -c 20001 "$whole" >"$bad"
-    refused "a file that was cut off" "bad.db: 20001 bytes are no snapshot" "$bad"
+    refused "a file that was cut off" "bad.db: snapshot checksum not found in 20001 bytes" "$bad"
     refused "a file that was cut off, unchecked" "bad.db: page 4: a file of [0-9]+ pages that ends after 4" "$bad" --skip-hash-check
     cp "$whole" "$bad"
     utl hashkv "$bad" >/dev/null

@@ -209,7 +209,7 @@ async fn what_is_wrong_with_tls_is_told_with_what_to_give() {
         tokio::spawn(said(command))
     };
     let backup = file("backup", "");
-    let wants_certificate = "give --cert and --key";
+    let wants_certificate = "pass --cert and --key";
     let (as_plain, as_encrypted) = (encrypted.replace("https:", "http:"), plain.replace("http:", "https:"));
     let refused = [
         (run(&encrypted, &["--cacert", &ca, "put", "a", "b"]), wants_certificate),
@@ -217,9 +217,9 @@ async fn what_is_wrong_with_tls_is_told_with_what_to_give() {
         // Too short to be refused in.
         (run(&encrypted, &["--cacert", &ca, "--command-timeout=1ms", "watch", "a"]), wants_certificate),
         (run(&encrypted, &["--cacert", &ca, "snapshot", "save", &backup]), wants_certificate),
-        (run(&encrypted, &["get", "a"]), "give --cacert"),
-        (run(&as_plain, &["put", "a", "b"]), "give its endpoint with https://"),
-        (run(&as_encrypted, &["put", "a", "b"]), "give its endpoint with http://"),
+        (run(&encrypted, &["get", "a"]), "pass --cacert"),
+        (run(&as_plain, &["put", "a", "b"]), "use an https:// endpoint"),
+        (run(&as_encrypted, &["put", "a", "b"]), "use an http:// endpoint"),
     ];
     for (told, advice) in refused {
         let (code, told) = told.await.unwrap();

@@ -117,7 +117,7 @@ async fn a_restored_member_follows_the_one_in_use_until_both_are_equal() {
     let (source, target) = two_members().await;
     let (source, target) = (&source.members[0], &target.members[0]);
     let (is_good, told) = done(migrate(source, target, &["--dry-run"])).await;
-    assert!(is_good && told.contains("both have the same history until then"), "{told}");
+    assert!(is_good && told.contains("their histories match up to the target's revision"), "{told}");
     // While clients write, and when they have stopped.
     let meanwhile = migrate(source, target, &["--once"]);
     let (_, (is_good, told)) = tokio::join!(write(source, 1), done(meanwhile));
@@ -178,7 +178,7 @@ async fn asked_to_end_it_still_waits_for_a_member_that_comes_back() {
     let told = String::from_utf8_lossy(&said.stdout).into_owned();
     assert!(said.status.success() && told.contains("both are equal at revision 22"), "{said:?}");
     let told = String::from_utf8_lossy(&said.stderr).into_owned();
-    assert!(told.contains("again to end at once"), "{told}");
+    assert!(told.contains("again to abort"), "{told}");
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -190,7 +190,7 @@ async fn what_cannot_become_equal_is_told() {
     source.kv().put(put("new", "v")).await.unwrap();
     target.kv().put(put("new", "other")).await.unwrap();
     let differs = done(migrate(source, target, &["--once"])).await;
-    assert!(!differs.0 && differs.1.contains("the target has other keys than the source had"), "{differs:?}");
+    assert!(!differs.0 && differs.1.contains("the target's keys differ from the source's"), "{differs:?}");
     target.kv().put(put("new", "other")).await.unwrap();
     let is_ahead = done(migrate(source, target, &["--once"])).await;
     assert!(

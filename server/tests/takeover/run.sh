@@ -107,7 +107,7 @@ writes_that_only_the_wal_has() {
     ctl $write
     stop
     cp db crashed/member/snap/db
-    rejects "not stopped in order" crashed
+    rejects "not shut down cleanly" crashed
   done
 }
 

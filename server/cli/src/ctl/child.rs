@@ -1,4 +1,4 @@
-//! Programs that a command runs for its caller, with more variables than its own.
+//! Runs the child processes of `lock` and `watch`, with additional environment variables.
 
 use super::failure::{ERROR, Failure};
 use super::go_text::system_error;

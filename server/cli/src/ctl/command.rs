@@ -1,4 +1,4 @@
-//! A command, as data, and which one is meant by the words of a line.
+//! Command definitions, and lookup of the command that a command line names.
 
 use super::failure::Failure;
 use super::flag::{Flag, Kind};

@@ -10,10 +10,10 @@ const SHELLS_HINT: &str = "supported shells are bash, zsh, fish and powershell";
 pub(super) const COMMAND: Command = Command {
     name: "completion",
     takes: "bash|zsh|fish|powershell",
-    about: "Print a script by which a shell completes these commands",
-    details: "  source <(etcdctl completion bash)          # and in ~/.bashrc
-  source <(etcdctl completion zsh)           # and in ~/.zshrc, behind compinit
-  etcdctl completion fish | source           # and in ~/.config/fish/config.fish
+    about: "Print a shell completion script",
+    details: "  source <(etcdctl completion bash)          # in ~/.bashrc
+  source <(etcdctl completion zsh)           # in ~/.zshrc, after compinit
+  etcdctl completion fish | source           # in ~/.config/fish/config.fish
   etcdctl completion powershell | Out-String | Invoke-Expression",
     does: Does::Work(|call| Box::pin(async move { completion(&call) })),
     ..PLAIN

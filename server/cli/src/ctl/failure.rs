@@ -1,4 +1,4 @@
-//! How a command fails: the exit codes and texts of etcdctl, and a hint where there is something to try next.
+//! Command errors: etcdctl's exit codes and error texts, with an optional hint.
 
 use tonic::{Code, Status};
 
@@ -104,24 +104,27 @@ fn in_words_of_go(message: &str) -> Option<String> {
 
 /// By a part of what the member says.
 const HINTS: &[(&str, &str)] = &[
-    ("user name is empty", "auth is enabled: give --user NAME, or ETCDCTL_USER"),
-    ("invalid user ID or password", "the password of a user is changed with `user passwd NAME`"),
-    ("invalid auth token", "give --user NAME in place of the token, or a new one"),
-    ("permission denied", "`user get NAME --detail` shows what a user may touch"),
-    ("root user does not exist", "`user add root` makes it"),
-    ("requested lease not found", "`lease list` shows those that there are"),
-    ("database space exceeded", "`compaction REVISION`, `defrag`, and then `alarm disarm` give room"),
-    ("request is too large", "the member takes more with --max-request-bytes"),
-    ("too many operations in txn", "the member takes more with --max-txn-ops"),
+    ("user name is empty", "authentication is enabled; pass --user NAME or set ETCDCTL_USER"),
+    ("invalid user ID or password", "check the credentials; `user passwd NAME` changes a password"),
+    ("invalid auth token", "obtain a new token, or authenticate with --user NAME"),
+    ("permission denied", "`user get NAME --detail` lists a user's permissions"),
+    ("root user does not exist", "create it with `user add root`"),
+    ("requested lease not found", "`lease list` shows the active leases"),
+    (
+        "database space exceeded",
+        "free space with `compaction REVISION` and `defrag`, then run `alarm disarm`",
+    ),
+    ("request is too large", "send a smaller request, or raise the server's --max-request-bytes"),
+    ("too many operations in txn", "split the transaction, or raise the server's --max-txn-ops"),
     ("not enough started members", "start the members that `member list` shows as unstarted, or remove them"),
-    ("unhealthy cluster", "`endpoint health --cluster` shows who is missing"),
+    ("unhealthy cluster", "`endpoint health --cluster` shows which members are down"),
     (
         "in sync with leader",
-        "try again once it has caught up: `endpoint status --cluster` shows how far it is",
+        "retry when the learner has caught up; `endpoint status --cluster` shows its Raft index",
     ),
     (
         "no leader",
-        "`endpoint status` with all members in --endpoints shows who can be reached; more than half of them must run",
+        "a majority of members must be running; check with `endpoint status`, listing all members in --endpoints",
     ),
 ];
 

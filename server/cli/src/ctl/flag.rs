@@ -1,4 +1,4 @@
-//! A flag, as data: parsing, help and completion are made from the same table.
+//! Flag definitions, shared by parsing, help and completion.
 
 /// What stands behind a flag, and how it is read.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -1,4 +1,4 @@
-//! The flags that every command has, and the variables that stand for them: `ETCDCTL_WRITE_OUT` for `--write-out`.
+//! Global flags and their environment variables, such as `ETCDCTL_WRITE_OUT` for `--write-out`.
 
 use super::failure::Failure;
 use super::flag::{Flag, Kind};
@@ -8,41 +8,55 @@ pub(super) const FORMATS: &[&str] = &["fields", "json", "protobuf", "simple", "t
 
 /// In the order of etcdctl's.
 pub(super) const FLAGS: &[Flag] = &[
-    Flag::text("auth-jwt-token", "", "a JSON web token to log in with, in place of a user and a password"),
-    Flag::text(
-        "cacert",
-        "",
-        "certificates of those who sign the members' (default: those that the system trusts)",
+    Flag::text("auth-jwt-token", "", "Authenticate with this JWT instead of a user name and password"),
+    Flag::text("cacert", "", "CA file for verifying server certificates [default: the system trust store]"),
+    Flag::text("cert", "", "Client certificate file for mTLS"),
+    Flag::new(Kind::Duration, "command-timeout", "5s", "Maximum time to wait for a response"),
+    Flag::switch("debug", "Print the effective settings, except secrets"),
+    Flag::new(
+        Kind::Duration,
+        "dial-timeout",
+        "2s",
+        "Time to wait for an endpoint before trying the next one",
     ),
-    Flag::text("cert", "", "the certificate to show to members"),
-    Flag::new(Kind::Duration, "command-timeout", "5s", "how long a command waits for its answer"),
-    Flag::switch("debug", "print every setting, and how a member is reached"),
-    Flag::new(Kind::Duration, "dial-timeout", "2s", "how long one member is tried before the next one is"),
-    Flag::text("discovery-srv", "", "a domain whose SRV records name the members").letter('d'),
-    Flag::text("discovery-srv-name", "", "what those records have behind the service's name"),
-    Flag::new(Kind::List, "endpoints", "127.0.0.1:2379", "members to ask, separated by commas"),
-    Flag::switch("hex", "print keys, values and ids in hexadecimal"),
-    Flag::new(Kind::Switch, "insecure-discovery", "true", "take members without TLS from SRV records, too"),
-    Flag::switch("insecure-skip-tls-verify", "believe any certificate: for tests alone"),
+    Flag::text("discovery-srv", "", "Discover endpoints from the DNS SRV records of this domain").letter('d'),
+    Flag::text("discovery-srv-name", "", "Suffix of the SRV service name"),
+    Flag::new(
+        Kind::List,
+        "endpoints",
+        "127.0.0.1:2379",
+        "Comma-separated client URLs or host:port addresses",
+    ),
+    Flag::switch("hex", "Print keys, values and IDs in hexadecimal"),
+    Flag::new(Kind::Switch, "insecure-discovery", "true", "Also use discovered endpoints that lack TLS"),
+    Flag::switch(
+        "insecure-skip-tls-verify",
+        "Do not verify server certificates (insecure; for testing only)",
+    ),
     Flag::new(
         Kind::Switch,
         "insecure-transport",
         "true",
-        "do without TLS where an endpoint does not say https",
+        "Connect without TLS unless the endpoint uses https",
     ),
     Flag::new(
         Kind::Duration,
         "keepalive-time",
         "2s",
-        "how long a connection is silent before a ping (10s at least)",
+        "Idle time before a keepalive ping (raised to at least 10s)",
     ),
-    Flag::new(Kind::Duration, "keepalive-timeout", "6s", "how long a ping waits for its answer"),
-    Flag::text("key", "", "the key of --cert"),
-    Flag::number("max-recv-bytes", "the longest answer that is taken (0: 2 GiB)"),
-    Flag::number("max-request-bytes", "the longest request that is sent (0: 2 MiB)"),
-    Flag::text("password", "", "the password of --user"),
-    Flag::text("user", "", "NAME or NAME:PASSWORD; without a password it is asked for"),
-    Flag::text("write-out", "simple", "how answers are printed").letter('w').one_of(FORMATS),
+    Flag::new(
+        Kind::Duration,
+        "keepalive-timeout",
+        "6s",
+        "Time to wait for a keepalive ping to be acknowledged",
+    ),
+    Flag::text("key", "", "Private key file for --cert"),
+    Flag::number("max-recv-bytes", "Maximum response size in bytes (0: 2 GiB)"),
+    Flag::number("max-request-bytes", "Maximum request size in bytes (0: 2 MiB)"),
+    Flag::text("password", "", "Password for --user"),
+    Flag::text("user", "", "Authenticate as NAME or NAME:PASSWORD; prompts if no password is given"),
+    Flag::text("write-out", "simple", "Output format").letter('w').one_of(FORMATS),
 ];
 
 /// Of `watch`, and that of a choice that is none any more.
@@ -64,7 +78,7 @@ pub(super) fn set_by_variables(
     for (name, value) in variables.iter().filter(|(name, _)| name.starts_with("ETCDCTL_")) {
         let Some(flag) = flags.iter().copied().find(|flag| variable(flag) == *name) else {
             if !OTHERS.contains(&name.as_str()) {
-                told.push(format!("{name} is no flag's variable here, and ignored"));
+                told.push(format!("{name} is ignored: it does not correspond to a global flag"));
             }
             continue;
         };

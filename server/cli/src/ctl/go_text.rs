@@ -1,4 +1,4 @@
-//! Texts as Go writes them: strings in quotes, sizes and durations for people, errors of the system.
+//! Go's formatting of quoted strings, byte sizes, durations and system errors.
 
 use std::fmt::Write;
 use std::io;

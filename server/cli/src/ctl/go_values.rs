@@ -1,4 +1,4 @@
-//! Numbers, truths and durations as Go reads them, and what Go says where they are none: scripts know those texts.
+//! Parses integers, booleans and durations with Go's syntax and error messages.
 
 use super::go_text::quoted;
 use detcd_flags::duration::{parse_nanos, unit_nanos};

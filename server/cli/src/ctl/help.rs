@@ -62,7 +62,7 @@ pub(super) fn help(program: &str, path: &Path) -> String {
 
 pub(super) const OPTIONS: Command = Command {
     name: "options",
-    about: "The flags that every command has",
+    about: "List the global flags",
     does: Does::Work(|call| Box::pin(async move { output::write(options(call.root).as_bytes()) })),
     ..PLAIN
 };
@@ -78,8 +78,8 @@ fn options(root: &Command) -> String {
 
 pub(super) const HELP: Command = Command {
     name: "help",
-    takes: "[COMMAND ..]",
-    about: "What a command is for",
+    takes: "[COMMAND...]",
+    about: "Print help for a command",
     does: Does::Work(topic),
     ..PLAIN
 };

@@ -1,4 +1,4 @@
-//! Ranges of keys as flags name them: a prefix, or all from a key on.
+//! Key ranges for `--prefix` and `--from-key`.
 
 use super::failure::Failure;
 use super::words::{Given, Word};

@@ -1,15 +1,15 @@
-//! `detcd ctl` and `detcd util`: the command lines of etcd, etcdctl and etcdutl, and the same program under their names; and
-//! `detcd gateway` and `detcd grpc-proxy`, whose flags are read in the same way.
+//! `detcd ctl` and `detcd util`, the replacements for etcdctl and etcdutl, which also run under those names. `detcd gateway` and
+//! `detcd grpc-proxy` share their parser.
 //!
 //! ```text
-//!   words ── command ── words by its flags ── what it does ── session ── the cluster
-//!            └─ table: name, flags, function; help and completion are made from it, too
-//!                                                      answer ── formats ── standard output
+//!   arguments ── command lookup ── flag parsing ── handler ── session ── cluster
+//!                └─ command table (also for help and completion)
+//!                                                  response ── formats ── standard output
 //! ```
 //!
-//! What scripts rely on is equal to etcd 3.7.1: names, flags, variables, exit codes, outputs and the texts of errors. Help is in
-//! our own words, and a line that begins with `Hint:` says what to try next. docs/ctl.md tells what differs, and
-//! `server/tests/ctl` holds all of it against the originals.
+//! Everything that scripts rely on matches etcd 3.7.1: names, flags, environment variables, exit codes, output and error texts.
+//! Help texts and `Hint:` lines are detcd's own. docs/ctl.md lists the differences, and `server/tests/ctl` compares the commands
+//! with the originals.
 
 mod child;
 mod command;
@@ -107,8 +107,10 @@ fn unknown_command(program: &str, root: &Command, word: &[u8]) -> Failure {
     let word = String::from_utf8_lossy(word);
     let text = format!("unknown command {} for {program:?}", go_text::quoted(word.as_bytes()));
     let close = detcd_flags::nearest(&word, root.commands().map(|command| command.name));
-    let hint = close
-        .map_or_else(|| format!("`{program} help` lists them"), |name| format!("did you mean {name:?}?"));
+    let hint = close.map_or_else(
+        || format!("run `{program} help` to list the commands"),
+        |name| format!("did you mean {name:?}?"),
+    );
     Failure::error(text).hint(hint)
 }
 

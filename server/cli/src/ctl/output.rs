@@ -1,4 +1,4 @@
-//! Standard output. Whoever reads it may go at any time, as `head` does, and that is no failure of ours to report.
+//! Writes to standard output. A closed pipe, as with `head`, ends the command without an error message.
 
 use super::failure::Failure;
 use std::io::{Write, stdout};

@@ -1,4 +1,4 @@
-//! Passwords: asked for without showing them on a terminal, and read from standard input where that is none.
+//! Reads passwords from a terminal without echo, or from standard input.
 
 use super::failure::Failure;
 use crate::signals::asked_to_stop;

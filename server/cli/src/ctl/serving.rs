@@ -1,4 +1,4 @@
-//! What the commands that serve have in common: flags, how they say where, and a log like a member's.
+//! Flags, addresses and logging shared by `gateway` and `grpc-proxy`.
 
 use super::failure::{ERROR, Failure};
 use super::flag::{Flag, Kind};
@@ -9,15 +9,15 @@ use detcd_member::url::Url;
 use detcd_net::resources;
 use detcd_telemetry::logging;
 
-pub(super) const LISTEN: Flag = Flag::text("listen-addr", "127.0.0.1:23790", "where clients connect");
+pub(super) const LISTEN: Flag =
+    Flag::text("listen-addr", "127.0.0.1:23790", "Address to listen on for clients");
 pub(super) const ENDPOINTS: Flag =
-    Flag::new(Kind::List, "endpoints", "127.0.0.1:2379", "members of the cluster, separated by commas");
+    Flag::new(Kind::List, "endpoints", "127.0.0.1:2379", "Comma-separated endpoints of the cluster");
 pub(super) const DOMAIN: Flag =
-    Flag::text("discovery-srv", "", "a domain whose SRV records name the members");
-pub(super) const SERVICE: Flag =
-    Flag::text("discovery-srv-name", "", "what those records have behind the service's name");
+    Flag::text("discovery-srv", "", "Discover endpoints from the DNS SRV records of this domain");
+pub(super) const SERVICE: Flag = Flag::text("discovery-srv-name", "", "Suffix of the SRV service name");
 pub(super) const INSECURE: Flag =
-    Flag::switch("insecure-discovery", "take members without TLS from SRV records, too");
+    Flag::switch("insecure-discovery", "Also use discovered endpoints that lack TLS");
 
 /// Where clients connect.
 pub(super) fn listen(given: &Given, with_tls: bool) -> Result<Url, Failure> {

@@ -1,7 +1,7 @@
-//! A command's way to the cluster: its members are tried in turn until one answers or the time is over, and a call that can be
-//! made twice goes to another one where the first has gone.
+//! A client session with failover. Endpoints are tried in order until one responds or the timeout expires, and idempotent
+//! requests are retried on another member.
 //!
-//! What is written is sent once: a member that gives no answer may have done it all the same, and whoever asked is told.
+//! Other requests are sent at most once, because a member may have applied a request without responding.
 
 use super::command::Call;
 use super::failure::{BAD_CONNECTION, Failure};
@@ -147,8 +147,8 @@ impl Session {
 
     async fn log_in(&self, channel: &Channel) -> Result<Token, Failure> {
         if let Some(token) = &self.settings.token {
-            let token =
-                MetadataValue::try_from(token).map_err(|_| Failure::error("--auth-jwt-token is no token"))?;
+            let token = MetadataValue::try_from(token)
+                .map_err(|_| Failure::error("--auth-jwt-token contains invalid characters"))?;
             return Ok(Token(Some(token)));
         }
         let Some((user, password)) = &self.settings.user else { return Ok(Token::default()) };
@@ -202,13 +202,13 @@ impl Session {
     pub(super) fn too_late(&self) -> Failure {
         let hint = match self.trouble.as_str() {
             "" => {
-                "the member did not answer: `endpoint status` with all members in --endpoints shows whether there is a \
-                 leader, and --command-timeout waits for longer"
+                "the member did not respond; check for a leader with `endpoint status`, listing all members in \
+                 --endpoints, or raise --command-timeout"
                     .to_owned()
             }
             trouble => {
                 let advice = wrong_tls::advice(trouble);
-                let advice = advice.unwrap_or("see that the members run, and that --endpoints names them");
+                let advice = advice.unwrap_or("check that the members are running and that --endpoints is correct");
                 format!("{trouble}; {advice}")
             }
         };
@@ -265,7 +265,7 @@ impl Session {
         let failed = |reason: String| Failure::error(format!("fetch error: {url}{path}: {reason}"));
         match timeout(self.settings.answer_max, asked).await {
             Ok(answer) => Ok(answer.map_err(|error| failed(error.to_string()))?.1),
-            Err(_) => Err(failed("no answer".to_owned())),
+            Err(_) => Err(failed("timed out".to_owned())),
         }
     }
 

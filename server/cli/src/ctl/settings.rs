@@ -1,4 +1,4 @@
-//! How a cluster is reached, as the flags say it.
+//! Connection and output settings derived from the global flags.
 
 use super::failure::{BAD_CONNECTION, BAD_FEATURE, Failure};
 use super::formats::Format;
@@ -61,7 +61,7 @@ impl Settings {
             None => user(&given.text("user"), given.text("password"), "Password: ").await?,
         };
         let Some(format) = Format::named(&given.text("write-out")) else {
-            let hint = format!("there are {}", super::global_flags::FORMATS.join(", "));
+            let hint = format!("supported formats: {}", super::global_flags::FORMATS.join(", "));
             return Err(Failure::new(BAD_FEATURE, "unsupported output format").hint(hint));
         };
         let skips_verify = given.is_on("insecure-skip-tls-verify");
@@ -141,7 +141,7 @@ pub(super) fn url(endpoint: &str, with_tls: bool) -> Result<Url, Failure> {
         _ => format!("http://{endpoint}"),
     };
     Url::parse(&text).map_err(|expected| {
-        Failure::bad_arguments(format!("{endpoint:?} is no endpoint: expected {expected}"))
+        Failure::bad_arguments(format!("invalid endpoint {endpoint:?}: expected {expected}"))
     })
 }
 

@@ -1,4 +1,4 @@
-//! All commands.
+//! The command trees of `ctl`, `util` and the proxies.
 
 use super::command::{Command, Does, PLAIN};
 use super::commands::{
@@ -10,7 +10,7 @@ use super::{completion, global_flags, help};
 
 /// Those of `etcdctl`.
 pub(super) static CTL: Command = Command {
-    about: "Ask a cluster: `detcd ctl`, or `etcdctl` where this program has that name",
+    about: "Command-line client for detcd and etcd, compatible with etcdctl",
     shared_flags: global_flags::FLAGS,
     does: Does::Choose(&[
         &compaction::COMMAND,
@@ -44,12 +44,10 @@ pub(super) static CTL: Command = Command {
 
 /// Those of `etcdutl`.
 pub(super) static UTIL: Command = Command {
-    about: "Work on files: `detcd util`, or `etcdutl` where this program has that name",
+    about: "Offline tools for snapshot files, compatible with etcdutl",
     shared_flags: &[
-        Flag::new(Kind::Duration, "timeout", "10s", "means nothing here: no file is locked"),
-        Flag::text("write-out", "simple", "how answers are printed")
-            .letter('w')
-            .one_of(global_flags::FORMATS),
+        Flag::new(Kind::Duration, "timeout", "10s", "Ignored: no file lock is taken"),
+        Flag::text("write-out", "simple", "Output format").letter('w').one_of(global_flags::FORMATS),
     ],
     does: Does::Choose(&[
         &completion::COMMAND,
@@ -66,7 +64,7 @@ pub(super) static UTIL: Command = Command {
 
 /// Those of `etcd` itself that are not a member.
 pub(super) static PROXIES: Command = Command {
-    about: "Stand before a cluster",
+    about: "Run a proxy in front of a cluster",
     does: Does::Choose(&[&gateway::COMMAND, &grpc_proxy::COMMAND]),
     ..PLAIN
 };

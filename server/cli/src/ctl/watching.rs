@@ -1,5 +1,4 @@
-//! A watch that goes on when its member has gone: at another one, with the revision that comes next. Nothing is missed and
-//! nothing comes twice.
+//! A watch that resumes on another member after a failure, without missing or repeating events.
 
 use super::failure::{BAD_CONNECTION, Failure};
 use super::session::{Session, is_passing};
@@ -62,7 +61,10 @@ impl Watching {
                 }
                 answer = open.answers.message() => answer,
             };
-            match answer.transpose().unwrap_or_else(|| Err(Status::unavailable("the stream has ended"))) {
+            match answer
+                .transpose()
+                .unwrap_or_else(|| Err(Status::unavailable("the server closed the stream")))
+            {
                 Ok(answer) => {
                     self.without_leader = None;
                     let is_news = !answer.created || answer.canceled;
@@ -109,10 +111,7 @@ impl Watching {
             Ok(reached) => reached,
             Err(_) if self.session.has_wrong_tls() => Err(self.session.too_late()),
             Err(_) => {
-                eprintln!(
-                    "Hint: no member can be reached yet, and it is tried on: {}",
-                    self.session.too_late().hint
-                );
+                eprintln!("Hint: no member is reachable, still retrying: {}", self.session.too_late().hint);
                 self.session.member().await
             }
         };

@@ -1,7 +1,8 @@
-//! The words behind a command, read as etcdctl's library (pflag) reads them: flags anywhere, `-wjson`, `-w json`, `-w=json`,
-//! `--write-out=json`, and everything behind `--` no flag.
+//! A parser with the syntax and error texts of pflag, which etcdctl uses: flags in any position, `-wjson`, `-w json`, `-w=json`,
+//! `--write-out=json`, and only positional arguments after `--`. Arguments are bytes, because keys need not be UTF-8.
 //!
-//! Words are bytes: a key can be any.
+//! clap cannot replace it. It rejects a subcommand's flag before the subcommand (`--rev 1 get a`), drops the first value of
+//! `--endpoints a get k --endpoints b`, cannot tell `watch a --` from `watch a`, and its errors lack the text that pflag quotes.
 
 use super::flag::{Flag, Kind};
 use super::go_text::quoted;

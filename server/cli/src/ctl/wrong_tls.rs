@@ -1,23 +1,22 @@
-//! What a connection fails with where flags and member do not agree about TLS, and what to give instead. Waiting mends none
-//! of it.
+//! Hints for connection errors caused by a TLS misconfiguration, which retrying cannot fix.
 
 /// By a part of the reason, in the words of the libraries.
 const ADVICE: &[(&str, &str)] = &[
-    ("alert: CertificateRequired", "the member wants a certificate: give --cert and --key"),
-    ("alert: CertificateRevoked", "the certificate of --cert was revoked: give another one"),
-    ("alert: CertificateExpired", "the time of the certificate of --cert is over: give a newer one"),
+    ("alert: CertificateRequired", "the server requires a client certificate (mTLS); pass --cert and --key"),
+    ("alert: CertificateRevoked", "the client certificate is revoked; pass another one with --cert"),
+    ("alert: CertificateExpired", "the client certificate has expired; pass a renewed one with --cert"),
     ("alert: CertificateUnknown", REFUSED),
     ("alert: BadCertificate", REFUSED),
     ("alert: UnsupportedCertificate", REFUSED),
     ("alert: UnknownCA", REFUSED),
     ("alert: AccessDenied", REFUSED),
-    ("frame with invalid size", "the member speaks TLS: give its endpoint with https://"),
-    ("InvalidContentType", "the member speaks no TLS: give its endpoint with http://"),
-    ("UnknownIssuer", "give --cacert with the certificate of who issued the member's"),
-    ("invalid peer certificate", "the member's certificate is not good for this endpoint, or not any more"),
+    ("frame with invalid size", "the server uses TLS; use an https:// endpoint"),
+    ("InvalidContentType", "the server does not use TLS; use an http:// endpoint"),
+    ("UnknownIssuer", "pass --cacert with the CA that issued the server certificate"),
+    ("invalid peer certificate", "check the server certificate's host names and validity period"),
 ];
 const REFUSED: &str =
-    "the member wants a certificate that its --trusted-ca-file knows: give --cert and --key";
+    "the server requires a client certificate signed by a CA in its --trusted-ca-file; pass --cert and --key";
 
 /// What to do about it, where TLS is the reason.
 pub(super) fn advice(reason: &str) -> Option<&'static str> {

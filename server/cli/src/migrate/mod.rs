@@ -90,7 +90,7 @@ fn execute(Arguments { from, to, mode, waits }: Arguments) -> Result<String, Str
 async fn second_signal(finish: watch::Sender<bool>, progress: Progress) {
     if asked_to_stop().await.is_ok() {
         finish.send_replace(true);
-        progress.say("finishing as soon as both are equal; press Ctrl-C again to end at once");
+        progress.say("finishing as soon as both clusters are equal; press Ctrl-C again to abort");
         if asked_to_stop().await.is_ok() {
             return;
         }

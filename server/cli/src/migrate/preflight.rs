@@ -20,7 +20,7 @@ pub(super) async fn check_distinct(source: &Cluster, target: &Cluster) -> Result
         let id = before.0;
         return Err(Error::Fatal(format!(
             "--from and --to are the same cluster ({id:x}); if they are not, \
-             restore the target with another --initial-cluster-token"
+             restore the target with a different --initial-cluster-token"
         )));
     }
     Ok(())
@@ -60,13 +60,13 @@ pub(super) async fn check_prefix(
             let problem = if revision > newest {
                 positions
             } else {
-                format!("at revision {revision} the target has other keys than the source had")
+                format!("at revision {revision} the target's keys differ from the source's")
             };
             return Err(Error::Fatal(format!("{problem}: {}", difference.with_remedy())));
         }
         _ if revision > newest => return Err(Error::Fatal(format!("{positions}; {START_OVER}"))),
-        Keys::EqualHash(_) => "both have the same history until then",
-        Keys::Equal => "both had the same keys then",
+        Keys::EqualHash(_) => "their histories match up to the target's revision",
+        Keys::Equal => "their keys match at the target's revision",
     };
     Ok((revision, format!("{positions}; {equal}")))
 }

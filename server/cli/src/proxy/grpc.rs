@@ -1,4 +1,4 @@
-//! `etcd grpc-proxy`: a port of its own, on which every call is one to the cluster behind it (`forward`), and pages about both.
+//! The gRPC proxy server: forwards each request to the cluster (`forward`), and serves health and metrics endpoints.
 
 use crate::signals::asked_to_stop;
 use crate::systemd;
@@ -82,8 +82,8 @@ pub(crate) async fn serve(settings: Settings) -> Result<(), Box<dyn Error>> {
     stop.send_replace(true);
     match timeout(DRAIN_MAX, workers.ended()).await {
         Ok(true) => {}
-        Ok(false) => return Err("a thread that serves clients did not end in order".into()),
-        Err(_) => warn!("open calls did not end in time"),
+        Ok(false) => return Err("a worker thread did not shut down cleanly".into()),
+        Err(_) => warn!("timed out waiting for in-flight requests to finish"),
     }
     info!(address, "stop listening gRPC proxy client requests");
     Ok(())

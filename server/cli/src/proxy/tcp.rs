@@ -1,5 +1,4 @@
-//! `etcd gateway`: connections go to the members of a cluster in turn, byte by byte. Whatever is said on them, TLS too, is between
-//! clients and members.
+//! The gateway: a round-robin TCP proxy in front of the members. It does not inspect traffic or terminate TLS.
 
 use crate::signals::asked_to_stop;
 use crate::systemd;
@@ -107,7 +106,7 @@ impl Gateway {
                     return Some(member);
                 }
                 Ok(Err(error)) => error.to_string(),
-                Err(_) => format!("no connection within {CONNECT_MAX:?}"),
+                Err(_) => format!("connection timed out after {CONNECT_MAX:?}"),
             };
             if endpoint.note(Some(Instant::now())) {
                 let (address, interval) = (&endpoint.address, self.retry_delay);

@@ -85,7 +85,7 @@ enum Write {
 /// left out.
 pub(super) fn parse(data: &[u8], wants_command: bool) -> Result<Logged, String> {
     let V2Request { method, path } =
-        V2Request::decode(data).map_err(|error| format!("is no request: {error}"))?;
+        V2Request::decode(data).map_err(|error| format!("is not a valid request: {error}"))?;
     if !method.is_empty() {
         let is_write = matches!(method.as_slice(), b"PUT" | b"POST") && path.starts_with(b"/1/");
         return Ok(if is_write { Logged::V2Write } else { Logged::Other });
@@ -94,7 +94,7 @@ pub(super) fn parse(data: &[u8], wants_command: bool) -> Result<Logged, String> 
         return Ok(Logged::Other);
     }
     let V3Request { header, write } =
-        V3Request::decode(data).map_err(|error| format!("is no request: {error}"))?;
+        V3Request::decode(data).map_err(|error| format!("is not a valid request: {error}"))?;
     // etcd does not name a user for its own requests. Assuming all rights can only reveal more changes.
     let caller = match header.filter(|header| !header.username.is_empty()) {
         Some(Header { username, auth_revision }) => Caller::User(Identity { name: username, auth_revision }),

@@ -1,5 +1,5 @@
-//! What etcd's WAL and v2 snapshots say about the database beside them: its owner, its members, the requests that it may lack,
-//! and whether there are v2 keys.
+//! Reads etcd's WAL and v2 snapshots for what its database does not record reliably: the cluster and member IDs, the membership,
+//! unapplied requests, and whether there are v2 keys.
 
 use super::etcd_request::{self, Logged};
 use bytes::Bytes;
@@ -66,7 +66,7 @@ impl EtcdWal {
     fn entry(&mut self, kind: u64, index: u64, data: &[u8]) -> Result<(), String> {
         if kind == CONF_CHANGE {
             let context = ConfChange::decode(data)
-                .map_err(|error| format!("is no membership change: {error}"))?
+                .map_err(|error| format!("is not a valid membership change: {error}"))?
                 .context;
             self.changed_members.extend(member(&context).map(|member| (member.id, member)));
         } else if kind == NORMAL {
@@ -96,7 +96,7 @@ impl EtcdWal {
         }
         let (newest, applied) = (self.log.newest_request(), self.applied_index);
         Err(format!(
-            "its log goes on to index {newest}, the state beside it to {applied}: that etcd was not stopped in order"
+            "the WAL ends at index {newest} but the database at index {applied}: etcd was not shut down cleanly"
         ))
     }
 

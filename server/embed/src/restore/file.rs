@@ -1,4 +1,4 @@
-//! A snapshot file on the disk: its checksum, and its bytes page by page. Both are read at once, each by a thread.
+//! Reads a snapshot file. One thread verifies the checksum while another decodes the pages.
 
 use crate::status_line;
 use aws_lc_rs::digest::{Context, SHA256};
@@ -19,10 +19,10 @@ const CHECKSUM_BYTES: u64 = 32;
 const SECTOR_BYTES: u64 = 512;
 
 /// What to do where a file is no good.
-const NEXT_STEP: &str = "nothing was written; restore another backup, or save this one anew";
+const NEXT_STEP: &str = "nothing was written; restore a different backup, or save a new snapshot";
 /// etcd's tool opens a file to write in it, and leaves the checksum as it was.
-const REWRITTEN: &str = "if `etcdutl hashkv` was run on it, that has rewritten it, and --skip-hash-check takes it as it is \
-                         (`detcd util hashkv` leaves a file alone)";
+const REWRITTEN: &str = "if `etcdutl hashkv` was run on the file, it invalidated the checksum: pass --skip-hash-check \
+                         (`detcd util hashkv` does not modify files)";
 
 /// Reads a file whole. Errors name it, and where it is damaged the page, and what to do.
 pub fn read(path: &Path, skips_hash_check: bool) -> Result<Contents, String> {
@@ -96,8 +96,8 @@ fn pages_length(length: u64, skips_hash_check: bool) -> Result<u64, String> {
         return Ok(length);
     }
     Err(format!(
-        "{length} bytes are no snapshot with its checksum: it was cut off, or copied from a data directory, where \
-         there is none (--skip-hash-check takes it as it is); nothing was written"
+        "snapshot checksum not found in {length} bytes: the file is truncated, or was copied from a data directory \
+         (in that case, pass --skip-hash-check); nothing was written"
     ))
 }
 

@@ -1,7 +1,7 @@
-//! `detcd restore`: a snapshot file becomes the data directory of a member of a new cluster.
+//! Restores a snapshot file to the data directory of a member of a new cluster.
 //!
-//! The file is read whole before anything is written, and the directory gets its name when all is in it, as at a first
-//! start: what fails leaves nothing that a member would start from.
+//! The whole file is verified before anything is written, and the directory is renamed into place when complete, as during
+//! bootstrap. A failed restore leaves nothing that a member could start from.
 
 mod etcd_request;
 mod etcd_wal;
@@ -49,7 +49,7 @@ pub fn restore(arguments: Arguments, seed: u64) -> Result<String, String> {
     let (initial_cluster, me) = server.first_cluster().map_err(|refusal| refusal.to_string())?;
     if !is_empty(&dir).map_err(|error| format!("{}: {error}", dir.display()))? {
         return Err(format!(
-            "data directory {} is not empty; give another one with --data-dir, or move it away",
+            "data directory {} is not empty; choose a different --data-dir, or move it away",
             dir.display()
         ));
     }
@@ -107,8 +107,8 @@ fn check_log_beside(file: &Path, applied_index: u64, state: &State) -> Result<()
     let Some(log) = log_beside(file) else { return Ok(()) };
     EtcdWal::read(&log, applied_index).and_then(|wal| wal.check_applied(state)).map_err(|why| {
         format!(
-            "{}: {why}; nothing was written; start that etcd once more and stop it in order, or copy the file elsewhere to do \
-             without what only the log has",
+            "{}: {why}; nothing was written; start etcd again and stop it with SIGTERM, or copy the file elsewhere to restore it \
+             without the writes that are only in the WAL",
             file.display()
         )
     })

@@ -62,7 +62,7 @@ async fn convert(from: &Path, moving: &Path, server: &ServerConfig, seed: u64) -
     let contents = file::read(&database, true)?;
     let wal_dir = find_wal(from, from == moving, server.wal_dir.as_deref())?;
     let (wal, v2) = (EtcdWal::read(&wal_dir, contents.applied_index())?, V2Store::read(&from.join("snap"))?);
-    let (id, me) = wal.owner().ok_or_else(|| format!("{} does not name its member", wal_dir.display()))?;
+    let (id, me) = wal.owner().ok_or_else(|| format!("the WAL in {} has no member ID", wal_dir.display()))?;
     let [stored] = file::buckets(lock.try_clone().map_err(at(&database))?, ["members"]).map_err(named)?;
     let cluster = InitialCluster { id, members: wal.members(&stored, &v2) };
     if !cluster.members.contains_key(&me) {
@@ -78,7 +78,7 @@ async fn convert(from: &Path, moving: &Path, server: &ServerConfig, seed: u64) -
     let dropped = contents.dropped().to_vec();
     let state = contents.into_state(&cluster).map_err(named)?;
     wal.check_applied(&state)
-        .map_err(|why| named(format!("{why}; start it once more and stop it with SIGTERM")))?;
+        .map_err(|why| named(format!("{why}; start it again and stop it with SIGTERM")))?;
     for permission in dropped {
         warn!(permission, "dropped a permission that grants nothing in etcd");
     }
@@ -108,7 +108,7 @@ fn find_wal(member: &Path, is_resumed: bool, flag: Option<&Path>) -> Result<Path
     let found = separate.into_iter().chain([member.join("wal")]).find(has_wal);
     found.ok_or_else(|| {
         format!(
-            "there is no WAL in {}; pass the --wal-dir that etcd had",
+            "there is no WAL in {}; pass the --wal-dir that etcd used",
             flag.unwrap_or(&member.join("wal")).display()
         )
     })
@@ -118,7 +118,7 @@ fn find_wal(member: &Path, is_resumed: bool, flag: Option<&Path>) -> Result<Path
 fn copy_wal(from: &Path, to: &Path) -> io::Result<()> {
     let (segments, preallocated) = (files(from, "wal")?, files(from, "tmp")?);
     if fs::read_dir(from)?.count() > segments.len() + preallocated.len() {
-        return Err(io::Error::other("--wal-dir has other files than etcd's WAL; move them away"));
+        return Err(io::Error::other("--wal-dir contains files other than etcd's WAL; move them away"));
     }
     if to.exists() {
         fs::remove_dir_all(to)?;
@@ -144,7 +144,7 @@ fn lock(database: &Path) -> Result<File, String> {
     let file = File::open(database).map_err(at(database))?;
     match file.try_lock() {
         Ok(()) => Ok(file),
-        Err(TryLockError::WouldBlock) => Err("an etcd is running in it; stop it first".to_owned()),
+        Err(TryLockError::WouldBlock) => Err("etcd is still running in it; stop it first".to_owned()),
         Err(TryLockError::Error(error)) => Err(at(database)(error)),
     }
 }

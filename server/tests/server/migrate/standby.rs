@@ -44,7 +44,7 @@ async fn migrate_may_start_after_a_ttl_and_then_ends_the_standby() {
     target.start();
     target.ready().await;
     sleep(Duration::from_secs(TTL_SECS as u64 + 3)).await;
-    assert_ends(migrate(source, target, &["--dry-run"]), true, "same history").await;
+    assert_ends(migrate(source, target, &["--dry-run"]), true, "histories match").await;
     ctl(source, "put new 1");
     assert!(!target.log().contains("standby ended"));
     assert_ends(migrate(source, target, &["--once"]), true, "2 keys, 1 leases").await;

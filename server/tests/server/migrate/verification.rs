@@ -34,7 +34,7 @@ async fn an_unrelated_target_is_rejected_unchanged() {
     for (member, line) in [(target, "compaction 3"), (source, "compaction 4")] {
         ctl(member, line);
         for flag in ["--dry-run", "--once"] {
-            assert_ends(migrate(source, target, &[flag]), false, r#"key "cfg" has another value"#).await;
+            assert_ends(migrate(source, target, &[flag]), false, r#"key "cfg" has a different value"#).await;
         }
     }
     assert_eq!(target.revision().await, 4);
@@ -60,7 +60,7 @@ async fn keys_are_compared_by_pages_where_hashes_differ() {
     assert_ends(verify(source, target), true, "both are equal at revision 101: 100 keys, 0 leases\n").await;
     ctl(source, "put last 1");
     ctl(target, "put last 2");
-    assert_ends(verify(source, target), false, r#"key "last" has another value"#).await;
+    assert_ends(verify(source, target), false, r#"key "last" has a different value"#).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -98,8 +98,8 @@ async fn auth_is_compared_by_content() {
     ctl(source, "role delete brief");
     for (line, difference) in [
         ("role add other", r#"role "other" is missing at the target"#),
-        ("role grant-permission app read a", r#"role "app" has other permissions"#),
-        ("user grant-role alice app", r#"user "alice" has other roles"#),
+        ("role grant-permission app read a", r#"role "app" has different permissions"#),
+        ("user grant-role alice app", r#"user "alice" has different roles"#),
     ] {
         ctl(source, line);
         assert_ends(verify(source, target), false, difference).await;
@@ -112,7 +112,7 @@ async fn auth_is_compared_by_content() {
         ..Default::default()
     };
     pb::auth_client::AuthClient::new(source.channel()).user_change_password(change).await.unwrap();
-    assert_ends(verify(source, target), false, r#"user "alice" has another password hash"#).await;
+    assert_ends(verify(source, target), false, r#"user "alice" has a different password hash"#).await;
     ctl(source, "auth enable");
     assert_ends(verify(source, target), false, "--from-user must name").await;
     for flag in ["--dry-run", "--once"] {

@@ -1,4 +1,4 @@
-//! `alarm`: what keeps members from their work until an operator has looked.
+//! `alarm`: lists and clears alarms.
 
 use crate::ctl::command::{Call, Command, Does, PLAIN};
 use crate::ctl::failure::Failure;
@@ -9,17 +9,17 @@ use detcd_member::pb::{AlarmMember, AlarmRequest, AlarmResponse};
 
 pub(in crate::ctl) const COMMAND: Command = Command {
     name: "alarm",
-    about: "Alarms: NOSPACE where there is no room, CORRUPT where members differ",
+    about: "List and clear NOSPACE and CORRUPT alarms",
     does: Does::Choose(&[
         &Command {
             name: "disarm",
-            about: "End all alarms",
+            about: "Clear all alarms",
             does: Does::Work(|call| Box::pin(disarm(call))),
             ..PLAIN
         },
         &Command {
             name: "list",
-            about: "List all alarms",
+            about: "List active alarms",
             does: Does::Work(|call| Box::pin(list(call))),
             ..PLAIN
         },

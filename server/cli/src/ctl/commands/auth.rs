@@ -1,4 +1,4 @@
-//! `auth`: whether members ask who somebody is.
+//! `auth`: enables and disables authentication.
 
 use crate::ctl::command::{Call, Command, Does, PLAIN};
 use crate::ctl::failure::Failure;
@@ -11,24 +11,24 @@ use detcd_member::pb::{
 
 pub(in crate::ctl) const COMMAND: Command = Command {
     name: "auth",
-    about: "Whether users must log in",
+    about: "Manage authentication",
     does: Does::Choose(&[
         &Command {
             name: "disable",
-            about: "Let everybody do everything",
+            about: "Turn off authentication and RBAC, giving every client full access",
             does: Does::Work(|call| Box::pin(disable(call))),
             ..PLAIN
         },
         &Command {
             name: "enable",
-            about: "Let users do what their roles say",
-            details: "The user root must be there; it gets the role root.",
+            about: "Require authentication and enforce RBAC",
+            details: "The root user must exist. It is granted the root role if necessary.",
             does: Does::Work(|call| Box::pin(enable(call))),
             ..PLAIN
         },
         &Command {
             name: "status",
-            about: "Say whether it is enabled, and how often users and roles have changed",
+            about: "Print whether authentication is enabled, and the auth revision",
             does: Does::Work(|call| Box::pin(status(call))),
             ..PLAIN
         },

@@ -1,4 +1,4 @@
-//! `check perf`: whether the cluster keeps up with a load for a minute.
+//! `check perf`: a one-minute write benchmark.
 
 use super::datascale;
 use super::load::{Load, flags, see_that_it_is_free, size};
@@ -15,14 +15,14 @@ const SIZES: [(u64, usize); 4] = [(150, 50), (1000, 200), (8000, 500), (15_000, 
 
 pub(in crate::ctl) const COMMAND: Command = Command {
     name: "check",
-    about: "Measure what the cluster can do",
+    about: "Benchmark the cluster",
     does: Does::Choose(&[
         &datascale::COMMAND,
         &Command {
             name: "perf",
             takes: "[flags]",
-            about: "Say whether the cluster keeps up with a load for a minute",
-            details: "s: 150 writes a second by 50 clients; m: 1000 by 200; l: 8000 by 500; xl: 15000 by 1000.",
+            about: "Test write throughput and latency for one minute",
+            details: "Loads, in writes per second and clients: s (150, 50), m (1000, 200), l (8000, 500), xl (15000, 1000).",
             flags: &flags("/etcdctl-check-perf/"),
             does: Does::Work(|call| Box::pin(perf(call))),
             ..PLAIN
@@ -38,7 +38,7 @@ async fn perf(mut call: Call) -> Result<(), Failure> {
     see_that_it_is_free(&mut session, &prefix).await?;
     let pause = Duration::from_secs(1) / u32::try_from(rate).expect("a small number");
     let load = Load { prefix, clients, key_bytes: 256, value_bytes: 1024, writes: rate * SECONDS, pause };
-    eprintln!("{rate} writes a second for {SECONDS} s");
+    eprintln!("sending {rate} writes per second for {SECONDS} s");
     let took = load.run(&session, asked_to_stop()).await;
     load.clean(&mut session, &call.given).await?;
     let mut is_good = took.tell_errors()?;

@@ -1,4 +1,4 @@
-//! `compaction`: the history before a revision is forgotten.
+//! `compaction`: discards the history before a revision.
 
 use crate::ctl::command::{Call, Command, Does, PLAIN};
 use crate::ctl::failure::Failure;
@@ -11,8 +11,8 @@ use detcd_member::pb::CompactionRequest;
 pub(in crate::ctl) const COMMAND: Command = Command {
     name: "compaction",
     takes: "[flags] REVISION",
-    about: "Forget what keys were before a revision",
-    flags: &[Flag::switch("physical", "wait until the memory is free")],
+    about: "Discard the key history before a revision",
+    flags: &[Flag::switch("physical", "Wait until the old versions have been removed")],
     does: Does::Work(|call| Box::pin(compact(call))),
     ..PLAIN
 };

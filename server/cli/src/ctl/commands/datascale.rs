@@ -1,4 +1,4 @@
-//! `check datascale`: how much memory a member needs for so many keys.
+//! `check datascale`: measures a member's memory use for a number of keys.
 
 use super::load::{Load, flags, see_that_it_is_free, size};
 use crate::ctl::command::{Call, Command, Does, PLAIN};
@@ -15,8 +15,8 @@ const METRICS_BYTES_MAX: usize = 16 * 1024 * 1024;
 pub(in crate::ctl) const COMMAND: Command = Command {
     name: "datascale",
     takes: "[flags]",
-    about: "Say how much memory a member needs for so many keys",
-    details: "It is the first of --endpoints that is looked at. s: 10000 keys of 1 KiB; m: 100000; l: a million; xl: three.",
+    about: "Measure a member's memory use for a number of keys",
+    details: "Measures the first endpoint. Loads, in keys of 1 KiB: s (10,000), m (100,000), l (1,000,000), xl (3,000,000).",
     flags: &flags("/etcdctl-check-datascale/"),
     does: Does::Work(|call| Box::pin(check(call))),
     ..PLAIN

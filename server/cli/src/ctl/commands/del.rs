@@ -1,4 +1,4 @@
-//! `del`: a key goes, or the keys of a range.
+//! `del`: deletes a key or a range.
 
 use crate::ctl::command::{Call, Command, Does, PLAIN};
 use crate::ctl::failure::Failure;
@@ -17,12 +17,12 @@ const PAUSE: Duration = Duration::from_secs(2);
 pub(in crate::ctl) const COMMAND: Command = Command {
     name: "del",
     takes: "[flags] KEY [RANGE_END]",
-    about: "Delete a key, or all keys from KEY up to RANGE_END",
+    about: "Delete a key, or the range [KEY, RANGE_END)",
     flags: &[
-        Flag::switch("from-key", "all keys from KEY on"),
-        Flag::switch("prefix", "all keys that begin with KEY"),
-        Flag::switch("prev-kv", "print what was there before"),
-        Flag::switch("range", "a range is meant: do not wait for two seconds before it goes"),
+        Flag::switch("from-key", "Delete KEY and all keys after it"),
+        Flag::switch("prefix", "Delete all keys that start with KEY"),
+        Flag::switch("prev-kv", "Print the deleted keys and values"),
+        Flag::switch("range", "Skip the two-second warning before deleting a range"),
     ],
     does: Does::Work(|call| Box::pin(del(call))),
     ..PLAIN

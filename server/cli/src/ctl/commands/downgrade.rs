@@ -1,4 +1,4 @@
-//! `downgrade`: before members of an older release take over.
+//! `downgrade`: prepares the cluster for the previous release.
 
 use crate::ctl::command::{Call, Command, Does, PLAIN};
 use crate::ctl::failure::Failure;
@@ -9,25 +9,25 @@ use detcd_member::pb::downgrade_request::DowngradeAction;
 
 pub(in crate::ctl) const COMMAND: Command = Command {
     name: "downgrade",
-    about: "Prepare the cluster for members of the release before",
+    about: "Prepare the cluster for a downgrade to the previous release",
     does: Does::Choose(&[
         &Command {
             name: "cancel",
-            about: "Stay with this release",
+            about: "Cancel a downgrade",
             does: Does::Work(|call| Box::pin(ask(call, DowngradeAction::Cancel, String::new()))),
             ..PLAIN
         },
         &Command {
             name: "enable",
             takes: "VERSION",
-            about: "Write everything so that the release before can read it",
+            about: "Switch to formats that the previous release can read",
             does: Does::Work(|call| Box::pin(to_version(call, DowngradeAction::Enable))),
             ..PLAIN
         },
         &Command {
             name: "validate",
             takes: "VERSION",
-            about: "Say whether that is possible",
+            about: "Check whether the cluster can be downgraded to VERSION",
             does: Does::Work(|call| Box::pin(to_version(call, DowngradeAction::Validate))),
             ..PLAIN
         },

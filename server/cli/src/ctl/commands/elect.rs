@@ -1,4 +1,4 @@
-//! `elect`: one leader at a time, and those who want to know who it is.
+//! `elect`: campaigns in a leader election, or observes one.
 
 use super::kept_lease::{grant, keep, revoke};
 use super::lock::read;
@@ -19,8 +19,8 @@ const TTL_SECS: i64 = 60;
 pub(in crate::ctl) const COMMAND: Command = Command {
     name: "elect",
     takes: "[flags] NAME [VALUE]",
-    about: "Wait to be elected, and lead with VALUE until Ctrl-C; or follow who leads",
-    flags: &[Flag::switch("listen", "print each leader").letter('l')],
+    about: "Campaign with VALUE and lead until Ctrl-C, or observe an election",
+    flags: &[Flag::switch("listen", "Print each new leader instead of campaigning").letter('l')],
     does: Does::Work(|call| Box::pin(elect(call))),
     ..PLAIN
 };

@@ -1,4 +1,4 @@
-//! `endpoint`: what each member says of itself, one by one.
+//! `endpoint`: the health, status and hash of individual members.
 
 use crate::ctl::command::{Call, Command, Does, PLAIN};
 use crate::ctl::failure::{ERROR, Failure};
@@ -22,35 +22,36 @@ const AGAIN_AFTER: Duration = Duration::from_secs(2);
 /// Puts the cursor there, and takes away what is below it.
 const FROM_THE_TOP: &[u8] = b"\x1b[H\x1b[J";
 
-pub(super) const CLUSTER: Flag = Flag::switch("cluster", "ask all members that the cluster has");
+pub(super) const CLUSTER: Flag =
+    Flag::switch("cluster", "Use every member of the cluster, not only --endpoints");
 
 pub(in crate::ctl) const COMMAND: Command = Command {
     name: "endpoint",
-    about: "What each member says of itself",
+    about: "Inspect individual members",
     shared_flags: &[CLUSTER],
     does: Does::Choose(&[
         &Command {
             name: "hashkv",
             takes: "[flags]",
-            about: "Print the hash of all keys with their history",
-            details: "Members that were compacted at the same revision have the same hash of a revision, or have lost data.",
-            flags: &[Flag::number("rev", "the revision that it is of (0: now)")],
+            about: "Print a hash of each member's keys and their history",
+            details: "Different hashes for the same revision and compaction revision indicate data corruption.",
+            flags: &[Flag::number("rev", "Revision to hash (0: latest)")],
             does: Does::Work(|call| Box::pin(hash(call))),
             ..PLAIN
         },
         &Command {
             name: "health",
             takes: "[flags]",
-            about: "Say whether members can do their work",
+            about: "Check that each member serves linearizable reads and has no alarms",
             does: Does::Work(|call| Box::pin(health(call))),
             ..PLAIN
         },
         &Command {
             name: "status",
             takes: "[flags]",
-            about: "Print version, size, leader and how far each member is",
-            details: "-w table has a heading for every column.",
-            flags: &[Flag::switch("watch", "print it again every 2 s, until Ctrl-C")],
+            about: "Print each member's version, database size, leadership and Raft index",
+            details: "Use -w table for column headings.",
+            flags: &[Flag::switch("watch", "Refresh every 2 s until Ctrl-C")],
             does: Does::Work(|call| Box::pin(status(call))),
             ..PLAIN
         },

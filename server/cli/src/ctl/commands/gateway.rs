@@ -1,4 +1,4 @@
-//! `gateway`: `etcd gateway`, by its flags.
+//! The command line of `detcd gateway`.
 
 use crate::ctl::command::{Call, Command, Does, PLAIN};
 use crate::ctl::failure::Failure;
@@ -9,7 +9,7 @@ use detcd_flags::LogLevel;
 
 pub(in crate::ctl) const COMMAND: Command = Command {
     name: "gateway",
-    about: "Pass connections on to the members of a cluster",
+    about: "Forward TCP connections to the members of a cluster",
     // They may stand before `start`.
     shared_flags: &[
         serving::LISTEN,
@@ -20,14 +20,9 @@ pub(in crate::ctl) const COMMAND: Command = Command {
         Flag::text(
             "trusted-ca-file",
             "",
-            "means nothing here: TLS is between clients and members, and clients look at certificates",
+            "Ignored: TLS passes through the gateway, and clients verify the members' certificates",
         ),
-        Flag::new(
-            Kind::Duration,
-            "retry-delay",
-            "1m0s",
-            "how long a member that cannot be reached is passed over",
-        ),
+        Flag::new(Kind::Duration, "retry-delay", "1m0s", "How long to skip an unreachable endpoint"),
     ],
     does: Does::Choose(&[&Command {
         name: "start",

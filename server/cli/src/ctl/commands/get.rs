@@ -1,4 +1,4 @@
-//! `get`: a key, or the keys of a range.
+//! `get`: reads a key or a range.
 
 use crate::ctl::command::{Call, Command, Does, PLAIN};
 use crate::ctl::failure::{BAD_FEATURE, Failure};
@@ -14,25 +14,29 @@ use tokio::time::timeout;
 pub(in crate::ctl) const COMMAND: Command = Command {
     name: "get",
     takes: "[flags] KEY [RANGE_END]",
-    about: "Read a key, or all keys from KEY up to RANGE_END",
+    about: "Read a key, or the range [KEY, RANGE_END)",
     flags: &[
-        Flag::text("consistency", "l", "l for the newest state, s for what the member that answers has")
-            .one_of(&["l", "s"]),
-        Flag::switch("count-only", "count the keys and read none (with -w fields)"),
-        Flag::switch("from-key", "all keys from KEY on"),
-        Flag::switch("keys-only", "leave out values"),
-        Flag::number("limit", "at most so many keys (0: all)"),
-        Flag::number("max-create-rev", "only keys that were created at this revision or before"),
-        Flag::number("max-mod-rev", "only keys that were changed last at this revision or before"),
-        Flag::number("min-create-rev", "only keys that were created at this revision or later"),
-        Flag::number("min-mod-rev", "only keys that were changed last at this revision or later"),
-        Flag::text("order", "", "the order of what is sorted").one_of(&["ASCEND", "DESCEND"]),
-        Flag::switch("prefix", "all keys that begin with KEY"),
-        Flag::switch("print-value-only", "leave out keys (with -w simple)"),
-        Flag::number("rev", "as it was at this revision (0: now)"),
-        Flag::text("sort-by", "", "what is sorted by")
+        Flag::text(
+            "consistency",
+            "l",
+            "l for a linearizable read, s for a serializable (possibly stale) one",
+        )
+        .one_of(&["l", "s"]),
+        Flag::switch("count-only", "Return only the number of keys (requires -w fields)"),
+        Flag::switch("from-key", "Read KEY and all keys after it"),
+        Flag::switch("keys-only", "Omit values"),
+        Flag::number("limit", "Maximum number of keys (0: no limit)"),
+        Flag::number("max-create-rev", "Only keys created at or before this revision"),
+        Flag::number("max-mod-rev", "Only keys last modified at or before this revision"),
+        Flag::number("min-create-rev", "Only keys created at or after this revision"),
+        Flag::number("min-mod-rev", "Only keys last modified at or after this revision"),
+        Flag::text("order", "", "Sort order").one_of(&["ASCEND", "DESCEND"]),
+        Flag::switch("prefix", "Read all keys that start with KEY"),
+        Flag::switch("print-value-only", "Omit keys (requires -w simple)"),
+        Flag::number("rev", "Revision to read at (0: latest)"),
+        Flag::text("sort-by", "", "Field to sort by")
             .one_of(&["CREATE", "KEY", "MODIFY", "VALUE", "VERSION"]),
-        Flag::switch("stream", "have the answer sent in pieces, which costs the member less memory"),
+        Flag::switch("stream", "Stream the response in chunks, which uses less server memory"),
     ],
     does: Does::Work(|call| Box::pin(get(call))),
     ..PLAIN

@@ -1,4 +1,4 @@
-//! A lease that is renewed for as long as something needs it.
+//! Lease helpers for `lease keep-alive`, `lock` and `elect`.
 
 use crate::ctl::failure::Failure;
 use crate::ctl::session::{Member, Session, Times, is_passing};
@@ -45,7 +45,7 @@ pub(super) async fn renew(session: &mut Session, id: i64) -> Result<LeaseKeepAli
 async fn ask(mut member: Member, id: i64) -> Result<LeaseKeepAliveResponse, Status> {
     let request = tokio_stream::once(LeaseKeepAliveRequest { id });
     let mut answers = member.lease.lease_keep_alive(request).await?.into_inner();
-    answers.message().await?.ok_or_else(|| Status::unavailable("the stream has ended"))
+    answers.message().await?.ok_or_else(|| Status::unavailable("the server closed the stream"))
 }
 
 /// Renews it in time, again and again, until it is gone; `told` hears of each answer.

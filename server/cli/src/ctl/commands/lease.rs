@@ -1,4 +1,4 @@
-//! `lease`: keys that go when nobody renews what they hang on.
+//! `lease`: grants, renews, inspects and revokes leases.
 
 use super::kept_lease::{keep, renew};
 use crate::ctl::command::{Call, Command, Does, PLAIN};
@@ -14,20 +14,20 @@ use tonic::Status;
 
 pub(in crate::ctl) const COMMAND: Command = Command {
     name: "lease",
-    about: "Leases: keys that go when nobody renews what they hang on",
+    about: "Manage leases, which delete their keys when they expire",
     does: Does::Choose(&[
         &Command {
             name: "grant",
             takes: "TTL",
-            about: "Make a lease that lives for so many seconds",
+            about: "Create a lease with a TTL in seconds",
             does: Does::Work(|call| Box::pin(grant(call))),
             ..PLAIN
         },
         &Command {
             name: "keep-alive",
             takes: "[flags] ID",
-            about: "Renew a lease until it is stopped",
-            flags: &[Flag::switch("once", "renew it once")],
+            about: "Renew a lease until interrupted",
+            flags: &[Flag::switch("once", "Renew once and exit")],
             does: Does::Work(|call| Box::pin(keep_alive(call))),
             ..PLAIN
         },
@@ -40,15 +40,15 @@ pub(in crate::ctl) const COMMAND: Command = Command {
         &Command {
             name: "revoke",
             takes: "ID",
-            about: "End a lease, and delete its keys",
+            about: "Revoke a lease and delete its keys",
             does: Does::Work(|call| Box::pin(revoke(call))),
             ..PLAIN
         },
         &Command {
             name: "timetolive",
             takes: "[flags] ID",
-            about: "Say how long a lease will live",
-            flags: &[Flag::switch("keys", "name its keys, too")],
+            about: "Print a lease's remaining TTL",
+            flags: &[Flag::switch("keys", "Also list the attached keys")],
             does: Does::Work(|call| Box::pin(time_to_live(call))),
             ..PLAIN
         },

@@ -1,4 +1,4 @@
-//! Writes as many clients make them at once, and how long each took: what the commands of `check` measure by.
+//! The write load generator of the `check` commands.
 
 use crate::ctl::failure::{Failure, INVALID_INPUT};
 use crate::ctl::flag::Flag;
@@ -16,10 +16,10 @@ use tokio::time::{Instant, sleep_until};
 /// What such a command takes; it writes its keys under this prefix, where no other is given.
 pub(super) const fn flags(prefix: &'static str) -> [Flag; 4] {
     [
-        Flag::switch("auto-compact", "compact once it is done"),
-        Flag::switch("auto-defrag", "defragment the members once it is done"),
-        Flag::text("load", "s", "how much").one_of(&["s", "m", "l", "xl"]),
-        Flag::text("prefix", prefix, "where the keys are written that are deleted afterwards"),
+        Flag::switch("auto-compact", "Compact after the test"),
+        Flag::switch("auto-defrag", "Defragment the members after the test"),
+        Flag::text("load", "s", "Workload size").one_of(&["s", "m", "l", "xl"]),
+        Flag::text("prefix", prefix, "Prefix of the test keys, which are deleted afterwards"),
     ]
 }
 
@@ -153,7 +153,7 @@ pub(super) fn size(name: &str) -> Result<usize, Failure> {
     let sizes = [["s", "small"], ["m", "medium"], ["l", "large"], ["xl", "xLarge"]];
     let unknown = || {
         let text = format!("unknown load option {name}");
-        Failure::new(crate::ctl::failure::BAD_FEATURE, text).hint("there are s, m, l and xl")
+        Failure::new(crate::ctl::failure::BAD_FEATURE, text).hint("supported loads are s, m, l and xl")
     };
     sizes.iter().position(|names| names.contains(&name)).ok_or_else(unknown)
 }

@@ -1,4 +1,4 @@
-//! `lock`: one at a time, until a signal comes or a program has ended.
+//! `lock`: holds a distributed lock until a signal arrives or a child process exits.
 
 use super::kept_lease::{grant, keep, revoke};
 use crate::ctl::child;
@@ -16,11 +16,11 @@ use std::pin::pin;
 
 pub(in crate::ctl) const COMMAND: Command = Command {
     name: "lock",
-    takes: "[flags] NAME [-- PROGRAM ..]",
-    about: "Wait for a lock, and hold it until Ctrl-C or the end of PROGRAM",
-    details: "PROGRAM finds the lock's key in ETCD_LOCK_KEY and its revision in ETCD_LOCK_REV, and its exit code is that of this \
-              command. Where this process dies, the lock is free after the time of --ttl.",
-    flags: &[Flag::new(Kind::Number, "ttl", "10", "how many seconds the lock outlives its holder")],
+    takes: "[flags] NAME [-- PROGRAM...]",
+    about: "Acquire a lock and hold it until Ctrl-C or until PROGRAM exits",
+    details: "PROGRAM receives the lock's key in ETCD_LOCK_KEY and its revision in ETCD_LOCK_REV, and determines the exit code.\n\
+              If this process dies, the lock is released after --ttl seconds.",
+    flags: &[Flag::new(Kind::Number, "ttl", "10", "TTL of the lock's lease, in seconds")],
     does: Does::Work(|call| Box::pin(lock(call))),
     ..PLAIN
 };
@@ -89,8 +89,11 @@ async fn run(
         done = &mut ended => return done,
         gone = kept => gone,
     };
-    let why = gone.err().map_or_else(|| "its lease is gone".to_owned(), |failure| failure.text);
-    eprintln!("Warning: the lock may be lost while the program runs, and others may hold it: {why}");
+    let why =
+        gone.err().map_or_else(|| "its lease expired or was revoked".to_owned(), |failure| failure.text);
+    eprintln!(
+        "Warning: the lock may be lost and held by another client while the program is still running: {why}"
+    );
     ended.await
 }
 

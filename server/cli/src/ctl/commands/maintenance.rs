@@ -1,4 +1,4 @@
-//! `defrag` and `move-leader`: work on single members.
+//! `defrag` and `move-leader`.
 
 use super::endpoint::{CLUSTER, endpoints};
 use crate::ctl::command::{Call, Command, Does, PLAIN};
@@ -14,7 +14,7 @@ use std::time::Instant;
 pub(in crate::ctl) const DEFRAG: Command = Command {
     name: "defrag",
     takes: "[flags]",
-    about: "Give back the space that members do not need any more",
+    about: "Reclaim unused storage on members",
     shared_flags: &[CLUSTER],
     does: Does::Work(|call| Box::pin(defrag(call))),
     ..PLAIN
@@ -23,8 +23,8 @@ pub(in crate::ctl) const DEFRAG: Command = Command {
 pub(in crate::ctl) const MOVE_LEADER: Command = Command {
     name: "move-leader",
     takes: "ID",
-    about: "Have another member lead",
-    details: "--endpoints must name the one that leads now.",
+    about: "Transfer leadership to the member with this ID",
+    details: "--endpoints must include the current leader.",
     does: Does::Work(|call| Box::pin(move_leader(call))),
     ..PLAIN
 };
@@ -75,5 +75,5 @@ async fn move_leader(mut call: Call) -> Result<(), Failure> {
         return session.print(&Answer::told(told, "MoveLeaderResponse", &answer));
     }
     let text = format!("no leader endpoint given at [{}]", endpoints.join(" "));
-    Err(Failure::bad_arguments(text).hint("`endpoint status --cluster -w table` shows who leads"))
+    Err(Failure::bad_arguments(text).hint("`endpoint status --cluster -w table` shows the leader"))
 }

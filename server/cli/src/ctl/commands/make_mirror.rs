@@ -1,7 +1,7 @@
-//! `make-mirror`: another cluster has the same keys, and follows what happens to them.
+//! `make-mirror`: continuously replicates keys to another cluster.
 //!
-//! First what is there is copied, a page at a time and all of one revision; then each revision after it becomes a transaction.
-//! Revisions and leases are not carried over: `detcd migrate` does that.
+//! It copies the existing keys in pages at one revision, then applies each later revision as a transaction. Unlike
+//! `detcd migrate`, it preserves neither revisions nor leases.
 
 use crate::ctl::command::{Call, Command, Does, PLAIN};
 use crate::ctl::failure::Failure;
@@ -28,25 +28,25 @@ const TELL_EVERY: Duration = Duration::from_secs(30);
 pub(in crate::ctl) const COMMAND: Command = Command {
     name: "make-mirror",
     takes: "[flags] ENDPOINT",
-    about: "Copy keys to another cluster, and go on with what changes",
-    details: "`detcd migrate` moves a whole cluster, with its revisions and leases.",
+    about: "Copy keys to another cluster and keep replicating changes",
+    details: "To move a whole cluster with its revisions and leases, use `detcd migrate`.",
     flags: &[
-        Flag::text("dest-cacert", "", "as --cacert, for the other cluster"),
-        Flag::text("dest-cert", "", "as --cert, for the other cluster"),
+        Flag::text("dest-cacert", "", "Like --cacert, for the destination"),
+        Flag::text("dest-cert", "", "Like --cert, for the destination"),
         Flag::new(
             Kind::Switch,
             "dest-insecure-transport",
             "true",
-            "as --insecure-transport, for the other cluster",
+            "Like --insecure-transport, for the destination",
         ),
-        Flag::text("dest-key", "", "as --key, for the other cluster"),
-        Flag::text("dest-password", "", "as --password, for the other cluster"),
-        Flag::text("dest-prefix", "", "what keys there begin with in place of --prefix"),
-        Flag::text("dest-user", "", "as --user, for the other cluster"),
-        Flag::new(Kind::Count, "max-txn-ops", "128", "how many changes go at once at most"),
-        Flag::switch("no-dest-prefix", "leave the prefix away there"),
-        Flag::text("prefix", "", "only keys that begin so"),
-        Flag::number("rev", "copy nothing, and begin with what happened at this revision"),
+        Flag::text("dest-key", "", "Like --key, for the destination"),
+        Flag::text("dest-password", "", "Like --password, for the destination"),
+        Flag::text("dest-prefix", "", "Replace --prefix with this prefix at the destination"),
+        Flag::text("dest-user", "", "Like --user, for the destination"),
+        Flag::new(Kind::Count, "max-txn-ops", "128", "Maximum number of changes per transaction"),
+        Flag::switch("no-dest-prefix", "Strip --prefix at the destination"),
+        Flag::text("prefix", "", "Mirror only keys with this prefix"),
+        Flag::number("rev", "Skip the initial copy and replicate changes from this revision"),
     ],
     does: Does::Work(|call| Box::pin(make_mirror(call))),
     ..PLAIN
@@ -119,7 +119,7 @@ impl<'a> Mirror<'a> {
             let answer = watching.next().await?;
             if answer.compact_revision != 0 {
                 let text = "etcdserver: mvcc: required revision has been compacted";
-                return Err(Failure::error(text).hint("begin again without --rev"));
+                return Err(Failure::error(text).hint("run it again without --rev"));
             }
             if answer.canceled {
                 return Err(Failure::error(answer.cancel_reason));

@@ -1,4 +1,4 @@
-//! `member`: who belongs to the cluster.
+//! `member`: lists and changes the cluster membership.
 
 use super::get::is_serializable;
 use crate::ctl::command::{Call, Command, Does, PLAIN};
@@ -14,20 +14,17 @@ use detcd_member::pb::{
     MemberUpdateRequest,
 };
 
-const PEER_URLS: Flag = Flag::text("peer-urls", "", "where other members reach it, separated by commas");
+const PEER_URLS: Flag = Flag::text("peer-urls", "", "Comma-separated peer URLs of the member");
 
 pub(in crate::ctl) const COMMAND: Command = Command {
     name: "member",
-    about: "Members of the cluster: add, remove and list them",
+    about: "Manage cluster membership",
     does: Does::Choose(&[
         &Command {
             name: "add",
             takes: "[flags] NAME",
-            about: "Add a member, which is started then with what this prints",
-            flags: &[
-                Flag::switch("learner", "one that does not vote yet: `member promote` follows"),
-                PEER_URLS,
-            ],
+            about: "Add a member and print the settings to start it with",
+            flags: &[Flag::switch("learner", "Add a non-voting learner; see `member promote`"), PEER_URLS],
             does: Does::Work(|call| Box::pin(add(call))),
             ..PLAIN
         },
@@ -35,11 +32,11 @@ pub(in crate::ctl) const COMMAND: Command = Command {
             name: "list",
             takes: "[flags]",
             about: "List the members",
-            details: "With -w simple: id, whether it has started, name, peer URLs, client URLs, whether it is a learner.",
+            details: "Columns of -w simple: ID, status, name, peer URLs, client URLs, is learner.",
             flags: &[Flag::text(
                 "consistency",
                 "l",
-                "l for the newest list, s for what the member that answers has",
+                "l for a linearizable read, s for a serializable (possibly stale) one",
             )
             .one_of(&["l", "s"])],
             does: Does::Work(|call| Box::pin(list(call))),
@@ -48,21 +45,21 @@ pub(in crate::ctl) const COMMAND: Command = Command {
         &Command {
             name: "promote",
             takes: "ID",
-            about: "Make a learner a member that votes",
+            about: "Promote a learner to a voting member",
             does: Does::Work(|call| Box::pin(promote(call))),
             ..PLAIN
         },
         &Command {
             name: "remove",
             takes: "ID",
-            about: "Remove a member, for good",
+            about: "Remove a member permanently",
             does: Does::Work(|call| Box::pin(remove(call))),
             ..PLAIN
         },
         &Command {
             name: "update",
             takes: "[flags] ID",
-            about: "Say where a member is reached from now on",
+            about: "Change a member's peer URLs",
             flags: &[PEER_URLS],
             does: Does::Work(|call| Box::pin(update(call))),
             ..PLAIN

@@ -1,4 +1,4 @@
-//! What can be asked of a cluster, a file for each command or group of them: its flags, what it sends, and what it says.
+//! Command definitions and handlers, one file per command or command group.
 
 pub(super) mod alarm;
 pub(super) mod auth;

@@ -1,4 +1,4 @@
-//! `detcd util`: work on files, without any member.
+//! The commands of `detcd util`, which operate on files without a running member.
 
 use crate::ctl::command::{Call, Command, Does, PLAIN, Work};
 use crate::ctl::failure::{BAD_FEATURE, Failure};
@@ -17,26 +17,26 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 
 const RESTORE_FLAGS: &[Flag] = &[
-    Flag::new(Kind::Count, "bump-revision", "0", "move the revision on by so much; needs --mark-compacted"),
-    Flag::text("data-dir", "", "the directory to be made (default: NAME.etcd)"),
-    Flag::text("initial-advertise-peer-urls", "", "peer URLs of this member"),
-    Flag::text("initial-cluster", "", "the members of the new cluster: NAME=URL,..."),
-    Flag::text("initial-cluster-token", "", "the new cluster's token"),
-    Flag::new(Kind::Count, "initial-memory-map-size", "0", "means nothing here"),
-    Flag::switch("mark-compacted", "compact at the revision that results; needs --bump-revision"),
-    Flag::text("name", "", "name of this member (default: default)"),
-    Flag::switch("skip-hash-check", "take a file without a checksum, or with a wrong one"),
-    Flag::text("wal-dir", "", "a directory for the log alone"),
+    Flag::new(Kind::Count, "bump-revision", "0", "Add N to the revision; requires --mark-compacted"),
+    Flag::text("data-dir", "", "Data directory to create [default: NAME.etcd]"),
+    Flag::text("initial-advertise-peer-urls", "", "Peer URLs of this member"),
+    Flag::text("initial-cluster", "", "Members of the new cluster, as NAME=URL,..."),
+    Flag::text("initial-cluster-token", "", "Token that distinguishes the new cluster from others"),
+    Flag::new(Kind::Count, "initial-memory-map-size", "0", "Ignored: detcd does not memory-map the file"),
+    Flag::switch("mark-compacted", "Compact at the bumped revision; requires --bump-revision"),
+    Flag::text("name", "", "Name of this member [default: default]"),
+    Flag::switch("skip-hash-check", "Accept a missing or wrong checksum"),
+    Flag::text("wal-dir", "", "Separate directory for the WAL"),
 ];
 
 pub(in crate::ctl) const SNAPSHOT: Command = Command {
     name: "snapshot",
-    about: "Backups: what is in them, and new clusters of them",
+    about: "Inspect and restore snapshot files",
     does: Does::Choose(&[
         &Command {
             name: "restore",
             takes: "[flags] FILE",
-            about: "Make the data directory of a member of a new cluster: as `detcd restore`",
+            about: "Create the data directory of a member of a new cluster, like `detcd restore`",
             flags: RESTORE_FLAGS,
             does: Does::Work(|call| Box::pin(restore(call))),
             ..PLAIN
@@ -44,7 +44,7 @@ pub(in crate::ctl) const SNAPSHOT: Command = Command {
         &Command {
             name: "status",
             takes: "FILE",
-            about: "Print hash, revision, keys, size and version of a backup",
+            about: "Print a snapshot's hash, revision, key count, size and version",
             does: Does::Work(|call| Box::pin(status(call))),
             ..PLAIN
         },
@@ -55,8 +55,8 @@ pub(in crate::ctl) const SNAPSHOT: Command = Command {
 pub(in crate::ctl) const HASHKV: Command = Command {
     name: "hashkv",
     takes: "[flags] FILE",
-    about: "Print the hash of a backup's keys: that of `endpoint hashkv`",
-    flags: &[Flag::number("rev", "the revision that it is of (0: the newest)")],
+    about: "Print the hash of a snapshot's keys, comparable with `endpoint hashkv`",
+    flags: &[Flag::number("rev", "Revision to hash (0: latest)")],
     does: Does::Work(|call| Box::pin(hash(call))),
     ..PLAIN
 };
@@ -64,8 +64,8 @@ pub(in crate::ctl) const HASHKV: Command = Command {
 pub(in crate::ctl) const DEFRAG: Command = Command {
     name: "defrag",
     takes: "[flags]",
-    about: "Nothing to do in a data directory of detcd: ends well, for scripts that go on with it",
-    flags: &[Flag::text("data-dir", "", "the directory of a member that does not run")],
+    about: "Do nothing and succeed: detcd data directories need no defragmentation",
+    flags: &[Flag::text("data-dir", "", "Data directory of a stopped member")],
     does: Does::Work(|call| Box::pin(defragment(call))),
     ..PLAIN
 };
@@ -73,12 +73,16 @@ pub(in crate::ctl) const DEFRAG: Command = Command {
 pub(in crate::ctl) const MIGRATE: Command = Command {
     name: "migrate",
     takes: "[flags]",
-    about: "Refused: members read what the release before has written",
-    flags: &[Flag::text("data-dir", "", ""), Flag::switch("force", ""), Flag::text("target-version", "", "")],
+    about: "Not supported: detcd reads the previous release's data directly",
+    flags: &[
+        Flag::text("data-dir", "", "Ignored"),
+        Flag::switch("force", "Ignored"),
+        Flag::text("target-version", "", "Ignored"),
+    ],
     does: Does::Work(|_| {
         refuse(
-            "a data directory of detcd is not migrated by hand",
-            "before members of an older release start, `detcd ctl downgrade enable VERSION`; from etcd to detcd leads `detcd migrate`",
+            "detcd data directories do not need offline migration",
+            "to downgrade, run `detcd ctl downgrade enable VERSION` first; to move from etcd, use `detcd migrate`",
         )
     }),
     ..PLAIN
@@ -91,11 +95,11 @@ async fn defragment(call: Call) -> Result<(), Failure> {
     }
     if !dir.join("member/meta").exists() {
         return Err(Failure::error(format!(
-            "Failed to defragment etcd data[{}] (no member of detcd in it)",
+            "Failed to defragment etcd data[{}] (not a detcd data directory)",
             dir.display()
         )));
     }
-    eprintln!("finished defragmenting directory {}: nothing in it needs that", dir.display());
+    eprintln!("finished defragmenting directory {}: nothing to do", dir.display());
     Ok(())
 }
 
@@ -138,7 +142,7 @@ fn look_at(path: &Path) -> Result<FileStatus, String> {
                 version = String::from_utf8_lossy(value).into_owned();
             }
             if name == b"key" {
-                let main = key.first_chunk().ok_or("a key that is no revision")?;
+                let main = key.first_chunk().ok_or("a key in the key bucket is not a revision")?;
                 revision = i64::from_be_bytes(*main);
                 let pair = KeyValue::decode(value).map_err(|error| error.to_string())?;
                 // What ends with a letter is a deletion.

@@ -1,4 +1,4 @@
-//! `put`: a key has a value from now on.
+//! `put`: writes a key.
 
 use crate::ctl::command::{Call, Command, Does, PLAIN};
 use crate::ctl::failure::Failure;
@@ -14,13 +14,13 @@ pub(in crate::ctl) const COMMAND: Command = Command {
     name: "put",
     takes: "[flags] KEY [VALUE]",
     about: "Write a key",
-    details: "Without VALUE it is all of standard input: `put KEY <FILE`. What begins with a dash is a flag, unless `--` stands \
-              before it: `put KEY -- -1`.",
+    details: "Without VALUE, the value is read from standard input: `put KEY <FILE`.\n\
+              Put `--` before a key or value that starts with a dash: `put KEY -- -1`.",
     flags: &[
-        Flag::switch("ignore-lease", "leave the key's lease as it is"),
-        Flag::switch("ignore-value", "leave the key's value as it is"),
-        Flag::text("lease", "0", "a lease, by its id in hexadecimal: the key goes when it ends"),
-        Flag::switch("prev-kv", "print what was there before"),
+        Flag::switch("ignore-lease", "Keep the key's current lease"),
+        Flag::switch("ignore-value", "Keep the key's current value"),
+        Flag::text("lease", "0", "Attach the key to the lease with this hexadecimal ID"),
+        Flag::switch("prev-kv", "Print the previous key and value"),
     ],
     does: Does::Work(|call| Box::pin(put(call))),
     ..PLAIN

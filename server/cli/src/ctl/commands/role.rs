@@ -1,4 +1,4 @@
-//! `role`: which keys may be read and written by whom has it.
+//! `role`: manages RBAC roles and their permissions.
 
 use super::user::words;
 use crate::ctl::command::{Call, Command, Does, PLAIN};
@@ -16,8 +16,8 @@ use detcd_member::pb::{
 };
 
 const RANGE: &[Flag] = &[
-    Flag::switch("from-key", "all keys from KEY on"),
-    Flag::switch("prefix", "all keys that begin with KEY"),
+    Flag::switch("from-key", "Apply to KEY and all keys after it"),
+    Flag::switch("prefix", "Apply to all keys that start with KEY"),
 ];
 
 const fn command(name: &'static str, takes: &'static str, about: &'static str, does: Does) -> Command {
@@ -26,17 +26,17 @@ const fn command(name: &'static str, takes: &'static str, about: &'static str, d
 
 pub(in crate::ctl) const COMMAND: Command = Command {
     name: "role",
-    about: "Roles, and the keys that they open",
+    about: "Manage RBAC roles",
     does: Does::Choose(&[
         &command("add", "NAME", "Add a role", Does::Work(|call| Box::pin(add(call)))),
         &command("delete", "NAME", "Delete a role", Does::Work(|call| Box::pin(delete(call)))),
-        &command("get", "NAME", "Print what a role may touch", Does::Work(|call| Box::pin(get(call)))),
+        &command("get", "NAME", "Print a role's permissions", Does::Work(|call| Box::pin(get(call)))),
         &Command {
             flags: RANGE,
             ..command(
                 "grant-permission",
                 "[flags] NAME read|write|readwrite KEY [RANGE_END]",
-                "Let a role read or write keys",
+                "Grant a role access to a key or range",
                 Does::Work(|call| Box::pin(grant(call))),
             )
         },
@@ -46,7 +46,7 @@ pub(in crate::ctl) const COMMAND: Command = Command {
             ..command(
                 "revoke-permission",
                 "[flags] NAME KEY [RANGE_END]",
-                "Take back what was granted, by the same keys",
+                "Revoke the permission granted for exactly this key or range",
                 Does::Work(|call| Box::pin(revoke(call))),
             )
         },
@@ -108,7 +108,7 @@ async fn grant(mut call: Call) -> Result<(), Failure> {
         b"readwrite" => Type::Readwrite,
         _ => {
             let text = format!("invalid permission type: {}", String::from_utf8_lossy(kind));
-            return Err(Failure::bad_arguments(text).hint("there are read, write and readwrite"));
+            return Err(Failure::bad_arguments(text).hint("valid types are read, write and readwrite"));
         }
     };
     let (key, range_end) = keys(range, &call.given)?;

@@ -1,4 +1,4 @@
-//! `snapshot save`: a backup of one member, whole or not at all.
+//! `snapshot save`: downloads a member's snapshot and renames it into place when complete.
 
 use crate::ctl::command::{Call, Command, Does, PLAIN};
 use crate::ctl::failure::{Failure, INTERRUPTED};
@@ -18,12 +18,12 @@ const SECTOR_BYTES: u64 = 512;
 
 pub(in crate::ctl) const COMMAND: Command = Command {
     name: "snapshot",
-    about: "Backups of a member while it serves",
+    about: "Back up a running member",
     does: Does::Choose(&[&Command {
         name: "save",
         takes: "FILE",
-        about: "Write a backup to a file",
-        details: "`detcd util snapshot status FILE` looks at it, and `detcd restore FILE` makes a new cluster of it.",
+        about: "Save a snapshot to a file",
+        details: "Inspect it with `detcd util snapshot status FILE`, and restore it with `detcd restore FILE`.",
         does: Does::Work(|call| Box::pin(save(call))),
         ..PLAIN
     }]),
@@ -39,7 +39,7 @@ async fn save(mut call: Call) -> Result<(), Failure> {
     let [_] = session.settings.endpoints.as_slice() else {
         let endpoints = session.settings.endpoints.join(" ");
         let text = format!("snapshot must be requested to one selected node, not multiple [{endpoints}]");
-        return Err(Failure::new(INTERRUPTED, text).hint("give --endpoints with one of them"));
+        return Err(Failure::new(INTERRUPTED, text).hint("pass a single endpoint in --endpoints"));
     };
     let part = format!("{path}.part");
     // It takes as long as it takes, unless a time is given.

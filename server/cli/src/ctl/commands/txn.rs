@@ -1,4 +1,4 @@
-//! `txn`: several requests as one, if some conditions hold.
+//! `txn`: reads a transaction from standard input and executes it.
 
 use super::txn_lines::{condition, operation};
 use crate::ctl::command::{Call, Command, Does, PLAIN};
@@ -13,19 +13,19 @@ use std::io::{BufRead, stdin};
 pub(in crate::ctl) const COMMAND: Command = Command {
     name: "txn",
     takes: "[flags]",
-    about: "Do several things at once, if some conditions hold",
-    details: r#"It reads three blocks of lines, each with an empty line behind it: conditions, what is done if all hold, and what
-is done otherwise.
+    about: "Execute a conditional transaction read from standard input",
+    details: r#"The input has three blocks, each ended by an empty line: comparisons, the requests to run if all of them are true,
+and the requests to run otherwise.
 
   mod("key1") > "0"
 
-  put key1 "was there"
+  put key1 "updated"
 
-  put key1 "is new"
+  put key1 "created"
   get key2 --prefix
 
-A condition is about create, mod, version, value or lease of a key, by =, !=, < or >."#,
-    flags: &[Flag::switch("interactive", "say which block is read").letter('i')],
+A comparison tests create, mod, version, value or lease of a key with =, !=, < or >."#,
+    flags: &[Flag::switch("interactive", "Prompt for each block").letter('i')],
     does: Does::Work(|call| Box::pin(txn(call))),
     ..PLAIN
 };
@@ -58,7 +58,7 @@ fn block<T>(read: impl Fn(&[u8]) -> Result<T, Failure>) -> Result<Vec<T>, Failur
         let length = stdin().lock().read_until(b'\n', &mut line);
         length.map_err(|error| Failure::new(INVALID_INPUT, error.to_string()))?;
         if !line.ends_with(b"\n") {
-            let hint = "each of the three blocks has an empty line behind it";
+            let hint = "end each of the three blocks with an empty line";
             return Err(Failure::new(INVALID_INPUT, "EOF").hint(hint));
         }
         match line.trim_ascii() {

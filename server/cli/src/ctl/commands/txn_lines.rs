@@ -1,4 +1,4 @@
-//! A transaction as lines: conditions, what is done where all of them hold, and what is done otherwise.
+//! Parses the input of `txn`: comparisons, success requests and failure requests.
 //!
 //! ```text
 //!   mod("key") > "0"
@@ -41,7 +41,7 @@ pub(in crate::ctl) fn split(line: &[u8]) -> Result<Vec<Word>, Failure> {
             (_, None) => {}
             (b'"', _) => match unquoted(word) {
                 Some((word, _)) => words.push(word),
-                None => return invalid(format!("{} is no string", String::from_utf8_lossy(word))),
+                None => return invalid(format!("invalid quoted string: {}", String::from_utf8_lossy(word))),
             },
             (b'\'', _) => words.push(word[1..word.len() - 1].to_vec()),
             _ => words.push(word.to_vec()),
@@ -99,7 +99,7 @@ pub(super) fn condition(line: &[u8]) -> Result<Compare, Failure> {
         b"<" => CompareResult::Less,
         other => {
             let sign = String::from_utf8_lossy(other);
-            return invalid(format!("malformed comparison: {shown} ({sign} is none of =, !=, < and >)"));
+            return invalid(format!("malformed comparison: {shown} ({sign} is not one of =, !=, < or >)"));
         }
     };
     let count = |base| match number(&value, base) {

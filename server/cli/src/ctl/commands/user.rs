@@ -1,4 +1,4 @@
-//! `user`: who may log in, and with which roles.
+//! `user`: manages RBAC users and their roles.
 
 use crate::ctl::command::{Call, Command, Does, PLAIN};
 use crate::ctl::failure::Failure;
@@ -16,7 +16,7 @@ const INTERACTIVE: Flag = Flag::new(
     Kind::Switch,
     "interactive",
     "true",
-    "ask for the password; with =false it is read from standard input",
+    "Prompt for the password; if false, read it from standard input",
 );
 
 const fn command(name: &'static str, takes: &'static str, about: &'static str, does: Does) -> Command {
@@ -25,36 +25,44 @@ const fn command(name: &'static str, takes: &'static str, about: &'static str, d
 
 pub(in crate::ctl) const COMMAND: Command = Command {
     name: "user",
-    about: "Users, and the roles that they have",
+    about: "Manage RBAC users",
     does: Does::Choose(&[
         &Command {
             flags: &[
                 INTERACTIVE,
-                Flag::text("new-user-password", "", "the password: others can see it while this runs"),
-                Flag::switch("no-password", "a user who is known by a certificate alone"),
+                Flag::text("new-user-password", "", "Password of the new user (visible in the process list)"),
+                Flag::switch(
+                    "no-password",
+                    "Create a user that authenticates only with a client certificate",
+                ),
             ],
             ..command("add", "[flags] NAME", "Add a user", Does::Work(|call| Box::pin(add(call))))
         },
         &command("delete", "NAME", "Delete a user", Does::Work(|call| Box::pin(delete(call)))),
         &Command {
-            flags: &[Flag::switch("detail", "what each of the roles may touch")],
+            flags: &[Flag::switch("detail", "Also print the permissions of each role")],
             ..command("get", "[flags] NAME", "Print a user's roles", Does::Work(|call| Box::pin(get(call))))
         },
-        &command("grant-role", "NAME ROLE", "Give a user a role", Does::Work(|call| Box::pin(grant(call)))),
+        &command(
+            "grant-role",
+            "NAME ROLE",
+            "Grant a role to a user",
+            Does::Work(|call| Box::pin(grant(call))),
+        ),
         &command("list", "", "List all users", Does::Work(|call| Box::pin(list(call)))),
         &Command {
             flags: &[INTERACTIVE],
             ..command(
                 "passwd",
                 "[flags] NAME",
-                "Change a password",
+                "Change a user's password",
                 Does::Work(|call| Box::pin(passwd(call))),
             )
         },
         &command(
             "revoke-role",
             "NAME ROLE",
-            "Take a role from a user",
+            "Revoke a role from a user",
             Does::Work(|call| Box::pin(revoke(call))),
         ),
     ]),

@@ -1,4 +1,4 @@
-//! `version`: as whom scripts take this program.
+//! `version`: prints the compatible etcd version.
 
 use crate::ctl::command::{Command, Does, PLAIN};
 use crate::ctl::failure::Failure;
@@ -7,7 +7,7 @@ use detcd_member::wire::maintenance::ETCD_VERSION;
 
 pub(in crate::ctl) const CTL: Command = Command {
     name: "version",
-    about: "Print the version of etcd's that this equals",
+    about: "Print the compatible etcd version",
     does: Does::Work(|_| Box::pin(async { print("etcdctl") })),
     ..PLAIN
 };

@@ -1,4 +1,4 @@
-//! `watch`: what happens to keys, as it happens or since a revision; and a program that is run for each event.
+//! `watch`: prints events, and optionally runs a program for each.
 
 use super::txn_lines::split;
 use crate::ctl::child;
@@ -21,20 +21,20 @@ use tokio::sync::mpsc;
 
 pub(in crate::ctl) const COMMAND: Command = Command {
     name: "watch",
-    takes: "[flags] [KEY [RANGE_END]] [-- PROGRAM ..]",
-    about: "Print changes of a key, or of all keys from KEY up to RANGE_END, as they happen",
-    details: "A PROGRAM is run for each change, which it finds in ETCD_WATCH_EVENT_TYPE, ETCD_WATCH_KEY, ETCD_WATCH_VALUE and \
-              ETCD_WATCH_REVISION. Without KEY it is that of ETCDCTL_WATCH_KEY and ETCDCTL_WATCH_RANGE_END.",
+    takes: "[flags] [KEY [RANGE_END]] [-- PROGRAM...]",
+    about: "Stream the changes to a key, or to the range [KEY, RANGE_END)",
+    details: "PROGRAM runs for each event, with ETCD_WATCH_EVENT_TYPE, ETCD_WATCH_KEY, ETCD_WATCH_VALUE and ETCD_WATCH_REVISION set.\n\
+              Without KEY, the range comes from ETCDCTL_WATCH_KEY and ETCDCTL_WATCH_RANGE_END.",
     flags: &[
         Flag::switch(
             "interactive",
-            "read lines: `watch ..` begins another watch, `progress` asks how far it is",
+            "Read commands from standard input: `watch ...` adds a watch, `progress` requests the current revision",
         )
         .letter('i'),
-        Flag::switch("prefix", "all keys that begin with KEY"),
-        Flag::switch("prev-kv", "print what was there before, too"),
-        Flag::switch("progress-notify", "print now and then how far the member is"),
-        Flag::number("rev", "begin with what happened at this revision (0: now)"),
+        Flag::switch("prefix", "Watch all keys that start with KEY"),
+        Flag::switch("prev-kv", "Also print the previous key and value"),
+        Flag::switch("progress-notify", "Periodically print the member's current revision"),
+        Flag::number("rev", "Revision to start from (0: new events only)"),
     ],
     does: Does::Work(|call| Box::pin(watch(call))),
     ..PLAIN

@@ -1,4 +1,4 @@
-//! Every field a line, `"Name" : value`, for scripts that take one of them.
+//! `-w fields`: one `"Name" : value` line per field.
 
 use super::{Answer, Rows};
 use crate::ctl::go_text::{duration, quoted};

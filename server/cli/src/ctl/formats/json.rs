@@ -1,6 +1,5 @@
-//! JSON as Go makes it of etcd's messages: names as in the .proto files, what is zero or empty left out, numbers as numbers,
-//! bytes in base64. Some answers have a form of their own, which Go's client gives them: leases, watches, and lists of members
-//! that were asked one by one.
+//! `-w json`: Go's encoding of etcd's messages, with .proto field names, zero values omitted, unquoted integers and base64 bytes.
+//! Lease, watch and per-endpoint responses follow the Go client's own structs.
 
 use super::{Answer, Encoded, FileHash, FileStatus, Rows};
 use crate::ctl::go_text::duration;

@@ -1,5 +1,4 @@
-//! Answers as they are printed, in five formats. Each format is a file, and says of every kind of answer how it looks there,
-//! or that it has none.
+//! The five output formats of `--write-out`. Not every format supports every response type.
 
 mod fields;
 mod json;
@@ -124,7 +123,8 @@ pub(super) fn rendered(answer: &Answer, format: Format, is_hex: bool) -> Result<
         Format::Table => (table::rendered(answer), "table"),
     };
     let text = || format!("{name} not supported as output format");
-    bytes.ok_or_else(|| Failure::new(BAD_FEATURE, text()).hint("-w json and -w simple have all answers"))
+    bytes
+        .ok_or_else(|| Failure::new(BAD_FEATURE, text()).hint("every command supports -w json and -w simple"))
 }
 
 /// As etcd calls the kinds of events.

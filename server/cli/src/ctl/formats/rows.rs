@@ -1,4 +1,4 @@
-//! Answers of several members, or about files: a row each, with a name for every column.
+//! Tabular results: members, endpoints and snapshot files.
 
 use crate::ctl::go_text::{bytes_for_people, duration};
 use detcd_member::pb;

@@ -1,4 +1,4 @@
-//! For people, and for scripts that take lines: a key and its value are a line each.
+//! `-w simple`: plain text, with each key and value on its own line.
 
 use super::rows::of_members;
 use super::{Answer, Rows};

@@ -1,4 +1,4 @@
-//! A box with a line around each cell: names of columns in the middle, values at the right.
+//! `-w table`: etcdctl's boxed tables, with centered headers and right-aligned values.
 
 use super::Answer;
 use super::rows::{Texts, of_members};

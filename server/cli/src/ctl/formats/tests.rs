@@ -1,4 +1,4 @@
-//! One answer in each format, as etcdctl 3.7.1 prints it; `server/tests/ctl` has all others.
+//! Sample responses in each format, as etcdctl 3.7.1 prints them. `server/tests/ctl` covers the rest.
 
 use super::*;
 use detcd_member::wire::{Event, KeyValue};

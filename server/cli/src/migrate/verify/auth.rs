@@ -1,4 +1,4 @@
-//! A cluster's RBAC configuration, as far as the API shows it.
+//! A cluster's RBAC configuration, as far as the API exposes it.
 
 use super::super::cluster::Cluster;
 use super::super::error::{At, Error};
@@ -92,7 +92,7 @@ fn first_difference<T: PartialEq>(
 ) -> Option<String> {
     let name = source.keys().chain(target.keys()).find(|name| source.get(*name) != target.get(*name))?;
     Some(match (source.contains_key(name), target.contains_key(name)) {
-        (true, true) => format!("{kind} {name:?} has other {content} at the target"),
+        (true, true) => format!("{kind} {name:?} has different {content} at the target"),
         (true, false) => format!("{kind} {name:?} is missing at the target"),
         (false, _) => format!("{kind} {name:?} exists only at the target"),
     })

@@ -85,7 +85,7 @@ fn difference(source: Option<KeyValue>, target: Option<KeyValue>) -> Difference 
         (Some(expected), Some(found)) if expected.key() == found.key() => {
             let unequal = numbers(expected).into_iter().zip(numbers(found)).find(|(one, other)| one != other);
             let problem = unequal.map_or_else(
-                || "has another value at the target".to_owned(),
+                || "has a different value at the target".to_owned(),
                 |((field, expected), (_, found))| {
                     format!("has {field} {expected} at the source and {found} at the target")
                 },

@@ -153,7 +153,7 @@ fn lease_difference(source: &BTreeMap<i64, i64>, target: &BTreeMap<i64, i64>) ->
     Some(match (source.get(id), target.get(id)) {
         (Some(source_secs), Some(target_secs)) => {
             let hint = if source_secs < target_secs {
-                "; the least TTL is 1.5 times a cluster's --election-timeout"
+                "; the minimum TTL is 1.5 times a cluster's --election-timeout"
             } else {
                 ""
             };

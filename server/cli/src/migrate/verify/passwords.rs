@@ -37,7 +37,7 @@ pub(super) async fn compare(
     match expected.hashes.iter().find(|(name, hash)| found.hashes.get(*name) != Some(hash)) {
         None => Ok(()),
         Some((name, _)) => Err(Error::Fatal(format!(
-            "user {:?} has another password hash at the target; repeat each of the source's auth changes there, \
+            "user {:?} has a different password hash at the target; repeat each of the source's auth changes there, \
              or start from a new backup",
             String::from_utf8_lossy(name)
         ))),

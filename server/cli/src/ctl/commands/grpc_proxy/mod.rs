@@ -1,4 +1,4 @@
-//! `grpc-proxy`: `etcd grpc-proxy`, by its flags.
+//! The command line of `detcd grpc-proxy`.
 
 mod flags;
 mod tls;
@@ -28,7 +28,7 @@ const PING_AFTER_MIN: Duration = Duration::from_secs(10);
 
 pub(in crate::ctl) const COMMAND: Command = Command {
     name: "grpc-proxy",
-    about: "Answer clients in the place of a cluster",
+    about: "Proxy gRPC requests to a cluster",
     // They may stand before `start`.
     shared_flags: FLAGS,
     does: Does::Choose(&[&Command {
@@ -57,7 +57,7 @@ async fn start(call: Call) -> Result<(), Failure> {
         url => Some(Url::parse(url).map_err(|expected| wrong("metrics-addr", expected))?),
     };
     if tls.is_none() && listen_metrics.as_ref().is_some_and(|url| url.is_tls) {
-        return Err(wrong("metrics-addr", "TLS needs --cert-file and --key-file, or --auto-tls"));
+        return Err(wrong("metrics-addr", "TLS requires --cert-file and --key-file, or --auto-tls"));
     }
     let (interval, answer_max) =
         (given.duration("grpc-keepalive-interval"), given.duration("grpc-keepalive-timeout"));
@@ -112,7 +112,7 @@ async fn cluster(given: &Given) -> Result<forward::Settings, Failure> {
     let skips_verify = given.is_on("insecure-skip-tls-verify");
     if skips_verify {
         warn!(
-            "--insecure-skip-tls-verify: any certificate of a member is believed, which is for tests alone"
+            "--insecure-skip-tls-verify is set: server certificates are not verified; use it only for testing"
         );
     }
     let with_tls = skips_verify || files.iter().any(|file| !file.is_empty());

@@ -1,4 +1,4 @@
-//! What a proxy shows to its clients, and asks of them.
+//! TLS settings for the gRPC proxy's client listener.
 
 use super::flags::VERSIONS;
 use crate::ctl::failure::Failure;
