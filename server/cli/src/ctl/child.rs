@@ -1,8 +1,8 @@
 //! Runs the child processes of `lock` and `watch`, with additional environment variables.
 
+use super::args::Word;
 use super::failure::{ERROR, Failure};
-use super::go_text::system_error;
-use super::words::Word;
+use super::go_format::system_error;
 use std::ffi::{OsStr, OsString};
 use std::io;
 use std::os::unix::ffi::{OsStrExt, OsStringExt};

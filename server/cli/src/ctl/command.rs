@@ -1,8 +1,8 @@
 //! Command definitions, and lookup of the command that a command line names.
 
+use super::args::{Given, Word};
 use super::failure::Failure;
 use super::flag::{Flag, Kind};
-use super::words::{Given, Word};
 use std::pin::Pin;
 
 /// What a command does; it has no result but what it printed.

@@ -54,7 +54,7 @@ fn script(shell: Shell, program: &'static str, root: &Command) -> Vec<u8> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::ctl::table::CTL;
+    use crate::ctl::command_table::CTL;
     use std::io::Write;
     use std::process::Command as Process;
 

@@ -46,7 +46,7 @@ impl Failure {
     pub(super) fn of_output(error: &std::io::Error) -> Failure {
         match error.kind() {
             std::io::ErrorKind::BrokenPipe => Failure::silent(PIPE_CLOSED),
-            _ => Failure::new(IO, format!("write /dev/stdout: {}", super::go_text::system_error(error))),
+            _ => Failure::new(IO, format!("write /dev/stdout: {}", super::go_format::system_error(error))),
         }
     }
 

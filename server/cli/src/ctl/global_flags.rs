@@ -1,8 +1,8 @@
 //! Global flags and their environment variables, such as `ETCDCTL_WRITE_OUT` for `--write-out`.
 
+use super::args::Given;
 use super::failure::Failure;
 use super::flag::{Flag, Kind};
-use super::words::Given;
 
 pub(super) const FORMATS: &[&str] = &["fields", "json", "protobuf", "simple", "table"];
 
@@ -110,7 +110,7 @@ pub(super) fn all_settings(given: &Given, own_flags: usize) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::ctl::words::parse;
+    use crate::ctl::args::parse;
 
     fn set(line: &str, variables: &[(&str, &str)]) -> Result<(Given, Vec<String>), Failure> {
         let words = line.split_whitespace().map(|word| word.as_bytes().to_vec()).collect();

@@ -1,4 +1,4 @@
-//! Help and usage texts, rendered by clap from the command table. clap does not parse these commands: see `words`.
+//! Help and usage texts, rendered by clap from the command table. clap does not parse these commands: see `args`.
 
 use super::command::{Call, Command, Does, Found, PLAIN, Path, Work, find};
 use super::flag::{Flag, Kind};
@@ -101,7 +101,7 @@ fn topic(call: Call) -> Work {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::ctl::table::{CTL, PROXIES, UTIL};
+    use crate::ctl::command_table::{CTL, PROXIES, UTIL};
 
     #[test]
     fn help_lists_every_subcommand_and_flag() {

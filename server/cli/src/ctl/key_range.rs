@@ -1,7 +1,7 @@
 //! Key ranges for `--prefix` and `--from-key`.
 
+use super::args::{Given, Word};
 use super::failure::Failure;
-use super::words::{Given, Word};
 
 /// Where the keys end that begin so; `\0` where nothing is behind them.
 pub(super) fn end_of_prefix(prefix: &[u8]) -> Word {

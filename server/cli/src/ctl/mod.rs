@@ -11,34 +11,34 @@
 //! Help texts and `Hint:` lines are detcd's own. docs/ctl.md lists the differences, and `server/tests/ctl` compares the commands
 //! with the originals.
 
+mod args;
 mod child;
 mod command;
+mod command_table;
 mod commands;
 mod completion;
 mod failure;
 mod flag;
 mod formats;
 mod global_flags;
-mod go_text;
-mod go_values;
+mod go_format;
+mod go_parse;
 mod help;
 mod key_range;
 mod output;
 mod password;
-mod serving;
+mod proxy_setup;
+mod resumable_watch;
 mod session;
 mod settings;
-mod table;
-mod watching;
-mod words;
-mod wrong_tls;
+mod tls_hints;
 
+use args::{Stop, Word, parse};
 use command::{Call, Command, Does, Found, Path, find};
 use failure::Failure;
 use std::ffi::OsString;
 use std::os::unix::ffi::OsStringExt;
 use std::process::ExitCode;
-use words::{Stop, Word, parse};
 
 /// Runs the command that a line asks for, where it is one of these: by the name of the program, or by its first word.
 /// `seed` is never the same twice.
@@ -51,12 +51,12 @@ pub(crate) fn run_if_called(
     let name = called.rsplit(|byte| *byte == b'/').next().unwrap_or_default();
     // How many words are part of the program's name.
     let (program, root, in_name) = match name {
-        b"etcdctl" => ("etcdctl", &table::CTL, 0),
-        b"etcdutl" => ("etcdutl", &table::UTIL, 0),
+        b"etcdctl" => ("etcdctl", &command_table::CTL, 0),
+        b"etcdutl" => ("etcdutl", &command_table::UTIL, 0),
         _ => match words.peek()?.as_slice() {
-            b"ctl" => ("detcd ctl", &table::CTL, 1),
-            b"util" => ("detcd util", &table::UTIL, 1),
-            b"gateway" | b"grpc-proxy" => ("detcd", &table::PROXIES, 0),
+            b"ctl" => ("detcd ctl", &command_table::CTL, 1),
+            b"util" => ("detcd util", &command_table::UTIL, 1),
+            b"gateway" | b"grpc-proxy" => ("detcd", &command_table::PROXIES, 0),
             _ => return None,
         },
     };
@@ -74,7 +74,7 @@ pub(crate) fn run_if_called(
 
 /// The name of a command that is one only behind `detcd ctl`.
 pub(crate) fn command_named(word: &str) -> Option<&'static str> {
-    table::CTL.commands().map(|command| command.name).find(|name| *name == word)
+    command_table::CTL.commands().map(|command| command.name).find(|name| *name == word)
 }
 
 fn run(program: &'static str, root: &'static Command, words: Vec<Word>, seed: u64) -> Result<(), Failure> {
@@ -105,7 +105,7 @@ fn run(program: &'static str, root: &'static Command, words: Vec<Word>, seed: u6
 
 fn unknown_command(program: &str, root: &Command, word: &[u8]) -> Failure {
     let word = String::from_utf8_lossy(word);
-    let text = format!("unknown command {} for {program:?}", go_text::quoted(word.as_bytes()));
+    let text = format!("unknown command {} for {program:?}", go_format::quoted(word.as_bytes()));
     let close = detcd_flags::nearest(&word, root.commands().map(|command| command.name));
     let hint = close.map_or_else(
         || format!("run `{program} help` to list the commands"),

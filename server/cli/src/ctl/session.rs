@@ -7,7 +7,7 @@ use super::command::Call;
 use super::failure::{BAD_CONNECTION, Failure};
 use super::formats::{Answer, rendered};
 use super::settings::Settings;
-use super::{global_flags, output, wrong_tls};
+use super::{global_flags, output, tls_hints};
 use bytes::Bytes;
 use detcd_member::pb::auth_client::AuthClient;
 use detcd_member::pb::cluster_client::ClusterClient;
@@ -128,7 +128,7 @@ impl Session {
                 }
                 Err(reasons) => {
                     // Of a refused certificate there is now and then only a closed connection to be seen.
-                    if !self.has_wrong_tls() || wrong_tls::advice(&reasons).is_some() {
+                    if !self.has_wrong_tls() || tls_hints::advice(&reasons).is_some() {
                         self.trouble = reasons;
                     }
                     if self.has_wrong_tls() && began.elapsed() >= self.settings.answer_max {
@@ -142,7 +142,7 @@ impl Session {
 
     /// Whether nobody could be reached for what flags say about TLS.
     pub(super) fn has_wrong_tls(&self) -> bool {
-        wrong_tls::advice(&self.trouble).is_some()
+        tls_hints::advice(&self.trouble).is_some()
     }
 
     async fn log_in(&self, channel: &Channel) -> Result<Token, Failure> {
@@ -207,7 +207,7 @@ impl Session {
                     .to_owned()
             }
             trouble => {
-                let advice = wrong_tls::advice(trouble);
+                let advice = tls_hints::advice(trouble);
                 let advice = advice.unwrap_or("check that the members are running and that --endpoints is correct");
                 format!("{trouble}; {advice}")
             }

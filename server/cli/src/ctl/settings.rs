@@ -1,10 +1,10 @@
 //! Connection and output settings derived from the global flags.
 
+use super::args::Given;
 use super::failure::{BAD_CONNECTION, BAD_FEATURE, Failure};
 use super::formats::Format;
-use super::go_text::system_error;
+use super::go_format::system_error;
 use super::password;
-use super::words::Given;
 use detcd_flags::{KeyPair, TlsSettings};
 use detcd_member::url::Url;
 use detcd_net::dial::Pings;

@@ -3,7 +3,7 @@
 use crate::ctl::command::{Call, Command, Does, PLAIN};
 use crate::ctl::failure::Failure;
 use crate::ctl::flag::Flag;
-use crate::ctl::go_values::number;
+use crate::ctl::go_parse::number;
 use crate::ctl::output;
 use crate::ctl::session::{Session, Times};
 use detcd_member::pb::CompactionRequest;

@@ -1,13 +1,13 @@
 //! `del`: deletes a key or a range.
 
+use crate::ctl::args::Given;
 use crate::ctl::command::{Call, Command, Does, PLAIN};
 use crate::ctl::failure::Failure;
 use crate::ctl::flag::Flag;
 use crate::ctl::formats::Answer;
-use crate::ctl::go_text::quoted;
+use crate::ctl::go_format::quoted;
 use crate::ctl::key_range::range;
 use crate::ctl::session::{Session, Times};
-use crate::ctl::words::Given;
 use detcd_member::pb::DeleteRangeRequest;
 use std::time::Duration;
 

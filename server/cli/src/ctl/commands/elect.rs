@@ -1,13 +1,13 @@
 //! `elect`: campaigns in a leader election, or observes one.
 
-use super::kept_lease::{grant, keep, revoke};
+use super::keep_alive::{grant, keep, revoke};
 use super::lock::read;
+use crate::ctl::args::Word;
 use crate::ctl::command::{Call, Command, Does, PLAIN};
 use crate::ctl::failure::Failure;
 use crate::ctl::flag::Flag;
 use crate::ctl::formats::Answer;
 use crate::ctl::session::{Member, Session, Times, is_passing};
-use crate::ctl::words::Word;
 use crate::signals::asked_to_stop;
 use detcd_member::pb::RangeResponse;
 use detcd_member::pb::v3electionpb::{CampaignRequest, LeaderRequest};

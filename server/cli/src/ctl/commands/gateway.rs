@@ -3,7 +3,7 @@
 use crate::ctl::command::{Call, Command, Does, PLAIN};
 use crate::ctl::failure::Failure;
 use crate::ctl::flag::{Flag, Kind};
-use crate::ctl::serving;
+use crate::ctl::proxy_setup;
 use crate::proxy::tcp::{self, Settings};
 use detcd_flags::LogLevel;
 
@@ -12,11 +12,11 @@ pub(in crate::ctl) const COMMAND: Command = Command {
     about: "Forward TCP connections to the members of a cluster",
     // They may stand before `start`.
     shared_flags: &[
-        serving::LISTEN,
-        serving::ENDPOINTS,
-        serving::DOMAIN,
-        serving::SERVICE,
-        serving::INSECURE,
+        proxy_setup::LISTEN,
+        proxy_setup::ENDPOINTS,
+        proxy_setup::DOMAIN,
+        proxy_setup::SERVICE,
+        proxy_setup::INSECURE,
         Flag::text(
             "trusted-ca-file",
             "",
@@ -27,16 +27,16 @@ pub(in crate::ctl) const COMMAND: Command = Command {
     does: Does::Choose(&[&Command {
         name: "start",
         about: "Start the gateway",
-        does: Does::Work(|call| Box::pin(serving::logged(LogLevel::Info, start(call)))),
+        does: Does::Work(|call| Box::pin(proxy_setup::logged(LogLevel::Info, start(call)))),
         ..PLAIN
     }]),
     ..PLAIN
 };
 
 async fn start(call: Call) -> Result<(), Failure> {
-    let endpoints = serving::endpoints(&call.given, false).await?;
+    let endpoints = proxy_setup::endpoints(&call.given, false).await?;
     let settings = Settings {
-        listen: serving::listen(&call.given, false)?,
+        listen: proxy_setup::listen(&call.given, false)?,
         endpoints: endpoints.iter().map(|url| url.address()).collect(),
         retry_delay: call.given.duration("retry-delay"),
     };

@@ -1,12 +1,12 @@
 //! `get`: reads a key or a range.
 
+use crate::ctl::args::Given;
 use crate::ctl::command::{Call, Command, Does, PLAIN};
 use crate::ctl::failure::{BAD_FEATURE, Failure};
 use crate::ctl::flag::Flag;
 use crate::ctl::formats::{Answer, Format};
 use crate::ctl::key_range::range;
 use crate::ctl::session::{Member, Session, Times};
-use crate::ctl::words::Given;
 use detcd_member::pb::range_request::{SortOrder, SortTarget};
 use detcd_member::pb::{RangeRequest, RangeResponse};
 use tokio::time::timeout;

@@ -1,11 +1,11 @@
 //! `lease`: grants, renews, inspects and revokes leases.
 
-use super::kept_lease::{keep, renew};
+use super::keep_alive::{keep, renew};
 use crate::ctl::command::{Call, Command, Does, PLAIN};
 use crate::ctl::failure::{BAD_CONNECTION, Failure};
 use crate::ctl::flag::Flag;
 use crate::ctl::formats::{Answer, Format};
-use crate::ctl::go_values::number;
+use crate::ctl::go_parse::number;
 use crate::ctl::output;
 use crate::ctl::session::{Session, Times};
 use detcd_member::pb::{LeaseGrantRequest, LeaseLeasesRequest, LeaseRevokeRequest, LeaseTimeToLiveRequest};

@@ -1,11 +1,11 @@
 //! The write load generator of the `check` commands.
 
+use crate::ctl::args::Given;
 use crate::ctl::failure::{Failure, INVALID_INPUT};
 use crate::ctl::flag::Flag;
 use crate::ctl::key_range::end_of_prefix;
 use crate::ctl::output;
 use crate::ctl::session::{Member, Session, Times};
-use crate::ctl::words::Given;
 use detcd_member::pb::{CompactionRequest, DefragmentRequest, DeleteRangeRequest, PutRequest, RangeRequest};
 use futures_util::future::join_all;
 use std::cell::{Cell, RefCell};

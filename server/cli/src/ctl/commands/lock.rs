@@ -1,13 +1,13 @@
 //! `lock`: holds a distributed lock until a signal arrives or a child process exits.
 
-use super::kept_lease::{grant, keep, revoke};
+use super::keep_alive::{grant, keep, revoke};
+use crate::ctl::args::Word;
 use crate::ctl::child;
 use crate::ctl::command::{Call, Command, Does, PLAIN};
 use crate::ctl::failure::Failure;
 use crate::ctl::flag::{Flag, Kind};
 use crate::ctl::formats::Answer;
 use crate::ctl::session::{Member, Session, Times};
-use crate::ctl::words::Word;
 use crate::signals::asked_to_stop;
 use bytes::Bytes;
 use detcd_member::pb::v3lockpb::{LockRequest, LockResponse};

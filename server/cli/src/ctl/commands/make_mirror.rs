@@ -3,15 +3,15 @@
 //! It copies the existing keys in pages at one revision, then applies each later revision as a transaction. Unlike
 //! `detcd migrate`, it preserves neither revisions nor leases.
 
+use crate::ctl::args::{Given, Word};
 use crate::ctl::command::{Call, Command, Does, PLAIN};
 use crate::ctl::failure::Failure;
 use crate::ctl::flag::{Flag, Kind};
 use crate::ctl::key_range::end_of_prefix;
 use crate::ctl::output;
+use crate::ctl::resumable_watch::Watching;
 use crate::ctl::session::{Member, Session, Times};
 use crate::ctl::settings::user;
-use crate::ctl::watching::Watching;
-use crate::ctl::words::{Given, Word};
 use bytes::Bytes;
 use detcd_member::pb::request_op::Request;
 use detcd_member::pb::{

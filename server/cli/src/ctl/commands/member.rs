@@ -5,8 +5,8 @@ use crate::ctl::command::{Call, Command, Does, PLAIN};
 use crate::ctl::failure::Failure;
 use crate::ctl::flag::Flag;
 use crate::ctl::formats::{Answer, Format};
-use crate::ctl::go_text::quoted;
-use crate::ctl::go_values::count;
+use crate::ctl::go_format::quoted;
+use crate::ctl::go_parse::count;
 use crate::ctl::output;
 use crate::ctl::session::{Session, Times};
 use detcd_member::pb::{

@@ -4,7 +4,7 @@ use crate::ctl::command::{Call, Command, Does, PLAIN, Work};
 use crate::ctl::failure::{BAD_FEATURE, Failure};
 use crate::ctl::flag::{Flag, Kind};
 use crate::ctl::formats::{Answer, FileHash, FileStatus, Format, Rows, rendered};
-use crate::ctl::go_text::system_error;
+use crate::ctl::go_format::system_error;
 use crate::ctl::output;
 use crate::restore;
 use detcd_embed::restore::file;

@@ -1,12 +1,12 @@
 //! `put`: writes a key.
 
+use crate::ctl::args::{Given, Word};
 use crate::ctl::command::{Call, Command, Does, PLAIN};
 use crate::ctl::failure::Failure;
 use crate::ctl::flag::Flag;
 use crate::ctl::formats::Answer;
-use crate::ctl::go_values::number;
+use crate::ctl::go_parse::number;
 use crate::ctl::session::{Session, Times};
-use crate::ctl::words::{Given, Word};
 use detcd_member::pb::PutRequest;
 use std::io::{Read, stdin};
 

@@ -1,13 +1,13 @@
 //! `role`: manages RBAC roles and their permissions.
 
 use super::user::words;
+use crate::ctl::args::{Given, Word};
 use crate::ctl::command::{Call, Command, Does, PLAIN};
 use crate::ctl::failure::Failure;
 use crate::ctl::flag::Flag;
 use crate::ctl::formats::Answer;
 use crate::ctl::key_range::end_of_prefix;
 use crate::ctl::session::{Session, Times};
-use crate::ctl::words::{Given, Word};
 use detcd_member::pb::authpb::Permission;
 use detcd_member::pb::authpb::permission::Type;
 use detcd_member::pb::{

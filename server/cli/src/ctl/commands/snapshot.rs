@@ -2,7 +2,7 @@
 
 use crate::ctl::command::{Call, Command, Does, PLAIN};
 use crate::ctl::failure::{Failure, INTERRUPTED};
-use crate::ctl::go_text::system_error;
+use crate::ctl::go_format::system_error;
 use crate::ctl::output;
 use crate::ctl::session::{Member, Session, Times};
 use detcd_embed::status_line;

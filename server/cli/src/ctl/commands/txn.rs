@@ -1,6 +1,6 @@
 //! `txn`: reads a transaction from standard input and executes it.
 
-use super::txn_lines::{condition, operation};
+use super::txn_parser::{condition, operation};
 use crate::ctl::command::{Call, Command, Does, PLAIN};
 use crate::ctl::failure::{Failure, INVALID_INPUT};
 use crate::ctl::flag::Flag;

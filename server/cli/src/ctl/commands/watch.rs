@@ -1,17 +1,17 @@
 //! `watch`: prints events, and optionally runs a program for each.
 
-use super::txn_lines::split;
+use super::txn_parser::split;
+use crate::ctl::args::{Given, Stop, Word, parse};
 use crate::ctl::child;
 use crate::ctl::command::{Call, Command, Does, PLAIN};
 use crate::ctl::failure::{BAD_CONNECTION, ERROR, Failure, INTERRUPTED, INVALID_INPUT};
 use crate::ctl::flag::Flag;
 use crate::ctl::formats::Answer;
-use crate::ctl::go_text::{quoted, quoted_list};
+use crate::ctl::go_format::{quoted, quoted_list};
 use crate::ctl::key_range::end_of_prefix;
 use crate::ctl::output;
+use crate::ctl::resumable_watch::Watching;
 use crate::ctl::session::Session;
-use crate::ctl::watching::Watching;
-use crate::ctl::words::{Given, Stop, Word, parse};
 use detcd_member::pb::{ResponseHeader, WatchCreateRequest, WatchResponse};
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;

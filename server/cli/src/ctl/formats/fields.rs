@@ -1,7 +1,7 @@
 //! `-w fields`: one `"Name" : value` line per field.
 
 use super::{Answer, Rows};
-use crate::ctl::go_text::{duration, quoted};
+use crate::ctl::go_format::{duration, quoted};
 use detcd_member::pb;
 use detcd_member::pb::response_op::Response;
 use detcd_member::wire::KeyValue;

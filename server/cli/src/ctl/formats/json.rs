@@ -2,7 +2,7 @@
 //! Lease, watch and per-endpoint responses follow the Go client's own structs.
 
 use super::{Answer, Encoded, FileHash, FileStatus, Rows};
-use crate::ctl::go_text::duration;
+use crate::ctl::go_format::duration;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use detcd_member::pb;

@@ -1,6 +1,6 @@
 //! Tabular results: members, endpoints and snapshot files.
 
-use crate::ctl::go_text::{bytes_for_people, duration};
+use crate::ctl::go_format::{bytes_for_people, duration};
 use detcd_member::pb;
 use std::time::Duration;
 

@@ -2,7 +2,7 @@
 
 use super::rows::of_members;
 use super::{Answer, Rows};
-use crate::ctl::go_text::duration;
+use crate::ctl::go_format::duration;
 use crate::ctl::key_range::end_of_prefix;
 use detcd_member::pb;
 use detcd_member::pb::authpb::permission::Type;

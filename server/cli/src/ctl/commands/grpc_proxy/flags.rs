@@ -1,14 +1,14 @@
 //! The flags of etcd's `grpc-proxy`. Tuning flags that do not apply are ignored; flags for missing features are rejected.
 
 use crate::ctl::flag::{Flag, Kind};
-use crate::ctl::serving;
+use crate::ctl::proxy_setup;
 
 pub(super) const FLAGS: &[Flag] = &[
-    serving::LISTEN,
-    serving::ENDPOINTS,
-    serving::DOMAIN,
-    serving::SERVICE,
-    serving::INSECURE,
+    proxy_setup::LISTEN,
+    proxy_setup::ENDPOINTS,
+    proxy_setup::DOMAIN,
+    proxy_setup::SERVICE,
+    proxy_setup::INSECURE,
     Flag::new(
         Kind::Duration,
         "endpoints-auto-sync-interval",

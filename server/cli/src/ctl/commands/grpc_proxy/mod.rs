@@ -3,11 +3,11 @@
 mod flags;
 mod tls;
 
+use crate::ctl::args::Given;
 use crate::ctl::command::{Call, Command, Does, PLAIN};
 use crate::ctl::failure::{ERROR, Failure};
 use crate::ctl::key_range::end_of_prefix;
-use crate::ctl::words::Given;
-use crate::ctl::{serving, settings};
+use crate::ctl::{proxy_setup, settings};
 use crate::proxy::grpc::{self, Settings};
 use detcd_flags::LogLevel;
 use detcd_frontend::connection::Pings;
@@ -40,7 +40,7 @@ pub(in crate::ctl) const COMMAND: Command = Command {
                 true => LogLevel::Debug,
                 false => LogLevel::Info,
             };
-            Box::pin(serving::logged(level, start(call)))
+            Box::pin(proxy_setup::logged(level, start(call)))
         }),
         ..PLAIN
     }]),
@@ -51,7 +51,7 @@ async fn start(call: Call) -> Result<(), Failure> {
     let given = &call.given;
     check(given)?;
     let tls = tls::for_clients(given)?;
-    let listen = serving::listen(given, tls.is_some())?;
+    let listen = proxy_setup::listen(given, tls.is_some())?;
     let listen_metrics = match given.text("metrics-addr").as_str() {
         "" => None,
         url => Some(Url::parse(url).map_err(|expected| wrong("metrics-addr", expected))?),
@@ -130,7 +130,7 @@ async fn cluster(given: &Given) -> Result<forward::Settings, Failure> {
         (!prefix.is_empty()).then(|| Registered { prefix, ttl_secs: given.number("resolver-ttl") });
     let namespace = Some(given.bytes("namespace")).filter(|prefix| !prefix.is_empty());
     Ok(forward::Settings {
-        urls: serving::endpoints(given, with_tls).await?,
+        urls: proxy_setup::endpoints(given, with_tls).await?,
         tls: Arc::new(Tls::new(tls).map_err(|error| Failure::error(error.to_string()))?),
         keeping: Keeping {
             pings: dial::Pings {

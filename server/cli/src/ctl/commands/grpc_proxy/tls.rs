@@ -1,9 +1,9 @@
 //! TLS settings for the gRPC proxy's client listener.
 
 use super::flags::VERSIONS;
+use crate::ctl::args::Given;
 use crate::ctl::failure::Failure;
-use crate::ctl::serving;
-use crate::ctl::words::Given;
+use crate::ctl::proxy_setup;
 use detcd_flags::{KeyPair, TlsSettings, Versions};
 use detcd_net::tls::self_signed;
 use std::path::Path;
@@ -18,7 +18,7 @@ pub(super) fn for_clients(given: &Given) -> Result<Option<TlsSettings>, Failure>
         (true, true) if ca.is_empty() && !given.is_on("auto-tls") => return Ok(None),
         (true, true) if ca.is_empty() => {
             let dir = Path::new(&given.text("data-dir")).join("fixtures").join("proxy");
-            let hosts = serving::listen(given, true)?.host().map(str::to_owned).into_iter().collect();
+            let hosts = proxy_setup::listen(given, true)?.host().map(str::to_owned).into_iter().collect();
             let years = u32::try_from(given.number("self-signed-cert-validity")).unwrap_or(u32::MAX);
             self_signed(&dir, hosts, years).map_err(|error| Failure::error(error.to_string()))?
         }

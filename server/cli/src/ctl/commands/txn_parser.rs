@@ -9,11 +9,11 @@
 //! ```
 
 use super::{del, get, put};
+use crate::ctl::args::{Word, parse};
 use crate::ctl::command::{Command, Does, PLAIN, find};
 use crate::ctl::failure::{Failure, INVALID_INPUT};
-use crate::ctl::go_text::{quoted, unquoted};
-use crate::ctl::go_values::number;
-use crate::ctl::words::{Word, parse};
+use crate::ctl::go_format::{quoted, unquoted};
+use crate::ctl::go_parse::number;
 use detcd_member::pb::Compare;
 use detcd_member::pb::compare::{CompareResult, CompareTarget, TargetUnion};
 use detcd_member::pb::request_op::Request;

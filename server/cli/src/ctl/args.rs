@@ -5,8 +5,8 @@
 //! `--endpoints a get k --endpoints b`, cannot tell `watch a --` from `watch a`, and its errors lack the text that pflag quotes.
 
 use super::flag::{Flag, Kind};
-use super::go_text::quoted;
-use super::go_values;
+use super::go_format::quoted;
+use super::go_parse;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
@@ -113,10 +113,10 @@ impl Given {
     pub(super) fn set(&mut self, flag: &'static Flag, value: Word) -> Result<(), String> {
         let refused = match flag.kind {
             Kind::Text | Kind::List => None,
-            Kind::Switch => go_values::truth(&value).err(),
-            Kind::Number => go_values::number(&value, 0).err(),
-            Kind::Count => go_values::count(&value, 0).err(),
-            Kind::Duration => go_values::duration(&value).err(),
+            Kind::Switch => go_parse::truth(&value).err(),
+            Kind::Number => go_parse::number(&value, 0).err(),
+            Kind::Count => go_parse::count(&value, 0).err(),
+            Kind::Duration => go_parse::duration(&value).err(),
         };
         if let Some(why) = refused {
             return Err(format!("invalid argument {} for \"{}\" flag: {why}", quoted(&value), flag.shown()));
@@ -147,15 +147,15 @@ impl Given {
     }
 
     pub(super) fn is_on(&self, name: &str) -> bool {
-        go_values::truth(&self.bytes(name)).expect("it was looked at when it was set")
+        go_parse::truth(&self.bytes(name)).expect("it was looked at when it was set")
     }
 
     pub(super) fn number(&self, name: &str) -> i64 {
-        go_values::number(&self.bytes(name), 0).expect("it was looked at when it was set")
+        go_parse::number(&self.bytes(name), 0).expect("it was looked at when it was set")
     }
 
     pub(super) fn duration(&self, name: &str) -> Duration {
-        go_values::duration(&self.bytes(name)).expect("it was looked at when it was set")
+        go_parse::duration(&self.bytes(name)).expect("it was looked at when it was set")
     }
 
     pub(super) fn list(&self, name: &str) -> Vec<String> {

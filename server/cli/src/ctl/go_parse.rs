@@ -1,6 +1,6 @@
 //! Parses integers, booleans and durations with Go's syntax and error messages.
 
-use super::go_text::quoted;
+use super::go_format::quoted;
 use detcd_flags::duration::{parse_nanos, unit_nanos};
 use detcd_flags::go_syntax;
 use std::time::Duration;

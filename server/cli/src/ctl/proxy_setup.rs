@@ -1,9 +1,9 @@
 //! Flags, addresses and logging shared by `gateway` and `grpc-proxy`.
 
+use super::args::Given;
 use super::failure::{ERROR, Failure};
 use super::flag::{Flag, Kind};
 use super::settings::{discovered, url};
-use super::words::Given;
 use detcd_flags::{LogFormat, LogLevel, LogOutput, LogSettings};
 use detcd_member::url::Url;
 use detcd_net::resources;
