@@ -5,8 +5,10 @@ use super::rows::{Texts, of_members};
 use comfy_table::presets::UTF8_FULL_CONDENSED;
 use comfy_table::{CellAlignment, LineStyle, Table, TableStyle};
 
-const STYLE: TableStyle =
-    UTF8_FULL_CONDENSED.with_solid_inner_borders().header_separator(LineStyle::new('├', '─', '┼', '┤'));
+const STYLE: TableStyle = UTF8_FULL_CONDENSED
+    .with_solid_inner_borders()
+    .row_separator(LineStyle::none())
+    .header_separator(LineStyle::new('├', '─', '┼', '┤'));
 
 /// Members and files have it, and nothing else.
 pub(super) fn rendered(answer: &Answer) -> Option<Vec<u8>> {

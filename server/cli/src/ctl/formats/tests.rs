@@ -84,6 +84,20 @@ fn members_have_a_table() {
 }
 
 #[test]
+fn table_rows_have_no_separator_and_align_by_display_width() {
+    let rows = ["a", "节点节点节"].map(|endpoint| (endpoint.to_owned(), pb::HashKvResponse::default()));
+    let table = "\
+┌────────────┬──────┬───────────────┐
+│  ENDPOINT  │ HASH │ HASH REVISION │
+├────────────┼──────┼───────────────┤
+│          a │    0 │             0 │
+│ 节点节点节 │    0 │             0 │
+└────────────┴──────┴───────────────┘
+";
+    assert_eq!(said(&Answer::Rows(Rows::Hash(rows.into())), "table", false), table);
+}
+
+#[test]
 fn an_empty_table_has_no_header_separator() {
     let table = "\
 ┌──────────┬──────┬───────────────┐
