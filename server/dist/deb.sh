@@ -62,7 +62,7 @@ document() {
     local to="$work/$1/usr/share/doc/$1"
     mkdir -p "$to"
     {
-        echo "detcd, a consistent key-value store that speaks etcd's API."
+        echo "detcd, a consistent key-value store compatible with the etcd v3 API."
         echo
         echo "Licence: Apache-2.0, in /usr/share/common-licenses/Apache-2.0"
         if [ "$1" = detcd ]; then
@@ -116,7 +116,7 @@ install -D -m 640 "$here/detcd.default" "$tree/etc/default/detcd"
 echo /etc/default/detcd >"$tree/DEBIAN/conffiles"
 for script in postinst prerm postrm; do install -m 755 "$here/deb/$script" "$tree/DEBIAN/$script"; done
 man=$tree/usr/share/man/man1
-manual detcd "a consistent key-value store that speaks etcd's API" "$binary" --help | gzip -9n >"$man/detcd.1.gz"
+manual detcd "a consistent key-value store compatible with the etcd v3 API" "$binary" --help | gzip -9n >"$man/detcd.1.gz"
 # `man detcd ctl` finds them by these names.
 manual detcd-ctl "command-line client for detcd and etcd" command_line ctl | gzip -9n >"$man/detcd-ctl.1.gz"
 manual detcd-util "inspect and restore snapshot files" command_line util | gzip -9n >"$man/detcd-util.1.gz"
@@ -146,7 +146,7 @@ pack detcd "$architecture" <<END
 Depends: $libraries, systemd | systemd-standalone-sysusers | systemd-sysusers
 Recommends: ca-certificates
 Suggests: detcd-etcd-compat
-Description: consistent key-value store that speaks etcd's API
+Description: consistent key-value store compatible with the etcd v3 API
  A replicated key-value store that clients of etcd v3 use unchanged: keys with
  their history, transactions, watches, leases, locks, users and roles.
  .

@@ -33,6 +33,7 @@ use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::{Semaphore, oneshot, watch};
+use tokio::task::JoinHandle;
 use tracing::{info, warn};
 
 /// How long open calls may take to end once the member has stopped.
@@ -191,6 +192,16 @@ where
     _ = tokio::time::timeout(FINISH_TIMEOUT, requests_finished(&ports.services)).await;
     stop.await;
     stop_peers.send_replace(true);
+    drain(clients, peers).await?;
+    if let Some(exporter) = exporter {
+        exporter.end().await;
+    }
+    info!("closed etcd server");
+    Ok(())
+}
+
+/// Waits for the connections to close, but not for a frozen client.
+async fn drain(clients: JoinHandle<bool>, peers: JoinHandle<()>) -> Result<(), Box<dyn Error>> {
     let drained = async {
         if !clients.await? {
             return Err("a client worker thread panicked".into());
@@ -202,10 +213,6 @@ where
         Ok(ended) => ended?,
         Err(_) => warn!("timed out waiting for open requests to finish"),
     }
-    if let Some(exporter) = exporter {
-        exporter.end().await;
-    }
-    info!("closed etcd server");
     Ok(())
 }
 

@@ -96,7 +96,7 @@ impl Member {
     /// Its handle, while it serves clients.
     pub(super) fn handle(&self) -> Option<MemberHandle> {
         match self.thread.as_ref()?.phase() {
-            Phase::Ready(handle) => Some(handle),
+            Phase::Ready(handle) => Some(*handle),
             _ => None,
         }
     }

@@ -17,7 +17,7 @@ const RUNTIME_THREADS: usize = 2;
 pub(super) enum Phase {
     Starting,
     Listening,
-    Ready(MemberHandle),
+    Ready(Box<MemberHandle>),
     /// Its sockets are closed and its data directory is unlocked.
     Ended(Result<(), String>),
 }
@@ -105,7 +105,7 @@ impl Host for Embedded {
     }
 
     fn ready(&self, member: &MemberHandle) {
-        self.phase.send_replace(Phase::Ready(member.clone()));
+        self.phase.send_replace(Phase::Ready(Box::new(member.clone())));
     }
 
     async fn stop_requested(&self) -> io::Result<()> {
