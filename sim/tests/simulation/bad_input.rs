@@ -1,5 +1,4 @@
 //! What detcd-sim says to a file that is no case: which file, which field, exit code 1, and nothing is written.
-#![cfg(madsim)]
 
 use detcd_sim::case::Case;
 use serde_json::{Value, json};

@@ -1,5 +1,4 @@
 //! Each fault must have the effect that its name says on an undisturbed cluster.
-#![cfg(madsim)]
 
 mod survivor;
 

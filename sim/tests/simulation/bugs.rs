@@ -1,6 +1,5 @@
 //! Seeded bugs that the simulator found once, it finds again, by the directed plan that was kept of each. Five here;
 //! `detcd-sim bugs` looks at all.
-#![cfg(madsim)]
 
 use detcd_sim::bugs::named;
 use detcd_sim::hunt::record;

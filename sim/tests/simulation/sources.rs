@@ -1,6 +1,5 @@
 //! What would make a run differ from itself, looked for in the sources of everything that runs in a simulation.
 //! Lints (clippy.toml) see types and calls; this sees what they cannot.
-#![cfg(madsim)]
 
 use std::path::{Path, PathBuf};
 

@@ -1,0 +1,13 @@
+//! The simulator's integration tests, in one binary because each binary takes seconds to link.
+
+#[cfg(madsim)]
+mod bad_input;
+#[cfg(madsim)]
+mod bugs;
+#[cfg(madsim)]
+mod faults;
+mod guard;
+#[cfg(madsim)]
+mod seeds;
+#[cfg(madsim)]
+mod sources;
