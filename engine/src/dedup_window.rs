@@ -39,9 +39,11 @@ impl DedupWindow {
         }
         let window = self.by_member.entry(id.member).or_insert_with(|| MemberWindow::new(id.boot));
         if id.boot < window.boot {
+            probe!("late_command_of_earlier_boot");
             return false;
         }
         if id.boot > window.boot {
+            probe!("new_boot_of_a_member_seen");
             *window = MemberWindow::new(id.boot);
         }
         let is_new = window.admit(id.number);

@@ -143,7 +143,7 @@ impl Engine {
         assert_eq!(meta_of(&state), meta, "the state recovered is the snapshot's");
         let mut random = Random::new(seed);
         let raft = Driver::recover(&config, &meta, log, random.next_u64(), now);
-        let fragment_bytes = config.request_bytes_max + FRAGMENT_OVERHEAD_BYTES;
+        let fragment_bytes = tunable!(WatchFragmentBytes, config.request_bytes_max + FRAGMENT_OVERHEAD_BYTES);
         let checkpoints = Checkpoints::new(meta.index, &state);
         let watches = Hub::new(fragment_bytes, config.watch_progress_interval_ms, random.next_u64());
         let log_at_start = raft.last_index();

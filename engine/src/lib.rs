@@ -5,6 +5,11 @@
 //! is given; `engine/clippy.toml` refuses what a lint can see of that. The same inputs give the same effects, byte for
 //! byte, on every machine.
 
+// First, so that its macros are in scope in all other modules.
+#[doc(hidden)]
+#[macro_use]
+pub mod simulation;
+
 pub mod auth;
 pub mod bbolt;
 pub mod codec;

@@ -4,6 +4,9 @@
 //! that earlier ones wrote, and no later one; so what is written is what the oldest release among the members can read. The
 //! cluster's version says which that is (`state::release`).
 
+#[doc(hidden)]
+pub mod simulated;
+
 use crate::codec::{DecodeError, Decoder, Encode};
 use std::fmt;
 
@@ -32,6 +35,9 @@ impl Release {
 
     /// The newest format that it reads, and that is written where it is the cluster's version.
     pub fn format(self) -> u8 {
+        if crate::simulation::is_active() && self >= simulated::NEXT {
+            return simulated::NEXT_FORMAT;
+        }
         let newest = FORMATS.iter().rfind(|(since, _)| *since <= self);
         newest.map_or(FORMATS[0].1, |(_, format)| *format)
     }

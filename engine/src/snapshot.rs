@@ -38,7 +38,10 @@ pub fn meta_of(state: &State) -> SnapshotMeta {
 /// How every snapshot begins.
 pub const MAGIC: [u8; 8] = *b"DETCDSNP";
 /// About how large a section grows before the next one begins; a single large record makes a larger one.
-const SECTION_BYTES: usize = 64 * 1024;
+fn section_bytes() -> usize {
+    tunable!(SnapshotSectionBytes, 64 * 1024)
+}
+
 /// A section beyond this is corruption, not a record: keys and values are bounded by the largest request.
 const SECTION_BYTES_MAX: usize = 1 << 30;
 

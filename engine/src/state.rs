@@ -193,6 +193,13 @@ impl State {
         }
     }
 
+    /// The same state with a false log position, for the simulator's forged snapshots.
+    #[cfg(feature = "simulation")]
+    #[doc(hidden)]
+    pub fn forged_at(self, index: u64, term: u64) -> State {
+        State { applied: (index, term), ..self }
+    }
+
     /// The entry at `index` begins: its commands follow.
     pub(crate) fn begin_entry(&mut self, index: u64, term: u64) {
         // I11

@@ -1,19 +1,11 @@
-//! Generates the member's gRPC messages with the simulated tonic's services, and copies server/member/src with the
-//! edits of `engine-sim` applied.
+//! Generates the member's gRPC messages with madsim-tonic's services.
 
-use detcd_source_edits::{copy, read_all};
 use prost::Message;
-use std::path::{Path, PathBuf};
-
-/// Where the edits are.
-const TWIN: &str = "../engine-sim";
+use std::path::PathBuf;
 
 fn main() -> Result<(), Box<dyn std::error::Error>> {
-    for path in ["../../server/member/src", "../engine-sim/edits", "build.rs"] {
-        println!("cargo:rerun-if-changed={path}");
-    }
+    println!("cargo:rerun-if-changed=build.rs");
     let out_dir = PathBuf::from(std::env::var("OUT_DIR")?);
-    copy(Path::new("../.."), "server/member/src", &out_dir.join("src"), &read_all(Path::new(TWIN))?)?;
     let mut files = detcd_proto::compile()?;
     let described = out_dir.join("etcdserverpb.descriptors");
     for file in &mut files.file {

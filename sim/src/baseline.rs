@@ -33,6 +33,7 @@ impl Case {
             busy_turn_us: 0,
             scrub_interval_ms: 0,
             skips_pre_votes: false,
+            small_sizes: Vec::new(),
             network: baseline_network(),
             disk: baseline_disk(),
             load: baseline_load(),
@@ -40,7 +41,15 @@ impl Case {
             plan,
             tier: Tier::Members,
         };
-        Case { format: FORMAT, story: String::new(), broke: None, bug: None, calls_max: None, swarm }
+        Case {
+            format: FORMAT,
+            story: String::new(),
+            broke: None,
+            bug: None,
+            reaches: None,
+            calls_max: None,
+            swarm,
+        }
     }
 }
 
@@ -52,6 +61,7 @@ impl Swarm {
         self.load = Load { clients, ..baseline_load() };
         (self.uneven, self.clocks, self.rates) = (Vec::new(), Vec::new(), Rates::default());
         (self.busy_turn_us, self.scrub_interval_ms, self.skips_pre_votes) = (0, 0, false);
+        self.small_sizes.clear();
         self.tier.reset_to_baseline();
     }
 }

@@ -1,44 +1,99 @@
-//! Seeded bugs: mistakes that others made, put into the copies of engine and server (`sim/engine-sim/edits`),
-//! for the simulator to find. One that it does not find is a gap of the simulator: a fault that it never
-//! injects, a state that no workload reaches, a promise that no checker checks.
+//! Seeded bugs: known bugs, written as patches of the engine and the member (`sim/seeded-bugs/edits`), that the simulator
+//! must find. One that it misses shows a gap in its faults, workloads or checkers.
 //!
-//! A bug is on for one thread and one run at a time.
+//! Every build can list them. Only the build that `detcd-sim bugs` makes contains them.
 
-use detcd_engine::seeded::{BUGS, Bug};
+use detcd_source_edits::{Entry, read_all};
+use std::path::{Path, PathBuf};
+use std::sync::LazyLock;
 
-/// The seeded bug of this name.
+/// Whether this build contains the seeded bugs.
+pub const ARE_BUILT: bool = cfg!(seeded_bugs);
+
+/// A seeded bug.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Bug {
+    /// Its name on the command line and in case files.
+    pub name: &'static str,
+    /// Where it occurred.
+    pub origin: &'static str,
+    /// Random seeds must find it within this many runs.
+    pub budget: u32,
+    /// What it does.
+    pub story: &'static str,
+}
+
+/// The directory of the patches and of what builds them.
+pub(crate) fn directory() -> PathBuf {
+    Path::new(env!("CARGO_MANIFEST_DIR")).join("seeded-bugs")
+}
+
+/// The parsed patches.
+pub(crate) fn entries() -> Result<&'static [Entry], String> {
+    static ENTRIES: LazyLock<Result<Vec<Entry>, String>> = LazyLock::new(|| read_all(&directory()));
+    ENTRIES.as_deref().map_err(String::clone)
+}
+
+/// Every seeded bug, sorted by name.
 ///
 /// # Errors
-/// There is none; says which there are.
+/// A patch cannot be read or parsed.
+pub fn all() -> Result<&'static [Bug], String> {
+    static BUGS: LazyLock<Result<Vec<Bug>, String>> = LazyLock::new(|| {
+        let mut bugs = entries()?.iter().map(Bug::parse).collect::<Result<Vec<_>, _>>()?;
+        bugs.sort_by_key(|bug| bug.name);
+        Ok(bugs)
+    });
+    BUGS.as_deref().map_err(String::clone)
+}
+
+impl Bug {
+    fn parse(Entry { name, fields, story, .. }: &'static Entry) -> Result<Bug, String> {
+        let field = |field: &str| fields.get(field).ok_or(format!("seeded bug {name}: missing {field:?}"));
+        let budget =
+            field("budget")?.parse().map_err(|error| format!("seeded bug {name}: budget: {error}"))?;
+        Ok(Bug { name, origin: field("origin")?, budget, story })
+    }
+}
+
+/// The seeded bug with this name.
+///
+/// # Errors
+/// There is none. The message lists the known names.
 pub fn named(name: &str) -> Result<&'static Bug, String> {
-    let found = BUGS.iter().find(|bug| bug.name == name);
-    found.ok_or_else(|| {
-        let names: Vec<&str> = BUGS.iter().map(|bug| bug.name).collect();
-        format!("there is no seeded bug {name:?}; there are {}", names.join(", "))
+    let all = all()?;
+    all.iter().find(|bug| bug.name == name).ok_or_else(|| {
+        let names: Vec<&str> = all.iter().map(|bug| bug.name).collect();
+        format!("unknown seeded bug {name:?}; known bugs: {}", names.join(", "))
     })
 }
 
-/// The name that a case's bug is switched on by; `None` where there is no such bug, which `Case::check` refuses.
-pub(crate) fn name(bug: Option<&str>) -> Option<&'static str> {
-    BUGS.iter().find(|known| Some(known.name) == bug).map(|known| known.name)
+/// Turns a bug on for this thread.
+///
+/// # Panics
+/// The bug is unknown or this build does not contain it: the run would silently test something else.
+pub(crate) fn switch_on(name: &str) {
+    let bug = named(name).unwrap_or_else(|error| panic!("{error}"));
+    #[cfg(seeded_bugs)]
+    detcd_engine::seeded::set(Some(bug.name));
+    #[cfg(not(seeded_bugs))]
+    panic!("this build has no seeded bugs; run `detcd-sim bugs {}`", bug.name);
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::check::Promise;
 
     #[test]
-    fn a_bug_breaks_a_promise_or_an_assertion() {
-        for Bug { name, breaks, .. } in BUGS {
-            let is_promise = Promise::ALL.iter().any(|promise| promise.name() == *breaks);
-            assert!(is_promise || breaks.starts_with("assertion in "), "{name} breaks {breaks:?}");
-        }
+    fn an_unknown_bug_is_rejected_with_the_known_names() {
+        let text = named("no_such_bug").unwrap_err();
+        assert!(text.contains("\"no_such_bug\"") && text.contains("ack_before_sync"), "{text}");
     }
 
     #[test]
-    fn a_bug_that_does_not_exist_is_named() {
-        let text = named("no_such_bug").unwrap_err();
-        assert!(text.contains("\"no_such_bug\"") && text.contains(BUGS[0].name), "{text}");
+    #[should_panic(expected = "this build has no seeded bugs")]
+    fn the_ordinary_build_has_no_seeded_bugs() {
+        switch_on("ack_before_sync");
     }
 }

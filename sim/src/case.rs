@@ -1,13 +1,14 @@
-//! A case: everything that determines one run, as a file. A seed alone means another run as soon as one draw
-//! is added anywhere; a case says what was drawn, so that what it found stays found.
+//! A case: the settings and faults of one run, as a file. A seed gives a different run as soon as the drawing changes; a
+//! case stores what was drawn.
 //!
 //! ```text
-//!   { "format": 1, "story": "..", "broke": ".." | null, "bug": ".." | null, "swarm": { .. } }
+//!   { "format": 1, "story": "..", "broke": ".." | null, "bug": ".." | null, "reaches": "..", "swarm": { .. } }
 //! ```
 //!
-//! A file is input like any other: what is wrong with it is named by file and field, and nothing is written over.
+//! Errors name the file and the field. Saving never overwrites a file.
 
 use crate::bugs;
+use crate::probes::PROBES;
 use crate::random::Seed;
 use crate::served::{Served, Tier};
 use crate::swarm::Swarm;
@@ -21,6 +22,8 @@ use std::path::{Path, PathBuf};
 pub const FORMAT: u64 = 1;
 /// More are not simulated.
 const MEMBERS_MAX: usize = 9;
+/// How many variants of a saved case are searched.
+const VARIANTS: u64 = 300;
 /// Of one name, so many files: beyond that a person should look at them.
 const ALIKE_MAX: u32 = 1000;
 
@@ -39,6 +42,9 @@ pub struct Case {
     /// The bug that is put in while it runs.
     #[serde(default)]
     pub bug: Option<String>,
+    /// For a regression case, the probe that marks the state of its bug.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub reaches: Option<String>,
     /// While faults are injected each client sends so many requests and then waits for the end; `None` for no limit.
     #[serde(default)]
     pub calls_max: Option<u64>,
@@ -54,7 +60,7 @@ impl Case {
         let mut stream = Seed(seed).stream("case/calls");
         let is_silent = stream.happens(80_000);
         let calls_max = is_silent.then(|| stream.pick(&[3, 15, 60]));
-        Case { format: FORMAT, story: String::new(), broke: None, bug: None, calls_max, swarm }
+        Case { format: FORMAT, story: String::new(), broke: None, bug: None, reaches: None, calls_max, swarm }
     }
 
     /// The case of a seed, of the whole server or of members alone whatever the seed says.
@@ -66,6 +72,16 @@ impl Case {
             false => Tier::Members,
         };
         case
+    }
+
+    /// The same settings and faults with other delays, losses, requests and scheduling.
+    pub(crate) fn with_seed(&self, seed: u64) -> Case {
+        Case { swarm: Swarm { seed: Seed(seed), ..self.swarm.clone() }, ..self.clone() }
+    }
+
+    /// This case, then the same with the following seeds.
+    pub(crate) fn variants(&self) -> impl Iterator<Item = Case> {
+        (0..=VARIANTS).map(|offset| self.with_seed(self.swarm.seed.0.wrapping_add(offset)))
     }
 
     /// As text: a line for a value, fields always in one order.
@@ -113,6 +129,9 @@ impl Case {
             return Err(format!("swarm.plan.ends_ms: {}, but a fault is planned at {last}", plan.ends_ms));
         }
         plan.check(*members).map_err(|error| format!("swarm.{error}"))?;
+        if let Some(probe) = self.reaches.as_deref().filter(|probe| !PROBES.contains(probe)) {
+            return Err(format!("reaches: unknown probe {probe:?}"));
+        }
         match &self.bug {
             Some(bug) => bugs::named(bug).map(|_| ()).map_err(|error| format!("bug: {error}")),
             None => Ok(()),

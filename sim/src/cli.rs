@@ -1,27 +1,30 @@
-//! The command line and its exit codes. 0: every promise was kept. 1: one was broken, or the command is wrong.
+//! The command line. The exit code is 0 if every check passed, and 1 after a violation or invalid input.
 
 mod failure;
 mod many;
 mod mutants;
 mod progress;
+mod seeded_build;
 mod speed;
 
+use crate::bugs;
+use crate::case::Case;
+use crate::runner::{Failure, run_observed};
+use crate::summary::Summary;
+use crate::trace::Trace;
 use clap::{Arg, ArgAction, ArgMatches, Command, value_parser};
-use detcd_sim::case::Case;
-use detcd_sim::runner::{Failure, run_observed};
-use detcd_sim::summary::Summary;
-use detcd_sim::trace::Trace;
 use failure::{Shrinks, Source};
 use many::Many;
 use mutants::Mutants;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 use std::time::Duration;
 
 /// The default of `shrink --runs`.
 const SHRINK_RUNS: &str = "2000";
 
-pub(crate) fn main() -> ExitCode {
+/// Runs the command line of this process.
+pub fn main() -> ExitCode {
     let matches = match command().try_get_matches() {
         Ok(matches) => matches,
         Err(error) => {
@@ -31,85 +34,112 @@ pub(crate) fn main() -> ExitCode {
             return if is_wrong { ExitCode::FAILURE } else { ExitCode::SUCCESS };
         }
     };
-    match done(&matches) {
-        Ok(()) => ExitCode::SUCCESS,
-        Err(text) => {
-            eprintln!("{text}");
-            ExitCode::FAILURE
+    let outcome = needs_seeded_bugs(&matches).and_then(|needs| match needs && !bugs::ARE_BUILT {
+        true => seeded_build::delegate(),
+        false => done(&matches).map(|()| ExitCode::SUCCESS),
+    });
+    outcome.unwrap_or_else(|text| {
+        eprintln!("{text}");
+        ExitCode::FAILURE
+    })
+}
+
+/// Bad input is rejected here, before the second build takes its minutes.
+fn needs_seeded_bugs(matches: &ArgMatches) -> Result<bool, String> {
+    match matches.subcommand().expect("one is required") {
+        ("mutants" | "bugs", matches) => {
+            bug_names(matches).iter().try_for_each(|name| bugs::named(name).map(drop)).map(|()| true)
         }
+        ("replay" | "shrink", matches) => Ok(Case::load(file(matches))?.bug.is_some()),
+        _ => Ok(false),
     }
+}
+
+/// Cargo's target directory. The executable is in `PROFILE/` or, with seeded bugs, in `PROFILE/examples/`.
+fn target_directory() -> PathBuf {
+    let executable = std::env::current_exe().unwrap_or_default();
+    let is_profile = |path: &&Path| path.ends_with("debug") || path.ends_with("release");
+    let target = executable.ancestors().find(is_profile).and_then(Path::parent);
+    target.map_or_else(|| Path::new(env!("CARGO_MANIFEST_DIR")).join("../target"), Path::to_owned)
 }
 
 fn command() -> Command {
     let seed = Arg::new("SEED").required(true).value_parser(value_parser!(u64));
-    let file = Arg::new("FILE").required(true).value_parser(value_parser!(PathBuf)).help("a case");
-    let verbose =
-        flag("verbose", "print the case, every event as it happens, and every probe that was reached");
+    let file = Arg::new("FILE").required(true).value_parser(value_parser!(PathBuf)).help("A case file");
+    let verbose = flag("verbose", "Print the case, every event, and the probes that were reached");
     Command::new("detcd-sim")
-        .about("runs simulated detcd clusters under faults that are drawn from a seed, and checks promises")
+        .about("Runs simulated detcd clusters under faults drawn from a seed, and checks invariants")
         .subcommand_required(true)
-        .subcommand(Command::new("run").about("one seed, and a summary of it").args([
+        .subcommand(Command::new("run").about("Run one seed and print a summary").args([
             seed,
             verbose.clone(),
-            flag("timeline", "write its timeline even if all is well"),
+            flag("timeline", "Write an HTML timeline even if the run passes"),
             tier(),
         ]))
         .subcommand(many_command())
-        .subcommand(Command::new("replay").about("one case, and a summary of it").args([
-            file.clone(),
-            verbose,
-            flag("timeline", "write its timeline even if all is well"),
-        ]))
         .subcommand(
-            Command::new("shrink").about("the least of a failing case that breaks the same promise").args([
-                file,
-                Arg::new("runs")
-                    .long("runs")
-                    .value_name("N")
-                    .default_value(SHRINK_RUNS)
+            Command::new("replay").about("Run a case file and print a summary").args([
+                file.clone(),
+                verbose,
+                Arg::new("seed")
+                    .long("seed")
+                    .value_name("SEED")
                     .value_parser(value_parser!(u64))
-                    .help("at most"),
+                    .help("Run the case's settings and faults with another seed"),
+                flag("timeline", "Write an HTML timeline even if the run passes"),
             ]),
+        )
+        .subcommand(
+            Command::new("shrink")
+                .about("Minimize a failing case while it violates the same invariant")
+                .args([
+                    file,
+                    Arg::new("runs")
+                        .long("runs")
+                        .value_name("N")
+                        .default_value(SHRINK_RUNS)
+                        .value_parser(value_parser!(u64))
+                        .help("Maximum number of runs"),
+                ]),
         )
         .subcommand(mutants_command())
         .subcommand(
             Command::new("bugs")
-                .about("whether seeded bugs are still found by their directed plans and recorded seeds")
-                .args([names(), counted("jobs", "J", "0").help("so many at once; 0 for one a core")]),
+                .about("Check that every seeded bug is found, trying its saved case first")
+                .args([names(), counted("jobs", "J", "0").help("Parallel runs; 0 for one per core")]),
         )
         .subcommand(
             Command::new("speed")
-                .about("simulated to wall time of three members, about ten operations a second, one core")
+                .about("Measure simulated time per wall time on one core (3 members, about 10 requests/s)")
                 .arg(tier()),
         )
 }
 
 fn many_command() -> Command {
     let number = counted;
-    Command::new("many").about("many seeds; ends at the first that breaks a promise").args([
+    Command::new("many").about("Run N seeds, and stop at the first failure").args([
         Arg::new("N").required(true).value_parser(value_parser!(u64)),
-        number("first", "SEED", "0").help("the first of them"),
-        number("minutes", "M", "0").help("no new seed after so long; 0 for no end"),
-        number("jobs", "J", "0").help("so many at once; 0 for one a core"),
-        flag("twice", "run each twice and compare the runs event by event"),
-        flag("hashes", "print every seed's trace hash"),
-        flag("no-shrink", "leave a failing case as it is"),
+        number("first", "SEED", "0").help("The first seed"),
+        number("minutes", "M", "0").help("Start no new seed after this time; 0 for no limit"),
+        number("jobs", "J", "0").help("Parallel runs; 0 for one per core"),
+        flag("twice", "Run each seed twice and compare the runs event by event"),
+        flag("hashes", "Print every seed's trace hash"),
+        flag("no-shrink", "Do not minimize a failing case"),
         tier(),
     ])
 }
 
 fn mutants_command() -> Command {
-    Command::new("mutants").about("hunts seeded bugs with random seeds").args([
+    Command::new("mutants").about("Search for seeded bugs with random seeds only").args([
         names(),
-        counted("seeds", "N", "100000").help("for each at most, where that is less than its budget"),
-        counted("jobs", "J", "0").help("so many at once; 0 for one a core"),
-        flag("write", "keep what is found under sim/corpus/bugs and write the table in docs/simulation.md"),
+        counted("seeds", "N", "100000").help("Maximum seeds per bug, if below the bug's budget"),
+        counted("jobs", "J", "0").help("Parallel runs; 0 for one per core"),
+        flag("write", "Refresh the cache in sim/corpus/bugs and the table in docs/simulation.md"),
     ])
 }
 
 fn tier() -> Arg {
-    let help =
-        "members alone, or the whole server with clients that speak gRPC; drawn from the seed by default";
+    let help = "Clients call members directly (members) or over gRPC (server) [default: drawn from the seed]";
     Arg::new("tier").long("tier").value_name("TIER").value_parser(["members", "server"]).help(help)
 }
 
@@ -126,10 +156,10 @@ fn named_tier(matches: &ArgMatches) -> Option<String> {
 }
 
 fn names() -> Arg {
-    Arg::new("BUG").num_args(0..).help("all by default")
+    Arg::new("BUG").num_args(0..).help("Names of seeded bugs [default: all]")
 }
 
-fn bugs(matches: &ArgMatches) -> Vec<String> {
+fn bug_names(matches: &ArgMatches) -> Vec<String> {
     matches.get_many::<String>("BUG").unwrap_or_default().cloned().collect()
 }
 
@@ -151,8 +181,11 @@ fn done(matches: &ArgMatches) -> Result<(), String> {
         }
         "replay" => {
             let path = file(matches);
-            let source = Source { command: failure::replay(path), file: Some(path) };
-            one(&Case::load(path)?, &source, matches)
+            let (mut case, mut command) = (Case::load(path)?, failure::replay(path));
+            if let Some(seed) = matches.get_one::<u64>("seed") {
+                (case, command) = (case.with_seed(*seed), format!("{command} --seed {seed}"));
+            }
+            one(&case, &Source { command, file: Some(path) }, matches)
         }
         "many" => many::run(&Many {
             count: number(matches, "N"),
@@ -168,12 +201,12 @@ fn done(matches: &ArgMatches) -> Result<(), String> {
         }),
         "shrink" => failure::shrink_file(file(matches), number(matches, "runs")),
         "mutants" => mutants::hunt(&Mutants {
-            names: bugs(matches),
+            names: bug_names(matches),
             seeds_max: number(matches, "seeds"),
             jobs: jobs(number(matches, "jobs")),
             writes: matches.get_flag("write"),
         }),
-        "bugs" => mutants::check(&bugs(matches), jobs(number(matches, "jobs"))),
+        "bugs" => mutants::check(&bug_names(matches), jobs(number(matches, "jobs"))),
         "speed" => speed::run(named_tier(matches).as_deref() == Some("server")),
         other => unreachable!("{other} has no arm"),
     }

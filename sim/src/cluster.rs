@@ -20,14 +20,15 @@ use crate::network::Network;
 use crate::random::Seed;
 use crate::saved_file::SavedFile;
 use crate::served::{Links, Serving, Tier};
-use crate::swarm::{Knobs, Swarm};
+use crate::swarm::{Knobs, SizeGroup, Swarm};
 use crate::trace::Trace;
 pub use backups::Restoration;
 use detcd_engine::config::Config;
 use detcd_engine::ids::MemberId;
 use detcd_engine::membership::InitialCluster;
-use detcd_engine::memory;
+use detcd_engine::probe;
 use detcd_engine::release::Release;
+use detcd_engine::simulation::memory;
 use imposter::ImposterObserver;
 pub use intruder::Intruder;
 use madsim::runtime::{Handle, NodeHandle};
@@ -41,7 +42,7 @@ use server_sim::peer::Transport;
 use server_sim::readers::OnTheSpot;
 use server_sim::scrub;
 use server_sim::wire;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 use supervise::{End, Ended};
@@ -134,6 +135,7 @@ impl Cluster {
         swarm: &Swarm,
         trace: &Trace,
     ) -> Cluster {
+        SizeGroup::activate(&swarm.small_sizes);
         let url = |place: usize| vec![format!("http://10.0.0.{}:2380", place + 1)];
         let initial = InitialCluster::new(token, (0..swarm.members).map(url));
         let seed = swarm.seed;
@@ -286,6 +288,10 @@ impl Cluster {
         let mut slot = self.slot(place);
         slot.boots += 1;
         memory::renew(slot.id.0);
+        probe!(
+            "first_start_begun_again",
+            slot.machine.names(Path::new("/data")).iter().any(|name| name == "member.tmp")
+        );
         let (id, name, boot) = (slot.id, slot.name.clone(), slot.boots);
         let whose = if slot.is_lost { "a stranger's" } else { "boot" };
         self.0.trace.ends(&name, "down", format_args!("starts, {whose} {boot}"));

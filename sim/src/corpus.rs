@@ -1,17 +1,19 @@
-//! The kept cases: each broke a promise once, by a bug that was fixed since, or breaks one by a seeded bug. The first
-//! kind must pass; the second shows that the bug is still found.
+//! Regression cases: each exposed a bug that has been fixed.
+//!
+//! A case stores settings and faults, not every scheduling decision, so unrelated changes can steer it away from the
+//! bug. Each case therefore names a probe that it must reach. If it no longer does, its variants are searched.
 
 use crate::case::Case;
 use crate::runner::{Failure, run_case};
 use crate::trace::Trace;
 use std::path::{Path, PathBuf};
 
-/// Where they are, in the sources.
+/// The directory of the cases.
 pub fn directory() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("corpus")
 }
 
-/// All of them, by name.
+/// Every case file, sorted by name.
 ///
 /// # Errors
 /// The directory cannot be read.
@@ -27,22 +29,38 @@ pub fn files() -> Result<Vec<PathBuf>, String> {
     Ok(files)
 }
 
-/// Whether a kept case does what it is kept for.
+/// Checks that a regression case or one of its variants reaches its probe, and that none fails on the way. A case with a
+/// seeded bug must fail instead.
 ///
 /// # Errors
-/// What it does instead.
+/// What happened instead. A failed run is reported with its seed, for `replay --seed`.
 pub fn check(case: &Case) -> Result<(), String> {
-    match (&case.bug, run_case(case, &Trace::default())) {
-        (None, Ok(_)) => Ok(()),
-        (None, Err(broken)) => Err(Failure::study(case, broken).to_string()),
-        (Some(bug), Ok(_)) => Err(format!("the seeded bug {bug} was not found")),
-        (Some(bug), Err(broken)) => match &case.broke {
-            Some(broke) if *broke != broken.name() => Err(format!(
-                "the seeded bug {bug} is to break {broke:?}, but it broke {:?}:\n{}",
-                broken.name(),
-                broken.text
-            )),
-            _ => Ok(()),
-        },
+    if let Some(bug) = &case.bug {
+        let found = crate::hunt::search_variants(case)?;
+        return found.map(drop).ok_or_else(|| format!("the seeded bug {bug} was not found"));
+    }
+    let probe =
+        case.reaches.as_deref().ok_or("field reaches: name a probe that marks the state of the bug")?;
+    for variant in case.variants() {
+        let report = run_case(&variant, &Trace::default());
+        let report = report.map_err(|broken| Failure::study(&variant, broken).to_string())?;
+        if report.probes.contains_key(probe) {
+            return Ok(());
+        }
+    }
+    Err(format!("neither the case nor its variants reach the probe {probe}: it no longer tests its bug"))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_regression_case_must_name_and_reach_a_probe() {
+        let mut case = Case::standard(1, 1);
+        (case.swarm.members, case.calls_max) = (1, Some(1));
+        assert!(check(&case).unwrap_err().contains("field reaches"));
+        case.reaches = Some("snapshot_sent".to_owned());
+        assert!(check(&case).unwrap_err().contains("no longer tests its bug"));
     }
 }

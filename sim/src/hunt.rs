@@ -1,14 +1,16 @@
-//! Hunts for seeded bugs: random seeds, as `many` runs them, with a bug in them until one fails. A hunt uses nothing
-//! of its bug but the budget.
+//! Searches for seeded bugs. A run finds a bug if any check fails with the bug and none without it.
 
 pub mod record;
 
+use crate::bugs::Bug;
 use crate::case::Case;
 use crate::run::Report;
-use crate::runner::{Broken, run_case};
+use crate::runner::{Broken, Failure, run_case};
 use crate::trace::Trace;
-use detcd_engine::seeded::Bug;
 use std::time::Duration;
+
+/// Searches start here, far from the seeds of tests.
+pub(crate) const FIRST_SEED: u64 = 1_000_000;
 
 /// How a hunt ended.
 #[derive(Clone, Debug)]
@@ -42,6 +44,21 @@ pub fn hunt(bug: &'static Bug, first: u64, budget: u64) -> Hunt {
     hunt
 }
 
+/// The seed of the first variant of a case that finds the case's bug. The case itself is tried first.
+///
+/// # Errors
+/// A variant also fails without the bug.
+pub(crate) fn search_variants(case: &Case) -> Result<Option<u64>, String> {
+    let Some(found) = case.variants().find(|variant| run_case(variant, &Trace::default()).is_err()) else {
+        return Ok(None);
+    };
+    let without_bug = Case { bug: None, ..found };
+    match run_case(&without_bug, &Trace::default()) {
+        Ok(_) => Ok(Some(without_bug.swarm.seed.0)),
+        Err(broken) => Err(format!("also fails without the bug: {}", Failure::study(&without_bug, broken))),
+    }
+}
+
 /// A hunt's line, as it ends; the table in docs/simulation.md is `record`'s.
 pub fn row(hunt: &Hunt) -> String {
     let Bug { name, origin, .. } = hunt.bug;
@@ -56,4 +73,4 @@ pub fn row(hunt: &Hunt) -> String {
 
 /// What the lines of `row` begin with.
 pub const HEAD: &str =
-    "| Bug | Origin | Seeds | Simulated seconds | Promise that it broke |\n| --- | --- | --- | --- | --- |";
+    "| Bug | Origin | Seeds | Simulated seconds | Caught by |\n| --- | --- | --- | --- | --- |";

@@ -14,6 +14,8 @@ mod baseline;
 pub mod bugs;
 pub mod case;
 pub mod check;
+#[doc(hidden)]
+pub mod cli;
 pub mod client_transport;
 pub mod clock;
 pub mod cluster;
@@ -26,6 +28,7 @@ pub mod nemesis;
 pub mod network;
 pub mod phase;
 pub mod plan;
+pub mod probes;
 pub mod random;
 pub mod run;
 pub mod runner;

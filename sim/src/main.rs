@@ -1,11 +1,8 @@
 //! `detcd-sim`: runs seeds.
 
 #[cfg(any(madsim, doc))]
-mod cli;
-
-#[cfg(any(madsim, doc))]
 fn main() -> std::process::ExitCode {
-    cli::main()
+    detcd_sim::cli::main()
 }
 
 #[cfg(not(any(madsim, doc)))]

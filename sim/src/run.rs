@@ -22,7 +22,7 @@ use crate::swarm::Swarm;
 use crate::trace::Trace;
 use crate::workload::client::Client;
 use crate::workload::{self, Role};
-use detcd_engine::probes;
+use detcd_engine::simulation::take_probes;
 use madsim::runtime::NodeHandle;
 use madsim::task::JoinHandle;
 use std::collections::BTreeMap;
@@ -48,7 +48,7 @@ pub struct Report {
     pub compared: u64,
     /// Frames delivered.
     pub frames: u64,
-    /// Rare states (`detcd_engine::probes`), and how often each was reached.
+    /// Rare states (`probes`), and how often each was reached.
     pub probes: BTreeMap<&'static str, u64>,
 }
 
@@ -161,7 +161,7 @@ pub(crate) async fn execute(case: Case, trace: Trace, handles: RunHandles) -> Re
         faults: swarm.plan.faults.len(),
         compared: cluster.agreement().compared(),
         frames: cluster.network().delivered(),
-        probes: probes::take(),
+        probes: take_probes(),
     })
 }
 

@@ -12,7 +12,7 @@ use crate::last_events::last_events;
 use crate::network::FrameCounts;
 use crate::run::{Report, RunHandles, execute};
 use crate::trace::{Event, Trace};
-use detcd_engine::{probes, seeded};
+use detcd_engine::simulation::take_probes;
 use madsim::runtime::{Handle, NodeHandle, Runtime};
 use std::any::Any;
 use std::cell::{Cell, RefCell};
@@ -60,7 +60,7 @@ impl Broken {
 /// What was counted in a run, whether or not it kept its promises.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Observed {
-    /// Rare states (`detcd_engine::probes`), and how often each was reached.
+    /// Rare states (`probes`), and how often each was reached.
     pub probes: BTreeMap<&'static str, u64>,
     /// One for each client, by its place.
     pub clients: Vec<ClientCounts>,
@@ -82,8 +82,10 @@ pub fn run_observed(case: &Case, trace: &Trace) -> (Result<Report, Broken>, Obse
     let (case, trace) = (case.clone(), trace.clone());
     let name = format!("seed {}", case.swarm.seed.0);
     let run = std::thread::Builder::new().name(name).stack_size(STACK_BYTES).spawn(move || {
+        if let Some(bug) = &case.bug {
+            bugs::switch_on(bug);
+        }
         IN_RUN.set(true);
-        seeded::set(bugs::name(case.bug.as_deref()));
         let seed = case.swarm.seed.0;
         let mut runtime = Runtime::with_seed_and_config(seed, madsim::Config::default());
         runtime.set_time_limit(LONGEST);
@@ -101,14 +103,15 @@ pub fn run_observed(case: &Case, trace: &Trace) -> (Result<Report, Broken>, Obse
         clear(&runtime, &world, &handles);
         (outcome, observed)
     });
-    let (outcome, observed) = run.expect("a thread can be started").join().expect("panics were caught");
+    let (outcome, observed) =
+        run.expect("a thread can be started").join().unwrap_or_else(|panic| std::panic::resume_unwind(panic));
     (outcome.map_err(|text| Broken { text }), observed)
 }
 
 /// Probes are counted by thread, so this must run on the thread of the run.
 fn observe(outcome: &Result<Report, String>, clients: usize, handles: &RunHandles) -> Observed {
     // The report of a run that succeeded has taken them.
-    let probes = outcome.as_ref().map_or_else(|_| probes::take(), |report| report.probes.clone());
+    let probes = outcome.as_ref().map_or_else(|_| take_probes(), |report| report.probes.clone());
     // A panic of the run may have poisoned a lock.
     let counts = catch_unwind(AssertUnwindSafe(|| handles.counts(clients)));
     let (clients, frames) = counts.unwrap_or_default();

@@ -8,11 +8,11 @@ mod table;
 
 use crate::case::Case;
 use crate::history::ClientCounts;
+use crate::probes::PROBES;
 use crate::run::Report;
 use crate::runner::{Broken, Observed};
 use crate::trace::{Event, Shape};
 use crate::workload::Role;
-use detcd_engine::probes::PROBES;
 use std::collections::BTreeMap;
 use std::fmt::Write;
 use table::{Side, Table};

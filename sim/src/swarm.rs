@@ -2,8 +2,10 @@
 //! are injected. Each concern draws from a stream of its own.
 
 mod knobs;
+mod sizes;
 
 pub use knobs::Knobs;
+pub use sizes::SizeGroup;
 
 use crate::disk::DiskProfile;
 use crate::network::NetworkProfile;
@@ -39,6 +41,9 @@ pub struct Swarm {
     /// `--pre-vote=false`.
     #[serde(default)]
     pub skips_pre_votes: bool,
+    /// The engine's constants that are small in this run. All others have their shipped values.
+    #[serde(default = "SizeGroup::all")]
+    pub small_sizes: Vec<SizeGroup>,
     /// The network.
     pub network: NetworkProfile,
     /// The disks.
@@ -77,6 +82,7 @@ impl Swarm {
             busy_turn_us: busy_turn_us(seed),
             skips_pre_votes: seed.stream("swarm/pre-votes").happens(125_000),
             scrub_interval_ms: seed.stream("swarm/scrub").pick(&[0, 0, 700, 4000]),
+            small_sizes: SizeGroup::draw(seed),
             network: NetworkProfile::draw(seed, members),
             disk: DiskProfile::draw(seed),
             tier: Tier::draw(seed, members, load.clients.len(), plan.ends_ms),

@@ -9,7 +9,7 @@ use crate::codec::{DecodeError, Decoder};
 use crate::ids::{CommandId, Grant, Incarnation, LeaseId, MemberId};
 use crate::key_range::KeyRange;
 use crate::membership::MemberAttributes;
-use crate::release::{FORMAT_MAX, read_release};
+use crate::release::{FORMAT_MAX, read_release, simulated};
 use crate::request::{
     Alarm, AlarmKind, Compare, CompareOperand, CompareResult, DeleteRangeRequest, PutLease, PutRequest,
     PutValue, RangeRequest, SortOrder, SortTarget, Txn, TxnOp,
@@ -26,13 +26,16 @@ const ITEMS_AT_ONCE: usize = 8;
 pub fn decode_entry(entry: Bytes) -> Result<Vec<Proposal>, DecodeError> {
     let mut from = Decoder::new(entry);
     let format = from.u8("entry format")?;
-    if !(1..=FORMAT_MAX).contains(&format) {
+    if !(1..=FORMAT_MAX).contains(&format) && !simulated::is_next_format(format) {
         return Err(from.error("entry format", format!("1 to {FORMAT_MAX} wanted, {format} found")));
     }
     let count = from.count("commands of an entry", 4 + COMMAND_BYTES_MIN)?;
     let mut proposals = Vec::with_capacity(count);
     for _ in 0..count {
         proposals.push(decode(from.bytes("command")?)?);
+    }
+    if simulated::is_next_format(format) && from.u8("entry trailer")? != format {
+        return Err(from.error("entry trailer", format!("expected {format}")));
     }
     from.finish("entry")?;
     Ok(proposals)

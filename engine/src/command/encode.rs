@@ -45,6 +45,10 @@ impl EntryBuilder {
     /// The entry's bytes.
     pub fn finish(mut self) -> Bytes {
         assert!(self.count > 0, "an entry carries at least one command");
+        let format = self.bytes[0];
+        if crate::release::simulated::is_next_format(format) {
+            self.bytes.put_u8_field(format);
+        }
         self.bytes[1..5].copy_from_slice(&self.count.to_le_bytes());
         Bytes::from(self.bytes)
     }

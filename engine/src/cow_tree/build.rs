@@ -1,6 +1,6 @@
 //! A whole tree from items that come in order: each node is made once, and as full as it may be.
 
-use super::node::{INNER_MAX, Inner, LEAF_MAX, Node};
+use super::node::{Inner, Node, inner_max, leaf_max};
 use super::{CowTree, Item};
 use std::cmp::Ordering;
 use std::sync::Arc;
@@ -31,7 +31,7 @@ impl<T: Item> Builder<T> {
         let last = self.items.last().or_else(|| self.leaves.last().map(|leaf| leaf.node.last()));
         let is_next = last.is_none_or(|last| last.compare(item.key()) == Ordering::Less);
         assert!(is_next, "a tree is built from items in the order of their keys");
-        if self.items.len() == LEAF_MAX {
+        if self.items.len() == leaf_max() {
             self.end_leaf();
         }
         self.items.push(item);
@@ -68,7 +68,7 @@ fn parents<T: Item>(children: Vec<Part<T>>) -> Vec<Part<T>> {
     while let Some(first) = children.next() {
         let mut inner =
             Inner { separators: Vec::new(), children: vec![first.node], summaries: vec![first.summary] };
-        while inner.children.len() < INNER_MAX
+        while inner.children.len() < inner_max()
             && let Some(Part { node, summary, separator }) = children.next()
         {
             inner.separators.push(separator.expect("only the first node of all has none before it"));

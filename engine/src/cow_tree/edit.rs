@@ -1,6 +1,6 @@
 //! Writes: shared nodes of the path are copied going down, sums and sizes are corrected going up.
 
-use super::node::{INNER_MAX, Inner, LEAF_MAX, Node, insert_at};
+use super::node::{Inner, Node, inner_max, insert_at, leaf_max};
 use super::{CowTree, Item, Summary};
 use std::sync::Arc;
 
@@ -94,17 +94,17 @@ fn insert_into_leaf<T: Item>(items: &mut Vec<T>, item: T, last: bool) -> Inserte
         Ok(at) => return Inserted::Replaced(std::mem::replace(&mut items[at], item)),
         Err(at) => at,
     };
-    if items.len() < LEAF_MAX {
-        insert_at(items, at, item, LEAF_MAX);
+    if items.len() < leaf_max() {
+        insert_at(items, at, item, leaf_max());
         return Inserted::Fit;
     }
-    let right = if last && at == LEAF_MAX {
+    let right = if last && at == leaf_max() {
         vec![item]
     } else {
-        let mut right = items.split_off(LEAF_MAX / 2);
-        match at.checked_sub(LEAF_MAX / 2) {
-            Some(at) if at > 0 => insert_at(&mut right, at, item, LEAF_MAX),
-            _ => insert_at(items, at, item, LEAF_MAX),
+        let mut right = items.split_off(leaf_max() / 2);
+        match at.checked_sub(leaf_max() / 2) {
+            Some(at) if at > 0 => insert_at(&mut right, at, item, leaf_max()),
+            _ => insert_at(items, at, item, leaf_max()),
         }
         right
     };
@@ -122,15 +122,15 @@ fn insert_child<T: Item>(
     last: bool,
 ) -> Inserted<T> {
     let insert = |inner: &mut Inner<T>, at: usize| {
-        insert_at(&mut inner.separators, at - 1, separator.clone(), INNER_MAX);
-        insert_at(&mut inner.children, at, child.clone(), INNER_MAX);
-        insert_at(&mut inner.summaries, at, summary, INNER_MAX);
+        insert_at(&mut inner.separators, at - 1, separator.clone(), inner_max());
+        insert_at(&mut inner.children, at, child.clone(), inner_max());
+        insert_at(&mut inner.summaries, at, summary, inner_max());
     };
-    if inner.children.len() < INNER_MAX {
+    if inner.children.len() < inner_max() {
         insert(inner, at);
         return Inserted::Fit;
     }
-    let keep = if last && at == INNER_MAX { INNER_MAX - 1 } else { INNER_MAX / 2 };
+    let keep = if last && at == inner_max() { inner_max() - 1 } else { inner_max() / 2 };
     let mut right = Inner {
         separators: inner.separators.split_off(keep),
         children: inner.children.split_off(keep),

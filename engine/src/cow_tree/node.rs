@@ -5,9 +5,14 @@ use std::cmp::Ordering;
 use std::sync::Arc;
 
 /// Most items of a leaf.
-pub(super) const LEAF_MAX: usize = 32;
+pub(super) fn leaf_max() -> usize {
+    tunable!(TreeLeafItems, 32)
+}
+
 /// Most children of an inner node.
-pub(super) const INNER_MAX: usize = 64;
+pub(super) fn inner_max() -> usize {
+    tunable!(TreeInnerChildren, 64)
+}
 
 /// A node: never empty.
 #[derive(Clone)]
@@ -48,8 +53,8 @@ impl<T: Item> Node<T> {
     /// How many there may be.
     pub(super) fn capacity(&self) -> usize {
         match self {
-            Node::Leaf(_) => LEAF_MAX,
-            Node::Inner(_) => INNER_MAX,
+            Node::Leaf(_) => leaf_max(),
+            Node::Inner(_) => inner_max(),
         }
     }
 

@@ -1,6 +1,6 @@
 //! The tree against the standard library's, on pseudo-random edits; and clones that must not notice them.
 
-use super::node::{INNER_MAX, LEAF_MAX, Node};
+use super::node::{Node, inner_max, leaf_max};
 use super::random::Random;
 use super::{Builder, CowTree, Item};
 use std::cmp::Ordering;
@@ -77,14 +77,14 @@ fn assert_same(tree: &CowTree<Entry>, model: &Model, random: &mut Random, bound:
 fn check_node(node: &Node<Entry>, from: i64, to: i64) -> usize {
     match node {
         Node::Leaf(items) => {
-            assert!((1..=LEAF_MAX).contains(&items.len()), "a leaf of {}", items.len());
+            assert!((1..=leaf_max()).contains(&items.len()), "a leaf of {}", items.len());
             assert!(items.windows(2).all(|pair| pair[0].key < pair[1].key));
             assert!(items.iter().all(|item| (from..to).contains(&item.key)));
             0
         }
         Node::Inner(inner) => {
             let count = inner.children.len();
-            assert!((1..=INNER_MAX).contains(&count), "an inner node of {count}");
+            assert!((1..=inner_max()).contains(&count), "an inner node of {count}");
             assert_eq!((inner.separators.len() + 1, inner.summaries.len()), (count, count));
             let bounds: Vec<i64> = std::iter::once(from)
                 .chain(inner.separators.iter().copied())
@@ -155,8 +155,8 @@ fn ordered_inserts_fill_their_nodes_and_ordered_removals_empty_the_tree() {
             let mut node = tree.root.as_deref().expect("there are items");
             while let Node::Inner(inner) = node {
                 assert!(inner.children[..inner.children.len() - 1].iter().all(|child| match &**child {
-                    Node::Leaf(items) => items.len() == LEAF_MAX,
-                    Node::Inner(inner) => inner.children.len() == INNER_MAX - 1,
+                    Node::Leaf(items) => items.len() == leaf_max(),
+                    Node::Inner(inner) => inner.children.len() == inner_max() - 1,
                 }));
                 node = &inner.children[0];
             }
@@ -264,6 +264,6 @@ fn a_tree_that_has_shrunk_has_few_leaves() {
             }
         }
     }
-    assert!(counts.0 <= 1_000 / (LEAF_MAX / 4), "{} leaves for 1,000 items", counts.0);
+    assert!(counts.0 <= 1_000 / (leaf_max() / 4), "{} leaves for 1,000 items", counts.0);
     assert!(counts.1 <= 10, "{} nodes above {} leaves", counts.1, counts.0);
 }

@@ -25,6 +25,7 @@ impl Engine {
     /// Only so many requests wait at once.
     pub(super) fn admit_waiting(&self) -> Result<(), RequestError> {
         let is_full = self.pending.len() >= self.config.pending_requests_max;
+        probe!("too_many_requests", is_full);
         if is_full { Err(RequestError::TooManyRequests) } else { Ok(()) }
     }
 
@@ -57,6 +58,7 @@ impl Engine {
             return Err(RequestError::NoSpace);
         }
         let has_room = self.state.mvcc.state_bytes() + cost(command) <= self.config.quota_bytes;
+        probe!("quota_exceeded", !has_room);
         Ok((!has_room).then_some(Alarm { kind: AlarmKind::NoSpace, member: self.config.member }))
     }
 

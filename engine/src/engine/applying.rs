@@ -47,6 +47,7 @@ impl Engine {
         };
         assert!(is_well_formed, "entry {index} of term {term} is of kind {kind:?}, but does not hold that");
         self.checkpoints.applied_commands(proposals.len() as u64);
+        probe!("entry_of_many_commands", proposals.len() >= 10);
         for proposal in &proposals {
             self.apply_proposal(proposal);
         }
@@ -57,6 +58,7 @@ impl Engine {
         let waiting =
             if self.is_own(proposal) { self.pending.take_command(proposal.id.number) } else { None };
         let Some(applied) = self.state.apply(proposal) else {
+            probe!("command_dropped_as_repeat");
             // It was applied before and its client, if any, was answered then; or it comes so late that nobody can
             // tell any more.
             if let Some(id) = waiting {
@@ -70,6 +72,14 @@ impl Engine {
         self.on_token_changes(tokens);
         if let Some(member) = member {
             self.on_member_change(member);
+        }
+        if let Command::LeaseExpire(_) = &proposal.command {
+            probe!(
+                "lease_revoked_by_deposed_leader",
+                proposal.id.member == self.config.member && !self.raft.is_leader()
+            );
+            probe!("lease_gone_before_its_expiry", leases.is_empty());
+            probe!("leases_expired_together", leases.len() >= 2);
         }
         for revision in changes.chunk_by(|one, next| one.mod_revision() == next.mod_revision()) {
             self.watches.publish(revision, &self.state.mvcc);
@@ -100,6 +110,7 @@ impl Engine {
         let skipped = waiting.filter(|(number, _)| self.state.was_applied(self.own_id(*number)));
         let skipped: Vec<RequestId> = skipped.map(|(_, id)| id).collect();
         for id in skipped {
+            probe!("answer_unknown_after_snapshot");
             self.reply(id, Err(RequestError::Timeout));
         }
     }

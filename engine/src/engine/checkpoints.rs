@@ -64,6 +64,10 @@ impl Checkpoints {
         }
     }
 
+    pub(super) fn is_being_written(&self) -> bool {
+        self.being_written.is_some()
+    }
+
     pub(super) fn applied(&mut self, entry_bytes: usize) {
         self.log_bytes += entry_bytes as u64;
     }
@@ -122,6 +126,8 @@ impl Engine {
         self.checkpoints.again_at = None;
         self.checkpoints.wanted = self.checkpoints.wanted.saturating_sub(1);
         self.checkpoints.being_written = Some(Place::of(index, &self.state));
+        probe!("checkpoint_requested");
+        probe!("checkpoint_during_compaction", self.state.mvcc.is_sweeping());
         self.checkpoints.state_bytes = self.state.mvcc.state_bytes();
         self.checkpoints.log_bytes = 0;
         self.checkpoints.commands = 0;

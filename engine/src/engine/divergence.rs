@@ -21,9 +21,14 @@ use crate::time::Time;
 use std::collections::BTreeMap;
 
 /// Hashes are told of entries whose index is a multiple of this. One takes some ten microseconds.
-pub(super) const COMPARED_EACH_ENTRIES: u64 = 64;
+pub(super) fn compared_each_entries() -> u64 {
+    tunable!(HashIntervalEntries, 64)
+}
+
 /// Hashes are kept of entries so far from the last one applied here, before it and behind it.
-const KEPT_ENTRIES: u64 = 64 * COMPARED_EACH_ENTRIES;
+fn kept_entries() -> u64 {
+    64 * compared_each_entries()
+}
 
 /// What members have told of their states, this one among them.
 #[derive(Debug, Default)]
@@ -44,7 +49,7 @@ impl Engine {
     pub(super) fn note_own_hash(&mut self) {
         self.told_hashes.applied_at = self.now;
         let index = self.state.applied().0;
-        if index.is_multiple_of(COMPARED_EACH_ENTRIES) {
+        if index.is_multiple_of(compared_each_entries()) {
             self.keep_own_hash(index);
         }
     }
@@ -61,7 +66,7 @@ impl Engine {
     fn keep_own_hash(&mut self, index: u64) {
         let hash = self.state.hash();
         let hashes = &mut self.told_hashes;
-        hashes.by_index = hashes.by_index.split_off(&index.saturating_sub(KEPT_ENTRIES));
+        hashes.by_index = hashes.by_index.split_off(&index.saturating_sub(kept_entries()));
         hashes.by_index.entry(index).or_default().insert(self.config.member, hash);
         hashes.newest = Some((index, hash));
         (hashes.newest_at, hashes.due_at) = (self.now, self.now);
@@ -95,7 +100,7 @@ impl Engine {
 
     /// Another member tells its own.
     pub(super) fn on_state_hash(&mut self, from: MemberId, index: u64, hash: u128) {
-        if index.abs_diff(self.state.applied().0) > KEPT_ENTRIES {
+        if index.abs_diff(self.state.applied().0) > kept_entries() {
             return;
         }
         let told = self.told_hashes.by_index.entry(index).or_default();

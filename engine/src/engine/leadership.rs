@@ -48,10 +48,13 @@ impl Engine {
             return;
         }
         let has_lost_leader = before.leader.is_some() && before.leader != leader;
+        probe!("term_of_ten", term >= 10);
         let lost_at = if has_lost_leader { Some(self.now) } else { before.lost_at };
         let has_new_leader = leader.is_some() && leader != before.leader;
         self.counters.leader_changes += u64::from(has_new_leader);
+        probe!("two_leaders_in_one_turn", has_lost_leader && leader.is_some() && !is_leader);
         let was_leader = before.is_leader;
+        probe!("leader_deposed_before_first_commit", was_leader && !before.committed_in_term);
         self.leadership = Leadership {
             term,
             leader,
@@ -64,6 +67,7 @@ impl Engine {
             moves: std::mem::take(&mut self.leadership.moves),
         };
         if was_leader {
+            probe!("leader_deposed");
             self.step_down();
         }
         if leader.is_some() {
@@ -79,8 +83,10 @@ impl Engine {
 
     /// What only a leader can answer goes back to who asked; what others forwarded here they forward again.
     fn step_down(&mut self) {
+        probe!("leader_deposed_with_commands_queued", self.proposals.len() > 0);
         self.proposals.clear();
         for read in self.reads.take_for_leader() {
+            probe!("read_lost_with_leadership");
             match read {
                 WaitingRead::Member { from, attempt } => self.answer_read_index(from, attempt, None),
                 WaitingRead::Lease(asker, ..) => self.tell_about_lease(asker, Err(RequestError::NotLeader)),
@@ -117,6 +123,7 @@ impl Engine {
     pub(super) fn transfer_leadership(&mut self) {
         let until = match self.raft.best_transferee() {
             Some(to) => {
+                probe!("leadership_transferred_on_stop");
                 self.raft.transfer_leader(to);
                 self.now.plus_ms(self.config.election_timeout_ms)
             }
@@ -130,6 +137,7 @@ impl Engine {
         if let Some(until) = self.leadership.transfer_until
             && (!self.raft.is_leader() || self.now >= until)
         {
+            probe!("leadership_transfer_timed_out", self.raft.is_leader());
             self.leadership.transfer_until = None;
             self.effects.transfer_finished = true;
         }

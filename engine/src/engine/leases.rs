@@ -14,7 +14,9 @@ use crate::state::LeaseChange;
 use std::collections::BTreeMap;
 
 /// Leases ended by one command, and remaining times noted by one: a command stays far below an entry's size.
-const LEASES_PER_COMMAND: usize = 10_000;
+fn leases_per_command() -> usize {
+    tunable!(CommandLeases, 10_000)
+}
 
 /// Keepalives that wait until a recorded remaining time is cleared through the log.
 pub(super) type WaitingForClear = BTreeMap<LeaseId, Vec<Asker>>;
@@ -27,6 +29,7 @@ impl Engine {
             self.reads.push(WaitingRead::Lease(Asker::Client(id), caller, request));
         } else if let Some(leader) = self.raft.leader() {
             let message = self.address(leader, PeerBody::LeaseRequest { id, caller, request });
+            probe!("lease_asked_of_a_follower");
             self.effects.send.push(message);
         }
     }
@@ -51,10 +54,13 @@ impl Engine {
     fn keep_alive(&mut self, asker: Asker, id: LeaseId) {
         let grant = self.state.leases.get(id).map(Lease::grant);
         let Some(grant) = grant.filter(|_| !self.deadlines.is_expiring(id)) else {
+            probe!("keepalive_too_late");
             return self.tell_about_lease(asker, Ok(LeaseResponse::KeepAlive { ttl_secs: 0 }));
         };
         if self.deadlines.needs_clearing(id) {
             let waiting = self.waiting_for_clear.entry(id).or_default();
+            probe!("checkpoint_cleared_before_keepalive");
+            probe!("keepalives_shared_a_clear", !waiting.is_empty());
             waiting.push(asker);
             if waiting.len() == 1 {
                 self.deadlines.clearing(id);
@@ -145,6 +151,7 @@ impl Engine {
             LeaseChange::Granted(grant, ttl_secs) => self.deadlines.granted(grant, ttl_secs, self.now),
             LeaseChange::Ended(id) => {
                 self.deadlines.removed(id);
+                probe!("lease_ended_during_keepalive", self.waiting_for_clear.contains_key(&id));
                 for asker in self.waiting_for_clear.remove(&id).unwrap_or_default() {
                     self.tell_about_lease(asker, Ok(LeaseResponse::KeepAlive { ttl_secs: 0 }));
                 }
@@ -170,12 +177,14 @@ impl Engine {
         if !self.leadership.committed_in_term {
             return;
         }
-        let due = self.deadlines.take_due(self.now, LEASES_PER_COMMAND);
+        let due = self.deadlines.take_due(self.now, leases_per_command());
         if !due.is_empty() {
+            probe!("lease_expired");
             self.propose_own(Command::LeaseExpire(due));
         }
-        let left = self.deadlines.take_checkpoints(self.now, LEASES_PER_COMMAND);
+        let left = self.deadlines.take_checkpoints(self.now, leases_per_command());
         if !left.is_empty() {
+            probe!("remaining_recorded");
             let notes = left.into_iter().map(|(grant, secs)| (grant, Some(secs))).collect();
             self.propose_own(Command::LeaseRemaining(notes));
         }
@@ -185,6 +194,7 @@ impl Engine {
     pub(super) fn give_up_leases(&mut self) {
         self.deadlines.demote();
         let waiting = std::mem::take(&mut self.waiting_for_clear);
+        probe!("keepalive_lost_with_leadership", !waiting.is_empty());
         for asker in waiting.into_values().flatten() {
             self.tell_about_lease(asker, Err(RequestError::NotLeader));
         }

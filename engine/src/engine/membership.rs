@@ -73,6 +73,7 @@ impl Engine {
                 }
                 Verdict::Refuse(refusal) => {
                     self.proposals.take_change();
+                    probe!("change_refused_by_leader");
                     let command = Command::MembershipRefused(refusal);
                     self.propose_instead(&Proposal { command, ..proposal });
                 }
@@ -86,6 +87,7 @@ impl Engine {
                     self.proposals.postpone_change();
                 }
                 Verdict::HandOver(to) => {
+                    probe!("leadership_left_to_successor");
                     self.leadership.was_handed_over = true;
                     return self.raft.transfer_leader(to);
                 }
@@ -236,6 +238,7 @@ impl Engine {
         let Some(since) = self.departure.since.filter(|_| !self.departure.is_told) else { return };
         if self.departure.others_know && since.plus_ms(self.config.election_timeout_ms) <= self.now {
             self.departure.is_told = true;
+            probe!("member_left");
             self.effects.is_removed = true;
         }
     }

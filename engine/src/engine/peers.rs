@@ -25,6 +25,7 @@ impl Engine {
                 let told = self.address(from, PeerBody::Removed);
                 self.effects.send.push(told);
             }
+            probe!("sender_refused");
             return self.refuse(from, reason);
         }
         self.heard_at.insert(from, self.now);
@@ -33,6 +34,7 @@ impl Engine {
             PeerBody::Forward(commands) => self.on_forward(from, commands),
             PeerBody::CancelForward { boot, numbers } => {
                 for number in numbers {
+                    probe!("forward_cancelled");
                     self.proposals.forget(CommandId { member: from, boot, number });
                 }
             }
@@ -67,6 +69,7 @@ impl Engine {
             Ok(()) if is_of_the_leader => self.log_lost_since = None,
             Ok(()) => {}
             Err(refused) => {
+                probe!("message_refused");
                 if let StepRefused::LogLost { from: leader, commit: acknowledged, last_index } = refused {
                     self.note_lost_log(LogLost { leader, acknowledged, last_index });
                 }
@@ -157,6 +160,7 @@ impl Engine {
     /// Another member's clients ask for these. A member that does not lead drops them: they are sent again.
     fn on_forward(&mut self, from: MemberId, commands: Vec<Bytes>) {
         if !self.raft.is_leader() {
+            probe!("forward_dropped");
             return;
         }
         for command in commands {
@@ -176,6 +180,7 @@ impl Engine {
     /// One that was applied comes again from a member that has yet to apply it, and learns the outcome then.
     fn take_forwarded(&mut self, proposal: &Proposal, command: &[u8]) {
         if self.state.was_applied(proposal.id) {
+            probe!("forward_already_applied");
             return;
         }
         // The frame it came in is a buffer of its own, but of many commands.

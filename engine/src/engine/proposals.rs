@@ -124,6 +124,7 @@ impl Proposals {
     pub(super) fn push_forwarded(&mut self, proposal: &Proposal, since: Time, command: Bytes) {
         let id = proposal.id;
         if id.number > 0 && !self.in_flight.insert(id) {
+            probe!("forward_already_in_flight");
             return;
         }
         self.push(id, since, Encoded::new(command, &proposal.command));
@@ -245,6 +246,7 @@ impl Engine {
                     self.proposals.queue.push_front(queued);
                 }
                 self.proposals.is_refused = true;
+                probe!("proposal_refused_by_raft");
                 return;
             }
         }
@@ -260,6 +262,7 @@ impl Engine {
         {
             if !self.is_waited_for(queued) {
                 let unwanted = queued.id;
+                probe!("abandoned_command_dropped");
                 self.proposals.queue.pop_front();
                 self.proposals.forget(unwanted);
                 continue;
@@ -290,7 +293,7 @@ impl Engine {
     fn forward(&mut self, leader: MemberId) {
         self.proposals.queue.append(&mut self.proposals.changes);
         loop {
-            let taken = self.take_from_queue(usize::MAX, FORWARD_BYTES);
+            let taken = self.take_from_queue(usize::MAX, tunable!(ForwardBytes, FORWARD_BYTES));
             if taken.is_empty() {
                 return;
             }
@@ -316,6 +319,7 @@ impl Engine {
     pub(super) fn send_again(&mut self, sent_before_ms: u64) {
         let sent_by = Time::from_ms(self.now.as_ms().saturating_sub(sent_before_ms));
         for (number, command) in self.pending.take_unsent_commands(sent_by, self.now) {
+            probe!("forward_repeated");
             self.proposals.push(self.own_id(number), self.now, command);
         }
         if let Some(leader) = self.raft.leader().filter(|_| !self.raft.is_leader()) {

@@ -39,6 +39,7 @@ impl Engine {
     /// Streams the present state to a member that lags behind the log.
     fn send_snapshot(&mut self, to: MemberId, message: RaftMessage) {
         let meta = message.snapshot.clone().expect("raft announces the snapshot that it was given");
+        probe!("snapshot_sent");
         assert_eq!(meta.index, self.state.applied().0, "raft announces the state as it is applied now");
         let message = self.address(to, PeerBody::Raft(message));
         self.effects.send_snapshots.push(OutgoingSnapshot { message, meta, state: self.state.view() });
@@ -47,9 +48,15 @@ impl Engine {
     /// Raft took the snapshot that was received, or it did not and the state here is newer.
     fn finish_received(&mut self, installed: Option<SnapshotMeta>) {
         let received = std::mem::take(&mut self.received);
+        probe!("snapshot_received_too_late", installed.is_none() && !received.is_empty());
         let Some(meta) = installed else {
             return;
         };
+        probe!("snapshot_installed");
+        probe!("snapshot_installed_during_compaction", self.state.mvcc.is_sweeping());
+        probe!("snapshot_installed_during_checkpoint", self.checkpoints.is_being_written());
+        probe!("snapshot_installed_under_watchers", self.watches.has_watchers());
+        probe!("snapshot_installed_while_clients_wait", self.pending.len() > 0);
         let applied_before = self.state.applied().0;
         self.effects.installed = Some(Installed { index: meta.index, term: meta.term, applied_before });
         let received =
@@ -66,6 +73,8 @@ impl Engine {
         self.watches.restored(&self.state.mvcc);
         self.answer_skipped();
         self.forget_hashes(meta.index);
+        #[cfg(feature = "simulation")]
+        crate::simulation::memory::renew(self.config.member.0);
         self.report_hash();
         self.raft.applied(meta.index);
         self.raft.set_snapshot(meta);

@@ -107,6 +107,7 @@ impl Reads {
     /// Whoever was asked leads no more, or not the same term: the next round asks who does.
     pub(super) fn leader_changed(&mut self) {
         if self.round.as_ref().is_some_and(|round| matches!(round.question, Question::Leader(_))) {
+            probe!("read_index_across_leader_change");
             self.give_up_round();
         }
     }
@@ -127,6 +128,10 @@ impl Reads {
 
     /// Questions of other members and about leases, which a member that does not lead cannot answer.
     pub(super) fn take_for_leader(&mut self) -> Vec<WaitingRead> {
+        probe!(
+            "read_round_dropped",
+            self.round.as_ref().is_some_and(|round| matches!(round.question, Question::Quorum(_)))
+        );
         self.give_up_round();
         let mut all = std::mem::take(&mut self.waiting);
         for (_, reads) in &mut self.confirmed {
@@ -157,6 +162,7 @@ impl Engine {
         if self.reads.round.as_ref().is_some_and(|round| {
             matches!(round.question, Question::Leader(_)) && self.now.ms_since(round.since) >= retry_after_ms
         }) {
+            probe!("read_index_retried");
             self.reads.give_up_round();
         }
         if self.reads.round.is_some() || self.reads.waiting.is_empty() {
@@ -164,6 +170,7 @@ impl Engine {
         }
         let question = if self.raft.is_leader() {
             let Some(ticket) = self.raft.read_index() else {
+                probe!("read_before_first_commit");
                 return;
             };
             Question::Quorum(ticket)
@@ -177,6 +184,7 @@ impl Engine {
             return;
         };
         let reads = std::mem::take(&mut self.reads.waiting);
+        probe!("reads_shared_a_round", reads.len() >= 5);
         let (since, applied) = (self.now, self.state.applied().0);
         self.reads.round = Some(Round { question, since, applied, reads });
     }
@@ -204,8 +212,13 @@ impl Engine {
     /// members would do nothing else until the news comes.
     pub(super) fn on_read_index_reply(&mut self, attempt: u64, index: Option<u64>) {
         let Some(index) = index else {
+            probe!("read_index_sent_to_non_leader");
             return;
         };
+        probe!(
+            "late_read_index_response_ignored",
+            self.reads.round.as_ref().is_none_or(|round| round.question != Question::Leader(attempt))
+        );
         if let Some(round) = self.reads.take_round(Question::Leader(attempt)) {
             self.confirm(index, round.reads);
         }
@@ -220,6 +233,7 @@ impl Engine {
             }
         }
         if !own.is_empty() {
+            probe!("confirmed_read_waited_for_apply", index > self.state.applied().0);
             self.reads.confirmed.push_back((index, own));
         }
     }

@@ -48,6 +48,7 @@ impl Engine {
 
     /// Entries of another member's that this one could not apply do not come into its log.
     pub(super) fn check_readable(&self, entries: &[LogEntry]) -> Result<(), TooNew> {
+        probe!("entry_of_a_later_release_refused", check_entries(entries, self.config.release).is_err());
         check_entries(entries, self.config.release)
     }
 

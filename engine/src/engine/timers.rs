@@ -11,10 +11,14 @@ impl Engine {
     /// Everything that is due by now.
     pub(super) fn run_timers(&mut self) {
         self.note_late_heartbeat();
+        #[cfg(feature = "simulation")]
+        crate::simulation::memory::flip_if_due(self.config.member.0, |at| self.state.mvcc.flip_bit(at));
         self.raft.tick(self.now);
         self.note_leadership();
         while let Some(late) = self.pending.take_expired(self.now) {
+            probe!("client_timed_out_without_leader", self.raft.leader().is_none());
             let error = late.refusal().unwrap_or_else(|| self.timeout_error(&late));
+            probe!("client_timed_out_after_leader_loss", error == RequestError::TimeoutLeaderFailed);
             self.proposals.cancel(late.command());
             self.counters.proposals_failed += u64::from(late.command().is_some());
             self.counters.reads_failed += u64::from(matches!(late.what, WaitsFor::Read(_)));

@@ -20,7 +20,9 @@ const LOOKS_AT_ONCE: usize = 1024;
 /// Pages that wait to be taken from a pass before it goes on.
 const WAITING_BYTES: usize = 64 * 1024;
 /// Leases that are written in one go.
-const LEASES_AT_ONCE: usize = 1024;
+fn leases_at_once() -> usize {
+    tunable!(BackupStepLeases, 1024)
+}
 
 /// A file on its way.
 #[derive(Debug)]
@@ -176,7 +178,8 @@ impl Pass {
                 if self.records.is_done() {
                     return true;
                 }
-                self.found = self.records.next_records(LOOKS_AT_ONCE).into_iter();
+                self.found =
+                    self.records.next_records(tunable!(BackupStepVersions, LOOKS_AT_ONCE)).into_iter();
                 return false;
             };
             self.recount.iter_mut().for_each(|recount| recount.add(&record));
@@ -191,14 +194,14 @@ impl Pass {
     /// As `some_versions`.
     fn some_leases(&mut self, state: &StateView) -> bool {
         let mut written = 0;
-        for lease in leases_from(state, self.last_lease).take(LEASES_AT_ONCE) {
+        for lease in leases_from(state, self.last_lease).take(leases_at_once()) {
             let value = lease_value(lease);
             let key = lease.id.0.to_be_bytes();
             self.tree.put(&mut self.pages, &key, value.len(), |out| out.extend_from_slice(&value));
             self.last_lease = Some(lease.id);
             written += 1;
         }
-        written < LEASES_AT_ONCE
+        written < leases_at_once()
     }
 }
 

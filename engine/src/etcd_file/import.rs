@@ -139,7 +139,7 @@ impl Contents {
         let (Some(Some(major)), Some(Some(minor))) = (numbers.next(), numbers.next()) else {
             return Err(format!("its storage version is {version:?}"));
         };
-        if (Release { major, minor }) > Release::THIS {
+        if (Release { major, minor }) > crate::release::simulated::newest_release() {
             return Err(format!(
                 "its storage version is {version}, this release reads up to {}: bring it down to that with etcdutl \
                  migrate, or use a newer release of detcd",

@@ -77,6 +77,7 @@ impl Deadlines {
                     now.plus_ms(first_checkpoint_ms),
                 );
                 deadline.is_recorded = lease.remaining_ttl_secs.is_some();
+                probe!("lease_taken_over_with_remaining", deadline.is_recorded);
                 (lease.id, deadline)
             })
             .collect();

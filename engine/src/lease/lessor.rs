@@ -15,7 +15,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 /// A chunk splits in two above this. 512 leases are 20 KiB: copied in a few microseconds.
-const CHUNK_LEASES_MAX: usize = 512;
+fn chunk_leases_max() -> usize {
+    tunable!(ChunkLeases, 512)
+}
 
 type Chunk = Vec<Lease>;
 /// Chunks by the id they begin at. A chunk is never empty; its first id may be above the one it is filed under.
@@ -88,7 +90,7 @@ impl Lessor {
             after = Some(lease.id);
             len += 1;
             hash = hash.wrapping_add(lease.hash());
-            if chunk.len() == CHUNK_LEASES_MAX / 2 {
+            if chunk.len() == chunk_leases_max() / 2 {
                 chunks.insert(chunk[0].id, Arc::new(std::mem::take(&mut chunk)));
             }
             chunk.push(lease);
@@ -222,7 +224,7 @@ impl Lessor {
         let chunk = Arc::make_mut(chunks.get_mut(&filed_under).expect("found or made above"));
         let position = chunk.partition_point(|other| other.id < lease.id);
         chunk.insert(position, lease);
-        if chunk.len() > CHUNK_LEASES_MAX {
+        if chunk.len() > chunk_leases_max() {
             let upper = chunk.split_off(chunk.len() / 2);
             chunks.insert(upper[0].id, Arc::new(upper));
         }
@@ -236,7 +238,7 @@ impl Lessor {
         let lease = chunk.remove(position);
         self.len -= 1;
         self.hash = self.hash.wrapping_sub(lease.hash());
-        if chunk.len() < CHUNK_LEASES_MAX / 4 {
+        if chunk.len() < chunk_leases_max() / 4 {
             merge_into_lower(chunks, filed_under);
         }
     }
@@ -265,7 +267,7 @@ fn merge_into_lower(chunks: &mut Chunks, filed_under: LeaseId) {
         return;
     }
     let Some((&lower, neighbour)) = chunks.range(..filed_under).next_back() else { return };
-    if neighbour.len() + small.len() <= CHUNK_LEASES_MAX / 2 {
+    if neighbour.len() + small.len() <= chunk_leases_max() / 2 {
         let small = chunks.remove(&filed_under).expect("indexed above");
         Arc::make_mut(chunks.get_mut(&lower).expect("found above")).extend_from_slice(&small);
     }

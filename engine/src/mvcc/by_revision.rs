@@ -96,7 +96,12 @@ impl ByRevision {
         assert!(wanted.history.0 >= oldest, "changes of {:?}, forgotten before {oldest}", wanted.history);
         // Nothing was ever changed before revision 2.
         let stage = if wanted.history.0 > 1 { Stage::pass((0, 0)) } else { Stage::History(wanted.history) };
-        ByRevision { view: view.clone(), wanted, gathered_max: GATHERED_MAX, stage }
+        ByRevision {
+            view: view.clone(),
+            wanted,
+            gathered_max: tunable!(RevisionPassVersions, GATHERED_MAX),
+            stage,
+        }
     }
 
     /// Looks at this many keys or changes at most, and answers what is found. Nothing found does not mean that there is

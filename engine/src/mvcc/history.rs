@@ -175,6 +175,12 @@ impl History {
         total
     }
 
+    /// Replaces the record of the change at the same position.
+    #[cfg(feature = "simulation")]
+    pub(super) fn replace(&mut self, record: &RecordRef) {
+        self.tree.modify(record.position(), |change| change.record = record.clone());
+    }
+
     /// Takes out a change that no one can ask for any more.
     pub(crate) fn drop_change(&mut self, position: (i64, u32)) {
         self.tree.remove(position);

@@ -191,6 +191,12 @@ impl KeyIndex {
         })
     }
 
+    /// Replaces the superseded version that has the same key and position.
+    #[cfg(feature = "simulation")]
+    pub(super) fn replace_older(&mut self, record: &RecordRef) {
+        self.tree.modify(record.key(), |versions| versions.older.insert(Older(record.clone())));
+    }
+
     /// Forgets one version, if it is still kept; the key goes with its last.
     pub(crate) fn forget(&mut self, record: &RecordRef) {
         let Some(versions) = self.tree.get(record.key()) else { return };

@@ -21,6 +21,8 @@
 //! their changes; `store` holds and compacts, `write` changes; `rebuild` makes a store of a snapshot's records; `hash` says what members
 //! compare, and `rehash` whether memory still holds it.
 
+#[cfg(feature = "simulation")]
+mod bit_flip;
 mod by_revision;
 mod hash;
 mod history;

@@ -120,9 +120,15 @@ impl Store {
         Rehash::begin(self.view()).go_on(usize::MAX).expect("no store has so many keys")
     }
 
+    /// Whether a compaction is still freeing memory.
+    pub(crate) fn is_sweeping(&self) -> bool {
+        self.sweep.is_some()
+    }
+
     /// Makes `revision` the oldest readable one, at once. Memory is given back by `compact_slice`.
     pub fn compact(&mut self, revision: i64) -> Result<(), RevisionError> {
         if revision <= self.compacted_revision() {
+            probe!("compaction_refused");
             return Err(RevisionError::Compacted);
         }
         if revision > self.revision() {
@@ -132,6 +138,9 @@ impl Store {
         self.kept.subtract(forgotten);
         self.forgotten_bytes += forgotten.bytes;
         self.compacted_before = std::mem::replace(&mut self.current.compacted, revision);
+        probe!("compacted");
+        probe!("compacted_during_a_sweep", self.sweep.is_some());
+        probe!("compacted_at_the_current_revision", revision == self.revision());
         self.sweep = self.current.history.first().map(|change| change.record.position());
         Ok(())
     }
@@ -160,6 +169,7 @@ impl Store {
             }
             if Some(&change.record).filter(forgotten).is_some() {
                 if change.record.is_tombstone() {
+                    probe!("tombstone_swept");
                     self.current.index.forget(&change.record);
                 }
                 self.current.history.drop_change(position);

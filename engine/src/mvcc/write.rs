@@ -90,6 +90,7 @@ impl Write<'_> {
             RecordRef::new(RecordHeader { create_revision, mod_revision, sub, version, lease }, key, value)
         });
         self.changed(record.clone(), previous.clone());
+        probe!("key_recreated", previous.as_ref().is_some_and(|previous| previous.is_tombstone()));
         (record, previous.filter(|previous| !previous.is_tombstone()))
     }
 

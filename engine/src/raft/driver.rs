@@ -126,6 +126,7 @@ impl Driver {
             return;
         }
         let interval = self.heartbeat_interval_ms;
+        probe!("paused_member_ticked_once", now.ms_since(self.next_tick_at) >= 10 * interval);
         self.next_tick_at = match now.ms_since(self.next_tick_at) >= interval {
             true => now.plus_ms(interval),
             false => self.next_tick_at.plus_ms(interval),
@@ -209,6 +210,7 @@ impl Driver {
             _ => true,
         };
         if !could_win {
+            probe!("vote_refused_until_persisted");
             return Err(StepRefused::Unsettled { kind, from });
         }
         let result = self.raw.step(message_into_raft(from, self.me, message));
@@ -288,6 +290,7 @@ impl Driver {
             let status = if delivered { SnapshotStatus::Finish } else { SnapshotStatus::Failure };
             self.raw.report_snapshot(to.0, status);
             if !delivered {
+                probe!("snapshot_not_delivered");
                 self.pinned.give_up(to);
             }
         }

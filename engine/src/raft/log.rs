@@ -76,6 +76,7 @@ impl LogStore {
     /// Adds entries, in place of whatever was at their indices and after.
     pub(super) fn append(&mut self, entries: &[Entry]) {
         let Some(first) = entries.first() else { return };
+        probe!("entries_replaced_ten", self.last() + 1 >= first.index + 10);
         assert!(
             self.base.0 < first.index && first.index <= self.last() + 1,
             "entries from {} do not continue a log of {} to {}",
@@ -84,6 +85,7 @@ impl LogStore {
             self.last()
         );
         while self.last() >= first.index {
+            probe!("entry_replaced");
             let dropped = self.entries.pop_back().expect("last is at or above first, so there is one");
             self.bytes -= entry_bytes(&dropped);
         }
@@ -119,6 +121,7 @@ impl LogStore {
         let index_max = index_max.min(self.snapshot.index);
         while self.bytes > bytes_max && self.first() <= index_max {
             let Some(gone) = self.entries.pop_front() else { return };
+            probe!("log_truncated");
             self.bytes -= entry_bytes(&gone);
             self.base = (gone.index, gone.term);
         }

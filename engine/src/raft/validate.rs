@@ -222,6 +222,11 @@ fn check_append_response(
     // While it probes, raft-rs lets a late rejection take `next` to or below `match`:
     // docs/raft-rs-hazards.md#late-rejections.
     if message.index <= matched {
+        probe!("late_rejection");
+        probe!(
+            "late_rejection_of_the_probed_entry",
+            progress.state != raft::ProgressState::Replicate && message.index + 1 == progress.next_idx
+        );
         return Err(StepRefused::LateRejection { from, index: message.index, matched });
     }
     let probe = match message.log_term {
@@ -229,6 +234,7 @@ fn check_append_response(
         log_term => raft.raft_log.find_conflict_by_term(message.reject_hint, log_term).0,
     };
     if probe < matched {
+        probe!("rejection_below_acknowledged");
         // Term 0 says: probe right there. raft-rs then sets `next` to `matched + 1`.
         message.reject_hint = matched;
         message.log_term = 0;

@@ -171,6 +171,9 @@ fn read_header(mut from: Decoder) -> Result<Header, DecodeError> {
         auth_revision: read_auth_revision(&mut from)?,
         window: DedupWindow::decode(&mut from)?,
     };
+    if crate::release::simulated::is_next_format(header.version.format()) {
+        from.u64("revision")?;
+    }
     from.finish("header")?;
     Ok(header)
 }

@@ -1,7 +1,7 @@
 //! Bytes, as they come, to the sections of a snapshot, each of which is under a checksum.
 
 use super::{MAGIC, SECTION_BYTES_MAX, SnapshotError, section};
-use crate::release::FORMAT_MAX;
+use crate::release::simulated::newest_release;
 use bytes::Bytes;
 
 /// The magic number and the format version.
@@ -64,8 +64,9 @@ impl Sections {
         }
         let version: [u8; 4] = self.buffer[8..12].try_into().expect("four bytes");
         let version = u32::from_le_bytes(version);
-        if !(1..=u32::from(FORMAT_MAX)).contains(&version) {
-            return Err(self.error(format!("format version 1 to {FORMAT_MAX} expected, {version} found")));
+        let format_max = newest_release().format();
+        if !(1..=u32::from(format_max)).contains(&version) {
+            return Err(self.error(format!("format version 1 to {format_max} expected, {version} found")));
         }
         self.buffer.drain(..PREAMBLE_BYTES);
         self.at = PREAMBLE_BYTES as u64;

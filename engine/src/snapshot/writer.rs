@@ -1,6 +1,6 @@
 //! A view to bytes, one piece at a time.
 
-use super::{MAGIC, SECTION_BYTES, section};
+use super::{MAGIC, section, section_bytes};
 use crate::auth::AuthWriter;
 use crate::codec::Encode;
 use crate::ids::LeaseId;
@@ -78,7 +78,7 @@ impl Writer {
                 self.put_section(&mut out, section::HEADER, &payload);
                 Some(out)
             }
-            Next::Auth => match self.auth.next_piece(SECTION_BYTES) {
+            Next::Auth => match self.auth.next_piece(section_bytes()) {
                 Some(payload) => Some(self.section(section::AUTH, &payload)),
                 None => {
                     self.next = Next::Leases;
@@ -132,6 +132,9 @@ impl Writer {
         put_release(&mut payload, self.state.downgrade);
         self.state.auth.put_summary(&mut payload);
         self.state.window.encode(&mut payload);
+        if crate::release::simulated::is_next_format(self.state.version.format()) {
+            payload.put_i64_field(self.state.mvcc.revision());
+        }
         payload
     }
 
@@ -146,7 +149,7 @@ impl Writer {
             payload.put_i64_field(lease.remaining_ttl_secs.unwrap_or(0));
             self.lease_count += 1;
             self.last_lease = Some(lease.id);
-            if payload.len() >= SECTION_BYTES {
+            if payload.len() >= section_bytes() {
                 break;
             }
         }
@@ -166,7 +169,8 @@ impl Writer {
         let mut last: Option<&RecordRef> = None;
         for record in self.state.mvcc.records_from(from).skip_while(is_written) {
             let is_new_key = last.is_none_or(|last| last.key() != record.key());
-            let is_full = payload.len() >= if is_new_key { SECTION_BYTES } else { SECTION_BYTES_WITHIN_KEY };
+            let is_full =
+                payload.len() >= if is_new_key { section_bytes() } else { SECTION_BYTES_WITHIN_KEY };
             if is_full {
                 break;
             }

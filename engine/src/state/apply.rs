@@ -289,6 +289,7 @@ impl State {
     /// that it names, or whose very grant it names.
     fn end_lease(&mut self, id: LeaseId, effect: &mut Effect) -> Result<(), RequestError> {
         let keys = self.leases.revoke(id)?;
+        probe!("lease_with_keys_ended", keys.len() >= 2);
         let mut write = self.mvcc.write();
         for key in keys {
             let deleted = write.delete_range(&KeyRange::One(key.clone()));

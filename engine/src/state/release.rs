@@ -70,6 +70,7 @@ impl State {
     /// A leader's second step. The downgrade may have been given up on its way.
     pub(super) fn lower_version(&mut self, to: Release) {
         if self.downgrade == Some(to) {
+            probe!("version_lowered");
             self.version = to;
             self.settle_version();
         }
@@ -81,9 +82,11 @@ impl State {
         // None, of a member that has yet to start, is less than any.
         let (Some(oldest), newest) = (releases().min().flatten(), releases().max().flatten()) else { return };
         if self.downgrade == Some(self.version) && (oldest, newest) == (self.version, Some(self.version)) {
+            probe!("downgrade_finished");
             self.downgrade = None;
         }
         if self.downgrade.is_none() {
+            probe!("version_raised", self.version > Release::FIRST && oldest > self.version);
             self.version = self.version.max(oldest);
         }
     }

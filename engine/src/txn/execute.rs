@@ -25,6 +25,7 @@ pub(crate) fn run(
     let mut looks_left = COMPARE_LOOKS_MAX;
     let path = compare::path(write.current(), txn, &mut looks_left);
     let path = path.ok_or(RequestError::TooManyKeysCompared)?;
+    probe!("transaction_refused", refusals(write, Some(leases), txn, &path).is_err());
     refusals(write, Some(leases), txn, &path)?;
     let mut looks_left = RANGE_LOOKS_MAX;
     Ok(later::finished(run_branch(write, leases, txn, &path, &mut looks_left)))
@@ -141,6 +142,7 @@ fn put_checked(write: &mut Write<'_>, leases: &mut Lessor, request: &PutRequest)
     let prev_lease = prev.as_ref().map_or(LeaseId(0), |prev| prev.lease());
     if prev_lease != lease {
         if prev_lease != LeaseId(0) {
+            probe!("key_moved_between_leases", lease != LeaseId(0));
             leases.detach(prev_lease, &request.key);
         }
         if lease != LeaseId(0) {
@@ -176,6 +178,7 @@ fn run_branch(
 ) -> TxnResponse<TxnRange> {
     let mut responses = Vec::new();
     for (op, nested) in path.ops(txn) {
+        probe!("nested_transaction", nested.is_some());
         responses.push(match op {
             TxnOp::Range(range) => {
                 let response = run_range(write, range, looks_left);

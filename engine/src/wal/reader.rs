@@ -273,6 +273,7 @@ fn proof_of_durability(mut tail: Vec<u8>, zeros: usize, chain: &Chain, is_last: 
             let place = place_checksum(chain.segment, (offset + at) as u64, later.length, later.previous);
             if checksums.append(place, at + RECORD_HEAD_BYTES, at + later.end) == later.checksum {
                 let at = offset + at;
+                probe!("last_batch_proved_by_closing_record", later.end == 30);
                 return Some(format!(
                     "the record at offset {at} says that {synced} bytes were durable before it"
                 ));

@@ -184,11 +184,13 @@ impl LogReplay {
             LogRecord::Append { entries, .. } => {
                 if let Some(first) = entries.first() {
                     if first.index <= self.base.0 {
+                        probe!("replaced_entry_of_a_removed_segment");
                         // A new leader replaced what the removed segments ended with and nobody had committed.
                         self.base = (first.index - 1, 0);
                     }
                     let kept =
                         usize::try_from(first.index - self.base.0 - 1).expect("within the entries kept");
+                    probe!("replaced_entries_replayed", kept < self.entries.len());
                     self.entries.truncate(kept);
                 }
                 let covered = self.covered;

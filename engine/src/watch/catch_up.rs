@@ -4,7 +4,7 @@
 //! thousand watchers that resume together read history once. After the slice all their cursors stand at its end,
 //! but those whose streams ran full: they keep the revision they could not be sent, and wait for room.
 
-use super::hub::{Hub, WINDOW_BYTES_MAX, WINDOW_RECORDS_MAX};
+use super::hub::{Hub, is_window_full};
 use super::range_map::Slot;
 use super::watcher::Position;
 use crate::mvcc::{RecordRef, Store};
@@ -15,13 +15,15 @@ const SLICES_PER_PUMP: usize = 4;
 impl Hub {
     /// Reads some slices of history for those who lag and have room. True where there is more to read.
     pub(super) fn catch_up(&mut self, store: &Store) -> bool {
-        for _ in 0..SLICES_PER_PUMP {
+        for _ in 0..tunable!(WatchCatchUpSlices, SLICES_PER_PUMP) {
             self.cancel_compacted_watchers(store);
             let Some(&(from, _)) = self.catching_up.first() else { return false };
             // I8: whoever is here was not cancelled, so its history is.
             let compacted = store.compacted_revision();
             assert!(from >= compacted, "a cursor at {from} reads a store compacted to {compacted}");
             let (window, end) = slice(store, from);
+            probe!("watcher_caught_up_from_history");
+            probe!("history_read_from_the_compacted_revision", from == store.compacted_revision());
             // I6
             assert!(end > from, "a slice of history from {from} ended at {end}");
             for (slot, cursor) in self.fan_out(&window, Position::CatchingUp, store) {
@@ -40,6 +42,7 @@ impl Hub {
     fn cancel_compacted_watchers(&mut self, store: &Store) {
         let lost: Vec<Slot> =
             self.catching_up.range(..(store.compacted_revision(), Slot(0))).map(|(_, slot)| *slot).collect();
+        probe!("watcher_cancelled_by_compaction", !lost.is_empty());
         lost.into_iter().for_each(|slot| self.cancel_compacted(slot, store));
     }
 }
@@ -49,7 +52,7 @@ fn slice(store: &Store, from: i64) -> (Vec<RecordRef>, i64) {
     let mut window: Vec<RecordRef> = Vec::new();
     let mut bytes = 0;
     for record in store.history_from(from) {
-        let is_full = window.len() >= WINDOW_RECORDS_MAX || bytes >= WINDOW_BYTES_MAX;
+        let is_full = is_window_full(window.len(), bytes);
         let is_new_revision = window.last().is_some_and(|last| last.mod_revision() != record.mod_revision());
         if is_full && is_new_revision {
             return (window, record.mod_revision());

@@ -22,7 +22,12 @@ use std::collections::{BTreeMap, BTreeSet};
 /// against the streams' room only once it is full.
 pub(super) const WINDOW_RECORDS_MAX: usize = 1_000;
 /// As `WINDOW_RECORDS_MAX`, in bytes of keys and values.
-pub(super) const WINDOW_BYTES_MAX: usize = 1024 * 1024;
+const WINDOW_BYTES_MAX: usize = 1024 * 1024;
+
+pub(super) fn is_window_full(records: usize, bytes: usize) -> bool {
+    records >= tunable!(WatchWindowRecords, WINDOW_RECORDS_MAX)
+        || bytes >= tunable!(WatchWindowBytes, WINDOW_BYTES_MAX)
+}
 
 /// All watchers of this member. Member-local: neither replicated nor persisted.
 #[derive(Debug)]
@@ -75,6 +80,10 @@ impl Hub {
         }
     }
 
+    pub(crate) fn has_watchers(&self) -> bool {
+        self.streams.values().any(|stream| !stream.watchers.is_empty())
+    }
+
     /// One applied revision's changes, in the order of its operations. Every revision that changes something is
     /// published, in order; `store` is at that revision, or ahead where one command made several.
     pub fn publish(&mut self, changes: &[RecordRef], store: &Store) {
@@ -90,7 +99,7 @@ impl Hub {
         self.window_bytes +=
             changes.iter().map(|record| record.key().len() + record.value().len()).sum::<usize>();
         self.window.extend_from_slice(changes);
-        if self.window.len() >= WINDOW_RECORDS_MAX || self.window_bytes >= WINDOW_BYTES_MAX {
+        if is_window_full(self.window.len(), self.window_bytes) {
             self.fan_out_window(store);
         }
     }
@@ -131,6 +140,7 @@ impl Hub {
         for slot in slots {
             let watcher = self.watcher_mut(slot);
             if watcher.position == Position::Synced {
+                probe!("watcher_behind_a_snapshot", watcher.next_revision.max(next) <= store.revision());
                 let cursor = watcher.next_revision.max(next);
                 self.place(slot, cursor);
             }
@@ -193,6 +203,7 @@ impl Hub {
             for part in parts {
                 // I7: a revision that has begun goes on, whether there is room or not.
                 if !part.continues && !stream.has_room(self.fragment_bytes) {
+                    probe!("stream_ran_full");
                     stopped.push((slot, part.revision));
                     break;
                 }

@@ -23,6 +23,7 @@ impl Hub {
         let slots: Vec<Slot> = stream.watchers.values().copied().collect();
         let may_tell = stream.has_room(self.fragment_bytes) && stream.compacted.is_empty();
         if may_tell && !slots.is_empty() && slots.into_iter().all(|slot| self.is_synced(slot)) {
+            probe!("progress_answered");
             self.respond(id, WatchResponse::Progress { id: ALL_WATCHERS, revision: self.revision });
         }
     }
@@ -36,6 +37,7 @@ impl Hub {
             let (stream, id) = (watcher.stream, watcher.id);
             let is_quiet = watcher.progress.is_some_and(|clock| !clock.sent_event);
             if is_synced && is_quiet && self.streams[&stream].has_room(self.fragment_bytes) {
+                probe!("progress_reported");
                 self.respond(stream, WatchResponse::Progress { id, revision: self.revision });
             }
             self.schedule_progress(now, slot);
@@ -64,6 +66,7 @@ impl Hub {
         }
         let waiting: Vec<StreamId> =
             self.streams.iter().filter(|(_, stream)| stream.require_leader).map(|(id, _)| *id).collect();
+        probe!("stream_ended_without_leader", !waiting.is_empty());
         waiting.into_iter().for_each(|id| self.end_leaderless(id));
     }
 

@@ -79,8 +79,12 @@ impl Hub {
         self.watchers[slot.0 as usize] = Some(watcher);
         self.streams.get_mut(&stream).expect("looked up by handle").watchers.insert(id, slot);
         self.respond(stream, WatchResponse::Created { id, revision });
+        probe!("watcher_created_in_the_past", start <= revision);
+        probe!("watcher_created_in_the_future", start > revision + 1);
+        probe!("watcher_created_at_the_compacted_revision", start == store.compacted_revision());
         // I8
         if start < store.compacted_revision() {
+            probe!("watcher_refused_as_compacted");
             return self.cancel_compacted(slot, store);
         }
         self.place(slot, start);

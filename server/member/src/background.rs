@@ -9,6 +9,7 @@ use crate::metrics::Metrics;
 use crate::peer::{Transport, snapshot};
 use detcd_engine::ids::{ClusterId, MemberId};
 use detcd_engine::input::Input;
+use detcd_engine::probe;
 use detcd_engine::snapshot::{Checkpoint, OutgoingSnapshot, Writer};
 use detcd_engine::state::MemoryDamage;
 use std::collections::BTreeMap;
@@ -153,6 +154,7 @@ async fn write_if_whole(
     }
     // Before it takes the place of an older one, which may be the last that is right.
     let damage = pieces.damage();
+    probe!("memory_corruption_found_writing_snapshot", damage.is_some());
     if damage.is_none() {
         file.finish(name).await?;
     }

@@ -18,6 +18,7 @@ use detcd_engine::input::Input;
 use detcd_engine::membership::Member;
 use detcd_engine::request::{Caller, Reply, Request, RequestError};
 use detcd_engine::state::StateView;
+use detcd_engine::tunable;
 use detcd_engine::watch::{DRAINED_BYTES_DUE, WatchCreate, WatchInput, WatchResponse};
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -394,7 +395,7 @@ impl WatchStream {
         }
         self.metrics.events_taken(event_count(response), true);
         self.drained_bytes += bytes;
-        if self.drained_bytes >= DRAINED_BYTES_DUE {
+        if self.drained_bytes >= tunable!(WatchDrainedBytes, DRAINED_BYTES_DUE) {
             let bytes = std::mem::take(&mut self.drained_bytes);
             self.send(WatchInput::Drained { bytes });
         }

@@ -9,9 +9,12 @@ use crate::metrics::TaskMetrics;
 use crate::peer::Transport;
 use crate::peer::snapshot::receiver::Fate;
 use detcd_engine::effects::Persist;
+use detcd_engine::ids::PersistId;
 use detcd_engine::input::Input;
-use detcd_engine::raft::LogRecord;
+use detcd_engine::peer_message::{PeerBody, PeerMessage};
+use detcd_engine::raft::{LogRecord, RaftMessageKind};
 use detcd_engine::time::Time;
+use detcd_engine::{probe, tunable};
 use std::sync::Arc;
 use tokio::sync::{mpsc, oneshot};
 
@@ -63,6 +66,16 @@ pub(crate) struct Room {
     deferred: Vec<LogJob>,
     /// A durable snapshot covers everything up to here, and the log before that is still there.
     covered: Option<u64>,
+}
+
+/// Always 0 outside a simulation. On real threads, votes can reach a candidate before this task has told it that its term
+/// is durable. The simulator has one thread, so it provokes that race by pausing the task after every other vote request.
+fn preemption_ms(sent: &[PeerMessage], persisted: Option<PersistId>) -> u64 {
+    let pause_ms = tunable!(WalPreemptionMs, 0);
+    let is_vote_request = |message: &PeerMessage| matches!(&message.body, PeerBody::Raft(raft) if raft.kind == RaftMessageKind::Vote);
+    let is_due =
+        pause_ms > 0 && persisted.is_some_and(|id| id.0 % 2 == 0) && sent.iter().any(is_vote_request);
+    if is_due { pause_ms } else { 0 }
 }
 
 impl LogTask {
@@ -127,9 +140,14 @@ impl LogTask {
             }
         }
         self.append(&batches).await?;
+        probe!("batches_shared_a_sync", batches.len() >= 3);
+        let preemption_ms = preemption_ms(&then_send, newest);
         // I4
         for message in then_send {
             self.transport.send(message);
+        }
+        if preemption_ms > 0 {
+            self.clock.sleep_until(self.clock.now().plus_ms(preemption_ms)).await;
         }
         if let Some(id) = newest {
             // A main loop that is gone has stopped in order: nobody waits for this any more.

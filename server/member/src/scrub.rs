@@ -13,6 +13,7 @@ use crate::failure::MemberError;
 use crate::handle::MemberHandle;
 use crate::readers::LOOKS_AT_ONCE;
 use detcd_engine::mvcc::{Rehash, View};
+use detcd_engine::probe;
 use detcd_engine::request::RequestError;
 use detcd_engine::state::MemoryDamage;
 
@@ -40,6 +41,7 @@ async fn look_on(
         let began = Stopwatch::start();
         let state = member.state().await?;
         if let Some(damage) = look(member, state.store().clone(), state.store_hash()).await? {
+            probe!("memory_corruption_found_by_scrub");
             return Ok(damage);
         }
         let (revision, took) = (state.store().revision(), began.elapsed());
@@ -63,6 +65,7 @@ pub async fn look_at_files(member: &MemberHandle, files: &FilesAtRest) {
         tracing::info!("snapshots and log hold what was written to them");
     } else {
         member.metrics().tasks.found_damaged(damaged.len());
+        probe!("damaged_file_replaced");
         member.renew_files(SNAPSHOTS_KEPT);
     }
 }

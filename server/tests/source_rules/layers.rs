@@ -11,12 +11,13 @@ use std::path::{Path, PathBuf};
 type Layer = (&'static str, &'static str);
 
 const ENGINE: &[Layer] = &[
+    ("simulation", ""),
     ("time", ""),
     ("random", ""),
     ("ids", ""),
     ("codec", ""),
     ("key_range", ""),
-    ("release", "codec"),
+    ("release", "simulation codec"),
     ("membership", "ids release"),
     ("config", "ids release membership"),
     ("cow_tree", ""),
@@ -44,7 +45,7 @@ const ENGINE: &[Layer] = &[
     ("effects", "time ids release membership mvcc request txn state raft peer_message snapshot watch"),
     (
         "engine",
-        "time random ids release config membership request lease command txn state raft peer_message snapshot watch input effects",
+        "simulation time random ids release config membership request lease command txn state raft peer_message snapshot watch input effects",
     ),
     ("survivor", "ids release codec membership command state raft engine"),
     (

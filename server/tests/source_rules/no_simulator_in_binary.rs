@@ -21,10 +21,10 @@ fn no_symbol_of_madsim() {
 fn no_seeded_bug() {
     let has = binary_has();
     assert!(has("detcd_engine"), "the search finds what is there");
-    for symbol in ["engine_sim", "server_sim", "seeded::is_on", "probes::reached"] {
+    for symbol in ["detcd_sim", "server_sim", "seeded::is_on", "6seeded5is_on"] {
         assert!(!has(symbol), "{symbol} is in the binary");
     }
-    let edits = concat!(env!("CARGO_MANIFEST_DIR"), "/../sim/engine-sim/edits");
+    let edits = concat!(env!("CARGO_MANIFEST_DIR"), "/../sim/seeded-bugs/edits");
     let mut bugs = Vec::new();
     find_bugs(Path::new(edits), &mut bugs);
     for bug in &bugs {
@@ -32,6 +32,27 @@ fn no_seeded_bug() {
     }
     let looked_for = bugs.len();
     assert!(looked_for >= 30, "only {looked_for} seeded bugs were looked for");
+}
+
+/// The binary under test has the feature, because `cargo test` unifies features across the workspace. `cargo build -p detcd`
+/// and `cargo install --path server` resolve them for that package alone, as `cargo tree` does here.
+#[test]
+fn only_the_simulator_enables_the_simulation_feature() {
+    let has_feature = |arguments: &[&str]| {
+        let tree = std::process::Command::new(env!("CARGO"))
+            .current_dir(env!("CARGO_MANIFEST_DIR"))
+            .args(["tree", "--offline", "--edges", "no-dev", "--prefix", "none", "--format", "{p} {f}"])
+            .args(arguments)
+            .output()
+            .expect("cargo runs");
+        assert!(tree.status.success(), "{}", String::from_utf8_lossy(&tree.stderr));
+        let tree = String::from_utf8_lossy(&tree.stdout);
+        let engines: Vec<&str> = tree.lines().filter(|line| line.starts_with("detcd-engine ")).collect();
+        assert!(!engines.is_empty(), "the engine is missing from {tree}");
+        engines.iter().any(|line| line.split([' ', ',']).any(|word| word == "simulation"))
+    };
+    assert!(has_feature(&["--package", "detcd-sim"]), "the check does not see the feature");
+    assert!(!has_feature(&["--package", "detcd"]), "the shipped binary has the simulator's hooks");
 }
 
 /// The names of the seeded bugs whose edits are below a directory.

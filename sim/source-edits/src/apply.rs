@@ -1,4 +1,4 @@
-//! A file's text with the edits of several bugs and probes in it.
+//! A file's text with the edits of several bugs in it.
 //!
 //! Every edit quotes the text as it is in the repository, never as another edit leaves it: so bugs do not depend on
 //! each other, and two that change the same lines are an error.

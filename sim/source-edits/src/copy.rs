@@ -1,17 +1,15 @@
-//! The copy of a source tree. Unit tests stay behind: they run where the sources belong, and want crates and files
-//! that a copy has not.
+//! Copies a source tree and applies edits to the copy.
 
 use super::{Edit, Entry, apply};
 use std::fs;
 use std::path::Path;
 
-/// Copies the `.rs` files under `root`/`from` to `to`, with the edits of all entries that are of files there. What
-/// would not change is not written, so that nothing is compiled again for nothing. The crate's root becomes fit to
-/// be included: without the words about the crate, which only a file of its own can begin with.
+/// Copies the `.rs` files under `root`/`from` to `to` with their edits applied, and adds `appended` to the end of `lib.rs`.
+/// Unchanged files are not written, so that cargo does not rebuild them.
 ///
 /// # Errors
 /// A file that cannot be read or written, an edit that does not fit, an edit of a file that is not there.
-pub fn copy(root: &Path, from: &str, to: &Path, entries: &[Entry]) -> Result<(), String> {
+pub fn copy(root: &Path, from: &str, to: &Path, entries: &[Entry], appended: &str) -> Result<(), String> {
     let edits: Vec<(&str, &Edit)> = entries
         .iter()
         .flat_map(|entry| entry.edits.iter().map(|edit| (entry.name.as_str(), edit)))
@@ -23,15 +21,15 @@ pub fn copy(root: &Path, from: &str, to: &Path, entries: &[Entry]) -> Result<(),
         }
     }
     let mut wrong = Vec::new();
-    copy_dir(root, from, to, &edits, &mut wrong)?;
-    if !wrong.is_empty() {
-        return Err(wrong.join("\n"));
+    copy_dir(root, from, to, &edits, appended, &mut wrong)?;
+    if wrong.is_empty() {
+        Ok(())
+    } else {
+        Err(wrong.join(
+            "
+",
+        ))
     }
-    let lib = to.join("lib.rs");
-    let text = fs::read_to_string(&lib).map_err(|error| format!("{}: {error}", lib.display()))?;
-    let items: Vec<&str> =
-        text.lines().filter(|line| !line.starts_with("//!") && !line.starts_with("#![")).collect();
-    write(&to.join("included.rs"), &items.join("\n"))
 }
 
 /// What does not fit is added to `wrong`, so that all of it is told at once.
@@ -40,6 +38,7 @@ fn copy_dir(
     dir: &str,
     to: &Path,
     edits: &[(&str, &Edit)],
+    appended: &str,
     wrong: &mut Vec<String>,
 ) -> Result<(), String> {
     let failed = |error: std::io::Error| format!("{dir}: {error}");
@@ -50,11 +49,12 @@ fn copy_dir(
             path.file_name().expect("an entry of a directory has a name").to_string_lossy().into_owned();
         let file = format!("{dir}/{name}");
         if path.is_dir() {
-            copy_dir(root, &file, &to.join(&name), edits, wrong)?;
+            copy_dir(root, &file, &to.join(&name), edits, "", wrong)?;
         } else if name.ends_with(".rs") {
             let text = fs::read_to_string(&path).map_err(|error| format!("{file}: {error}"))?;
             match apply(&file, &text, edits) {
-                Ok(text) => write(&to.join(&name), &text.replace("#[cfg(test)]", "#[cfg(any())]"))?,
+                Ok(text) if name == "lib.rs" => write(&to.join(&name), &(text + appended))?,
+                Ok(text) => write(&to.join(&name), &text)?,
                 Err(problem) => wrong.push(problem),
             }
         }

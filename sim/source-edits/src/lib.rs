@@ -1,27 +1,22 @@
-//! Copies of source files with small edits in them.
+//! Applies seeded bugs to copies of source files, so that the shipped sources contain neither the bugs nor their switches.
 //!
-//! The sources of engine/ and server/ hold no bug that somebody put there on purpose, no switch for one and no
-//! counter of the simulator's: they stay as they are shipped. The twins that the simulator runs are copies, made by
-//! their build scripts, and what differs is written down as edits: of seeded bugs, of probes, of sizes.
-//!
-//! All edits of `engine/src/wal.rs` are in `edits/engine/src/wal.rs.edits`, which moves when the source moves. An edit
-//! quotes the source, as a diff does but without line numbers: `-` lines go, `+` lines come, lines that begin with a
-//! space stay. The quotation must be in the file exactly once, or in the function that the edit names; how its lines are
-//! indented does not matter. When the source moves on and it is not there, the build fails and names file, edit
-//! and the line that is most like it: a seeded bug cannot silently stop being one.
+//! All edits of `engine/src/wal.rs` are in `edits/engine/src/wal.rs.edits`. An edit is a diff hunk without line numbers:
+//! `-` lines are removed, `+` lines are added, and lines that start with a space are context. The quoted lines must occur
+//! exactly once in the file, or in the function that the edit names. Indentation is ignored. An edit that no longer
+//! applies is an error that names the most similar line, so a seeded bug cannot silently disappear.
 //!
 //! ```text
-//! bug early_acknowledgement                       what it is: a bug, a probe or a size
-//! origin: etcd #14370                             fields, a line each
+//! bug early_acknowledgement                       its name
+//! origin: etcd #14370                             fields, one per line
 //! budget: 200
-//! Acknowledges before the sync.                   the story, in words
-//! @@ fn work                                      any number of edits, each in a function or (`@@`) in the file
+//! Acknowledges before the sync.                   a description
+//! @@ fn work                                      edits, each within a function or (`@@`) anywhere in the file
 //! -    wal.append(&batches).await?;
 //! +    if !seeded::is_on("early_acknowledgement") {
 //! +        wal.append(&batches).await?;
 //! +    }
 //!
-//! also late_acknowledgement                       more edits of what another file tells of
+//! also late_acknowledgement                       more edits of a bug that another file declares
 //! @@
 //! ..
 //! ```
@@ -41,29 +36,16 @@ use std::path::Path;
 /// Where the edits are, below the directory that is read.
 pub const EDITS: &str = "edits";
 
-/// What edits are for.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Kind {
-    /// A mistake that can be switched on by its name.
-    Bug,
-    /// A counter of a rare state.
-    Probe,
-    /// What always differs from what is shipped: a constant most often, so that runs of seconds fill what it bounds.
-    Size,
-}
-
-/// A seeded bug, a probe or a size: what is said of it, and its edits.
+/// A seeded bug: its description and its edits.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Entry {
-    /// Which of them.
-    pub kind: Kind,
-    /// By which it is switched on, or counted.
+    /// The name that switches it on.
     pub name: String,
     /// The lines `field: value`.
     pub fields: BTreeMap<String, String>,
     /// What it is, as one line.
     pub story: String,
-    /// What is done to the sources; none of a probe that another one's edit counts.
+    /// Its changes to the sources.
     pub edits: Vec<Edit>,
 }
 
@@ -118,40 +100,24 @@ pub fn read_all(dir: &Path) -> Result<Vec<Entry>, String> {
     }
     for (source, name, edits) in more {
         let entry = entries.iter_mut().find(|entry| entry.name == name);
-        let entry =
-            entry.ok_or_else(|| format!("{EDITS}/{source}.edits: also {name}, which no file tells of"))?;
+        let entry = entry
+            .ok_or_else(|| format!("{EDITS}/{source}.edits: also {name}, but no file declares that bug"))?;
         entry.edits.extend(edits);
     }
     check(&entries)?;
     Ok(entries)
 }
 
-/// Every name is there once; a bug can be switched on and off wherever it is put in; a probe only looks, and is
-/// counted somewhere.
+/// Names are unique, and every bug has a description and a switch in each edit.
 fn check(entries: &[Entry]) -> Result<(), String> {
-    for entry in entries {
-        let Entry { kind, name, story, edits, .. } = entry;
+    for Entry { name, story, edits, .. } in entries {
         if entries.iter().filter(|other| other.name == *name).count() > 1 {
-            return Err(format!("{kind:?} {name} is there twice"));
+            return Err(format!("bug {name} is declared twice"));
         }
         if story.is_empty() {
-            return Err(format!("{kind:?} {name}: nothing says what it is"));
+            return Err(format!("bug {name}: no description"));
         }
-        match kind {
-            Kind::Bug => check_bug(name, edits)?,
-            Kind::Probe => check_probe(entries, name, edits)?,
-            Kind::Size if edits.is_empty() => return Err(format!("size {name}: no edit")),
-            Kind::Size => {}
-        }
-    }
-    let lines = entries.iter().flat_map(|entry| &entry.edits).flat_map(|edit| &edit.lines);
-    for line in lines {
-        let Line::Comes(text) = line else { continue };
-        let Some((_, call)) = text.split_once("probes::reached(\"") else { continue };
-        let name = call.split('"').next().expect("a split has a first part");
-        if !entries.iter().any(|entry| entry.kind == Kind::Probe && entry.name == name) {
-            return Err(format!("no probe says what this counts: {text:?}"));
-        }
+        check_bug(name, edits)?;
     }
     Ok(())
 }
@@ -159,23 +125,10 @@ fn check(entries: &[Entry]) -> Result<(), String> {
 fn check_bug(name: &str, edits: &[Edit]) -> Result<(), String> {
     let switch = format!("seeded::is_on(\"{name}\")");
     match edits.iter().find(|edit| !edit.brings(&switch)) {
-        Some(edit) => Err(format!("{}: bug {name}: no {switch}: it would always be there", edit.written_at)),
+        Some(edit) => {
+            Err(format!("{}: bug {name}: no {switch}: the edit would always be active", edit.written_at))
+        }
         None if edits.is_empty() => Err(format!("bug {name}: no edit")),
-        None => Ok(()),
-    }
-}
-
-fn check_probe(entries: &[Entry], name: &str, edits: &[Edit]) -> Result<(), String> {
-    let call = format!("reached(\"{name}\")");
-    if !entries.iter().flat_map(|entry| &entry.edits).any(|edit| edit.brings(&call)) {
-        return Err(format!("probe {name}: no edit calls {call}"));
-    }
-    let takes_away = |edit: &&Edit| edit.lines.iter().any(|line| matches!(line, Line::Goes(_)));
-    match edits.iter().find(takes_away) {
-        Some(edit) => Err(format!(
-            "{}: probe {name}: a probe only looks, but an edit takes lines away",
-            edit.written_at
-        )),
         None => Ok(()),
     }
 }
@@ -221,17 +174,23 @@ mod tests {
     }
 
     #[test]
-    fn a_probe_only_looks_and_is_counted() {
+    fn a_bug_has_a_unique_name_and_a_description() {
         for (text, problem) in [
-            ("probe a\n@@\n+reached(\"a\");\n", "nothing says"),
-            ("probe a\nMeans.\n@@\n+reached(\"b\");\n", "no edit calls"),
-            ("probe a\nMeans.\n@@\n-x\n+reached(\"a\");\n", "only looks"),
             (
-                "probe a\nMeans.\n@@\n x\n+probes::reached(\"a\");\n+probes::reached(\"b\");\n",
-                "no probe says",
+                "bug a
+@@
++x
+",
+                "no description",
             ),
-            ("probe a\nMeans.\n@@\n x\n+reached(\"a\");\nprobe a\nMeans.\n", "twice"),
-            ("size a\nMeans.\n", "no edit"),
+            (
+                "bug a
+One.
+bug a
+Two.
+",
+                "twice",
+            ),
         ] {
             let found = checked(text).unwrap_err();
             assert!(found.contains(problem), "{found}");

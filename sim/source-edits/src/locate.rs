@@ -9,11 +9,8 @@ use std::ops::Range;
 /// It is not there exactly once: names the edit, the file, and the lines where it is or might have been.
 pub(super) fn locate(name: &str, edit: &Edit, quoted: &[&str], text: &[&str]) -> Result<usize, String> {
     let Edit { file, written_at, function, .. } = edit;
-    let failed = |what: String| {
-        Err(format!(
-            "{written_at}: {name}: {what}\nThe source has moved on: look at it, and write the edit anew"
-        ))
-    };
+    let failed =
+        |what: String| Err(format!("{written_at}: {name}: {what}\nThe source has changed: update the edit"));
     let (starts, place): (Vec<usize>, String) = match function {
         None => ((0..text.len()).collect(), file.clone()),
         Some(function) => {
@@ -56,7 +53,7 @@ pub(super) fn locate(name: &str, edit: &Edit, quoted: &[&str], text: &[&str]) ->
         starts.iter().copied().max_by_key(|line| (likeness(text[*line], missing), std::cmp::Reverse(*line)));
     let Some(nearest) = nearest else { return failed(format!("{place} is empty")) };
     failed(format!(
-        "{missing:?} is not in {place}, or not among the lines quoted with it; most like it is line {}:\n{:?}",
+        "{missing:?} is not in {place}, or not among the lines quoted with it; the most similar is line {}:\n{:?}",
         nearest + 1,
         text[nearest].trim()
     ))
@@ -121,7 +118,7 @@ mod tests {
             (
                 None,
                 &["go();"][..],
-                &["edits/f.rs.edits:7: bug x: \"go();\" is in f.rs 2 times: lines 3, 8", "anew"][..],
+                &["edits/f.rs.edits:7: bug x: \"go();\" is in f.rs 2 times: lines 3, 8", "update the edit"][..],
             ),
             (
                 None,

@@ -1,12 +1,12 @@
 //! The text of a file of edits.
 
-use super::{EDITS, Edit, Entry, Kind, Line};
+use super::{EDITS, Edit, Entry, Line};
 use std::collections::BTreeMap;
 
 /// What a file of edits consists of.
 #[derive(Debug)]
 pub(super) enum Part {
-    /// All that is said of a bug, a probe or a size, and its edits of this file.
+    /// A bug and its edits of this file.
     Entry(Entry),
     /// More edits of what another file tells of.
     Also {
@@ -33,7 +33,7 @@ pub(super) fn parse(source: &str, text: &str) -> Result<Vec<Part>, String> {
         match parts.last_mut() {
             Some(part) => take(part, source, line, &written_at).map_err(failed)?,
             None if line.trim().is_empty() => {}
-            None => return Err(failed(format!("{line:?} comes before any bug, probe or size"))),
+            None => return Err(failed(format!("{line:?} comes before any bug"))),
         }
     }
     Ok(parts)
@@ -47,14 +47,16 @@ fn begin(line: &str) -> Option<Part> {
         return None;
     }
     let name = name.to_owned();
-    let kind = match word {
-        "bug" => Kind::Bug,
-        "probe" => Kind::Probe,
-        "size" => Kind::Size,
-        "also" => return Some(Part::Also { name, edits: Vec::new() }),
-        _ => return None,
-    };
-    Some(Part::Entry(Entry { kind, name, fields: BTreeMap::new(), story: String::new(), edits: Vec::new() }))
+    match word {
+        "bug" => Some(Part::Entry(Entry {
+            name,
+            fields: BTreeMap::new(),
+            story: String::new(),
+            edits: Vec::new(),
+        })),
+        "also" => Some(Part::Also { name, edits: Vec::new() }),
+        _ => None,
+    }
 }
 
 fn take(part: &mut Part, source: &str, line: &str, written_at: &str) -> Result<(), String> {
@@ -113,14 +115,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_file_has_bugs_probes_and_sizes_with_their_edits() {
+    fn a_file_has_bugs_with_their_edits() {
         let text = "bug x\norigin: etcd #1\nbudget: 5\n\nA story\nof two lines: yes.\n\n@@ fn f\n one\n-two\n\n@@\n\
-                    +three\n\nprobe y\nMeans y.\n@@\n x\n\nalso z\n@@\n-two\n";
+                    +three\n\nbug y\nMeans y.\n@@\n x\n\nalso z\n@@\n-two\n";
         let parts = parse("a/b.rs", text).unwrap();
-        let [Part::Entry(bug), Part::Entry(probe), Part::Also { name, edits }] = &parts[..] else {
+        let [Part::Entry(bug), Part::Entry(second), Part::Also { name, edits }] = &parts[..] else {
             panic!("{parts:?}");
         };
-        assert_eq!((bug.kind, bug.name.as_str(), bug.fields["origin"].as_str()), (Kind::Bug, "x", "etcd #1"));
+        assert_eq!((bug.name.as_str(), bug.fields["origin"].as_str()), ("x", "etcd #1"));
         assert_eq!(bug.story, "A story of two lines: yes.");
         assert_eq!((bug.edits[0].file.as_str(), bug.edits[0].function.as_deref()), ("a/b.rs", Some("f")));
         assert_eq!(bug.edits[0].lines[1], Line::Goes("two".to_owned()));
@@ -128,7 +130,7 @@ mod tests {
             (bug.edits[1].function.as_deref(), bug.edits[1].lines[0].clone()),
             (None, Line::Comes("three".to_owned()))
         );
-        assert_eq!((probe.kind, probe.story.as_str()), (Kind::Probe, "Means y."));
+        assert_eq!(second.story, "Means y.");
         assert_eq!((name.as_str(), edits[0].written_at.as_str()), ("z", "edits/a/b.rs.edits:21"));
     }
 

@@ -1,11 +1,11 @@
 //! Reports a failure: prints it, keeps its case as a file, shrinks it, writes its timeline.
 
-use detcd_sim::case::{Case, save_new};
-use detcd_sim::corpus;
-use detcd_sim::runner::{Broken, Failure, run_case};
-use detcd_sim::shrink::{Size, shrink};
-use detcd_sim::timeline::{Heading, page};
-use detcd_sim::trace::{Event, Trace};
+use crate::case::{Case, save_new};
+use crate::corpus;
+use crate::runner::{Broken, Failure, run_case};
+use crate::shrink::{Size, shrink};
+use crate::timeline::{Heading, page};
+use crate::trace::{Event, Trace};
 use std::fmt::Write;
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -127,9 +127,7 @@ pub(super) fn replay(path: &Path) -> String {
 
 /// The directory for files that do not belong to the sources: beside the build.
 fn scratch() -> PathBuf {
-    let built = std::env::current_exe().ok();
-    let target = built.as_deref().and_then(Path::parent).and_then(Path::parent).map(Path::to_owned);
-    target.unwrap_or_else(std::env::temp_dir).join("simulation")
+    super::target_directory().join("simulation")
 }
 
 /// Of the sources, where git knows it.

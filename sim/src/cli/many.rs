@@ -2,9 +2,9 @@
 
 use super::failure::{self, Shrinks, Source};
 use super::progress::{Progress, Sum};
-use detcd_sim::run::Report;
-use detcd_sim::runner::{Broken, Failure, run_case, run_twice};
-use detcd_sim::trace::Trace;
+use crate::run::Report;
+use crate::runner::{Broken, Failure, run_case, run_twice};
+use crate::trace::Trace;
 use std::collections::BTreeMap;
 use std::fmt::Write;
 use std::sync::Mutex;

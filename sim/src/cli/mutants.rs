@@ -1,19 +1,15 @@
-//! Hunts seeded bugs, and checks that those that were found still are. One bug a thread.
+//! The `mutants` and `bugs` commands. Each thread searches for one bug at a time.
 
-use detcd_engine::seeded::{BUGS, Bug};
-use detcd_sim::bugs;
-use detcd_sim::case::Case;
-use detcd_sim::hunt::record::{self, Hunts};
-use detcd_sim::hunt::{self, Hunt};
-use detcd_sim::runner::{Broken, run_case};
-use detcd_sim::shrink::shrink;
-use detcd_sim::trace::Trace;
-use std::path::Path;
+use crate::bugs::{self, Bug};
+use crate::case::Case;
+use crate::hunt::record::{self, FoundBy, Hunts};
+use crate::hunt::{self, Hunt};
+use crate::runner::{Broken, run_case};
+use crate::shrink::shrink;
+use crate::trace::Trace;
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
-/// Hunts begin here, far from the seeds of tests.
-const FIRST: u64 = 1_000_000;
 /// A directed plan is made small within so many runs.
 const SHRINK_RUNS: u64 = 120;
 const TABLE_IN: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/simulation.md");
@@ -36,14 +32,17 @@ pub(super) fn hunt(asked: &Mutants) -> Result<(), String> {
     let hunts = Mutex::new(Hunts::load()?);
     println!("{}", hunt::HEAD);
     let missed = each(&all, asked.jobs, |bug| {
-        let hunt = hunt::hunt(bug, FIRST, u64::from(bug.budget).min(asked.seeds_max));
+        let hunt = hunt::hunt(bug, hunt::FIRST_SEED, u64::from(bug.budget).min(asked.seeds_max));
         println!("{}", hunt::row(&hunt));
         if asked.writes {
             keep(&hunt, &hunts)?;
         }
         match hunt.found {
             Some(_) => Ok(()),
-            None => Err(format!("{}: not found in {} seeds", bug.name, hunt.seeds)),
+            None => Err(format!(
+                "{0}: not found in {1} seeds\nrepeat: cargo run --release -p detcd-sim -- mutants {0}",
+                bug.name, hunt.seeds
+            )),
         }
     });
     if asked.writes {
@@ -82,32 +81,30 @@ fn directed(bug: &Bug, case: &Case, broken: &Broken) -> Result<Case, String> {
     Ok(Case { story: format!("{} {}", bug.origin, bug.story), broke: Some(name), ..small })
 }
 
-/// Checks that the bugs that were found still are.
+/// Checks that every bug is found, with the help of the cache.
 pub(super) fn check(names: &[String], jobs: usize) -> Result<(), String> {
-    let all = chosen(names)?;
-    let (kept, gaps): (Vec<&Bug>, Vec<&Bug>) =
-        all.iter().partition(|bug| Path::exists(&record::plan_path(bug)));
-    for gap in gaps {
-        println!("{}: never found: the simulator has a gap there", gap.name);
-    }
-    let count = kept.len();
-    let hunts = Hunts::load()?;
-    joined(each(&kept, jobs, |bug| {
-        record::check(bug)?;
-        let seed = record::seed_that_finds(bug, &hunts)?;
-        if seed != hunts.of(bug).map(|found| found.seed) {
-            let seed = seed.expect("one is kept");
-            println!("{}: found by seed {seed} now; `mutants {} --write` keeps that", bug.name, bug.name);
-        }
+    let (all, hunts) = (chosen(names)?, Hunts::load()?);
+    let misses = AtomicUsize::new(0);
+    joined(each(&all, jobs, |bug| {
+        let how = match record::find(bug, &hunts)? {
+            FoundBy::SavedCase => return Ok(()),
+            FoundBy::Variant(seed) => format!("its saved case with --seed {seed}"),
+            FoundBy::RandomSeed(seed) => format!("random seed {seed}"),
+        };
+        misses.fetch_add(1, Ordering::Relaxed);
+        println!("{}: found by {how}", bug.name);
         Ok(())
     }))?;
-    println!("{count} of {} seeded bugs are found by their directed plans and seeds", all.len());
+    let (count, misses) = (all.len(), misses.into_inner());
+    println!(
+        "{count} of {count} seeded bugs found; {misses} needed a search (`mutants BUG --write` refreshes the cache)"
+    );
     Ok(())
 }
 
 fn chosen(names: &[String]) -> Result<Vec<&'static Bug>, String> {
     if names.is_empty() {
-        return Ok(BUGS.iter().collect());
+        return Ok(bugs::all()?.iter().collect());
     }
     names.iter().map(|name| bugs::named(name)).collect()
 }

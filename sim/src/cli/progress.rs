@@ -1,7 +1,7 @@
 //! Progress of many runs: a bar on a terminal, elsewhere a line now and then.
 
-use detcd_engine::probes::PROBES;
-use detcd_sim::run::Report;
+use crate::probes::PROBES;
+use crate::run::Report;
 use std::collections::BTreeMap;
 use std::io::{IsTerminal, Write};
 use std::time::{Duration, Instant};
@@ -61,7 +61,7 @@ impl Sum {
 
     /// Those that were not, by name.
     pub(super) fn never_reached(&self) -> Vec<&'static str> {
-        PROBES.iter().map(|(name, _)| *name).filter(|name| !self.reached.contains_key(name)).collect()
+        PROBES.iter().copied().filter(|name| !self.reached.contains_key(name)).collect()
     }
 
     /// What was done.

@@ -1,10 +1,10 @@
 //! How much time one core simulates: three members without faults, about ten operations a second, every
 //! checker on.
 
-use detcd_sim::case::Case;
-use detcd_sim::runner::run_case;
-use detcd_sim::served::{Served, Tier};
-use detcd_sim::trace::Trace;
+use crate::case::Case;
+use crate::runner::run_case;
+use crate::served::{Served, Tier};
+use crate::trace::Trace;
 use std::time::Instant;
 
 /// So long a run, so many times: the fastest counts, as what disturbs a machine only ever makes it slower.

@@ -62,7 +62,7 @@ impl Planted {
     fn of(cluster: &InitialCluster, index: u64, term: u64) -> (Planted, u128) {
         let voters = cluster.members.keys().copied().collect();
         let meta = SnapshotMeta { index, term, voters, learners: Vec::new() };
-        let state = State::first(cluster).said_to_stand_at(index, term);
+        let state = State::first(cluster).forged_at(index, term);
         let hash = state.hash();
         let mut writer = Writer::new(meta.clone(), state.view());
         let pieces: Vec<Vec<u8>> = std::iter::from_fn(|| writer.next_piece()).collect();

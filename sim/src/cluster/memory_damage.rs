@@ -7,7 +7,7 @@
 use super::Cluster;
 use crate::check::Promise;
 use crate::clock::simulated_now;
-use detcd_engine::memory;
+use detcd_engine::simulation::memory;
 use madsim::time::sleep;
 use std::time::Duration;
 

@@ -3,7 +3,7 @@
 
 use super::Cluster;
 use crate::clock::simulated_now;
-use detcd_engine::release::Release;
+use detcd_engine::release::{Release, simulated};
 use detcd_engine::request::{DowngradeRequest, Request, RequestError};
 use madsim::time::{sleep, timeout};
 use std::time::Duration;
@@ -30,7 +30,7 @@ impl Cluster {
         }
         self.releases_are(Releases::GoForward);
         for place in 0..self.size() {
-            self.run_release(place, Release::LATER).await;
+            self.run_release(place, simulated::NEXT).await;
         }
         if goes_back {
             self.go_back().await;

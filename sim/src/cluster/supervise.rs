@@ -3,7 +3,7 @@
 
 use super::Cluster;
 use super::replace::Replacement;
-use detcd_engine::memory;
+use detcd_engine::simulation::memory;
 use madsim::runtime::Handle;
 use madsim::time::sleep;
 use server_sim::disk::data_dir::DataDirError;

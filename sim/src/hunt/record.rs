@@ -1,16 +1,9 @@
-//! The kept results of hunts: for each bug the seed that found it, and a small case that finds it at once.
-//!
-//! `corpus/bugs/BUG.json` is the directed plan, a case like any other. `corpus/bugs/hunts.json` holds the seeds, and is
-//! what the table in docs/simulation.md is written from. Both are written by `detcd-sim mutants --write` and by nothing
-//! else. A seed means another run as soon as one draw is added anywhere, or one call of the disk: then the bug is hunted
-//! from there on, and is found or not by what the simulator can do, not by what was written down. A directed plan
-//! outlives that.
+//! The cache of earlier searches: for each bug, a shrunk case (`corpus/bugs/BUG.json`) and the seed that found it
+//! (`corpus/bugs/hunts.json`). `detcd-sim mutants --write` writes both. A stale entry costs time but fails nothing.
 
-use super::{Hunt, hunt};
+use super::{FIRST_SEED, Hunt, hunt, search_variants};
+use crate::bugs::{self, Bug};
 use crate::case::Case;
-use crate::runner::run_case;
-use crate::trace::Trace;
-use detcd_engine::seeded::{BUGS, Bug};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -95,19 +88,22 @@ impl Hunts {
         self.0.get(bug.name)
     }
 
-    /// All bugs as a table.
+    /// All bugs as a Markdown table.
     pub fn table(&self) -> String {
-        let rows = BUGS.iter().map(|bug| {
-            let Bug { name, origin, budget, .. } = bug;
-            match self.of(bug) {
-                Some(Found { seeds, simulated_secs, broke, .. }) => {
-                    format!("| {name} | {origin} | {seeds} of {budget} | {simulated_secs} | {broke} |\n")
-                }
-                None => format!("| {name} | {origin} | not found yet | | |\n"),
-            }
+        let rows = bugs::all().unwrap_or_default().iter().map(|bug| {
+            let caught_by =
+                self.of(bug).map_or("", |found| found.broke.split(':').next().unwrap_or_default());
+            format!(
+                "| `{}` | {} | {caught_by} |
+",
+                bug.name, bug.origin
+            )
         });
-        let head = "| Bug | Origin | Seeds, of its budget | Simulated s | Promise that it broke |\n| --- | --- | --- | --- | --- |\n";
-        head.to_owned() + &rows.collect::<String>()
+        "| Bug | Origin | Usually caught by |
+| --- | --- | --- |
+"
+        .to_owned()
+            + &rows.collect::<String>()
     }
 }
 
@@ -117,52 +113,68 @@ impl Hunts {
 /// The marks are not there.
 pub fn with_table(text: &str, table: &str) -> Result<String, String> {
     let (begin, end) = MARKS;
-    let lacks = || format!("the lines {begin:?} and {end:?} are to be there, in this order");
+    let lacks = || format!("expected the lines {begin:?} and {end:?}, in this order");
     let (before, rest) = text.split_once(begin).ok_or_else(lacks)?;
     let (_, after) = rest.split_once(end).ok_or_else(lacks)?;
     Ok(format!("{before}{begin}\n{table}{end}{after}"))
 }
 
-/// Whether a bug is still found by its directed plan, which passes without the bug and breaks with it what the bug says.
-///
-/// # Errors
-/// What is not as it was, and what to do about it.
-pub fn check(bug: &'static Bug) -> Result<(), String> {
-    let name = bug.name;
-    let again = format!("hunt it again: cargo run --release -p detcd-sim -- mutants {name} --write");
-    let case = Case::load(&plan_path(bug)).map_err(|error| format!("{error}\n{again}"))?;
-    if case.bug.as_deref() != Some(name) {
-        return Err(format!("the directed plan of {name} switches {:?} on", case.bug));
-    }
-    if let Err(broken) = run_case(&Case { bug: None, ..case.clone() }, &Trace::default()) {
-        return Err(format!(
-            "without a bug the directed plan of {name} breaks a promise too:\n{}",
-            broken.text
-        ));
-    }
-    match run_case(&case, &Trace::default()) {
-        Ok(_) => Err(format!("the directed plan of {name} does not find it any more; {again}")),
-        Err(broken) if broken.name() != bug.breaks => {
-            let (found, breaks) = (broken.name(), bug.breaks);
-            Err(format!(
-                "the directed plan of {name} breaks {found}, not {breaks} as its file says: write that there, or {again}"
-            ))
-        }
-        Err(_) => Ok(()),
-    }
+/// What found a bug.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum FoundBy {
+    SavedCase,
+    /// The saved case with this seed.
+    Variant(u64),
+    RandomSeed(u64),
 }
 
-/// The seed that finds a bug: the kept one, or the first after it that does, within the bug's budget. `None` where no
-/// seed is kept, as for a bug that only its directed plan finds.
+/// Searches for a bug, cheapest first: its saved case, that case's variants, then random seeds within its budget.
+pub(crate) fn find(bug: &'static Bug, hunts: &Hunts) -> Result<FoundBy, String> {
+    let path = plan_path(bug);
+    if path.exists() {
+        let case = Case { bug: Some(bug.name.to_owned()), ..Case::load(&path)? };
+        let found = search_variants(&case).map_err(|error| {
+            let replay = format!("cargo run --release -p detcd-sim -- replay {} --seed SEED", path.display());
+            format!(
+                "{}: {error}
+replay, with the seed above: {replay}",
+                bug.name
+            )
+        });
+        match found? {
+            Some(seed) if seed == case.swarm.seed.0 => return Ok(FoundBy::SavedCase),
+            Some(seed) => return Ok(FoundBy::Variant(seed)),
+            None => {}
+        }
+    }
+    search_seeds(bug, hunts.of(bug).map_or(FIRST_SEED, |found| found.seed)).map(FoundBy::RandomSeed)
+}
+
+fn search_seeds(bug: &'static Bug, first: u64) -> Result<u64, String> {
+    let Bug { name, budget, .. } = bug;
+    let found = hunt(bug, first, u64::from(*budget)).found.map(|(case, _)| case.swarm.seed.0);
+    found.ok_or_else(|| {
+        format!(
+            "{name}: not found in {budget} seeds from {first}
+repeat: cargo run --release -p detcd-sim -- bugs {name}"
+        )
+    })
+}
+
+/// Checks that the simulator finds a bug. Needs the build with seeded bugs (`bugs::ARE_BUILT`).
 ///
 /// # Errors
-/// None does: the simulator has become weaker.
+/// The bug is not found within its budget, or its saved case also fails without it.
+pub fn check(bug: &'static Bug) -> Result<(), String> {
+    find(bug, &Hunts::load()?).map(drop)
+}
+
+/// The first seed that finds a bug, from the cached one on and within the bug's budget. `None` if no seed is cached.
+///
+/// # Errors
+/// No seed finds it.
 pub fn seed_that_finds(bug: &'static Bug, hunts: &Hunts) -> Result<Option<u64>, String> {
-    let Some(Found { seed, .. }) = hunts.of(bug) else { return Ok(None) };
-    match hunt(bug, *seed, u64::from(bug.budget)).found {
-        Some((case, _)) => Ok(Some(case.swarm.seed.0)),
-        None => Err(format!("{}: not found in {} seeds from {seed} on", bug.name, bug.budget)),
-    }
+    hunts.of(bug).map(|found| search_seeds(bug, found.seed)).transpose()
 }
 
 #[cfg(test)]
@@ -181,8 +193,8 @@ mod tests {
     fn what_is_kept_speaks_of_bugs_that_there_are() {
         let hunts = Hunts::load().unwrap();
         for name in hunts.0.keys() {
-            crate::bugs::named(name).unwrap();
+            bugs::named(name).unwrap();
         }
-        assert_eq!(hunts.table().lines().count(), BUGS.len() + 2);
+        assert_eq!(hunts.table().lines().count(), bugs::all().unwrap().len() + 2);
     }
 }

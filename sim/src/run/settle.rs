@@ -7,7 +7,6 @@ use crate::check::{Promise, watches};
 use crate::clock::simulated_now;
 use crate::random::{LONGEST_DELAY, MEAN_DELAY};
 use detcd_engine::request::{Request, Response};
-use detcd_engine::seeded;
 use madsim::time::sleep;
 use std::time::Duration;
 
@@ -24,7 +23,7 @@ const LONE_ENTRY_BYTES: usize = 256;
 const LEASE_SLACK: Duration = Duration::from_secs(4);
 /// A watcher that is owed progress after more than this is not waited for.
 const PROGRESS_INTERVAL_MS_MAX: u64 = 1000;
-/// Of a snapshot that is sent (`snapshot_sections`, a size of the engine's copy).
+/// The smallest snapshot section of any run (`SizeGroup::Snapshots`).
 const PIECE_BYTES: u64 = 1024;
 /// How long a piece and its answer take on their way, in usual delays: some take far longer, and some are lost and sent again.
 const DELAYS_OF_A_PIECE: u64 = 10;
@@ -50,9 +49,7 @@ impl Run {
         let sync = Duration::from_micros(self.swarm.disk.sync_us * LONGEST_DELAY);
         let all_count = !self.swarm.plan.liveness.rest.is_empty();
         let is_deposed = all_count && all().any(|knobs| knobs.election_timeout() <= sync);
-        // What a seeded bug has broken stays so, however long it is waited for.
-        let is_worth_it = seeded::on().is_none() && (is_lone || is_deposed);
-        if is_worth_it { SLOW_SERVICE } else { Duration::ZERO }
+        if is_lone || is_deposed { SLOW_SERVICE } else { Duration::ZERO }
     }
 
     /// How long two snapshots of the state take to a member with the slowest disk, one after the other: the first may be

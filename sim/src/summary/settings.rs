@@ -57,6 +57,10 @@ pub(super) fn text(case: &Case) -> String {
             share(load.lost_answers_per_million),
         ),
     );
+    if !swarm.small_sizes.is_empty() {
+        let groups: Vec<String> = swarm.small_sizes.iter().map(|group| format!("{group:?}")).collect();
+        row("small", groups.join(", "));
+    }
     if let Some(calls) = calls_max {
         row(
             "",

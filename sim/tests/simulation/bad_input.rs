@@ -61,6 +61,12 @@ fn a_bad_file_is_named_with_its_field() {
             case_with(faults, planned(json!({ "kill": { "member": 0 } }))),
             &["field swarm.plan.faults[0].fault", "missing field `down_ms`"],
         ),
+        ("an unknown probe", case_with("/reaches", json!("nowhere")), &["field reaches", "nowhere"]),
+        (
+            "an unknown size",
+            case_with("/swarm/small_sizes", json!(["moons"])),
+            &["field swarm.small_sizes", "moons"],
+        ),
         ("an unknown bug", case_with("/bug", json!("gremlin")), &["field bug", "gremlin"]),
     ] {
         let directory = tempfile::tempdir().unwrap();
@@ -89,6 +95,7 @@ fn what_cannot_be_done_is_reported_with_exit_code_1() {
         (&["replay", "no/such/file.json"][..], "no/such/file.json"),
         (&["run", "twelve"], "invalid value 'twelve'"),
         (&["many", "5", "--first", "x"], "invalid value 'x'"),
+        (&["bugs", "gremlin"], "unknown seeded bug \"gremlin\""),
         (&["dance"], "unrecognized subcommand 'dance'"),
         (&[], "Usage"),
     ] {

@@ -3,8 +3,6 @@
 #[cfg(madsim)]
 mod bad_input;
 #[cfg(madsim)]
-mod bugs;
-#[cfg(madsim)]
 mod faults;
 mod guard;
 #[cfg(madsim)]

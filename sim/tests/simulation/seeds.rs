@@ -41,11 +41,15 @@ fn a_cluster_keeps_its_promises() {
 }
 
 #[test]
-fn what_was_mended_stays_mended() {
+fn regression_cases_reach_their_probes_and_pass() {
     let files = corpus::files().unwrap();
+    assert!(!files.is_empty(), "no regression cases");
     each(&files, |path| {
         let case = Case::load(path).unwrap_or_else(|error| panic!("{error}"));
-        corpus::check(&case).unwrap_or_else(|error| panic!("{}: {error}", path.display()));
+        let replay = format!("cargo run --release -p detcd-sim -- replay {}", path.display());
+        corpus::check(&case).unwrap_or_else(|error| {
+            panic!("{error}\nreplay, with the seed above if any: {replay} [--seed SEED]")
+        });
     });
 }
 

@@ -82,6 +82,7 @@ impl Driver {
             self.raw.on_persist_ready(last_ready);
         }
         self.check_committed(&output);
+        probe!("persists_overlapped", self.in_flight.len() >= 3);
         output
     }
 
@@ -114,6 +115,7 @@ impl Driver {
         };
         for message in &messages {
             let message = message_from_raft(message);
+            probe!("leader_waited_for_its_term", must_wait && self.is_leader());
             if message.1.kind == RaftMessageKind::Snapshot {
                 if let (to, RaftMessage { snapshot: Some(meta), .. }) = &message {
                     self.pinned.pin_after(meta.index, *to);

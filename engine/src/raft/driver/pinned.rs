@@ -45,6 +45,7 @@ impl Driver {
             log.truncate(self.log_bytes_max, index_max);
             match needed {
                 Some((_, farthest)) if log.bytes() > self.log_bytes_max.saturating_mul(CATCH_UP_FACTOR) => {
+                    probe!("follower_given_up");
                     self.pinned.give_up(farthest);
                 }
                 _ => break,
@@ -69,6 +70,7 @@ impl Driver {
     /// Those that append again, once the log is within its bound.
     fn drop_who_is_back(&mut self) {
         if self.raw.store().bytes() > self.log_bytes_max {
+            probe!("log_kept_for_snapshot", !self.pinned.0.is_empty());
             return;
         }
         let progress = self.raw.raft.prs();

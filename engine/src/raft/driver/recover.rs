@@ -31,6 +31,8 @@ impl Driver {
         let changes = entries.iter().filter(|entry| entry.kind == EntryKind::Membership);
         let last_change = changes.map(|entry| entry.index).max().unwrap_or(0);
         let entries: Vec<Entry> = entries.into_iter().map(entry_into_raft).collect();
+        probe!("recovered_with_uncommitted_entries", found.commit < last_index);
+        probe!("recovered_twenty_entries", entries.len() >= 20);
         let store = LogStore::new(hard_state, meta.clone(), entries);
         let logger = slog::Logger::root(slog::Discard, slog::o!());
         let raw = RawNode::new(&raft_config(config), store, &logger)

@@ -16,6 +16,7 @@
 use super::{Context, DirLock, Disk, DiskError, NEXT_STEP_OF_A_LOSS, read_all, replace};
 use crate::clock::BoxFuture;
 use detcd_engine::ids::{ClusterId, Incarnation, MemberId};
+use detcd_engine::probe;
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -222,7 +223,9 @@ impl DataDir {
         replace(&*self.disk, &tmp, "meta", format(meta)).await?;
         let member = self.dir.join("member");
         self.disk.rename(&tmp, &member).await.context("rename into place", &member)?;
-        self.sync_name().await
+        let synced = self.sync_name().await;
+        probe!("first_start_sync_failed_after_rename", synced.is_err());
+        synced
     }
 
     /// Makes the name of the member's directory durable. Every start does: the name may come from a rename whose sync
@@ -302,7 +305,9 @@ fn parse(bytes: &[u8]) -> Result<Result<Meta, u32>, String> {
         let found = lines.next().and_then(|line| line.strip_prefix(name)?.strip_prefix(' '));
         found.map(str::to_owned).ok_or_else(|| format!("no {name}"))
     };
-    let format = value("format")?.parse().map_err(|_| "its format is not a number".to_owned())?;
+    let format = value("format")?.parse();
+    probe!("data_dir_format_not_a_number", format.is_err());
+    let format = format.map_err(|_| "its format is not a number".to_owned())?;
     if format != FORMAT {
         return Ok(Err(format));
     }

@@ -8,6 +8,7 @@
 //! sets the damaged one aside (`set_aside`).
 
 use super::{Context, Disk, DiskError, File, NEXT_STEP_OF_A_LOSS};
+use detcd_engine::probe;
 use detcd_engine::raft::SnapshotMeta;
 use detcd_engine::snapshot::{Reader, SnapshotError};
 use detcd_engine::state::State;
@@ -185,6 +186,7 @@ pub async fn list(disk: &dyn Disk, dir: &Path) -> Result<Vec<SnapshotName>, Disk
 pub async fn sync_names(disk: &dyn Disk, dir: &Path) -> Result<(), DiskError> {
     for name in disk.list(dir).await.context("list", dir)? {
         if name.ends_with(".tmp") {
+            probe!("unfinished_snapshot_removed");
             let path = dir.join(name);
             tracing::info!(file = %path.display(), "removing an unfinished snapshot");
             disk.remove(&path).await.context("remove", &path)?;
@@ -205,6 +207,7 @@ pub async fn remove_newer(disk: &dyn Disk, dir: &Path, than: SnapshotName) -> Re
         disk.remove(&path).await.context("remove", &path)?;
     }
     if !newer.is_empty() {
+        probe!("recovered_beside_unrecorded_snapshot");
         disk.sync_dir(dir).await.context("sync", dir)?;
     }
     Ok(())

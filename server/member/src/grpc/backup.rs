@@ -9,13 +9,19 @@ use crate::pb;
 use bytes::{Bytes, BytesMut};
 use detcd_engine::etcd_file::Export;
 use detcd_engine::request::RequestError;
+use detcd_engine::tunable;
 use sha2::{Digest, Sha256};
 use std::vec::IntoIter;
 
 /// Bytes of the file in a message, as etcd sends them.
-const BLOB_BYTES: usize = 32 * 1024;
+fn blob_bytes() -> usize {
+    tunable!(BackupMessageBytes, 32 * 1024)
+}
+
 /// What is made at once: some messages.
-const PIECE_BYTES: usize = 8 * BLOB_BYTES;
+fn piece_bytes() -> usize {
+    8 * blob_bytes()
+}
 
 /// A file on its way to a client.
 #[derive(Debug)]
@@ -93,14 +99,14 @@ impl Rest {
     /// Some messages; the checksum of all is the blob of the last one.
     fn messages(&mut self) -> Vec<pb::SnapshotResponse> {
         let mut messages = Vec::new();
-        while self.waiting.len() < PIECE_BYTES
-            && let Some(piece) = self.export.next_piece(PIECE_BYTES)
+        while self.waiting.len() < piece_bytes()
+            && let Some(piece) = self.export.next_piece(piece_bytes())
         {
             self.waiting.extend_from_slice(&piece);
         }
         let is_end = self.waiting.len() as u64 == self.left_bytes;
-        while self.waiting.len() >= BLOB_BYTES || (is_end && !self.waiting.is_empty()) {
-            let blob = self.waiting.split_to(BLOB_BYTES.min(self.waiting.len())).freeze();
+        while self.waiting.len() >= blob_bytes() || (is_end && !self.waiting.is_empty()) {
+            let blob = self.waiting.split_to(blob_bytes().min(self.waiting.len())).freeze();
             self.sha256.update(&blob);
             self.left_bytes -= blob.len() as u64;
             messages.push(self.message(blob, self.left_bytes));

@@ -16,6 +16,7 @@ use detcd_engine::config::Config;
 use detcd_engine::engine::Recovered;
 use detcd_engine::ids::{Incarnation, MemberId};
 use detcd_engine::legacy;
+use detcd_engine::probe;
 use detcd_engine::raft::{HardState, LogRecord, SnapshotMeta};
 use detcd_engine::release::TooNew;
 use detcd_engine::snapshot::{Checkpoint, meta_of};
@@ -153,9 +154,12 @@ pub(super) async fn open(
         };
     let Opened { mut wal, replay } = opened;
     let does_not_fit = |cause| StartError::Replay { log: data_dir.wal(), snapshot: name.path(&snap), cause };
-    let log = replay.finish(&snapshot).map_err(does_not_fit)?;
+    let log = replay.finish(&snapshot);
+    probe!("log_does_not_match_snapshot", log.is_err());
+    let log = log.map_err(does_not_fit)?;
     for damaged in damaged {
         let file = damaged.path(&snap);
+        probe!("damaged_snapshot_set_aside");
         tracing::warn!(file = %file.display(), snapshot = snapshot.index, "set aside a damaged snapshot as .damaged");
         snapshot_file::set_aside(&**disk, &snap, damaged).await?;
     }

@@ -11,6 +11,7 @@ use crate::clock::Clock;
 use crate::metrics::PeerMetrics;
 use detcd_engine::frame;
 use detcd_engine::ids::{ClusterId, MemberId};
+use detcd_engine::probe;
 use detcd_engine::snapshot::{OutgoingSnapshot, Writer};
 use detcd_engine::state::MemoryDamage;
 use std::sync::Arc;
@@ -42,6 +43,7 @@ pub(crate) async fn send(
             return Ok(true);
         };
         if last {
+            probe!("memory_corruption_found_sending_snapshot", pieces.writer.damage().is_some());
             pieces.writer.damage().map_or(Ok(()), Err)?;
         }
         let chunk = SnapshotChunk {
@@ -60,6 +62,7 @@ pub(crate) async fn send(
                 pieces.advance();
             }
             Some(SnapshotAck { offset, .. }) => {
+                probe!("snapshot_resumed");
                 attempts += 1;
                 if !pieces.seek(&outgoing, offset) {
                     return Ok(false);

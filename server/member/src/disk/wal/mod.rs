@@ -14,6 +14,7 @@ pub use recover::{OpenError, Opened, open};
 
 use super::{Context, Disk, DiskError, File};
 use detcd_engine::ids::{ClusterId, Incarnation, MemberId};
+use detcd_engine::probe;
 use detcd_engine::raft::LogRecord;
 use detcd_engine::wal::{self, CLOSING_BYTES, Chain, HEADER_BYTES, LogTail, SegmentHeader};
 use std::collections::VecDeque;
@@ -104,6 +105,7 @@ impl Wal {
             if self.chain.end_offset() + CLOSING_BYTES > self.length {
                 let batch_bytes = (bytes.len() - length_before) as u64;
                 bytes.truncate(length_before);
+                probe!("segment_begun_within_a_sync", length_before > 0);
                 self.chain = chain_before;
                 self.write(start, std::mem::take(&mut bytes)).await?;
                 if !self.rotate(HEADER_BYTES as u64 + batch_bytes + CLOSING_BYTES).await? {
@@ -190,6 +192,7 @@ impl Wal {
     pub async fn remove_up_to(&mut self, index: u64) -> Result<(), DiskError> {
         while self.segments.len() > 1 && self.segments[0].highest_index <= index {
             let path = segment_path(&self.config.dir, self.segments[0].number);
+            probe!("segment_removed");
             self.disk.remove(&path).await.context("remove", &path)?;
             // One at a time: of several removals a crash could keep the later ones alone, which looks like a loss.
             self.disk.sync_dir(&self.config.dir).await.context("sync", &self.config.dir)?;
@@ -239,6 +242,7 @@ impl Wal {
             self.file.sync_data().await.context("sync", &self.path)?;
         }
         let before = *self.segments.back().expect("a log has a segment");
+        probe!("segment_begun");
         let number = before.number + 1;
         let header = header(&self.config, number, self.chain.checksum(), self.tail, length);
         (self.path, self.chain) = begin_segment(&*self.disk, &self.config, &*file, &header).await?;

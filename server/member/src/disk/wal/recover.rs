@@ -2,6 +2,7 @@
 
 use super::super::{Context, Disk, DiskError, File, NEXT_STEP_OF_A_LOSS};
 use super::{Segment, Wal, WalConfig, segment_numbers, segment_path};
+use detcd_engine::probe;
 use detcd_engine::raft::LogRecord;
 use detcd_engine::wal::{
     Chain, ExpectedSegment, LogReplay, ReplayError, SegmentContents, SegmentHeader, SegmentReader, WalError,
@@ -98,13 +99,16 @@ pub async fn open(disk: &Arc<dyn Disk>, config: WalConfig, covered: u64) -> Resu
         let (contents, found_bytes) = read(&**disk, &path, expected, is_last, &mut added).await?;
         newest = Some(Newest::of(&contents, found_bytes));
         if let Some(problem) = &contents.torn {
+            probe!("torn_tail_cut");
             tracing::warn!(file = %path.display(), offset = contents.end_offset, problem, "cutting a torn tail");
         }
         segments.push_back(Segment { number: *number, highest_index: added.highest_index });
+        probe!("empty_segment_found", is_last && place > 0 && contents.doubtful.is_empty());
         tokio::task::yield_now().await;
     }
     let newest = newest.ok_or_else(|| OpenError::Empty { dir: config.dir.clone() })?;
     let number = segments.back().expect("there is a newest").number;
+    probe!("log_of_many_segments", segments.len() >= 5);
     let path = segment_path(&config.dir, number);
     let file = disk.open(&path).await.context("open", &path)?;
     // What was read may not be durable: the crash can have been this process's alone, or the sync failed that was to
@@ -239,6 +243,7 @@ fn last_index(record: &LogRecord) -> u64 {
 async fn numbers(disk: &dyn Disk, config: &WalConfig) -> Result<Vec<u64>, OpenError> {
     let names = disk.list(&config.dir).await.context("list", &config.dir)?;
     for name in names.iter().filter(|name| name.ends_with(".tmp")) {
+        probe!("unfinished_segment_removed");
         let path = config.dir.join(name);
         disk.remove(&path).await.context("remove", &path)?;
     }

@@ -24,6 +24,7 @@ use crate::metrics::{Arriving, PeerMetrics};
 use crate::peer::pb::{SnapshotAck, SnapshotChunk};
 use detcd_engine::ids::MemberId;
 use detcd_engine::peer_message::{PeerBody, PeerMessage};
+use detcd_engine::probe;
 use detcd_engine::raft::SnapshotMeta;
 use detcd_engine::snapshot::Reader;
 use detcd_engine::snapshot::ReceivedSnapshot;
@@ -194,10 +195,13 @@ impl Receiver {
             && chunk.offset > 0
             && !arrives
         {
+            probe!("snapshot_answer_repeated");
             return Ok(*length);
         }
         let now = self.config.clock.now();
         if let Some(other) = self.current.as_ref().filter(|other| other.counts_more_than(term, &meta, now)) {
+            probe!("snapshot_superseded");
+            probe!("snapshot_of_deposed_leader_superseded", term < other.term);
             return Err(
                 format!("one at index {} of term {} is arriving", other.meta.index, other.term).into()
             );
@@ -233,6 +237,7 @@ impl Receiver {
         let asked = self.config.questions.send(question).await;
         asked.map_err(|_| "this member stops")?;
         let may_come = answered.await.map_err(|_| "this member stops")?;
+        probe!("snapshot_not_admitted", may_come.is_err());
         Ok(may_come?)
     }
 
@@ -293,6 +298,7 @@ impl Receiver {
             Fate::NotNeeded(file) => file.discard().await?,
             Fate::Refused(file) => {
                 file.discard().await?;
+                probe!("snapshot_refused_whole");
                 return Err(Untaken::RefusedByEngine);
             }
         }
@@ -321,6 +327,7 @@ impl Receiver {
             return Some(silent_until);
         }
         tracing::warn!(member = %from, index, "gave up a snapshot: no piece of it came for a minute");
+        probe!("snapshot_given_up");
         if let Err(error) = self.give_up().await {
             // A member that ends already has nobody to tell.
             drop(self.config.failed.send(error.into()));

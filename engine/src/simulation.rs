@@ -1,0 +1,63 @@
+//! Hooks for the simulator (docs/simulation.md). Not a stable API.
+//!
+//! Only the simulator enables the `simulation` feature. Without it, [`probe!`] generates no code and [`tunable!`] is the
+//! shipped value. Cargo unifies features in workspace-wide builds, so the hooks also do nothing with the feature until a
+//! simulation activates them on its own thread.
+
+#[cfg(feature = "simulation")]
+mod hooks;
+#[cfg(feature = "simulation")]
+pub mod memory;
+
+#[cfg(feature = "simulation")]
+pub use hooks::{Tunable, activate, is_active, record_probe, take_probes, tuned};
+
+/// Whether a simulation runs on this thread.
+#[cfg(not(feature = "simulation"))]
+pub const fn is_active() -> bool {
+    false
+}
+
+/// Counts a rare state: `probe!("name")`, or `probe!("name", condition)`. The condition must have no side effects.
+#[cfg(feature = "simulation")]
+#[doc(hidden)]
+#[macro_export]
+macro_rules! probe {
+    ($name:literal $(, $condition:expr)? $(,)?) => {
+        if $crate::simulation::is_active() $(&& $condition)? {
+            $crate::simulation::record_probe($name);
+        }
+    };
+}
+
+/// Generates no code. The condition is still type-checked, so that what it uses is not reported as dead code.
+#[cfg(not(feature = "simulation"))]
+#[doc(hidden)]
+#[macro_export]
+macro_rules! probe {
+    ($name:literal $(, $condition:expr)? $(,)?) => {
+        if false {
+            $(let _: bool = $condition;)?
+        }
+    };
+}
+
+/// `tunable!(Name, shipped)`: the simulation's value for `Tunable::Name` if it set one, else the shipped value.
+#[cfg(feature = "simulation")]
+#[doc(hidden)]
+#[macro_export]
+macro_rules! tunable {
+    ($name:ident, $shipped:expr) => {
+        $crate::simulation::tuned($crate::simulation::Tunable::$name).map_or($shipped, |value| value as _)
+    };
+}
+
+/// The shipped value.
+#[cfg(not(feature = "simulation"))]
+#[doc(hidden)]
+#[macro_export]
+macro_rules! tunable {
+    ($name:ident, $shipped:expr) => {
+        $shipped
+    };
+}

@@ -1,0 +1,85 @@
+//! The state behind `probe!` and `tunable!`. It is thread-local because each simulated run has its own thread.
+
+use std::cell::{Cell, RefCell};
+use std::collections::BTreeMap;
+
+/// A constant that a simulation may replace, usually with a value that a run of a few seconds can reach.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Tunable {
+    /// Items in a leaf of a copy-on-write tree.
+    TreeLeafItems,
+    /// Children of an inner node of a copy-on-write tree.
+    TreeInnerChildren,
+    /// Entries between two comparisons of state hashes.
+    HashIntervalEntries,
+    /// Leases that one command expires or checkpoints.
+    CommandLeases,
+    /// Leases in one chunk of the lease table.
+    ChunkLeases,
+    /// Commands in one forwarded frame.
+    ForwardBytes,
+    /// One section of a snapshot.
+    SnapshotSectionBytes,
+    /// Versions that a backup scans per step.
+    BackupStepVersions,
+    /// Leases that a backup writes per step.
+    BackupStepLeases,
+    /// Versions that one pass in revision order collects.
+    RevisionPassVersions,
+    /// One message of a backup stream.
+    BackupMessageBytes,
+    /// The fragment size of watch responses, which also bounds a stream's buffer.
+    WatchFragmentBytes,
+    /// What a client reads before the engine hears of it. Must be below `WatchFragmentBytes`.
+    WatchDrainedBytes,
+    /// Changes in one batch for watchers.
+    WatchWindowRecords,
+    /// Keys and values in one batch for watchers.
+    WatchWindowBytes,
+    /// Batches of history that lagging watchers read per turn.
+    WatchCatchUpSlices,
+    /// How long the WAL task is preempted after it has sent vote requests. The shipped value is 0.
+    WalPreemptionMs,
+}
+
+/// One more than the last variant.
+const TUNABLES: usize = Tunable::WalPreemptionMs as usize + 1;
+
+thread_local! {
+    static IS_ACTIVE: Cell<bool> = const { Cell::new(false) };
+    static VALUES: [Cell<Option<usize>>; TUNABLES] = const { [const { Cell::new(None) }; _] };
+    static PROBES: RefCell<BTreeMap<&'static str, u64>> = const { RefCell::new(BTreeMap::new()) };
+}
+
+/// Turns the hooks on for this thread. Tunables that are not listed keep their shipped values.
+///
+/// Values must not change while an engine of this thread is alive: its trees were built with them.
+pub fn activate(tuned: impl IntoIterator<Item = (Tunable, usize)>) {
+    IS_ACTIVE.set(true);
+    VALUES.with(|values| {
+        values.iter().for_each(|value| value.set(None));
+        tuned.into_iter().for_each(|(tunable, value)| values[tunable as usize].set(Some(value)));
+    });
+}
+
+/// Whether a simulation runs on this thread.
+#[inline]
+pub fn is_active() -> bool {
+    IS_ACTIVE.get()
+}
+
+/// The value that this thread's simulation set, if any.
+#[inline]
+pub fn tuned(tunable: Tunable) -> Option<usize> {
+    VALUES.with(|values| values[tunable as usize].get())
+}
+
+/// Counts one hit of a probe.
+pub fn record_probe(name: &'static str) {
+    PROBES.with_borrow_mut(|probes| *probes.entry(name).or_default() += 1);
+}
+
+/// The probes that were hit since the last call, with their counts.
+pub fn take_probes() -> BTreeMap<&'static str, u64> {
+    PROBES.take()
+}
