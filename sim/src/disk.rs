@@ -66,7 +66,11 @@ struct State {
     name: String,
     filesystem: SimFilesystem,
     profile: DiskProfile,
+    /// Decides what failures leave behind.
     stream: Stream,
+    /// Latencies have their own streams, so that an extra sync does not change what the next crash loses.
+    snapshot_latency: Stream,
+    other_latency: Stream,
     trace: Trace,
     /// Which boot may use the disk.
     boot: u32,
@@ -97,12 +101,15 @@ enum Admission {
 
 impl Machine {
     /// With an empty disk.
-    pub fn new(name: String, profile: DiskProfile, stream: Stream, trace: Trace) -> Machine {
+    pub fn new(name: String, profile: DiskProfile, mut stream: Stream, trace: Trace) -> Machine {
+        let seed = Seed(stream.any());
         let state = State {
             name,
             filesystem: SimFilesystem::new(),
             profile,
             stream,
+            snapshot_latency: seed.stream("snapshots"),
+            other_latency: seed.stream("other files"),
             trace,
             boot: 0,
             locked: BTreeSet::new(),

@@ -17,7 +17,7 @@ pub use profile::{DeliveryProfile, FrameKind, NetworkProfile, Order, SlowLink};
 pub use transport::SimTransport;
 
 use crate::check::Promise;
-use crate::random::Stream;
+use crate::random::{Seed, Stream};
 use crate::trace::Trace;
 use bytes::Bytes;
 use detcd_engine::ids::{ClusterId, MemberId};
@@ -40,7 +40,11 @@ pub struct Network(Arc<Mutex<State>>);
 struct State {
     cluster: ClusterId,
     profile: NetworkProfile,
+    /// For draws that belong to no frame.
     stream: Stream,
+    /// One for each link and kind of frame, so that an extra frame does not change the fate of all later ones.
+    frame_streams: BTreeMap<Flow, Stream>,
+    frame_seed: Seed,
     trace: Trace,
     /// The members by place; a member that is down has no inbox.
     members: BTreeMap<MemberId, Attached>,
@@ -54,6 +58,9 @@ struct State {
     /// Members in whose place an imposter was started.
     imposters: BTreeSet<MemberId>,
 }
+
+/// Sender, addressee and kind of a frame.
+type Flow = (MemberId, MemberId, FrameKind);
 
 struct Attached {
     name: String,
@@ -141,7 +148,7 @@ impl Network {
         cluster: ClusterId,
         members: impl IntoIterator<Item = (MemberId, String)>,
         profile: NetworkProfile,
-        stream: Stream,
+        mut stream: Stream,
         trace: Trace,
     ) -> Network {
         let down = |name| Attached { name, boot: 0, node: None, inbox: None };
@@ -150,6 +157,8 @@ impl Network {
         Network(Arc::new(Mutex::new(State {
             cluster,
             profile,
+            frame_streams: BTreeMap::new(),
+            frame_seed: Seed(stream.any()),
             stream,
             trace,
             members,

@@ -56,8 +56,6 @@ pub struct Report {
 struct Run {
     swarm: Swarm,
     cluster: Cluster,
-    /// Calls into the members.
-    in_process: InProcess,
     history: History,
     event_log: EventLog,
     phase: Phase,
@@ -110,9 +108,8 @@ pub(crate) async fn execute(case: Case, trace: Trace, handles: RunHandles) -> Re
     for place in 0..cluster.size() {
         cluster.start(place);
     }
-    let in_process = InProcess::new(cluster.clone(), swarm.seed.stream("the way of clients"));
     let (event_log, phase) = (EventLog::default(), Phase::default());
-    let run = Run { swarm, cluster, in_process, history, event_log, phase, trace };
+    let run = Run { swarm, cluster, history, event_log, phase, trace };
     for member in 0..run.cluster.size() {
         let (transport, event_log, phase) =
             (run.client_transport("reader", None), run.event_log.clone(), run.phase.clone());
@@ -184,12 +181,12 @@ impl Run {
     fn client_transport(&self, whose: &str, client: Option<usize>) -> Arc<dyn ClientTransport> {
         let load = &self.swarm.load;
         let administers = client.is_some_and(|place| load.clients[place] == Role::Users);
+        let stream = self.swarm.seed.stream(&format!("streams of {whose}"));
         let transport: Arc<dyn ClientTransport> = match &self.swarm.tier {
             Tier::Server(served) if !administers => {
-                let stream = self.swarm.seed.stream(&format!("streams of {whose}"));
                 Arc::new(Grpc::new(self.cluster.clone(), served.clone(), stream))
             }
-            _ => Arc::new(self.in_process.clone()),
+            _ => Arc::new(InProcess::new(self.cluster.clone(), stream)),
         };
         match load.user_of(client.unwrap_or(usize::MAX)) {
             Some(user) => Arc::new(AsUser::new(transport, user)),

@@ -121,7 +121,7 @@ impl State {
         }
         let usual = Duration::from_micros(self.profile.snapshot_write_us);
         if kind == OperationKind::Write && !usual.is_zero() {
-            self.stream.delay(usual)
+            self.snapshot_latency.delay(usual)
         } else {
             Duration::ZERO
         }
@@ -138,9 +138,10 @@ impl State {
         if sync.is_zero() {
             return sync;
         }
-        let usual = self.stream.delay(sync);
-        if self.stream.happens(slow_syncs_per_million) {
-            let slow = usual * u32::try_from(self.stream.within(10..100)).expect("below 100");
+        let stream = if is_snapshot(path) { &mut self.snapshot_latency } else { &mut self.other_latency };
+        let usual = stream.delay(sync);
+        if stream.happens(slow_syncs_per_million) {
+            let slow = usual * u32::try_from(stream.within(10..100)).expect("below 100");
             return slow.min(LONGEST_SYNC);
         }
         usual

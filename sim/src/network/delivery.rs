@@ -1,6 +1,6 @@
 //! The delivery of frames: each is lost, or in flight until some time, perhaps twice, perhaps with other bytes.
 
-use super::{Corruption, DeliveryProfile, LinkState, Order, Packet, State};
+use super::{Corruption, DeliveryProfile, Flow, LinkState, NetworkProfile, Order, Packet, State};
 use crate::clock::simulated_now;
 use crate::network::FrameKind;
 use crate::random::Stream;
@@ -16,6 +16,13 @@ use std::time::Duration;
 impl State {
     pub(super) fn name(&self, member: MemberId) -> &str {
         &self.members[&member].name
+    }
+
+    fn stream_of(&mut self, flow: Flow) -> &mut Stream {
+        let (from, to, kind) = flow;
+        self.frame_streams
+            .entry(flow)
+            .or_insert_with(|| self.frame_seed.stream(&format!("{from}/{to}/{kind:?}")))
     }
 
     pub(super) fn send(&mut self, message: &PeerMessage) {
@@ -39,19 +46,20 @@ impl State {
         let Some(waits) = waits else {
             self.counts.lost += u64::from(is_lost);
             self.counts.overflowed += u64::from(!is_lost);
-            self.report_loss(from, to);
+            self.report_loss((from, to, kind));
             return;
         };
         if is_answer_for_reads(&message.body) {
             let link = self.links.get_mut(&(from, to)).expect("a link between two");
             link.last_answer = Some(frame.clone());
         }
-        let (frame, to, corruption) = self.corruption(message, frame);
+        let flow = (from, to, kind);
+        let (frame, to, corruption) = self.corruption(flow, message, frame);
         let slowness = self.links[&(from, message.to)].slowness;
         let leaves = now + waits;
-        let first = leaves + delivery.delay.draw(&mut self.stream) * slowness;
-        if self.stream.happens(delivery.duplicates_per_million) {
-            let second = first + delivery.duplicate_delay.draw(&mut self.stream);
+        let first = leaves + delivery.delay.draw(self.stream_of(flow)) * slowness;
+        if self.stream_of(flow).happens(delivery.duplicates_per_million) {
+            let second = first + delivery.duplicate_delay.draw(self.stream_of(flow));
             self.send_over(second, message.to, Packet { from, to, frame: frame.clone(), corruption, leaves });
         }
         self.send_over(first, message.to, Packet { from, to, frame, corruption, leaves });
@@ -76,7 +84,8 @@ impl State {
         let extra = extra.map(|(_, per_million, _)| *per_million).max().unwrap_or(0);
         let is_cut = now < link.cut_until;
         // Both are drawn in any case, so that later draws do not depend on the result.
-        let (usual, extra) = (self.stream.happens(delivery.drops_per_million), self.stream.happens(extra));
+        let stream = self.stream_of((from, to, kind));
+        let (usual, extra) = (stream.happens(delivery.drops_per_million), stream.happens(extra));
         is_cut || usual || extra
     }
 
@@ -99,20 +108,27 @@ impl State {
     }
 
     /// Which bytes arrive, where, and what is wrong with them.
-    fn corruption(&mut self, message: &PeerMessage, frame: Bytes) -> (Bytes, MemberId, Option<Corruption>) {
+    fn corruption(
+        &mut self,
+        flow: Flow,
+        message: &PeerMessage,
+        frame: Bytes,
+    ) -> (Bytes, MemberId, Option<Corruption>) {
         let to = message.to;
-        if self.stream.happens(self.profile.corrupts_per_million) {
-            return (corrupt(&frame, &mut self.stream), to, Some(Corruption::Corrupt));
+        let NetworkProfile { corrupts_per_million, foreign_per_million, cross_wires_per_million, .. } =
+            self.profile;
+        if self.stream_of(flow).happens(corrupts_per_million) {
+            return (corrupt(&frame, self.stream_of(flow)), to, Some(Corruption::Corrupt));
         }
-        if self.stream.happens(self.profile.foreign_per_million) {
+        if self.stream_of(flow).happens(foreign_per_million) {
             let frame = frame::encode(message, ClusterId(self.cluster.0 ^ 1));
             return (frame.into(), to, Some(Corruption::Foreign));
         }
-        if self.stream.happens(self.profile.cross_wires_per_million) {
+        if self.stream_of(flow).happens(cross_wires_per_million) {
             let others: Vec<MemberId> =
                 self.members.keys().copied().filter(|other| *other != to && *other != message.from).collect();
             if !others.is_empty() {
-                return (frame, self.stream.pick(&others), Some(Corruption::CrossWired));
+                return (frame, self.stream_of(flow).pick(&others), Some(Corruption::CrossWired));
             }
         }
         (frame, to, None)
@@ -190,8 +206,9 @@ impl State {
         }
     }
 
-    fn report_loss(&mut self, from: MemberId, to: MemberId) {
-        if self.stream.happens(self.profile.reported_losses_per_million)
+    fn report_loss(&mut self, flow: Flow) {
+        let ((from, to, _), per_million) = (flow, self.profile.reported_losses_per_million);
+        if self.stream_of(flow).happens(per_million)
             && let Some(inbox) = &self.members[&from].inbox
         {
             inbox.unreachable(to);
@@ -219,15 +236,18 @@ impl State {
             return None;
         }
         let waits = self.waits(from, to, bytes)?;
+        let delay = delivery.delay.draw(self.stream_of((from, to, FrameKind::Piece)));
         let link = &self.links[&(from, to)];
         let clogged = link.clogged_until.saturating_sub(simulated_now());
-        Some(clogged + waits + delivery.delay.draw(&mut self.stream) * link.slowness)
+        Some(clogged + waits + delay * link.slowness)
     }
 
     /// The bytes of a piece as they arrive: their number does not change, as the transport checks it.
-    pub(super) fn piece_arrives(&mut self, piece: Bytes) -> Bytes {
-        if !piece.is_empty() && self.stream.happens(self.profile.corrupts_per_million) {
-            return flip(&piece, &mut self.stream);
+    pub(super) fn piece_arrives(&mut self, from: MemberId, to: MemberId, piece: Bytes) -> Bytes {
+        let per_million = self.profile.corrupts_per_million;
+        let stream = self.stream_of((from, to, FrameKind::Piece));
+        if !piece.is_empty() && stream.happens(per_million) {
+            return flip(&piece, stream);
         }
         piece
     }

@@ -72,7 +72,7 @@ async fn carry_chunk(
         state.trace.sent(state.name(me), state.name(to), &words, &chunk.piece);
         let bytes = chunk.announcement.len() + chunk.piece.len();
         let there = state.piece_takes(me, to, bytes)?;
-        chunk.piece = state.piece_arrives(chunk.piece);
+        chunk.piece = state.piece_arrives(me, to, chunk.piece);
         there
     };
     sleep(there).await;

@@ -87,7 +87,11 @@ impl Targets {
                     Damage::MisdirectedWrite,
                     Damage::CutEnd,
                 ]),
-                at_per_million: u32::try_from(stream.within(0..1_000_000)).expect("below a million"),
+                // A uniform position almost never hits the last batch of a log, which recovery treats specially.
+                at_per_million: match stream.happens(250_000) {
+                    true => 999_999,
+                    false => u32::try_from(stream.within(0..1_000_000)).expect("below a million"),
+                },
                 kills: stream.happens(700_000),
             },
             FaultClass::Wipes => {

@@ -4,7 +4,6 @@
 use super::Run;
 use crate::check::reference_history::ReferenceHistory;
 use crate::check::{Promise, backups};
-use crate::client_transport::in_process::InProcess;
 use crate::clock::simulated_now;
 use crate::cluster::{Cluster, Restoration};
 use crate::history::KeyValue;
@@ -63,7 +62,6 @@ impl Run {
         self.trace.event("operator", format_args!("restores revision {saved} to {members} members"), &[]);
         let cluster = Cluster::restored(Restoration { file, bump }, &swarm, &self.trace);
         let run = Run {
-            in_process: InProcess::new(cluster.clone(), seed.stream("the way of clients")),
             cluster,
             swarm,
             trace: self.trace.clone(),
