@@ -10,7 +10,6 @@
 use crate::bugs;
 use crate::probes::PROBES;
 use crate::random::Seed;
-use crate::served::{Served, Tier};
 use crate::swarm::Swarm;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
@@ -65,13 +64,7 @@ impl Case {
 
     /// The case of a seed, of the whole server or of members alone whatever the seed says.
     pub fn draw_in(seed: u64, is_served: bool) -> Case {
-        let mut case = Case::draw(seed);
-        let Swarm { members, load, plan, .. } = &case.swarm;
-        case.swarm.tier = match is_served {
-            true => Tier::Server(Served::draw(Seed(seed), *members, load.clients.len(), plan.ends_ms)),
-            false => Tier::Members,
-        };
-        case
+        Case { swarm: Swarm::draw_in(Seed(seed), is_served), ..Case::draw(seed) }
     }
 
     /// The same settings and faults with other delays, losses, requests and scheduling.

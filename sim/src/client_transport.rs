@@ -29,6 +29,11 @@ pub trait ClientTransport: Send + Sync {
     /// Opens a watch stream; `None` where the member is down.
     fn watch(&self, member: usize, metadata: CallMetadata) -> BoxFuture<'static, Option<Box<dyn WatchFeed>>>;
 
+    /// The member's Lock and Election services; `None` if it is down or does not serve gRPC.
+    fn services(&self, _member: usize, _metadata: CallMetadata) -> Option<grpc::Services> {
+        None
+    }
+
     /// Logs a user in, whose password is its name: a token for `CallMetadata`.
     fn log_in(&self, member: usize, user: &'static str) -> BoxFuture<'static, Result<String, Loss>>;
 }

@@ -116,6 +116,44 @@ pub enum Claim {
     },
 }
 
+/// A successful response of the Lock or Election service. `fence` is the create revision of the caller's key, and
+/// `revision` is from the response header.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) enum ServiceResult {
+    Locked {
+        key: Bytes,
+        revision: i64,
+    },
+    Unlocked {
+        key: Bytes,
+        revision: i64,
+    },
+    /// The campaign was won at or before `by_revision`.
+    Elected {
+        key: Bytes,
+        fence: i64,
+        by_revision: i64,
+    },
+    Proclaimed {
+        fence: i64,
+        value: Bytes,
+        revision: i64,
+    },
+    Resigned {
+        key: Bytes,
+        fence: i64,
+        revision: i64,
+    },
+    /// The client had seen revision `floor` before the call.
+    Leader {
+        leader: KeyValue,
+        revision: i64,
+        floor: i64,
+    },
+    /// The responses of one Observe stream, in order, with their revisions.
+    Observed(Vec<(i64, KeyValue)>),
+}
+
 /// How the requests of one client ended, and what came on its watch streams.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct ClientCounts {
@@ -163,6 +201,7 @@ struct Inner {
     operations: Vec<Operation>,
     streams: Vec<StreamLog>,
     claims: Vec<(usize, Moment, Claim)>,
+    service_results: Vec<(usize, ServiceResult)>,
     /// When each client was last refused because too many requests wait.
     sent_away: BTreeMap<usize, Moment>,
 }
@@ -226,6 +265,15 @@ impl History {
         let mut inner = self.lock();
         let now = inner.moment();
         inner.claims.push((client, now, claim));
+    }
+
+    pub(crate) fn service_result(&self, client: usize, result: ServiceResult) {
+        self.lock().service_results.push((client, result));
+    }
+
+    /// Every result of the Lock and Election services, with its client.
+    pub(crate) fn service_results(&self) -> Vec<(usize, ServiceResult)> {
+        self.lock().service_results.clone()
     }
 
     /// Now, as an event of its own.

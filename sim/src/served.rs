@@ -78,11 +78,15 @@ pub enum Direction {
 impl Tier {
     /// The tier of a seed: so many members and clients, for so long.
     pub fn draw(seed: Seed, members: usize, clients: usize, ends_ms: u64) -> Tier {
-        if seed.stream("tier").happens(SERVER_PER_MILLION) {
+        if Tier::is_served(seed) {
             Tier::Server(Served::draw(seed, members, clients, ends_ms))
         } else {
             Tier::Members
         }
+    }
+
+    pub(crate) fn is_served(seed: Seed) -> bool {
+        seed.stream("tier").happens(SERVER_PER_MILLION)
     }
 
     /// Sets every setting to its baseline. The tier and the cuts stay.

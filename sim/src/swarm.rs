@@ -11,7 +11,7 @@ use crate::disk::DiskProfile;
 use crate::network::NetworkProfile;
 use crate::plan::{Plan, Rates};
 use crate::random::Seed;
-use crate::served::Tier;
+use crate::served::{Served, Tier};
 use crate::workload::Load;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
@@ -62,6 +62,11 @@ pub struct Swarm {
 impl Swarm {
     /// The run of a seed.
     pub fn draw(seed: Seed) -> Swarm {
+        Swarm::draw_in(seed, Tier::is_served(seed))
+    }
+
+    /// The run of a seed, with or without gRPC.
+    pub(crate) fn draw_in(seed: Seed, is_served: bool) -> Swarm {
         let mut stream = seed.stream("swarm/members");
         let members = stream.pick(&[1, 3, 3, 3, 3, 5]);
         let rates = Rates::draw(seed);
@@ -72,6 +77,11 @@ impl Swarm {
             knobs.quota_bytes = quota_bytes;
             uneven.iter_mut().for_each(|knobs| knobs.quota_bytes = quota_bytes);
             load.make_space();
+        }
+        let mut tier = Tier::Members;
+        if is_served {
+            load.add_service_clients(seed);
+            tier = Tier::Server(Served::draw(seed, members, load.clients.len(), plan.ends_ms));
         }
         Swarm {
             seed,
@@ -85,7 +95,7 @@ impl Swarm {
             small_sizes: SizeGroup::draw(seed),
             network: NetworkProfile::draw(seed, members),
             disk: DiskProfile::draw(seed),
-            tier: Tier::draw(seed, members, load.clients.len(), plan.ends_ms),
+            tier,
             load,
             plan,
             rates,

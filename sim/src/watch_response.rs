@@ -34,7 +34,7 @@ impl WatchEvent {
     }
 }
 
-fn key_value(kv: &wire::KeyValue) -> KeyValue {
+pub(crate) fn key_value(kv: &wire::KeyValue) -> KeyValue {
     KeyValue {
         key: kv.key().to_vec().into(),
         value: kv.value().to_vec().into(),

@@ -21,6 +21,7 @@ pub mod real_time;
 pub mod reference_history;
 pub mod replicas_agree;
 pub mod serialization;
+pub(crate) mod services;
 pub mod watches;
 
 pub use promise::Promise;

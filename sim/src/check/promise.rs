@@ -72,6 +72,8 @@ promises! {
     GivenBack "given_back" "a member keeps nothing for clients that have gone, and no more snapshots than it needs";
     Progress "progress" "once all is whole every client is served";
     Converges "converges" "once all is whole and at rest, members come to the same index";
+    LockHolder "lock_holder" "the Lock service grants a lock only to its oldest waiter";
+    ElectionLeader "election_leader" "the Election service elects and reports only the oldest candidate";
 }
 
 impl Promise {

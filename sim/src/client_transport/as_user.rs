@@ -1,5 +1,6 @@
 //! A client that is somebody, as etcd's clients are: it logs in when a member wants to know who it is, and calls again.
 
+use super::grpc::Services;
 use super::{CallMetadata, ClientTransport, Loss, WatchFeed};
 use detcd_engine::request::{Reply, Request, RequestError};
 use server_sim::clock::BoxFuture;
@@ -79,6 +80,10 @@ impl ClientTransport for AsUser {
             me.log_in(member).await.ok()?;
             me.inner.watch(member, me.with_token(&metadata)).await
         })
+    }
+
+    fn services(&self, member: usize, metadata: CallMetadata) -> Option<Services> {
+        self.inner.services(member, self.with_token(&metadata))
     }
 
     fn log_in(&self, member: usize, user: &'static str) -> BoxFuture<'static, Result<String, Loss>> {

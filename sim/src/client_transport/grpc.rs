@@ -8,7 +8,10 @@ mod errors;
 mod messages;
 mod replies;
 mod requests;
+mod services;
 mod streams;
+
+pub use services::Services;
 
 use super::{CallMetadata, ClientTransport, Loss, WatchFeed};
 use crate::cluster::Cluster;
@@ -137,6 +140,11 @@ impl ClientTransport for Grpc {
             let feed = Feed::open(channel(address), headers, &metadata, window).await.ok()?;
             Some(Box::new(feed) as Box<dyn WatchFeed>)
         })
+    }
+
+    fn services(&self, member: usize, metadata: CallMetadata) -> Option<Services> {
+        let channel = channel(self.0.cluster.address(member)?);
+        Some(Services { channel, headers: self.headers(member), metadata })
     }
 
     fn log_in(&self, member: usize, user: &'static str) -> BoxFuture<'static, Result<String, Loss>> {

@@ -2,7 +2,9 @@
 
 use super::Run;
 use crate::check::reference_history::ReferenceHistory;
-use crate::check::{Promise, compaction, fencing, leases, permissions, real_time, serialization, watches};
+use crate::check::{
+    Promise, compaction, fencing, leases, permissions, real_time, serialization, services, watches,
+};
 use crate::history::{KeyValue, key_value};
 use crate::workload::keys::everything;
 use detcd_engine::request::{RangeRequest, Request, Response};
@@ -27,6 +29,7 @@ impl Run {
         permissions::check(&operations, &streams, load, &auth_states, &reference, &places)?;
         watches::check(&streams, &operations, &reference)?;
         leases::check(&operations, &reference, &places, self.cluster.agreement().clocks())?;
+        services::check(&self.history.service_results(), &reference)?;
         fencing::check(&self.history.claims(), &reference)
     }
 

@@ -4,6 +4,7 @@
 use super::keys::{everything, prefix};
 use super::load::Load;
 use crate::check::event_log::EventLog;
+use crate::client_transport::grpc::Services;
 use crate::client_transport::{CallMetadata, ClientTransport, Loss, WatchFeed};
 use crate::history::{History, Outcome};
 use crate::phase::Phase;
@@ -168,6 +169,12 @@ impl Client {
         let metadata = self.metadata();
         let open = self.transport.watch(self.member, metadata);
         timeout(self.load.patience(), open).await.ok().flatten()
+    }
+
+    /// The Lock and Election services of the member that it uses.
+    pub(super) fn services(&mut self) -> Option<Services> {
+        let metadata = self.metadata();
+        self.transport.services(self.member, metadata)
     }
 
     /// The keys of a range now, by a linearizable read.

@@ -41,13 +41,18 @@ impl Kind {
             Kind::Election => Bytes::from_static(b"election/"),
         }
     }
+
+    /// The key with which a lease waits.
+    pub(super) fn key(self, lease: LeaseId) -> Bytes {
+        Bytes::from(format!("{}{:x}", String::from_utf8_lossy(&self.prefix()), lease.0))
+    }
 }
 
 /// The own key.
-struct Place {
-    key: Bytes,
-    lease: LeaseId,
-    fence: i64,
+pub(super) struct Place {
+    pub(super) key: Bytes,
+    pub(super) lease: LeaseId,
+    pub(super) fence: i64,
 }
 
 /// One client, to the end.
@@ -61,16 +66,21 @@ pub async fn run(mut client: Client, kind: Kind) {
     }
 }
 
-/// A lease, and a key on it.
-async fn join(client: &mut Client, kind: Kind) -> Option<Place> {
+pub(super) async fn grant(client: &mut Client) -> Option<LeaseId> {
     let grant = LeaseGrantRequest { id: LeaseId(0), ttl_secs: client.load.lease_ttl_secs };
     let Response::LeaseGrant(granted) = client.done(Request::LeaseGrant(grant)).await?.response else {
         panic!("a grant was answered with something else")
     };
-    let key = Bytes::from(format!("{}{:x}", String::from_utf8_lossy(&kind.prefix()), granted.id.0));
+    Some(granted.id)
+}
+
+/// A lease, and a key on it.
+async fn join(client: &mut Client, kind: Kind) -> Option<Place> {
+    let lease = grant(client).await?;
+    let key = kind.key(lease);
     let value = client.value();
     let mut put = put(&key, value);
-    put.lease = PutLease::Set(granted.id);
+    put.lease = PutLease::Set(lease);
     let range = KeyRange::One(key.clone());
     let txn = Txn {
         compares: vec![create_is(&key, 0)],
@@ -90,7 +100,7 @@ async fn join(client: &mut Client, kind: Kind) -> Option<Place> {
             other => panic!("a range was answered with {other:?}"),
         }
     };
-    Some(Place { key, lease: granted.id, fence })
+    Some(Place { key, lease, fence })
 }
 
 /// Until the key before it is gone. Whether its own key then was the oldest, as far as it knows.
@@ -144,7 +154,7 @@ async fn watch_until_deleted(client: &mut Client, key: Bytes, start_revision: i6
 }
 
 /// Writes what the lock or the election guards, a few times.
-async fn hold(client: &mut Client, kind: Kind, place: &Place) {
+pub(super) async fn hold(client: &mut Client, kind: Kind, place: &Place) {
     for _ in 0..1 + client.stream.index(4) {
         if !client.goes_on().await {
             return;

@@ -78,6 +78,10 @@ pub enum Role {
     Users,
     /// Tries what it may touch and what not.
     Guests,
+    /// Calls the Lock service. Needs gRPC.
+    LockService,
+    /// Calls the Election service. Needs gRPC.
+    ElectionService,
 }
 
 /// Which roles a run may have, how many clients of each at most, and how likely.
@@ -125,6 +129,16 @@ impl Load {
         self.frees_space = true;
         if !self.clients.contains(&Role::Compactions) {
             self.clients.push(Role::Compactions);
+        }
+    }
+
+    /// For a run that serves gRPC: in half of them each, adds clients of the Lock and of the Election service.
+    pub(crate) fn add_service_clients(&mut self, seed: Seed) {
+        let mut stream = seed.stream("swarm/services");
+        for role in [Role::LockService, Role::ElectionService] {
+            if stream.happens(500_000) {
+                self.clients.extend(std::iter::repeat_n(role, 2 + stream.index(2)));
+            }
         }
     }
 

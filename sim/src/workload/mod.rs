@@ -11,6 +11,7 @@ mod load;
 pub mod queues;
 pub mod ranges;
 pub mod registers;
+mod services;
 pub mod sets;
 pub mod txns;
 pub mod users;
@@ -36,5 +37,7 @@ pub async fn run(mut client: Client, role: Role) {
         Role::Queues => queues::run(client).await,
         Role::Users => users::run(client).await,
         Role::Guests => guests::run(client).await,
+        Role::LockService => services::run_locks(client).await,
+        Role::ElectionService => services::run_elections(client).await,
     }
 }
