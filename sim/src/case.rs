@@ -88,9 +88,9 @@ impl Case {
     /// The first thing wrong, after the field that it is wrong with.
     pub fn parse(text: &str) -> Result<Case, String> {
         let value: Value = serde_json::from_str(text).map_err(|error| format!("not JSON: {error}"))?;
-        let format = value.get("format").ok_or("field format: missing; a case says its format first")?;
+        let format = value.get("format").ok_or("field format: missing")?;
         if format.as_u64() != Some(FORMAT) {
-            return Err(format!("field format: {format} is not known here, only {FORMAT} is"));
+            return Err(format!("field format: {format} is not known; expected {FORMAT}"));
         }
         let case: Case = serde_path_to_error::deserialize(&mut serde_json::Deserializer::from_str(text))
             .map_err(|error| format!("field {}: {}", error.path(), error.inner()))?;
@@ -105,15 +105,13 @@ impl Case {
     pub fn check(&self) -> Result<(), String> {
         let Swarm { members, load, plan, .. } = &self.swarm;
         if *members == 0 || *members > MEMBERS_MAX {
-            return Err(format!(
-                "swarm.members: {members}, but there is at least 1 and at most {MEMBERS_MAX}"
-            ));
+            return Err(format!("swarm.members: expected 1 to {MEMBERS_MAX}, found {members}"));
         }
         for (field, count) in
             [("clients", load.clients.len()), ("keys", load.keys), ("value_bytes_max", load.value_bytes_max)]
         {
             if count == 0 {
-                return Err(format!("swarm.load.{field}: 0, but there is at least 1"));
+                return Err(format!("swarm.load.{field}: must be at least 1"));
             }
         }
         if let Some(last) = plan.faults.iter().map(|planned| planned.at_ms).max()
@@ -169,7 +167,7 @@ pub fn save_new(directory: &Path, name: &str, extension: &str, text: &str) -> Re
             Err(error) => return Err(say(&path, error)),
         }
     }
-    Err(format!("{}: {ALIKE_MAX} files of the name {name} already", directory.display()))
+    Err(format!("{}: {ALIKE_MAX} files named {name} already exist", directory.display()))
 }
 
 #[cfg(test)]

@@ -108,7 +108,7 @@ impl Plan {
             let named = fault.members();
             if let Some(member) = named.iter().find(|member| **member >= members) {
                 return Err(format!(
-                    "plan.faults[{place}] ({}): member {member} of a cluster of {members}, counted from 0",
+                    "plan.faults[{place}] ({}): member {member} does not exist in a cluster of {members} (members count from 0)",
                     fault.name()
                 ));
             }
@@ -120,18 +120,18 @@ impl Plan {
         let replaces = self.faults.iter().any(|planned| matches!(planned.fault, Fault::Replace { .. }));
         if replaces && members == 1 {
             return Err(
-                "plan: the only member is replaced, and a cluster does not remove its last voter".to_owned()
+                "plan: cannot replace the only member: a cluster does not remove its last voter".to_owned()
             );
         }
         let upgrades = self.faults.iter().any(|planned| matches!(planned.fault, Fault::Upgrade { .. }));
         if (replaces || upgrades) && !lost.is_empty() {
             return Err(format!(
-                "plan: members are replaced, and {lost:?} are lost for good or kept failed: those left may be no quorum"
+                "plan: members are replaced while {lost:?} are lost or kept down, so the rest may not be a quorum"
             ));
         }
         if lost.len() > (members - 1) / 2 {
             return Err(format!(
-                "plan: members {lost:?} of {members} are lost for good or kept failed, and the others are no quorum"
+                "plan: members {lost:?} of {members} are lost or kept down, and the rest are not a quorum"
             ));
         }
         Ok(())

@@ -27,7 +27,7 @@ const LONGEST: Duration = Duration::from_secs(900);
 /// As a process's first thread has.
 const STACK_BYTES: usize = 8 * 1024 * 1024;
 /// What every checker's text begins with.
-const BROKEN: &str = "promise broken: ";
+const BROKEN: &str = "invariant violated: ";
 /// Between an assertion's words and its place.
 const PANICKED: &str = "\nasserted at ";
 
@@ -95,7 +95,7 @@ pub fn run_observed(case: &Case, trace: &Trace) -> (Result<Report, Broken>, Obse
         let outcome = catch_unwind(AssertUnwindSafe(|| runtime.block_on(task)));
         let outcome = match outcome {
             Ok(verdict) => {
-                verdict.unwrap_or_else(|_| Err(format!("{BROKEN}a run comes to its end, but it was ended")))
+                verdict.unwrap_or_else(|_| Err(format!("{BROKEN}a run completes, but it was cancelled")))
             }
             Err(panic) => Err(words(panic.as_ref())),
         };
@@ -155,7 +155,7 @@ fn words(panic: &(dyn Any + Send)) -> String {
     let text = match (panic.downcast_ref::<String>(), panic.downcast_ref::<&str>()) {
         (Some(text), _) => text,
         (None, Some(text)) => *text,
-        (None, None) => "a panic without words",
+        (None, None) => "a panic without a message",
     };
     if text.starts_with(BROKEN) {
         return text.to_owned();
@@ -184,7 +184,7 @@ impl Failure {
         let otherwise = match again {
             Err(again) if again == broken => None,
             Err(again) => Some(again.text),
-            Ok(_) => Some("nothing".to_owned()),
+            Ok(_) => Some("no failure".to_owned()),
         };
         Box::new(Failure { case: case.clone(), broken, events: trace.kept(), otherwise })
     }
@@ -195,7 +195,7 @@ impl fmt::Display for Failure {
         write!(f, "seed {} failed; {}", self.case.swarm.seed.0, last_events(&self.events))?;
         write!(f, "{}", self.broken.text)?;
         if let Some(otherwise) = &self.otherwise {
-            write!(f, "\nNOT DETERMINISTIC: run again, the same case broke {otherwise}")?;
+            write!(f, "\nNOT DETERMINISTIC: a second run of the case reported: {otherwise}")?;
         }
         Ok(())
     }
@@ -229,7 +229,7 @@ pub fn run_twice(case: &Case) -> Result<Report, Broken> {
 /// the same way.
 fn difference(case: &Case, first: &Trace, second: &Trace) -> String {
     let seed = case.swarm.seed.0;
-    let broken = format!("{BROKEN}a case is the same run every time, but seed {seed} was not:");
+    let broken = format!("{BROKEN}runs are deterministic, but seed {seed} was not:");
     let Some(parted) = second.parted() else {
         return format!(
             "{broken} the second run ended after {} events of {}",
@@ -243,7 +243,7 @@ fn difference(case: &Case, first: &Trace, second: &Trace) -> String {
     let place = usize::try_from(parted.number).expect("events fit in memory");
     let kept = third.kept();
     let before = kept.get(place).filter(|event| Some(&event.link) == first.links().get(place));
-    let before = before.map_or("unknown: a third run went another way".to_owned(), ToString::to_string);
+    let before = before.map_or("unknown: a third run differed again".to_owned(), ToString::to_string);
     format!("{broken} event {} was\n  {before}\nand the second time\n  {parted}", parted.number)
 }
 
@@ -254,7 +254,10 @@ mod tests {
     #[test]
     fn a_promise_has_one_name_whatever_the_values() {
         for (text, name) in [
-            ("promise broken: one leader in a term, but in term 3 there are m0 and m1", "one_leader"),
+            (
+                "invariant violated: a term has at most one leader, but in term 3 there are m0 and m1",
+                "one_leader",
+            ),
             (
                 "applied 7 is beyond committed 5\nasserted at /t/out/src/raft/driver/output.rs:91:9",
                 "assertion in raft/driver/output.rs: applied",

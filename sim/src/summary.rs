@@ -47,9 +47,9 @@ impl Summary<'_> {
         let seed = self.case.swarm.seed.0;
         let seconds = self.events.last().map_or(0.0, |event| event.at.as_secs_f64());
         match self.outcome {
-            Ok(_) => format!("seed {seed} kept every promise in {seconds:.1} simulated seconds\n\n"),
+            Ok(_) => format!("seed {seed} passed in {seconds:.1} simulated seconds\n\n"),
             Err(broken) => {
-                format!("seed {seed} broke {} after {seconds:.4} simulated seconds\n\n", broken.name())
+                format!("seed {seed} violated {} after {seconds:.4} simulated seconds\n\n", broken.name())
             }
         }
     }

@@ -25,7 +25,7 @@ impl WatchEvent {
     /// It is of no key.
     pub fn of(event: &wire::Event) -> WatchEvent {
         let fields = event.decoded();
-        let kv = fields.kv.as_ref().expect("promise broken: an event is of a key");
+        let kv = fields.kv.as_ref().expect("invariant violated: an event has a key");
         WatchEvent {
             is_delete: fields.kind == 1,
             kv: key_value(kv),

@@ -1,5 +1,4 @@
-//! The promises, each with a name that never changes (tables and case files contain it) and the words that a
-//! failure begins with: the failure's text is the promise.
+//! The invariants. Each has a stable name, which case files contain, and a sentence that starts its failure message.
 
 use std::fmt::Display;
 
@@ -27,51 +26,51 @@ macro_rules! promises {
 }
 
 promises! {
-    OneLeader "one_leader" "one leader in a term";
-    OneVote "one_vote" "a member votes once in a term, whatever happens to it";
-    Monotone "monotone" "term, commit and applied index only grow, in this order";
-    LogsMatch "logs_match" "entries of one index and term are the same everywhere";
-    LeaderComplete "leader_complete" "a leader has all that was committed before its term";
-    CommittedByMajority "committed_by_majority" "what a leader commits is held by a majority of the voters";
-    NeverBack "never_back" "a leader sends a member nothing that the member has acknowledged to it";
-    PersistedFirst "persisted_first" "what a member acknowledged or voted is on its disk";
+    OneLeader "one_leader" "a term has at most one leader";
+    OneVote "one_vote" "a member votes at most once per term, across restarts";
+    Monotone "monotone" "term, commit index and applied index never decrease";
+    LogsMatch "logs_match" "entries with the same index and term are identical";
+    LeaderComplete "leader_complete" "a leader has every entry committed before its term";
+    CommittedByMajority "committed_by_majority" "a committed entry is on a majority of the voters";
+    NeverBack "never_back" "a leader does not resend entries that a member has acknowledged";
+    PersistedFirst "persisted_first" "acknowledged entries and votes are durable";
     ReplicasAgree "replicas_agree" "members agree on the state at every applied index";
-    Imposters "strangers" "a member whose disk was replaced takes part in nothing";
-    Planted "planted" "a snapshot of a sender that does not lead is neither stored nor adopted";
-    Starts "starts" "a member starts from whatever a crash left";
-    StaysUp "stays_up" "a member does not end by itself";
-    EndsWithItsDisk "ends_with_its_disk" "a member ends when its log or its snapshot cannot be written";
-    MemoryDamage "memory_damage" "a member whose memory is damaged ends when it looks";
+    Imposters "strangers" "a member whose disk was replaced cannot take part";
+    Planted "planted" "a snapshot from a non-leader is neither stored nor installed";
+    Starts "starts" "a member starts after any crash";
+    StaysUp "stays_up" "a member does not exit on its own";
+    EndsWithItsDisk "ends_with_its_disk" "a member exits when it cannot write its log or snapshot";
+    MemoryDamage "memory_damage" "a member exits when a scrub meets corrupt memory";
     FramesAccepted "frames_accepted" "a valid frame is accepted";
-    FaultsRefused "faults_refused" "a frame with a fault is refused";
+    FaultsRefused "faults_refused" "a corrupt, misrouted or foreign frame is rejected";
     SameHistory "same_history" "all members report the same history";
-    Answers "answers" "a member at rest answers";
-    NoRefusal "no_refusal" "a well-formed request is not refused";
+    Answers "answers" "an idle member responds";
+    NoRefusal "no_refusal" "a valid request is not rejected";
     Linearizable "linearizable" "the store is linearizable";
-    Acknowledged "acknowledged" "what a client received stays true";
-    OnlyAsked "only_asked" "only what was asked for is written";
-    Once "once" "a request is applied once";
+    Acknowledged "acknowledged" "every response agrees with the store's history";
+    OnlyAsked "only_asked" "every write was requested by a client";
+    Once "once" "a request is applied at most once";
     PastState "past_state" "a serializable read sees some past state";
-    Compaction "compaction" "what is compacted is gone, and nothing else";
+    Compaction "compaction" "compaction removes exactly the compacted revisions";
     WatchOrdered "watch_ordered" "a watch is ordered";
-    WatchUnique "watch_unique" "a watch is unique: no event comes twice";
-    WatchReliable "watch_reliable" "a watch is reliable: no event is left out";
-    WatchAtomic "watch_atomic" "a watch is atomic: a revision comes whole";
-    WatchBookmarks "watch_bookmarks" "a watch is bookmarkable: progress means that all before was sent";
-    WatchReported "watch_reported" "a watch that asked for progress receives it while nothing happens";
-    WatchEvents "watch_events" "an event reports what happened: key, value, versions, and the key before";
-    WatchCancels "watch_cancels" "a watch is cancelled only when asked, refused or overtaken by compaction";
-    LeaseNotEarly "lease_not_early" "a lease does not end before its time";
-    LeaseNotLate "lease_not_late" "a lease that nobody keeps alive ends in time";
-    LeaseGone "lease_gone" "a lease that has ended is gone";
-    LeaseAtomic "lease_atomic" "a lease ends with all of its keys, in one revision";
-    Permissions "permissions" "everybody may do what its roles were granted, and nothing else";
-    Backups "backups" "a backup is the state as it was, and a new cluster goes on from it";
-    FencedWrites "one_in_seat" "only who has the oldest key under a prefix writes what that key guards";
-    QueueOnce "queue_once" "an element of a queue is taken once at most, and only if it was put in";
-    GivenBack "given_back" "a member keeps nothing for clients that have gone, and no more snapshots than it needs";
-    Progress "progress" "once all is whole every client is served";
-    Converges "converges" "once all is whole and at rest, members come to the same index";
+    WatchUnique "watch_unique" "a watch delivers no event twice";
+    WatchReliable "watch_reliable" "a watch omits no event";
+    WatchAtomic "watch_atomic" "a watch delivers a revision's events together";
+    WatchBookmarks "watch_bookmarks" "a progress notification follows all earlier events";
+    WatchReported "watch_reported" "an idle watch that requested progress notifications receives them";
+    WatchEvents "watch_events" "an event has the right key, value, versions and previous value";
+    WatchCancels "watch_cancels" "a watch is cancelled only on request, on rejection or by compaction";
+    LeaseNotEarly "lease_not_early" "a lease does not expire early";
+    LeaseNotLate "lease_not_late" "a lease without keepalives expires in time";
+    LeaseGone "lease_gone" "an expired or revoked lease cannot be used";
+    LeaseAtomic "lease_atomic" "a lease's keys are deleted in one revision";
+    Permissions "permissions" "a user can do exactly what its roles permit";
+    Backups "backups" "a backup holds a past state, and a cluster can be restored from it";
+    FencedWrites "one_in_seat" "only the oldest key under a prefix makes fenced writes";
+    QueueOnce "queue_once" "a queue element is dequeued at most once, and only after it was enqueued";
+    GivenBack "given_back" "a member frees the resources of departed clients and its obsolete snapshots";
+    Progress "progress" "after the faults end, every client is served";
+    Converges "converges" "after the faults end, all members reach the same index";
     LockHolder "lock_holder" "the Lock service grants a lock only to its oldest waiter";
     ElectionLeader "election_leader" "the Election service elects and reports only the oldest candidate";
 }
@@ -79,12 +78,12 @@ promises! {
 impl Promise {
     /// The text of a failure.
     pub fn broken(self, how: impl Display) -> String {
-        format!("promise broken: {}, but {how}", self.text())
+        format!("invariant violated: {}, but {how}", self.text())
     }
 
     /// Which promise a failure's text names; `None` where an assertion of the engine's own did not hold.
     pub fn of(failure: &str) -> Option<Promise> {
-        let said = failure.strip_prefix("promise broken: ")?;
+        let said = failure.strip_prefix("invariant violated: ")?;
         Promise::ALL.iter().copied().find(|promise| said.starts_with(promise.text()))
     }
 }

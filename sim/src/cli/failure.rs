@@ -53,11 +53,9 @@ pub(super) fn report(failure: &Failure, shrinks: Shrinks, source: &Source<'_>) -
             writeln!(text, "replay: {}", replay(path)).expect("a string takes all");
         }
         (Err(_), _) => add(&mut text, "case", kept),
-        (Ok(_), Ok(_)) => {
-            text.push_str("NOT DETERMINISTIC: what was shrunk breaks nothing when it is run again\n")
-        }
+        (Ok(_), Ok(_)) => text.push_str("NOT DETERMINISTIC: the shrunk case passes when it is run again\n"),
     }
-    write!(text, "replay the whole: {replayed}").expect("a string takes all");
+    write!(text, "replay unshrunk: {replayed}").expect("a string takes all");
     text
 }
 
@@ -71,9 +69,9 @@ fn add(text: &mut String, what: &str, outcome: Result<PathBuf, String>) {
 pub(super) fn shrink_file(path: &Path, runs_max: u64) -> Result<(), String> {
     let case = Case::load(path)?;
     let Err(broken) = run_case(&case, &Trace::default()) else {
-        return Err(format!("{}: breaks nothing, so there is nothing to shrink", path.display()));
+        return Err(format!("{}: the case passes, so there is nothing to shrink", path.display()));
     };
-    println!("breaks: {}", broken.name());
+    println!("violates: {}", broken.name());
     let (small, size) = smaller(&case, &broken, runs_max);
     let stem = path.file_stem().and_then(|stem| stem.to_str()).unwrap_or("case");
     let directory = path.parent().filter(|parent| !parent.as_os_str().is_empty()).unwrap_or(Path::new("."));
@@ -92,7 +90,7 @@ pub(super) fn rerun(seed: u64, tier: Option<&str>) -> String {
 fn smaller(case: &Case, broken: &Broken, runs_max: u64) -> (Case, Size) {
     let name = broken.name();
     let mut breaks = |case: &Case| run_case(case, &Trace::default()).is_err_and(|other| other.name() == name);
-    shrink(case, runs_max, &mut breaks, &mut |size| println!("shrinks: {size}"))
+    shrink(case, runs_max, &mut breaks, &mut |size| println!("shrinking: {size}"))
 }
 
 fn keep(case: &Case, broken: &Broken, directory: &Path) -> Result<PathBuf, String> {

@@ -90,10 +90,10 @@ pub(super) fn run(asked: &Many) -> Result<(), String> {
         write!(done, "; never: {}", sum.never_reached().join(", ")).expect("a string takes all");
     }
     let Some((seed, broken)) = broken else {
-        println!("every promise was kept: {done}");
+        println!("all invariants held: {done}");
         return Ok(());
     };
-    println!("before it broke: {done}");
+    println!("before the failure: {done}");
     let shrinks = if asked.shrinks { Shrinks::Yes } else { Shrinks::No };
     let source = Source { command: failure::rerun(seed, asked.tier.as_deref()), file: None };
     Err(failure::report(

@@ -41,7 +41,7 @@ impl Cluster {
                 self.start(place);
                 break;
             }
-            let how = || format!("member {place} has not ended {bound:?} after all was made whole");
+            let how = || format!("member {place} is still running {bound:?} after the faults ended");
             assert!(simulated_now() < since + bound, "{}", Promise::MemoryDamage.broken(how()));
             sleep(LOOK).await;
         }

@@ -79,7 +79,7 @@ impl Cluster {
             sleep(LOOK).await;
         }
         panic!(
-            "promise broken: once a member has stopped its calls end, but {} of member {place} did not",
+            "invariant violated: calls end once their member has stopped, but {} calls to member {place} did not",
             unanswered.load(Ordering::Relaxed)
         );
     }

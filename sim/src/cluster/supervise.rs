@@ -3,6 +3,7 @@
 
 use super::Cluster;
 use super::replace::Replacement;
+use crate::check::Promise;
 use detcd_engine::simulation::memory;
 use madsim::runtime::Handle;
 use madsim::time::sleep;
@@ -81,8 +82,8 @@ impl Cluster {
         }
         let machine = self.machine(place);
         let (is_of_disk, promise) = match end {
-            End::NotStarted(error) => (is_of_disk(error), "a member starts from whatever a crash left"),
-            End::Failed(error) => (matches!(error, MemberError::Disk(_)), "a member does not end by itself"),
+            End::NotStarted(error) => (is_of_disk(error), Promise::Starts),
+            End::Failed(error) => (matches!(error, MemberError::Disk(_)), Promise::StaysUp),
         };
         if is_of_disk && machine.has_failed() {
             return Verdict::Restart;
@@ -91,8 +92,10 @@ impl Cluster {
         let is_start = matches!(end, End::NotStarted(_));
         assert!(
             is_start && !is_of_disk && machine.explains(&text),
-            "promise broken: {promise}, unless its disk fails or is damaged, and says which file it is, but member \
-             {place} ended with: {text}"
+            "{}",
+            promise.broken(format!(
+                "member {place} exited without a disk failure or a named corrupt file: {text}"
+            ))
         );
         Verdict::StaysDown
     }

@@ -71,12 +71,12 @@ fn a_plan_that_cannot_be_run_says_why() {
     assert_eq!(kill.check(5), Ok(()));
     assert_eq!(
         kill.check(3).unwrap_err(),
-        "plan.faults[0] (kill): member 3 of a cluster of 3, counted from 0"
+        "plan.faults[0] (kill): member 3 does not exist in a cluster of 3 (members count from 0)"
     );
     let wipe = |member| fault(Fault::Wipe { member, stranger_after_ms: None });
     let wipes = plan(vec![wipe(0), wipe(1)]);
     assert_eq!(wipes.check(5), Ok(()));
-    assert!(wipes.check(3).unwrap_err().contains("are no quorum"));
+    assert!(wipes.check(3).unwrap_err().contains("are not a quorum"));
     let replace = || fault(Fault::Replace { member: 0, as_learner: false, lingers_ms: 0 });
     assert_eq!(plan(vec![replace()]).check(3), Ok(()));
     assert!(plan(vec![replace()]).check(1).unwrap_err().contains("does not remove its last voter"));

@@ -70,8 +70,7 @@ impl Run {
         while let Some(place) = left.first() {
             self.until(Promise::Progress, || {
                 let none_is_done = self.cluster.replacing().len() == left.len();
-                let how =
-                    || format!("within {:?} the member at place {place} was not replaced", self.recovery());
+                let how = || format!("within {:?} member {place} was not replaced", self.recovery());
                 none_is_done.then(how)
             })
             .await?;
@@ -84,7 +83,8 @@ impl Run {
     pub(super) async fn all_are_upgraded(&self) -> Result<(), String> {
         self.until(Promise::Progress, || {
             let is_done = !self.cluster.is_upgrading();
-            (!is_done).then(|| format!("within {:?} the members were not of one release", self.recovery()))
+            (!is_done)
+                .then(|| format!("within {:?} the members did not reach the same release", self.recovery()))
         })
         .await
     }
@@ -99,7 +99,7 @@ impl Run {
         let served = self.until(Promise::Progress, || {
             let waiting = unserved().next()?;
             let role = self.swarm.load.clients[waiting];
-            Some(format!("{} {waiting} ({role:?}) was not", how(self.recovery())))
+            Some(format!("{} {waiting} ({role:?}) was not served", how(self.recovery())))
         });
         let places =
             (0..self.swarm.members).map(|place| self.swarm.knobs_of(place).pending_requests_max).min();
@@ -166,7 +166,7 @@ impl Run {
         let is_diverging = applied.iter().any(|stands| *stands != Some((newest, newest)));
         is_diverging.then(|| {
             format!(
-                "within {:?} not: {newest} was applied somewhere, members have applied and hold {applied:?}",
+                "after {:?} the highest applied index is {newest}, and members are at (applied, last) {applied:?}",
                 self.recovery()
             )
         })
@@ -204,7 +204,7 @@ impl Run {
                 }
                 Ok(_) => {}
                 Err(error) => {
-                    let how = format!("asked for its leases it said: {error}");
+                    let how = format!("listing the leases failed: {error}");
                     if is_late {
                         return Err(Promise::Answers.broken(how));
                     }

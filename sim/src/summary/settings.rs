@@ -49,7 +49,7 @@ pub(super) fn text(case: &Case) -> String {
     row(
         "load",
         format!(
-            "{}, a call every {} ms, patience {} ms, lease TTL {} s, answers lost {}",
+            "{}, a call every {} ms, timeout {} ms, lease TTL {} s, responses lost {}",
             counted(load.keys, "key"),
             load.think_ms,
             load.patience_ms,
@@ -88,7 +88,7 @@ fn cluster(swarm: &Swarm) -> String {
         (!swarm.clocks.is_empty(), "; clocks run at different rates"),
         (swarm.busy_turn_us > 0, "; slow turns of the main loop"),
         (swarm.skips_pre_votes, "; no pre-votes"),
-        (swarm.scrub_interval_ms > 0, "; memory and files are looked at"),
+        (swarm.scrub_interval_ms > 0, "; scrubbing on"),
         (!swarm.plan.liveness.rest.is_empty(), "; a minority stays failed for a while"),
     ] {
         text.push_str(if is_so { words } else { "" });

@@ -61,7 +61,8 @@ fn a_failed_run_is_told_on_one_screen() {
         clients: vec![registers, registers, watches],
         frames: FrameCounts { delivered: 1000, lost: 10, overflowed: 1, refused: 2 },
     };
-    let text = "promise broken: one leader in a term, but in term 2 there are m0 and m1".to_owned();
+    let text =
+        "invariant violated: a term has at most one leader, but in term 2 there are m0 and m1".to_owned();
     let (outcome, events) = (Err(Broken { text }), events());
     let summary = Summary { case: &case, outcome: &outcome, observed: &observed, events: &events };
     let text = format!("{}\n{}", summary.text(), last_events(&events));

@@ -14,13 +14,13 @@ pub(super) fn refusal(status: &Status) -> Option<E> {
     let known = E::ALL.iter().copied().find(|error| error.to_string() == status.message());
     assert!(
         known.is_some() || !status.message().starts_with("etcdserver: "),
-        "promise broken: refusals have etcd's words, but one said {status:?}"
+        "invariant violated: errors have etcd's messages, but one was {status:?}"
     );
     if let Some(error) = known {
         let code = wire::error::code(error);
         assert!(
             status.code() == code,
-            "promise broken: refusals have etcd's codes, but {error:?} came as {status:?}"
+            "invariant violated: errors have etcd's codes, but {error:?} came as {status:?}"
         );
     }
     known
@@ -59,7 +59,7 @@ mod tests {
     }
 
     #[test]
-    #[should_panic(expected = "refusals have etcd's codes")]
+    #[should_panic(expected = "errors have etcd's codes")]
     fn a_refusal_with_a_wrong_code_is_noticed() {
         refusal(&Status::internal(E::Compacted.to_string()));
     }

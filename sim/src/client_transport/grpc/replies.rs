@@ -30,11 +30,11 @@ impl Headers {
     /// # Panics
     /// There is no header, or it is another member's.
     pub(super) fn read(self, header: Option<pb::ResponseHeader>) -> (i64, u64) {
-        let header = header.expect("promise broken: every answer has a header");
+        let header = header.expect("invariant violated: every response has a header");
         let named = (header.cluster_id, header.member_id);
         assert!(
             named == (self.cluster.0, self.member.0),
-            "promise broken: an answer names who gave it, but {self:?} said {named:?}"
+            "invariant violated: a response header names its member, but {self:?} sent {named:?}"
         );
         (header.revision, header.raft_term)
     }
@@ -73,7 +73,7 @@ pub(super) fn txn(answer: pb::TxnResponse, asked: &Txn) -> TxnResponse {
     let branch = if answer.succeeded { &asked.success } else { &asked.failure };
     assert!(
         branch.len() == answer.responses.len(),
-        "promise broken: a transaction answers each of its operations, but to {asked:?} it said {answer:?}"
+        "invariant violated: a transaction answers each of its operations, but to {asked:?} it said {answer:?}"
     );
     let responses = answer.responses.into_iter().zip(branch).map(|(answer, asked)| operation(answer, asked));
     TxnResponse { succeeded: answer.succeeded, responses: responses.collect() }
@@ -96,7 +96,7 @@ fn operation(answer: pb::ResponseOp, asked: &TxnOp) -> TxnOpResponse {
             TxnOpResponse::Txn(txn(answer, asked))
         }
         (answer, asked) => {
-            panic!("promise broken: operations are answered in order, but {asked:?} with {answer:?}")
+            panic!("invariant violated: operations are answered in order, but {asked:?} with {answer:?}")
         }
     }
 }
@@ -128,7 +128,7 @@ pub(super) fn alarms(alarms: &[pb::AlarmMember]) -> Vec<Alarm> {
         let kind = match alarm.alarm() {
             pb::AlarmType::Nospace => AlarmKind::NoSpace,
             pb::AlarmType::Corrupt => AlarmKind::Corrupt,
-            pb::AlarmType::None => panic!("promise broken: an alarm has a kind, but one was {alarm:?}"),
+            pb::AlarmType::None => panic!("invariant violated: an alarm has a kind, but one was {alarm:?}"),
         };
         Alarm { kind, member: MemberId(alarm.member_id) }
     };
@@ -157,12 +157,12 @@ pub(super) fn watch_response(headers: Headers, answer: pb::WatchResponse) -> Wat
 fn watch_refusal(reason: &str) -> WatchRefusal {
     let known = WatchRefusal::ALL.iter().copied().find(|refusal| refusal.to_string() == reason);
     known.unwrap_or_else(|| {
-        panic!("promise broken: a watch is refused in etcd's words, but one by {reason:?}")
+        panic!("invariant violated: a rejected watch has one of etcd's reasons, but one had {reason:?}")
     })
 }
 
 fn count(keys: i64) -> u64 {
-    u64::try_from(keys).expect("promise broken: a count is not negative")
+    u64::try_from(keys).expect("invariant violated: a count is not negative")
 }
 
 #[cfg(test)]

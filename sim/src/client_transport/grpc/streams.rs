@@ -114,7 +114,7 @@ impl KeepAlives {
         let more = answers.message().await;
         assert!(
             !matches!(more, Ok(Some(_))),
-            "promise broken: a keepalive is answered once, but then came {more:?}"
+            "invariant violated: a keepalive is answered once, but then came {more:?}"
         );
         Ok(answer)
     }
@@ -128,7 +128,7 @@ async fn answer(
     let answer = answer.ok_or_else(|| Status::unknown("the stream ended without an answer"))?;
     assert!(
         answer.id == id.0,
-        "promise broken: keepalives are answered in order, but that of {id:?} with {answer:?}"
+        "invariant violated: keepalives are answered in order, but that of {id:?} with {answer:?}"
     );
     Ok(encoded_and_decoded(answer))
 }
