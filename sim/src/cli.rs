@@ -106,7 +106,11 @@ fn command() -> Command {
         .subcommand(
             Command::new("bugs")
                 .about("Check that every seeded bug is found, trying its saved case first")
-                .args([names(), counted("jobs", "J", "0").help("Parallel runs; 0 for one per core")]),
+                .args([
+                    names(),
+                    counted("jobs", "J", "0").help("Parallel runs; 0 for one per core"),
+                    flag("write", "Replace saved cases that no longer find their bug"),
+                ]),
         )
         .subcommand(
             Command::new("speed")
@@ -206,7 +210,9 @@ fn done(matches: &ArgMatches) -> Result<(), String> {
             jobs: jobs(number(matches, "jobs")),
             writes: matches.get_flag("write"),
         }),
-        "bugs" => mutants::check(&bug_names(matches), jobs(number(matches, "jobs"))),
+        "bugs" => {
+            mutants::check(&bug_names(matches), jobs(number(matches, "jobs")), matches.get_flag("write"))
+        }
         "speed" => speed::run(named_tier(matches).as_deref() == Some("server")),
         other => unreachable!("{other} has no arm"),
     }

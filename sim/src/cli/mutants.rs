@@ -57,16 +57,28 @@ pub(super) fn hunt(asked: &Mutants) -> Result<(), String> {
 /// Keeps a hunt's result at once: a long hunt may be interrupted.
 fn keep(hunt: &Hunt, hunts: &Mutex<Hunts>) -> Result<(), String> {
     if let Some((case, broken)) = &hunt.found {
-        let path = record::plan_path(hunt.bug);
-        let plan = directed(hunt.bug, case, broken)?;
-        let dir = path.parent().expect("a file has a directory");
-        std::fs::create_dir_all(dir)
-            .and_then(|()| std::fs::write(&path, plan.to_text()))
-            .map_err(|error| format!("{}: {error}", path.display()))?;
+        save_case(hunt.bug, &directed(hunt.bug, case, broken)?)?;
     }
     let mut hunts = hunts.lock().expect("no panic while it is held");
     hunts.note(hunt);
     hunts.save()
+}
+
+fn save_case(bug: &Bug, case: &Case) -> Result<(), String> {
+    let path = record::plan_path(bug);
+    std::fs::write(&path, case.to_text()).map_err(|error| format!("{}: {error}", path.display()))
+}
+
+/// Replaces a bug's saved case with the one that a search found.
+fn refresh(bug: &'static Bug, found_by: FoundBy) -> Result<(), String> {
+    match found_by {
+        FoundBy::SavedCase => Ok(()),
+        FoundBy::Variant(seed) => save_case(bug, &Case::load(&record::plan_path(bug))?.with_seed(seed)),
+        FoundBy::RandomSeed(seed) => {
+            let (case, broken) = hunt::hunt(bug, seed, 1).found.expect("runs are deterministic");
+            save_case(bug, &directed(bug, &case, &broken)?)
+        }
+    }
 }
 
 /// The least of a case that finds a bug, and that passes without the bug.
@@ -82,23 +94,22 @@ fn directed(bug: &Bug, case: &Case, broken: &Broken) -> Result<Case, String> {
 }
 
 /// Checks that every bug is found, with the help of the cache.
-pub(super) fn check(names: &[String], jobs: usize) -> Result<(), String> {
+pub(super) fn check(names: &[String], jobs: usize, writes: bool) -> Result<(), String> {
     let (all, hunts) = (chosen(names)?, Hunts::load()?);
     let misses = AtomicUsize::new(0);
     joined(each(&all, jobs, |bug| {
-        let how = match record::find(bug, &hunts)? {
+        let found_by = record::find(bug, &hunts)?;
+        let how = match found_by {
             FoundBy::SavedCase => return Ok(()),
             FoundBy::Variant(seed) => format!("its saved case with --seed {seed}"),
             FoundBy::RandomSeed(seed) => format!("random seed {seed}"),
         };
         misses.fetch_add(1, Ordering::Relaxed);
         println!("{}: found by {how}", bug.name);
-        Ok(())
+        if writes { refresh(bug, found_by) } else { Ok(()) }
     }))?;
     let (count, misses) = (all.len(), misses.into_inner());
-    println!(
-        "{count} of {count} seeded bugs found; {misses} needed a search (`mutants BUG --write` refreshes the cache)"
-    );
+    println!("{count} of {count} seeded bugs found; {misses} needed a search (--write refreshes the cache)");
     Ok(())
 }
 
