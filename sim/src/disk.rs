@@ -11,6 +11,7 @@ mod filesystem;
 mod handle;
 mod image;
 mod rot;
+mod snapshot_check;
 
 pub use faults::OperationKind;
 pub use handle::SimDisk;
@@ -86,6 +87,8 @@ struct State {
     faults: DiskFaults,
     /// Files that do not hold what was written to them.
     damaged: Vec<PathBuf>,
+    /// Temporary files from which a snapshot was checked in this boot.
+    checked_snapshots: BTreeSet<PathBuf>,
 }
 
 /// Whether an operation is done.
@@ -120,6 +123,7 @@ impl Machine {
             operations: 0,
             faults: DiskFaults::default(),
             damaged: Vec::new(),
+            checked_snapshots: BTreeSet::new(),
         };
         Machine(Arc::new(Mutex::new(state)))
     }
@@ -143,6 +147,7 @@ impl Machine {
         state.is_closed = false;
         state.boot += 1;
         state.faults.begin_boot();
+        state.checked_snapshots.clear();
         SimDisk::new(self.clone(), state.boot)
     }
 

@@ -71,6 +71,7 @@ promises! {
     GivenBack "given_back" "a member frees the resources of departed clients and its obsolete snapshots";
     Progress "progress" "after the faults end, every client is served";
     Converges "converges" "after the faults end, all members reach the same index";
+    SnapshotReadable "snapshot_readable" "a snapshot is readable when it gets its name";
     LockHolder "lock_holder" "the Lock service grants a lock only to its oldest waiter";
     ElectionLeader "election_leader" "the Election service elects and reports only the oldest candidate";
 }

@@ -157,6 +157,9 @@ impl Disk for SimDisk {
     }
 
     fn rename(&self, from: &Path, to: &Path) -> BoxFuture<'static, io::Result<()>> {
+        if self.is_up() {
+            self.machine.check_snapshot(from, to);
+        }
         self.now(Asked::write("rename to", to), |state| state.filesystem.rename(from, to))
     }
 
