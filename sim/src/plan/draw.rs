@@ -73,6 +73,15 @@ impl Targets {
                 after: count(stream),
             },
             FaultClass::FullDisks => Fault::FullDisk { member, for_ms: while_ms(stream) },
+            // Recovery must tell corruption of the last batch from a torn write. A uniform position almost never hits that
+            // batch, and the member has to crash before it writes another.
+            FaultClass::Rot if stream.happens(300_000) => Fault::Rot {
+                member: self.fragile(stream)?,
+                file: DamagedFile::Log,
+                damage: Damage::FlippedBit,
+                at_per_million: 999_999,
+                kills: true,
+            },
             FaultClass::Rot => Fault::Rot {
                 member: self.fragile(stream)?,
                 file: stream.pick(&[
@@ -87,11 +96,7 @@ impl Targets {
                     Damage::MisdirectedWrite,
                     Damage::CutEnd,
                 ]),
-                // A uniform position almost never hits the last batch of a log, which recovery treats specially.
-                at_per_million: match stream.happens(250_000) {
-                    true => 999_999,
-                    false => u32::try_from(stream.within(0..1_000_000)).expect("below a million"),
-                },
+                at_per_million: u32::try_from(stream.within(0..1_000_000)).expect("below a million"),
                 kills: stream.happens(700_000),
             },
             FaultClass::Wipes => {
