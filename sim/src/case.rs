@@ -62,7 +62,7 @@ impl Case {
         Case { format: FORMAT, story: String::new(), broke: None, bug: None, reaches: None, calls_max, swarm }
     }
 
-    /// The case of a seed, of the whole server or of members alone whatever the seed says.
+    /// The case of a seed, with or without gRPC, whichever tier the seed draws.
     pub fn draw_in(seed: u64, is_served: bool) -> Case {
         Case { swarm: Swarm::draw_in(Seed(seed), is_served), ..Case::draw(seed) }
     }

@@ -1,13 +1,12 @@
-//! A deterministic simulator of detcd clusters.
+//! A deterministic simulator of detcd clusters (docs/simulation.md).
 //!
-//! Whole members (engine, main loop, log and snapshots, as the server's own sources have them) run on madsim's
-//! scheduler and clock, one thread a seed. Their environment is simulated: `disk`, `network`, `clock`. Faults are drawn
-//! from the seed before the run (`swarm`, `plan`) and injected by `nemesis`; what clients do is in `workload`, what
-//! they received in `history`, and what is checked in `check`. `run` puts it together. The same seed gives the same
-//! run, byte for byte: `trace` is the proof.
+//! Members run the real engine and the sources of `detcd-member` on madsim's scheduler and clock, one thread per run.
+//! `disk`, `network` and `clock` are their environment. `swarm` and `plan` draw settings and faults from the seed,
+//! `nemesis` injects the faults, `workload` holds the clients, `history` what they received, and `check` the checkers.
+//! `run` puts it together. The same seed gives the same run, which `trace` verifies.
 //!
-//! Members do not use madsim's network and disk: its TCP informs the other end of a crash behind a partition, and its
-//! disk loses nothing. Only clients of the whole server (`served`) use it, for gRPC.
+//! Members do not use madsim's network and disk: its TCP reports a crash across a partition, and its disk loses nothing.
+//! Only gRPC clients (`served`) use its network.
 #![cfg(any(madsim, doc))]
 
 mod baseline;

@@ -1,4 +1,4 @@
-//! The second tier: the whole server. Members serve gRPC, from server's own services on the simulated tonic, and
+//! The second tier. Members serve gRPC, with the real services on the simulated tonic, and
 //! clients call it over madsim's network, each from a machine of its own.
 //!
 //! The first tier, without services, is faster and calls members directly; workloads, faults and checkers are the same
@@ -15,7 +15,7 @@ pub(crate) use links::Links;
 use crate::random::Seed;
 use serde::{Deserialize, Serialize};
 
-/// Of all runs, so many are of the whole server.
+/// Of all runs, so many serve gRPC.
 const SERVER_PER_MILLION: u32 = 125_000;
 /// As far as HTTP/2's window of 64 KiB goes with small responses.
 const WINDOW: usize = 64;
@@ -31,7 +31,7 @@ pub enum Tier {
     Server(Served),
 }
 
-/// What a run of the whole server varies besides.
+/// What a run that serves gRPC varies besides.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Served {

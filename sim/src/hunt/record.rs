@@ -1,6 +1,6 @@
 //! The cache of earlier searches: for each bug, a shrunk case (`corpus/bugs/BUG.json`) and the seed that found it
-//! (`corpus/bugs/hunts.json`). `mutants --write` writes both, `bugs --write` only stale cases.
-//! A stale entry costs time but fails nothing.
+//! (`corpus/bugs/hunts.json`). `mutants --write` writes both, `bugs --write` only stale cases. A
+//! stale entry costs time but fails nothing.
 
 use super::{FIRST_SEED, Hunt, hunt, search_variants};
 use crate::bugs::{self, Bug};
