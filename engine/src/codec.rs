@@ -83,7 +83,7 @@ impl Decoder {
     /// `N` bytes as they are.
     pub(crate) fn array<const N: usize>(&mut self, what: &'static str) -> Result<[u8; N], DecodeError> {
         let Some(found) = self.bytes.get(self.at..self.at + N) else {
-            return Err(self.error(what, format!("{N} bytes wanted, {} left", self.remaining())));
+            return Err(self.error(what, format!("expected {N} bytes, {} left", self.remaining())));
         };
         let array = found.try_into().expect("the slice has N bytes");
         self.at += N;
@@ -120,7 +120,7 @@ impl Decoder {
         match self.u8(what)? {
             0 => Ok(false),
             1 => Ok(true),
-            other => Err(self.error(what, format!("0 or 1 wanted, {other} found"))),
+            other => Err(self.error(what, format!("expected 0 or 1, found {other}"))),
         }
     }
 
@@ -128,7 +128,7 @@ impl Decoder {
     pub fn bytes(&mut self, what: &'static str) -> Result<Bytes, DecodeError> {
         let length = self.u32(what)? as usize;
         if length > self.remaining() {
-            return Err(self.error(what, format!("{length} bytes wanted, {} left", self.remaining())));
+            return Err(self.error(what, format!("expected {length} bytes, {} left", self.remaining())));
         }
         let found = self.bytes.slice(self.at..self.at + length);
         self.at += length;
@@ -155,7 +155,7 @@ impl Decoder {
     pub fn finish(self, what: &'static str) -> Result<(), DecodeError> {
         match self.remaining() {
             0 => Ok(()),
-            left => Err(self.error(what, format!("{left} bytes left over"))),
+            left => Err(self.error(what, format!("{left} trailing bytes"))),
         }
     }
 }

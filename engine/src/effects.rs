@@ -73,8 +73,9 @@ pub struct Effects {
 /// until it stops it votes without what it had promised.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error(
-    "this member acknowledged entries that its log does not hold: leader {leader} counts on entry {acknowledged}, the log \
-     here ends at {last_index}: its directory is an older copy, or its disk lost the end of the log without a trace"
+    "acknowledged entries are missing from this member's WAL: leader {leader} expects entry {acknowledged}, but \
+     the WAL ends at {last_index}; the data directory is an older copy, or the disk silently lost the end of \
+     the WAL"
 )]
 pub struct LogLost {
     /// Who says so, again and again.
@@ -89,8 +90,8 @@ pub struct LogLost {
 /// program. What it would answer is not what the cluster holds.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error(
-    "this member's state is not the cluster's: its hash at entry {index} is {own:032x}, {have} of {voters} voters have \
-     {majority:032x}"
+    "this member's state has diverged from the cluster: its hash at entry {index} is {own:032x}, but {have} of \
+     {voters} voters have {majority:032x}"
 )]
 pub struct Diverged {
     /// The entry that left it so.

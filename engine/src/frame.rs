@@ -43,13 +43,13 @@ pub enum FrameError {
         found: u32,
     },
     /// A member of a release with another format.
-    #[error("peer frame of format {found}, this release speaks format {VERSION}")]
+    #[error("unsupported peer frame format {found}: this release uses format {VERSION}")]
     Version {
         /// Instead of `VERSION`.
         found: u32,
     },
     /// Bytes changed on the way.
-    #[error("peer frame with checksum {expected:#010x}, its bytes give {found:#010x}")]
+    #[error("peer frame checksum mismatch: {expected:#010x} expected, {found:#010x} computed")]
     Checksum {
         /// As the frame says.
         expected: u32,
@@ -57,7 +57,7 @@ pub enum FrameError {
         found: u32,
     },
     /// A member of another cluster: a wrong `--initial-cluster` or `--initial-cluster-token` at one of the two.
-    #[error("member {from} belongs to cluster {found}, this one to cluster {expected}")]
+    #[error("member {from} belongs to cluster {found}, but this member belongs to cluster {expected}")]
     Cluster {
         /// This member's.
         expected: ClusterId,
@@ -67,7 +67,7 @@ pub enum FrameError {
         from: MemberId,
     },
     /// Meant for another member: a peer URL that leads to the wrong one.
-    #[error("member {from} speaks to member {found}, this is member {expected}")]
+    #[error("member {from} addressed member {found}, but this is member {expected}")]
     Addressee {
         /// This member.
         expected: MemberId,
@@ -138,7 +138,7 @@ fn decode_checked(mut decoder: Decoder, cluster: ClusterId, me: MemberId) -> Res
     let is_known = decoder.bool("to, incarnation known")?;
     let to_incarnation = decoder.u64("to, incarnation")?;
     if !is_known && to_incarnation != 0 {
-        return Err(decoder.error("to, incarnation", "not known, yet not 0").into());
+        return Err(decoder.error("to, incarnation", "marked unknown but not 0").into());
     }
     let to_incarnation = is_known.then_some(Incarnation(to_incarnation));
     let body = body(&mut decoder)?;
@@ -226,7 +226,7 @@ fn body(decoder: &mut Decoder) -> Result<PeerBody, DecodeError> {
             let is_known = decoder.bool("read, answered")?;
             let index = decoder.u64("read, index")?;
             if !is_known && index != 0 {
-                return Err(decoder.error("read, index", "not answered, yet not 0"));
+                return Err(decoder.error("read, index", "marked unanswered but not 0"));
             }
             Ok(PeerBody::ReadIndexReply { attempt, index: is_known.then_some(index) })
         }
@@ -248,7 +248,7 @@ fn body(decoder: &mut Decoder) -> Result<PeerBody, DecodeError> {
             index: decoder.u64("state hash, index")?,
             hash: decoder.u128("state hash")?,
         }),
-        other => Err(decoder.error("body, kind", format!("1 to 10 wanted, {other} found"))),
+        other => Err(decoder.error("body, kind", format!("expected 1 to 10, found {other}"))),
     }
 }
 

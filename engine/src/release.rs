@@ -76,20 +76,20 @@ pub(crate) fn read_release(from: &mut Decoder) -> Result<Option<Release>, Decode
     let release = Release { major: from.u32("release, major")?, minor: from.u32("release, minor")? };
     match release {
         Release { major: 0, minor: 0 } => Ok(None),
-        Release { major: 0, minor } => Err(from.error("release", format!("0.{minor} found"))),
+        Release { major: 0, minor } => Err(from.error("release", format!("invalid release 0.{minor}"))),
         release => Ok(Some(release)),
     }
 }
 
 /// What to do about a member whose release is too old.
-const NEXT_STEP_OF_OLD: &str = "start it with the release that the others run; to go back to an older one, see \"Upgrades and \
-     downgrades\" in docs/operating.md";
+const NEXT_STEP_OF_OLD: &str = "start it with the release that the other members run; to downgrade the \
+     cluster, see docs/upgrades.md#downgrade";
 
 /// Why a member cannot go on from what it holds, or with what it is sent: a later release wrote it.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum TooNew {
     /// The cluster has left this release behind.
-    #[error("the cluster's version is {found}, and this member is of release {this}; {NEXT_STEP_OF_OLD}")]
+    #[error("the cluster version is {found}, but this member runs release {this}; {NEXT_STEP_OF_OLD}")]
     Cluster {
         /// The cluster's version.
         found: Release,
@@ -98,7 +98,8 @@ pub enum TooNew {
     },
     /// An entry of the log cannot be read.
     #[error(
-        "entry {index} is of format {found}, and release {this} of this member reads formats up to {}; {NEXT_STEP_OF_OLD}",
+        "entry {index} has format {found}, but this member runs release {this}, which reads formats up to {}; \
+         {NEXT_STEP_OF_OLD}",
         this.format()
     )]
     Entry {

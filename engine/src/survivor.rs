@@ -32,13 +32,13 @@ pub const SKIPPED: u32 = 1_000_000_000;
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Unfit {
     /// It was added, and heard of nothing yet.
-    #[error("it was to join a cluster, and has nothing of its data yet")]
+    #[error("the member is still joining a cluster and has no data yet")]
     Joining,
     /// By an entry that is committed.
-    #[error("it was removed from its cluster, and may lack whatever was written since")]
+    #[error("the member was removed from its cluster and may lack later writes")]
     Removed,
     /// Written by a later release.
-    #[error("entry {index} of its log cannot be read: {cause}; start the release of detcd that wrote it")]
+    #[error("cannot read WAL entry {index}: {cause}; start the release of detcd that wrote it")]
     Entry {
         /// Its index.
         index: u64,
@@ -49,7 +49,7 @@ pub enum Unfit {
     #[error(transparent)]
     TooNew(#[from] TooNew),
     /// No member ever counted so far.
-    #[error("its revision, log index or term is too large to count on from")]
+    #[error("its revision, log index or term is too large to continue from")]
     Exhausted,
 }
 

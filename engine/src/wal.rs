@@ -119,13 +119,13 @@ pub enum WalError {
         found: Vec<u8>,
     },
     /// Written by a release with another format.
-    #[error("write-ahead log of format {found}, this release reads format {VERSION}")]
+    #[error("unsupported WAL format {found}: this release reads format {VERSION}")]
     Version {
         /// Instead of `VERSION`.
         found: u32,
     },
     /// The header is not as it was written.
-    #[error("header with checksum {expected:#010x}, its bytes give {found:#010x}")]
+    #[error("header checksum mismatch: {expected:#010x} stored, {found:#010x} computed")]
     HeaderChecksum {
         /// As the header says.
         expected: u32,
@@ -143,9 +143,7 @@ pub enum WalError {
         found: String,
     },
     /// The file ends before the segment does.
-    #[error(
-        "{found} bytes long, but made {expected} bytes long: its end was cut off, and records may be lost with it"
-    )]
+    #[error("segment is truncated: {found} bytes long, expected {expected}; records may be lost")]
     Short {
         /// As the header says.
         expected: u64,
@@ -244,7 +242,7 @@ fn check_identity(header: &SegmentHeader, expected: &ExpectedSegment) -> Result<
     }
     match expected.previous {
         Some(previous) if previous != header.previous => Err(WalError::Identity {
-            what: "checksum of the segment before",
+            what: "previous segment checksum",
             expected: format!("{previous:#010x}"),
             found: format!("{:#010x}", header.previous),
         }),

@@ -119,7 +119,7 @@ pub(crate) fn put_permission(out: &mut impl Encode, permission: &Permission) {
 pub(crate) fn read_permission(from: &mut Decoder) -> Result<Permission, DecodeError> {
     let number = from.u8("access")?;
     let access = Access::of_number(i32::from(number))
-        .ok_or_else(|| from.error("access", format!("0 to 2 wanted, {number} found")))?;
+        .ok_or_else(|| from.error("access", format!("expected 0 to 2, found {number}")))?;
     Ok(Permission {
         access,
         key: from.bytes("permitted key")?,
@@ -177,7 +177,7 @@ impl AuthReader {
             match from.u8("role or user")? {
                 ROLE => self.role(&mut from)?,
                 USER => self.user(&mut from)?,
-                other => return Err(from.error("role or user", format!("1 or 2 wanted, {other} found"))),
+                other => return Err(from.error("role or user", format!("expected 1 or 2, found {other}"))),
             }
         }
         Ok(())
@@ -193,7 +193,7 @@ impl AuthReader {
         let is_next = self.auth.users.is_empty()
             && self.auth.roles.last_key_value().is_none_or(|(last, _)| *last < name);
         if !is_next {
-            return Err(from.error("role", "not in order"));
+            return Err(from.error("role", "not in ascending order"));
         }
         let count = from.count("permissions", 9)?;
         let permissions =
@@ -205,12 +205,12 @@ impl AuthReader {
     fn user(&mut self, from: &mut Decoder) -> Result<(), DecodeError> {
         let name = from.text("user")?;
         if self.auth.users.last_key_value().is_some_and(|(last, _)| *last >= name) {
-            return Err(from.error("user", "not in order"));
+            return Err(from.error("user", "not in ascending order"));
         }
         let has_password = from.bool("password given")?;
         let password = from.bytes("password")?;
         if !has_password && !password.is_empty() {
-            return Err(from.error("password", "not given, yet not empty"));
+            return Err(from.error("password", "marked absent but not empty"));
         }
         let password = has_password.then(|| Secret::new(password).unpinned());
         let count = from.count("roles of a user", 4)?;

@@ -64,7 +64,7 @@ impl Meta {
     /// From the beginning of a page.
     pub(super) fn decode(page: &[u8]) -> Result<Meta, String> {
         let Some(meta) = page.get(HEADER_BYTES..HEADER_BYTES + META_BYTES + 8) else {
-            return Err("the page of a meta is cut off".to_owned());
+            return Err("meta page is truncated".to_owned());
         };
         let magic = u32_at(meta, 0);
         if magic != MAGIC {
@@ -72,11 +72,13 @@ impl Meta {
         }
         let version = u32_at(meta, 4);
         if version != VERSION {
-            return Err(format!("version {VERSION} of bbolt's format expected, {version} found"));
+            return Err(format!("bbolt format version {VERSION} expected, {version} found"));
         }
         let (stored, computed) = (u64_at(meta, META_BYTES), fnv1a(&meta[..META_BYTES]));
         if stored != computed {
-            return Err(format!("checksum {stored:016x} stored, {computed:016x} computed"));
+            return Err(format!(
+                "meta page checksum mismatch: {stored:016x} stored, {computed:016x} computed"
+            ));
         }
         Ok(Meta {
             page_bytes: u32_at(meta, 8),

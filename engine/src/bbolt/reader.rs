@@ -115,12 +115,12 @@ impl<S: Source> Reader<S> {
         let meta = find_meta(&mut source, length)?;
         let page_bytes = u64::from(meta.page_bytes);
         if !PAGE_SIZES.contains(&meta.page_bytes) || !meta.page_bytes.is_power_of_two() {
-            return damage(0, format!("pages of {page_bytes} bytes")).map_err(ReadError::Damaged);
+            return damage(0, format!("invalid page size of {page_bytes} bytes")).map_err(ReadError::Damaged);
         }
         let needed = meta.page_count.checked_mul(page_bytes);
         if needed.is_none_or(|needed| needed > length) {
             let found = length / page_bytes;
-            let problem = format!("a file of {} pages that ends after {found}", meta.page_count);
+            let problem = format!("file is truncated: {} pages expected, {found} found", meta.page_count);
             return damage(found, problem).map_err(ReadError::Damaged);
         }
         Ok(Reader { source, meta, pages_left: meta.page_count })
@@ -156,7 +156,13 @@ impl<S: Source> Reader<S> {
         self.walk_tree(&bucket.0, &mut |entry| {
             let Entry { page, flags, key, value } = entry;
             if flags != 0 {
-                return damage(page, format!("{:?} is a bucket in a bucket", key.escape_ascii().to_string()));
+                return damage(
+                    page,
+                    format!(
+                        "{:?} is a nested bucket, which is not supported",
+                        key.escape_ascii().to_string()
+                    ),
+                );
             }
             visit(key, value).or_else(|problem| damage(page, problem))
         })
@@ -184,10 +190,8 @@ impl<S: Source> Reader<S> {
             match header(&bytes).kind {
                 kind::LEAF => leaf(page, &bytes, &mut last_key, visit)?,
                 kind::BRANCH if levels.len() < LEVELS_MAX => levels.push(branch(page, &bytes)?.into_iter()),
-                kind::BRANCH => damage(page, format!("a tree of more than {LEVELS_MAX} levels"))?,
-                other => {
-                    damage(page, format!("a leaf or a branch expected, a page of kind {other:#x} found"))?
-                }
+                kind::BRANCH => damage(page, format!("tree is deeper than {LEVELS_MAX} levels"))?,
+                other => damage(page, format!("expected a leaf or branch page, found page kind {other:#x}"))?,
             }
         }
         Ok(())
@@ -198,7 +202,7 @@ impl<S: Source> Reader<S> {
         let page_bytes = u64::from(self.meta.page_bytes);
         let count = self.meta.page_count;
         if page < 2 || page >= count {
-            return damage(page, format!("referred to in a file of {count} pages"))
+            return damage(page, format!("page reference is out of range in a file of {count} pages"))
                 .map_err(ReadError::Damaged);
         }
         let mut read = |pages: u64| {
@@ -209,9 +213,9 @@ impl<S: Source> Reader<S> {
         let found = header(&first);
         let pages = 1 + u64::from(found.overflow);
         let problem = if found.page != page {
-            Some(format!("it says that it is page {}", found.page))
+            Some(format!("page header has the wrong page ID {}", found.page))
         } else if pages > count - page || pages * page_bytes > PAGE_BYTES_MAX {
-            Some(format!("it runs over {} pages of {count}", found.overflow))
+            Some(format!("invalid overflow of {} pages in a file of {count} pages", found.overflow))
         } else {
             None
         };
@@ -222,7 +226,8 @@ impl<S: Source> Reader<S> {
         match self.pages_left.checked_sub(pages) {
             Some(left) => self.pages_left = left,
             None => {
-                return damage(page, "it, or another page, belongs to two trees").map_err(ReadError::Damaged);
+                return damage(page, "this page or another is referenced more than once")
+                    .map_err(ReadError::Damaged);
             }
         }
         Ok(bytes)
@@ -234,7 +239,7 @@ fn find_meta<S: Source>(source: &mut S, length: u64) -> Result<Meta, ReadError<S
     let bytes = HEADER_BYTES + super::page::META_BYTES + 8;
     let mut at = |offset: u64| -> Result<Result<Meta, String>, ReadError<S::Error>> {
         if length < offset.saturating_add(bytes as u64) {
-            return Ok(Err(format!("the file ends after {length} bytes")));
+            return Ok(Err(format!("file is truncated at {length} bytes")));
         }
         Ok(Meta::decode(&source.read(offset, bytes).map_err(ReadError::Source)?))
     };
@@ -261,7 +266,7 @@ fn find_meta<S: Source>(source: &mut S, length: u64) -> Result<Meta, ReadError<S
 fn element(page: u64, bytes: &[u8], at: usize) -> Result<usize, Damage> {
     let start = HEADER_BYTES + at * ELEMENT_BYTES;
     if start + ELEMENT_BYTES > bytes.len() {
-        return damage(page, format!("element {at} is beyond its end"));
+        return damage(page, format!("element {at} extends past the end of the page"));
     }
     Ok(start)
 }
@@ -272,7 +277,10 @@ fn part(page: u64, bytes: &[u8], (start, distance, length): (usize, u64, u64)) -
     let end = start + length;
     match (usize::try_from(start), usize::try_from(end)) {
         (Ok(start), Ok(end)) if end <= bytes.len() => Ok(&bytes[start..end]),
-        _ => damage(page, format!("bytes {start} to {end} of it, which has {}", bytes.len())),
+        _ => damage(
+            page,
+            format!("bytes {start} to {end} are out of range for a page of {} bytes", bytes.len()),
+        ),
     }
 }
 
@@ -283,11 +291,11 @@ fn leaf(
     visit: &mut dyn FnMut(Entry<'_>) -> Result<(), Damage>,
 ) -> Result<(), Damage> {
     if bytes.len() < HEADER_BYTES {
-        return damage(page, "a bucket within it is cut off");
+        return damage(page, "inline bucket is truncated");
     }
     let found = header(bytes);
     if found.kind != kind::LEAF {
-        return damage(page, format!("a leaf expected, a page of kind {:#x} found", found.kind));
+        return damage(page, format!("expected a leaf page, found page kind {:#x}", found.kind));
     }
     for at in 0..usize::from(found.count) {
         let start = element(page, bytes, at)?;
@@ -297,7 +305,7 @@ fn leaf(
         let key = part(page, bytes, (start, distance, key_bytes))?;
         let value = part(page, bytes, (start, distance + key_bytes, u64::from(value_bytes)))?;
         if last_key.as_ref().is_some_and(|last| last.as_slice() >= key) {
-            return damage(page, format!("key {at} is not above the one before"));
+            return damage(page, format!("key {at} is out of order"));
         }
         let last_key = last_key.get_or_insert_default();
         last_key.clear();
@@ -310,7 +318,7 @@ fn leaf(
 fn branch(page: u64, bytes: &[u8]) -> Result<Vec<u64>, Damage> {
     let count = usize::from(header(bytes).count);
     if count == 0 {
-        return damage(page, "a branch without pages below");
+        return damage(page, "branch page has no children");
     }
     (0..count).map(|at| element(page, bytes, at).map(|start| u64_at(bytes, start + 8))).collect()
 }

@@ -119,7 +119,7 @@ fn the_second_meta_stands_in_for_the_first() {
     assert_eq!(read(&file), Ok(vec![("b".to_owned(), numbered(3, 5))]));
     file[PAGE_BYTES + 60] ^= 1;
     let damage = read(&file).expect_err("no meta is whole");
-    assert_eq!(damage.to_string(), "page 0: version 2 of bbolt's format expected, 3 found");
+    assert_eq!(damage.to_string(), "page 0: bbolt format version 2 expected, 3 found");
 }
 
 #[test]
@@ -131,15 +131,15 @@ fn a_damaged_page_is_named() {
         read(&file).expect_err("a damaged page").to_string()
     };
     // The first leaf is page 2: its number, its kind, how long its first value is, how many elements it has.
-    assert_eq!(with(2 * PAGE_BYTES, 9), "page 2: it says that it is page 9");
-    assert_eq!(with(2 * PAGE_BYTES + 8, 4), "page 2: a leaf or a branch expected, a page of kind 0x4 found");
-    let beyond = "page 2: bytes 1652 to 4278191752 of it, which has 4096";
+    assert_eq!(with(2 * PAGE_BYTES, 9), "page 2: page header has the wrong page ID 9");
+    assert_eq!(with(2 * PAGE_BYTES + 8, 4), "page 2: expected a leaf or branch page, found page kind 0x4");
+    let beyond = "page 2: bytes 1652 to 4278191752 are out of range for a page of 4096 bytes";
     assert_eq!(with(2 * PAGE_BYTES + HEADER_BYTES + 15, 0xff), beyond);
-    assert_eq!(with(2 * PAGE_BYTES + 11, 0xff), "page 2: key 102 is not above the one before");
-    assert_eq!(with(2 * PAGE_BYTES + 12, 200), "page 2: it runs over 200 pages of 8");
+    assert_eq!(with(2 * PAGE_BYTES + 11, 0xff), "page 2: key 102 is out of order");
+    assert_eq!(with(2 * PAGE_BYTES + 12, 200), "page 2: invalid overflow of 200 pages in a file of 8 pages");
     let cut = read(&whole[..whole.len() - 1]).expect_err("a short file").to_string();
-    assert_eq!(cut, "page 7: a file of 8 pages that ends after 7");
-    assert_eq!(read(&[]).expect_err("an empty file").to_string(), "page 0: the file ends after 0 bytes");
+    assert_eq!(cut, "page 7: file is truncated: 8 pages expected, 7 found");
+    assert_eq!(read(&[]).expect_err("an empty file").to_string(), "page 0: file is truncated at 0 bytes");
 }
 
 #[test]
@@ -155,10 +155,10 @@ fn a_small_bucket_that_is_cut_off_is_named() {
         read(&file).map_err(|damage| damage.to_string())
     };
     assert_eq!(with(0, 16), Ok(vec![("b".to_owned(), Vec::new())]));
-    assert_eq!(with(0, 15), Err("page 3: a bucket within it is cut off".to_owned()));
-    assert_eq!(with(1, 31), Err("page 3: element 0 is beyond its end".to_owned()));
-    assert_eq!(with(1, 32), Err("page 3: bytes 32 to 33 of it, which has 32".to_owned()));
-    assert_eq!(with(2, 34), Err("page 3: element 1 is beyond its end".to_owned()));
+    assert_eq!(with(0, 15), Err("page 3: inline bucket is truncated".to_owned()));
+    assert_eq!(with(1, 31), Err("page 3: element 0 extends past the end of the page".to_owned()));
+    assert_eq!(with(1, 32), Err("page 3: bytes 32 to 33 are out of range for a page of 32 bytes".to_owned()));
+    assert_eq!(with(2, 34), Err("page 3: element 1 extends past the end of the page".to_owned()));
 }
 
 #[test]
@@ -180,7 +180,10 @@ fn the_newer_meta_counts_and_what_it_says_must_be_possible() {
     assert_eq!(with(0, 4096, 2, 99), wrong);
     assert_eq!(with(1, 4096, 2, 99), wrong);
     for page_bytes in [0, 512, 4097, 1 << 25] {
-        assert_eq!(with(0, page_bytes, root, 99), Err(format!("page 0: pages of {page_bytes} bytes")));
+        assert_eq!(
+            with(0, page_bytes, root, 99),
+            Err(format!("page 0: invalid page size of {page_bytes} bytes"))
+        );
     }
 }
 
@@ -193,7 +196,7 @@ fn a_page_of_more_than_a_gigabyte_is_refused_unread() {
         file[2 * PAGE_BYTES + 12..][..4].copy_from_slice(&overflow.to_le_bytes());
         let mut reader =
             Reader::open(&file[..], page_count * PAGE_BYTES as u64).expect("its metas are whole");
-        let problem = format!("it runs over {overflow} pages of {page_count}");
+        let problem = format!("invalid overflow of {overflow} pages in a file of {page_count} pages");
         assert_eq!(reader.buckets(), Err(ReadError::Damaged(Damage { page: 2, problem })));
     }
 }
@@ -220,7 +223,7 @@ fn a_tree_of_too_many_levels_is_no_tree() {
         read(&file).map_err(|damage| damage.to_string())
     };
     assert_eq!(levels(31), Ok(Vec::new()));
-    assert_eq!(levels(32), Err("page 33: a tree of more than 32 levels".to_owned()));
+    assert_eq!(levels(32), Err("page 33: tree is deeper than 32 levels".to_owned()));
 }
 
 #[test]
@@ -230,7 +233,7 @@ fn trees_that_share_a_page_end() {
     let branch = (2..8).find(|page| file[page * PAGE_BYTES + 8] == 1).expect("400 entries have a branch");
     file[branch * PAGE_BYTES + HEADER_BYTES + 8] = branch as u8;
     let damage = read(&file).expect_err("a circle").to_string();
-    assert!(damage.ends_with("it, or another page, belongs to two trees"), "{damage}");
+    assert!(damage.ends_with("this page or another is referenced more than once"), "{damage}");
 }
 
 #[test]

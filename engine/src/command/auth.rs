@@ -68,7 +68,7 @@ pub(super) fn decode_change(from: &mut Decoder) -> Result<AuthChange, DecodeErro
             key: from.bytes("permitted key")?,
             range_end: from.bytes("permitted range end")?,
         },
-        other => return Err(from.error("auth change, kind", format!("1 to 11 wanted, {other} found"))),
+        other => return Err(from.error("auth change, kind", format!("expected 1 to 11, found {other}"))),
     })
 }
 
@@ -76,7 +76,7 @@ fn decode_password(from: &mut Decoder) -> Result<Option<Secret>, DecodeError> {
     let is_given = from.bool("password given")?;
     let password = from.bytes("password")?;
     if !is_given && !password.is_empty() {
-        return Err(from.error("password", "not given, yet not empty"));
+        return Err(from.error("password", "marked absent but not empty"));
     }
     Ok(is_given.then(|| Secret::new(password)))
 }

@@ -27,7 +27,7 @@ pub fn decode_entry(entry: Bytes) -> Result<Vec<Proposal>, DecodeError> {
     let mut from = Decoder::new(entry);
     let format = from.u8("entry format")?;
     if !(1..=FORMAT_MAX).contains(&format) && !simulated::is_next_format(format) {
-        return Err(from.error("entry format", format!("1 to {FORMAT_MAX} wanted, {format} found")));
+        return Err(from.error("entry format", format!("expected 1 to {FORMAT_MAX}, found {format}")));
     }
     let count = from.count("commands of an entry", 4 + COMMAND_BYTES_MIN)?;
     let mut proposals = Vec::with_capacity(count);
@@ -77,7 +77,7 @@ fn decode_command(from: &mut Decoder) -> Result<Command, DecodeError> {
                 let remaining_secs = from.i64("remaining time")?;
                 let wanted = if noted { "at least 1 s" } else { "0 for none" };
                 if noted && remaining_secs < 1 || !noted && remaining_secs != 0 {
-                    let problem = format!("{wanted} wanted, {remaining_secs} found");
+                    let problem = format!("expected {wanted}, found {remaining_secs}");
                     return Err(from.error("remaining time", problem));
                 }
                 notes.push((grant, noted.then_some(remaining_secs)));
@@ -104,13 +104,15 @@ fn decode_grant(from: &mut Decoder) -> Result<Command, DecodeError> {
     let id = LeaseId(from.i64("lease id")?);
     let ttl_secs = from.i64("lease ttl")?;
     if id == LeaseId(0) || ttl_secs < 1 {
-        return Err(from.error("lease grant", format!("lease {} with a TTL of {ttl_secs} s", id.0)));
+        return Err(
+            from.error("lease grant", format!("invalid grant of lease {} with a TTL of {ttl_secs} s", id.0))
+        );
     }
     Ok(Command::LeaseGrant { id, ttl_secs })
 }
 
 fn decode_granted(from: &mut Decoder) -> Result<Grant, DecodeError> {
-    Ok(Grant { lease: LeaseId(from.i64("lease id")?), number: from.u64("number of the grant")? })
+    Ok(Grant { lease: LeaseId(from.i64("lease id")?), number: from.u64("grant number")? })
 }
 
 fn decode_attributes(from: &mut Decoder) -> Result<MemberAttributes, DecodeError> {
@@ -252,7 +254,7 @@ fn decode_compare(from: &mut Decoder) -> Result<Compare, DecodeError> {
         4 => CompareOperand::Lease(from.i64("compare lease")?),
         5 => {
             if from.i64("compare operand")? != 0 {
-                return Err(from.error("compare operand", "of no known target, yet not 0"));
+                return Err(from.error("compare operand", "must be 0 for an unknown target"));
             }
             CompareOperand::Unknown
         }

@@ -35,15 +35,15 @@ pub(super) fn put_membership(out: &mut BytesMut, change: &MembershipChange, rule
 
 pub(super) fn decode_membership(from: &mut Decoder) -> Result<(MembershipChange, ChangeRules), DecodeError> {
     let rules =
-        ChangeRules { is_strict: from.bool("strict check")?, learners_max: from.u32("most learners")? };
+        ChangeRules { is_strict: from.bool("strict check")?, learners_max: from.u32("max learners")? };
     let id = MemberId(from.u64("member id")?);
-    let change = match from.u8("change of members, kind")? {
+    let change = match from.u8("membership change, kind")? {
         kind @ (1 | 2) => MembershipChange::Add { id, peer_urls: decode_urls(from)?, is_learner: kind == 2 },
         3 => MembershipChange::Remove(id),
         4 => MembershipChange::Promote(id),
         5 => MembershipChange::Update { id, peer_urls: decode_urls(from)? },
         other => {
-            return Err(from.error("change of members, kind", format!("1 to 5 wanted, {other} found")));
+            return Err(from.error("membership change, kind", format!("expected 1 to 5, found {other}")));
         }
     };
     Ok((change, rules))
@@ -58,10 +58,10 @@ pub(super) fn put_refusal(out: &mut BytesMut, refusal: LeaderRefusal) {
 }
 
 pub(super) fn decode_refusal(from: &mut Decoder) -> Result<LeaderRefusal, DecodeError> {
-    match from.u8("refusal of a leader")? {
+    match from.u8("leader rejection")? {
         1 => Ok(LeaderRefusal::Unhealthy),
         2 => Ok(LeaderRefusal::LearnerNotReady),
-        other => Err(from.error("refusal of a leader", format!("1 or 2 wanted, {other} found"))),
+        other => Err(from.error("leader rejection", format!("expected 1 or 2, found {other}"))),
     }
 }
 

@@ -16,15 +16,15 @@ pub(super) fn put_downgrade(out: &mut BytesMut, step: DowngradeStep) {
 }
 
 pub(super) fn decode_downgrade(from: &mut Decoder) -> Result<DowngradeStep, DecodeError> {
-    let kind = from.u8("step of a downgrade")?;
+    let kind = from.u8("downgrade action")?;
     match (kind, read_release(from)?) {
         (1, Some(to)) => Ok(DowngradeStep::Enable(to)),
         (2, Some(to)) => Ok(DowngradeStep::Lower(to)),
         (3, None) => Ok(DowngradeStep::Cancel),
-        (kind, to) => Err(from.error("step of a downgrade", unknown(kind, to))),
+        (kind, to) => Err(from.error("downgrade action", unknown(kind, to))),
     }
 }
 
 fn unknown(kind: u8, to: Option<Release>) -> String {
-    format!("1 or 2 and a release, or 3 without one, wanted; {kind} and {to:?} found")
+    format!("expected action 1 or 2 with a release, or 3 without one; found {kind} and {to:?}")
 }

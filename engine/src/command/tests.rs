@@ -173,9 +173,9 @@ fn a_grant_has_an_id_and_a_ttl() {
         read.map(|_| ()).map_err(|error| error.problem)
     };
     assert_eq!((grant(1, 1), grant(-1, i64::MAX)), (Ok(()), Ok(())));
-    assert_eq!(grant(0, 1), Err("lease 0 with a TTL of 1 s".to_owned()));
-    assert_eq!(grant(1, 0), Err("lease 1 with a TTL of 0 s".to_owned()));
-    assert_eq!(grant(1, -1), Err("lease 1 with a TTL of -1 s".to_owned()));
+    assert_eq!(grant(0, 1), Err("invalid grant of lease 0 with a TTL of 1 s".to_owned()));
+    assert_eq!(grant(1, 0), Err("invalid grant of lease 1 with a TTL of 0 s".to_owned()));
+    assert_eq!(grant(1, -1), Err("invalid grant of lease 1 with a TTL of -1 s".to_owned()));
 }
 
 #[test]
@@ -268,7 +268,7 @@ fn a_step_of_a_downgrade_that_is_none_is_named() {
     encoded[0] = 1;
     let error =
         release::decode_downgrade(&mut Decoder::new(encoded.freeze())).expect_err("to which release?");
-    let problem = "1 or 2 and a release, or 3 without one, wanted; 1 and None found";
+    let problem = "expected action 1 or 2 with a release, or 3 without one; found 1 and None";
     assert!(error.to_string().contains(problem), "{error}");
 }
 

@@ -132,7 +132,10 @@ impl Engine {
             if majority == own {
                 self.refuse(
                     other,
-                    format!("its state at entry {index} is not that of the others: {hash:032x}, {own:032x}"),
+                    format!(
+                        "its state has diverged from the majority at entry {index}: its hash is {hash:032x}, \
+                         the majority has {own:032x}"
+                    ),
                 );
             } else {
                 let have = have(majority);
@@ -146,8 +149,8 @@ impl Engine {
             self.refuse(
                 other,
                 format!(
-                    "its state at entry {index} is {hash:032x}, here it is {own:032x}, and no majority has either: the \
-                     CORRUPT alarm is raised; docs/operating.md, \"Members that differ\", says how to find out which is right"
+                    "its state hash at entry {index} is {hash:032x}, the local hash is {own:032x}, and neither \
+                     has a majority: raising the CORRUPT alarm; see docs/disaster-recovery.md#corrupt-alarm"
                 ),
             );
             // Whose state is wrong is not known: etcd names member 0 then.

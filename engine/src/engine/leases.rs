@@ -123,8 +123,7 @@ impl Engine {
                 Ok(Response::LeaseTimeToLive(response))
             }
             (Ok(response), request) => {
-                let reason =
-                    format!("an answer about lease {} that was not asked: {response:?}", lease_of(request).0);
+                let reason = format!("unexpected response for lease {}: {response:?}", lease_of(request).0);
                 self.effects.refused.push((id.member, reason));
                 return;
             }

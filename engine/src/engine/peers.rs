@@ -15,7 +15,7 @@ use bytes::Bytes;
 const LOG_LOST_AFTER_TIMEOUTS: u64 = 10;
 /// What to do about a directory that is not the one that the cluster knows.
 const NEXT_STEP_OF_REPLACED: &str =
-    "remove the member and add it again (docs/operating.md, \"A member that lost data\")";
+    "remove the member and add it again (see docs/disaster-recovery.md#member-data-loss)";
 
 impl Engine {
     pub(super) fn on_peer(&mut self, message: PeerMessage) {
@@ -96,8 +96,8 @@ impl Engine {
             && known != message.from_incarnation
         {
             return Err(format!(
-                "member {} speaks from data directory {}, the cluster knows it by {known}: its disk was replaced; \
-                 {NEXT_STEP_OF_REPLACED}",
+                "member {} has data directory incarnation {}, but the cluster recorded {known}: its disk was \
+                 replaced; {NEXT_STEP_OF_REPLACED}",
                 message.from, message.from_incarnation
             ));
         }
@@ -107,15 +107,15 @@ impl Engine {
             && published != message.from_incarnation
         {
             return Err(format!(
-                "member {} votes from data directory {}, the log names {published}: its disk was replaced; \
-                 {NEXT_STEP_OF_REPLACED}",
+                "member {} sent an election message with data directory incarnation {}, but the Raft log \
+                 records {published}: its disk was replaced; {NEXT_STEP_OF_REPLACED}",
                 message.from, message.from_incarnation
             ));
         }
         match message.to_incarnation {
             Some(meant) if meant != self.config.incarnation => Err(format!(
-                "member {} means data directory {meant} of this member, this is {}: this disk was replaced; put the \
-                 other back, or {NEXT_STEP_OF_REPLACED}",
+                "member {} expects this member to have data directory incarnation {meant}, but it has {}: this \
+                 disk was replaced; put the original disk back, or {NEXT_STEP_OF_REPLACED}",
                 message.from, self.config.incarnation
             )),
             Some(_) | None => Ok(()),
@@ -169,10 +169,11 @@ impl Engine {
             }
             match command::decode(command.clone()) {
                 Ok(proposal) if proposal.id.member == from => self.take_forwarded(&proposal, &command),
-                Ok(proposal) => {
-                    self.refuse(from, format!("a forwarded command of member {}", proposal.id.member))
-                }
-                Err(error) => self.refuse(from, format!("a forwarded command: {error}")),
+                Ok(proposal) => self.refuse(
+                    from,
+                    format!("forwarded command originates from another member, {}", proposal.id.member),
+                ),
+                Err(error) => self.refuse(from, format!("malformed forwarded command: {error}")),
             }
         }
     }
@@ -195,7 +196,7 @@ impl Engine {
     pub fn admits_snapshot(&self, announcement: &PeerMessage) -> Result<(), String> {
         self.check_sender(announcement)?;
         let PeerBody::Raft(message) = &announcement.body else {
-            return Err("its announcement is no message of raft's".to_owned());
+            return Err("snapshot announcement is not a Raft message".to_owned());
         };
         self.raft.admits_snapshot(announcement.from, message).map_err(|refused| refused.to_string())
     }
@@ -219,12 +220,15 @@ impl Engine {
     fn try_install(&mut self, received: &ReceivedSnapshot) -> Result<(), String> {
         self.check_sender(&received.message)?;
         let PeerBody::Raft(announcement) = &received.message.body else {
-            return Err("a snapshot without its announcement".to_owned());
+            return Err("snapshot announcement is not a Raft message".to_owned());
         };
         let (announced, meta) = (announcement.snapshot.as_ref(), meta_of(&received.state));
         if announced != Some(&meta) || received.state.cluster() != self.config.cluster {
             let cluster = received.state.cluster();
-            return Err(format!("a snapshot of cluster {cluster} at {meta:?}, announced as {announced:?}"));
+            return Err(format!(
+                "snapshot does not match this cluster or its announcement: it is from cluster {cluster} at \
+                 {meta:?}, announced as {announced:?}"
+            ));
         }
         self.check_readable_state(&received.state).map_err(|too_new| too_new.to_string())?;
         let index = meta.index;
@@ -233,9 +237,9 @@ impl Engine {
         // I19
         if index > applied && theirs < revision {
             return Err(format!(
-                "a snapshot of member {from} at index {index} holds revision {theirs}, but revision {revision} is \
-                 here already at index {applied}: one of the two has the data of another history of this cluster; find \
-                 out which, and {NEXT_STEP_OF_REPLACED}"
+                "snapshot from member {from} at index {index} has revision {theirs}, but this member already \
+                 has revision {revision} at index {applied}: the two have data from different histories of this \
+                 cluster; identify the member with the wrong data, then {NEXT_STEP_OF_REPLACED}"
             ));
         }
         self.raft.install(from, announcement.clone()).map_err(|refused| refused.to_string())

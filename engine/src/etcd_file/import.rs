@@ -58,7 +58,7 @@ impl Contents {
     pub fn read<S: Source>(file: &mut Reader<S>) -> Result<Contents, ImportError<S::Error>> {
         let buckets = file.buckets()?;
         if !buckets.iter().any(|(name, _)| name == key_bucket::NAME) {
-            return Err(ImportError::Content("it has no bucket \"key\": it is not etcd's".to_owned()));
+            return Err(ImportError::Content("not an etcd database: bucket \"key\" is missing".to_owned()));
         }
         let mut contents = Contents {
             versions: Vec::new(),
@@ -137,12 +137,12 @@ impl Contents {
         let Some(version) = &self.storage_version else { return Ok(()) };
         let mut numbers = version.split('.').map(|number| number.parse().ok());
         let (Some(Some(major)), Some(Some(minor))) = (numbers.next(), numbers.next()) else {
-            return Err(format!("its storage version is {version:?}"));
+            return Err(format!("invalid storage version {version:?}"));
         };
         if (Release { major, minor }) > crate::release::simulated::newest_release() {
             return Err(format!(
-                "its storage version is {version}, this release reads up to {}: bring it down to that with etcdutl \
-                 migrate, or use a newer release of detcd",
+                "storage version {version} is newer than {}, the latest that this release reads: downgrade the \
+                 file with etcdutl migrate, or use a newer release of detcd",
                 Release::THIS
             ));
         }
@@ -183,7 +183,7 @@ impl Contents {
     pub fn check_can_go_on(&self, newest: u64) -> Result<(), String> {
         if newest != 0 && self.members != 1 {
             return Err(format!(
-                "it is of one of {} members, and each of them stands elsewhere",
+                "it belongs to a cluster of {} members, which may each have applied a different index",
                 self.members
             ));
         }
@@ -199,7 +199,7 @@ impl Contents {
             return Ok(());
         }
         Err(format!(
-            "its log goes on to index {newest}, the state beside it to {}: that etcd was not stopped in order",
+            "its WAL reaches index {newest}, but its database only index {}: etcd was not shut down cleanly",
             self.applied_index
         ))
     }
@@ -213,7 +213,7 @@ impl Contents {
         let bumped = i64::try_from(by).ok().and_then(|by| self.revision.checked_add(by));
         let bumped = bumped.filter(|bumped| *bumped < 1 << 62);
         self.revision = bumped.ok_or_else(|| {
-            format!("revision {} cannot be moved on by {by}: that is too far", self.revision)
+            format!("cannot bump revision {} by {by}: the result is too large", self.revision)
         })?;
         self.compacted = self.revision;
         Ok(())
@@ -243,7 +243,7 @@ impl Contents {
 pub(super) fn lease(value: &[u8]) -> Result<Lease, String> {
     let protobuf::Lease { id, ttl_secs: granted, remaining_ttl_secs: remaining } = protobuf::decode(value)?;
     if id == 0 || granted < 1 {
-        return Err(format!("lease {id} has a TTL of {granted} s"));
+        return Err(format!("lease {id} has an invalid TTL of {granted} s"));
     }
     // etcd notes nothing as 0.
     let remaining_ttl_secs = Some(remaining).filter(|left| (1..=granted).contains(left));

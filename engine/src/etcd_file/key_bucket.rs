@@ -81,10 +81,13 @@ pub(super) fn decode(key: &[u8], value: &[u8]) -> Result<RecordRef, String> {
     let header =
         RecordHeader { create_revision, mod_revision: kv.mod_revision, sub, version, lease: LeaseId(lease) };
     if header.mod_revision != mod_revision {
-        return Err(format!("a version of revision {} under revision {mod_revision}", header.mod_revision));
+        return Err(format!(
+            "key-value with mod revision {} is stored under revision {mod_revision}",
+            header.mod_revision
+        ));
     }
     if header.version < 1 {
-        return Err(format!("version {} under revision {mod_revision}", header.version));
+        return Err(format!("invalid key version {} at revision {mod_revision}", header.version));
     }
     Ok(RecordRef::new(header, &kv.key, &kv.value))
 }

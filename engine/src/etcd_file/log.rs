@@ -58,7 +58,7 @@ impl EtcdLog {
                 let (_, after) = after.split_at_checked(padding)?;
                 Some((record, after))
             });
-            let (record, after) = taken.ok_or_else(|| damaged("is cut off"))?;
+            let (record, after) = taken.ok_or_else(|| damaged("is truncated"))?;
             self.record(record, visit).map_err(|problem| damaged(&problem))?;
             rest = after;
         }
@@ -77,7 +77,10 @@ impl EtcdLog {
         }
         self.checksum = crc32c::crc32c_append(self.checksum, &data);
         if u64::from(self.checksum) != checksum {
-            return Err(format!("has the checksum {:08x}, and says {checksum:08x}", self.checksum));
+            return Err(format!(
+                "has a checksum mismatch: {:08x} computed, {checksum:08x} stored",
+                self.checksum
+            ));
         }
         match kind {
             METADATA => {
@@ -175,7 +178,7 @@ mod tests {
         let whole = writer.file.len();
         writer.entry(0, 2, b"a request");
         let cut = EtcdLog::default().push(&writer.file[..writer.file.len() - 9]).expect_err("it is cut off");
-        assert_eq!(cut, format!("the record at byte {whole} is cut off"));
+        assert_eq!(cut, format!("the record at byte {whole} is truncated"));
         for at in 0..writer.file.len() {
             let mut damaged = writer.file.clone();
             damaged[at] ^= 0x10;
@@ -185,6 +188,6 @@ mod tests {
         let at = writer.file.windows(9).position(|bytes| bytes == b"a request").expect("it is there");
         writer.file[at] ^= 1;
         let problem = EtcdLog::default().push(&writer.file).expect_err("it is damaged");
-        assert!(problem.contains("has the checksum"), "{problem}");
+        assert!(problem.contains("has a checksum mismatch"), "{problem}");
     }
 }

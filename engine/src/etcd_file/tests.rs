@@ -197,11 +197,11 @@ fn what_cannot_be_carried_over_is_refused() {
     let older = State { version: Release { major: 3, minor: 6 }, ..state() };
     assert_eq!(Export::new(older.view()).storage_version(), "3.6.0");
     let newer = of(3, 8).expect_err("a newer release");
-    assert!(newer.starts_with("its storage version is 3.8.0, this release reads up to 3.7"), "{newer}");
+    assert!(newer.starts_with("storage version 3.8.0 is newer than 3.7"), "{newer}");
     let no_etcd = [&crate::bbolt::meta_pages(2, 3)[..], &[2, 0, 0, 0, 0, 0, 0, 0, 2, 0, 0, 0], &[0; 4084]];
     assert_eq!(
         read(&no_etcd.concat()).map(|_| ()),
-        Err("it has no bucket \"key\": it is not etcd's".to_owned())
+        Err("not an etcd database: bucket \"key\" is missing".to_owned())
     );
 }
 
@@ -236,8 +236,8 @@ fn a_lease_has_an_id_and_a_ttl() {
     assert_eq!(read(b"\x08\x07\x10\x0a\x18\x04"), Ok(Some(4)));
     assert_eq!(read(b"\x08\x07\x10\x01"), Ok(None));
     assert_eq!(read(b"\x08\x07\x10\x0a\x18\x0b"), Ok(None), "more is left than there was");
-    assert_eq!(read(b"\x08\x07"), Err("lease 7 has a TTL of 0 s".to_owned()));
-    assert_eq!(read(b"\x10\x0a"), Err("lease 0 has a TTL of 10 s".to_owned()));
+    assert_eq!(read(b"\x08\x07"), Err("lease 7 has an invalid TTL of 0 s".to_owned()));
+    assert_eq!(read(b"\x10\x0a"), Err("lease 0 has an invalid TTL of 10 s".to_owned()));
 }
 
 #[test]
@@ -245,14 +245,14 @@ fn a_member_goes_on_where_nothing_is_missing() {
     let several = read(&file(&state(), 4096)).expect("a good file");
     assert_eq!(several.check_can_go_on(0), Ok(()), "as etcdutl restores it");
     let refusal = several.check_can_go_on(7).expect_err("the others may have more");
-    assert!(refusal.contains("one of 2 members"), "{refusal}");
+    assert!(refusal.contains("a cluster of 2 members"), "{refusal}");
 
     let alone = InitialCluster::new("one", [vec!["http://a:2380".to_owned()]]);
     let alone = State { applied: (1234, 5), ..State::first(&alone) };
     let alone = read(&file(&alone, 4096)).expect("a good file");
     assert_eq!(alone.check_can_go_on(1234), Ok(()), "stopped in order");
     let refusal = alone.check_can_go_on(1235).expect_err("a request is only in the log");
-    assert!(refusal.contains("not stopped in order"), "{refusal}");
+    assert!(refusal.contains("not shut down cleanly"), "{refusal}");
 }
 
 #[test]

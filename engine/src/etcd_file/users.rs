@@ -111,5 +111,6 @@ fn permission_of(stored: protobuf::Permission) -> Result<Permission, String> {
 }
 
 fn text(what: &str, bytes: &[u8]) -> Result<String, String> {
-    String::from_utf8(bytes.to_vec()).map_err(|_| format!("{what} {} is not text", bytes.escape_ascii()))
+    String::from_utf8(bytes.to_vec())
+        .map_err(|_| format!("{what} {} is not valid UTF-8", bytes.escape_ascii()))
 }

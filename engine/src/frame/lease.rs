@@ -27,10 +27,10 @@ pub(super) fn lease_request(decoder: &mut Decoder) -> Result<LeaseRequest, Decod
             let id = LeaseId(decoder.i64("lease")?);
             Ok(LeaseRequest::TimeToLive(LeaseTimeToLiveRequest {
                 id,
-                keys: decoder.bool("lease, keys wanted")?,
+                keys: decoder.bool("lease, keys requested")?,
             }))
         }
-        other => Err(decoder.error("lease request, kind", format!("1 or 2 wanted, {other} found"))),
+        other => Err(decoder.error("lease request, kind", format!("expected 1 or 2, found {other}"))),
     }
 }
 
@@ -83,7 +83,7 @@ pub(super) fn lease_response(
                 keys,
             })))
         }
-        other => Err(decoder.error("lease response, kind", format!("0 to 2 wanted, {other} found"))),
+        other => Err(decoder.error("lease response, kind", format!("expected 0 to 2, found {other}"))),
     }
 }
 

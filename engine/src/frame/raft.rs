@@ -25,7 +25,7 @@ pub(super) fn put_raft(out: &mut Vec<u8>, message: &RaftMessage) {
 pub(super) fn raft(decoder: &mut Decoder) -> Result<RaftMessage, DecodeError> {
     let code = decoder.u8("raft, kind")?;
     let Some(kind) = RaftMessageKind::ALL.into_iter().find(|kind| raft_kind_code(*kind) == code) else {
-        return Err(decoder.error("raft, kind", format!("1 to 10 wanted, {code} found")));
+        return Err(decoder.error("raft, kind", format!("expected 1 to 10, found {code}")));
     };
     Ok(RaftMessage {
         kind,

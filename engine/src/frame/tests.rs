@@ -154,17 +154,20 @@ fn fields_that_lie_under_a_right_checksum_are_refused() {
 fn errors_name_both_sides() {
     let bytes = Bytes::from(encode(&frame(PeerBody::ReadIndex { attempt: 1 }), CLUSTER));
     let text = |bytes: &Bytes, cluster, me| decode(bytes.clone(), cluster, me).unwrap_err().to_string();
-    assert_eq!(text(&bytes, ClusterId(0xc2), ME), "member 1 belongs to cluster c1, this one to cluster c2");
-    assert_eq!(text(&bytes, CLUSTER, MemberId(3)), "member 1 speaks to member 2, this is member 3");
+    assert_eq!(
+        text(&bytes, ClusterId(0xc2), ME),
+        "member 1 belongs to cluster c1, but this member belongs to cluster c2"
+    );
+    assert_eq!(text(&bytes, CLUSTER, MemberId(3)), "member 1 addressed member 2, but this is member 3");
     let mut newer = bytes.to_vec();
     newer[4] = 2;
-    let wanted = "peer frame of format 2, this release speaks format 1";
+    let wanted = "unsupported peer frame format 2: this release uses format 1";
     assert_eq!(text(&newer.into(), CLUSTER, ME), wanted);
     let wanted = "not a peer frame: magic 0x66707464 expected, 0x20544547 found";
     assert_eq!(text(&Bytes::from_static(b"GET / HTTP/1.1"), CLUSTER, ME), wanted);
     assert_eq!(
         text(&Bytes::new(), CLUSTER, ME),
-        "malformed peer frame: magic: 4 bytes wanted, 0 left (at byte 0)"
+        "malformed peer frame: magic: expected 4 bytes, 0 left (at byte 0)"
     );
 }
 

@@ -43,7 +43,7 @@ impl Lease {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum BadLeases {
     /// Leases are written in ascending order of id, each once.
-    #[error("lease {} follows lease {}", id.0, after.0)]
+    #[error("leases are out of order: lease {} follows lease {}", id.0, after.0)]
     OutOfOrder {
         /// The lease that stands in the wrong place.
         id: LeaseId,
@@ -51,10 +51,10 @@ pub enum BadLeases {
         after: LeaseId,
     },
     /// 0 means "choose one" and is never granted.
-    #[error("a lease has id 0")]
+    #[error("invalid lease ID 0")]
     ZeroId,
     /// Grants are numbered from 1, and no lease comes from a grant that was never made.
-    #[error("lease {} was granted as number {number} of {grants}", id.0)]
+    #[error("lease {} has invalid grant number {number}: the grant count is {grants}", id.0)]
     Number {
         /// The lease.
         id: LeaseId,
@@ -64,7 +64,7 @@ pub enum BadLeases {
         grants: u64,
     },
     /// A TTL is at least a second, and what is left of it between a second and all of it.
-    #[error("lease {} has a TTL of {granted_ttl_secs} s of which {remaining_ttl_secs:?} s are left", id.0)]
+    #[error("lease {} has an invalid TTL: {granted_ttl_secs} s granted, {remaining_ttl_secs:?} s remaining", id.0)]
     Ttl {
         /// The lease.
         id: LeaseId,

@@ -56,7 +56,7 @@ pub(crate) fn rebuild(
     forgotten: Forgotten,
 ) -> Result<Rebuilt, String> {
     if !(1..REVISION_LIMIT).contains(&revision) || compacted < -1 || compacted > revision {
-        return Err(format!("revision {revision} compacted at {compacted} cannot be"));
+        return Err(format!("invalid revision {revision} or compacted revision {compacted}"));
     }
     let mut rebuilt = Rebuilt { store: Store::new(), leased: Vec::new() };
     rebuilt.store.current.revision = revision;
@@ -176,16 +176,16 @@ fn check(
 ) -> Result<(), &'static str> {
     let (main, create, version) = (record.mod_revision(), record.create_revision(), record.version());
     if record.key().is_empty() {
-        return Err("a key is empty");
+        return Err("empty key");
     }
     if main < 2 || main > revision {
-        return Err("a change is outside the store's revisions");
+        return Err("mod revision is out of range");
     }
     if before.is_some_and(|before| before.position() >= record.position()) {
-        return Err("a version is there twice");
+        return Err("duplicate or out-of-order key version");
     }
     if !is_kept(record, next, compacted) {
-        return Err("a version should have been forgotten");
+        return Err("key version should have been compacted");
     }
     // Of a key whose earlier versions were forgotten nothing is known but that it lived.
     let unknown = before.is_none() && main <= compacted;
@@ -200,7 +200,7 @@ fn check(
             None => unknown && (2..=main).contains(&create) && (2..REVISION_LIMIT).contains(&version),
         }
     };
-    if sound { Ok(()) } else { Err("a version does not follow from the one before") }
+    if sound { Ok(()) } else { Err("key version is inconsistent with the previous one") }
 }
 
 /// I2: every revision after the compacted one has its changes, numbered from 0 without a gap. Of those of the compacted
@@ -213,7 +213,7 @@ fn check_order(changes: &[((i64, u32), Change)], revision: i64, compacted: i64) 
         let ok = *found == expected || (expected.1 > 0 && *found == next_revision);
         if !ok {
             return Err(format!(
-                "change {}.{} is where {}.{} should be",
+                "found change {}.{}, expected {}.{}",
                 found.0, found.1, expected.0, expected.1
             ));
         }
@@ -221,7 +221,7 @@ fn check_order(changes: &[((i64, u32), Change)], revision: i64, compacted: i64) 
     }
     let last = if expected.1 == 0 { expected.0 - 1 } else { expected.0 };
     if last != revision {
-        return Err(format!("the last change is of revision {last}, the store at {revision}"));
+        return Err(format!("the last change has revision {last}, but the store is at revision {revision}"));
     }
     Ok(())
 }

@@ -163,7 +163,7 @@ impl Driver {
     pub fn step(&mut self, from: MemberId, message: RaftMessage) -> Result<(), StepRefused> {
         let kind = message.kind;
         if kind == RaftMessageKind::Snapshot {
-            let problem = "a snapshot's state travels with it".to_owned();
+            let problem = "snapshot message without snapshot data".to_owned();
             return Err(StepRefused::Malformed { kind, from, problem });
         }
         self.step_checked(from, message)
@@ -176,7 +176,7 @@ impl Driver {
         let malformed = |problem: String| StepRefused::Malformed { kind, from, problem };
         check_shape(self.me, from, message)?;
         let Some(meta) = &message.snapshot else {
-            return Err(malformed("no snapshot".to_owned()));
+            return Err(malformed("snapshot metadata is missing".to_owned()));
         };
         check_snapshot(self.me, message.term, meta).map_err(malformed)?;
         let (leader, own_term, term) = (self.leader(), self.term(), message.term);
@@ -192,7 +192,7 @@ impl Driver {
         let kind = message.kind;
         let malformed = |problem: String| StepRefused::Malformed { kind, from, problem };
         let Some(meta) = &message.snapshot else {
-            return Err(malformed("no snapshot".to_owned()));
+            return Err(malformed("snapshot metadata is missing".to_owned()));
         };
         check_snapshot(self.me, message.term, meta).map_err(malformed)?;
         self.step_checked(from, message)

@@ -76,7 +76,7 @@ pub(crate) fn entries(decoder: &mut Decoder) -> Result<Vec<LogEntry>, DecodeErro
         let kind = match decoder.u8("entry, kind")? {
             1 => EntryKind::Commands,
             2 => EntryKind::Membership,
-            other => return Err(decoder.error("entry, kind", format!("1 or 2 wanted, {other} found"))),
+            other => return Err(decoder.error("entry, kind", format!("expected 1 or 2, found {other}"))),
         };
         let data = owned(decoder.bytes("entry, data")?);
         entries.push(LogEntry { term, index, kind, data });

@@ -29,7 +29,10 @@ pub enum StepRefused {
     },
     /// The leader counts entries as persisted here that are not here: this member's disk lost them, or another
     /// member uses its name. Operators must be told; the member must not vote.
-    #[error("leader {from} says {commit} is committed and held here, but the log here ends at {last_index}")]
+    #[error(
+        "leader {from} reports index {commit} as committed and stored on this member, but the local Raft log \
+         ends at {last_index}"
+    )]
     LogLost {
         /// The leader.
         from: MemberId,
@@ -39,7 +42,7 @@ pub enum StepRefused {
         last_index: u64,
     },
     /// An acknowledgement of an entry that this leader does not have: it lost it, or the sender is confused.
-    #[error("{from} acknowledges {index}, but the log of this leader ends at {last_index}")]
+    #[error("{from} acknowledged index {index}, but this leader's Raft log ends at {last_index}")]
     AckBeyondLog {
         /// The sender.
         from: MemberId,
@@ -49,7 +52,7 @@ pub enum StepRefused {
         last_index: u64,
     },
     /// A rejection that an acknowledgement overtook. Harmless.
-    #[error("late rejection of {index} from {from}, which has acknowledged {matched} since")]
+    #[error("stale rejection of index {index} from {from}, which has since acknowledged {matched}")]
     LateRejection {
         /// The sender.
         from: MemberId,
@@ -60,7 +63,7 @@ pub enum StepRefused {
     },
     /// The log here is still being persisted or a snapshot installed, and raft-rs cannot take this in between.
     /// Harmless: as if the message were lost.
-    #[error("{kind:?} from {from} while the log is not settled")]
+    #[error("{kind:?} from {from} while a log write or snapshot installation is pending")]
     Unsettled {
         /// Of the message.
         kind: RaftMessageKind,
@@ -70,8 +73,8 @@ pub enum StepRefused {
     /// A snapshot of somebody who does not lead the present term, as far as this member knows. Harmless where the
     /// leader has just changed.
     #[error(
-        "a snapshot of {from}, leader of term {term} by its own word, but term {own_term} is led by {}",
-        leader.map_or("nobody that is known here".to_owned(), |leader| leader.to_string())
+        "snapshot from {from}, which claims to lead term {term}, but the leader of term {own_term} is {}",
+        leader.map_or("unknown".to_owned(), |leader| leader.to_string())
     )]
     NotTheLeader {
         /// The sender.
@@ -84,7 +87,7 @@ pub enum StepRefused {
         own_term: u64,
     },
     /// A response of somebody who is not a member as this member knows them.
-    #[error("{kind:?} from {from}, who is not a member")]
+    #[error("{kind:?} from {from}, which is not a member")]
     NotAMember {
         /// Of the message.
         kind: RaftMessageKind,
@@ -97,11 +100,11 @@ pub enum StepRefused {
 pub(super) fn check_shape(me: MemberId, from: MemberId, message: &RaftMessage) -> Result<(), StepRefused> {
     let malformed = |problem: String| Err(StepRefused::Malformed { kind: message.kind, from, problem });
     if from == me || from == MemberId(0) {
-        return malformed(format!("sent by {from} to {me}"));
+        return malformed(format!("invalid sender {from} for recipient {me}"));
     }
     // Term 0 is raft-rs's mark of a local message: it would skip every comparison of terms.
     if message.term == 0 {
-        return malformed("term 0".to_owned());
+        return malformed("invalid term 0".to_owned());
     }
     let counters = [
         ("term", message.term),
@@ -112,17 +115,19 @@ pub(super) fn check_shape(me: MemberId, from: MemberId, message: &RaftMessage) -
         ("reject_hint", message.reject_hint),
     ];
     if let Some((name, value)) = counters.iter().find(|(_, value)| *value >= TERM_OR_INDEX_LIMIT) {
-        return malformed(format!("{name} {value}"));
+        return malformed(format!("{name} {value} is out of range"));
     }
     // Only `request_snapshot()` makes these, which is never called here.
     if message.request_snapshot != 0 {
-        return malformed(format!("asks for a snapshot from {}", message.request_snapshot));
+        return malformed(format!("unsupported snapshot request from index {}", message.request_snapshot));
     }
     if (message.kind == RaftMessageKind::Snapshot) != message.snapshot.is_some() {
-        return malformed("a snapshot's place and a snapshot message come together".to_owned());
+        return malformed(
+            "snapshot metadata must be present in snapshot messages, and only in those".to_owned(),
+        );
     }
     if message.kind != RaftMessageKind::Append && !message.entries.is_empty() {
-        return malformed(format!("{} entries", message.entries.len()));
+        return malformed(format!("{} unexpected entries", message.entries.len()));
     }
     check_entries(message).or_else(malformed)
 }
@@ -135,23 +140,26 @@ fn check_entries(message: &RaftMessage) -> Result<(), String> {
     // raft-rs answers term 0 for any index it does not have, so (index 900, term 0) "matches" a log of 5:
     // docs/raft-rs-hazards.md#terms-of-missing-entries.
     if (message.index == 0) != (message.log_term == 0) {
-        return Err(format!("index {} of term {}", message.index, message.log_term));
+        return Err(format!(
+            "invalid previous entry: index {} with term {}",
+            message.index, message.log_term
+        ));
     }
     let (mut index, mut term) = (message.index, message.log_term);
     for entry in &message.entries {
         if entry.index != index + 1 {
-            return Err(format!("entry {} after {index}", entry.index));
+            return Err(format!("entry {} does not follow entry {index}", entry.index));
         }
         if entry.term == 0 || entry.term < term || entry.term > message.term {
             return Err(format!(
-                "entry {} of term {} after term {term} in a message of term {}",
+                "entry {} has invalid term {} after term {term} in a message of term {}",
                 entry.index, entry.term, message.term
             ));
         }
         (index, term) = (entry.index, entry.term);
     }
     if index >= TERM_OR_INDEX_LIMIT {
-        return Err(format!("entry {index}"));
+        return Err(format!("entry index {index} is out of range"));
     }
     Ok(())
 }
@@ -160,18 +168,20 @@ fn check_entries(message: &RaftMessage) -> Result<(), String> {
 pub(super) fn check_snapshot(me: MemberId, message_term: u64, meta: &SnapshotMeta) -> Result<(), String> {
     let SnapshotMeta { index, term, voters, learners } = meta;
     if *index == 0 || *index >= TERM_OR_INDEX_LIMIT || *term == 0 || *term > message_term {
-        return Err(format!("index {index} of term {term} in a message of term {message_term}"));
+        return Err(format!(
+            "invalid snapshot index {index} or term {term} in a message of term {message_term}"
+        ));
     }
     let ascending = |members: &[MemberId]| members.windows(2).all(|pair| pair[0] < pair[1]);
     if voters.is_empty() || !ascending(voters) || !ascending(learners) {
-        return Err(format!("voters {voters:?} and learners {learners:?}"));
+        return Err(format!("invalid membership: voters {voters:?} and learners {learners:?}"));
     }
     let mut members = voters.iter().chain(learners);
     if members.any(|member| *member == MemberId(0)) || voters.iter().any(|voter| learners.contains(voter)) {
-        return Err(format!("voters {voters:?} and learners {learners:?}"));
+        return Err(format!("invalid membership: voters {voters:?} and learners {learners:?}"));
     }
     if !voters.contains(&me) && !learners.contains(&me) {
-        return Err(format!("{me} is neither among voters {voters:?} nor among learners {learners:?}"));
+        return Err(format!("{me} is not among voters {voters:?} or learners {learners:?}"));
     }
     Ok(())
 }

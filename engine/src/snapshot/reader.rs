@@ -121,7 +121,7 @@ impl Reader {
             applied: (header.meta.index, header.meta.term),
         };
         if header.meta != meta_of(&state) {
-            return Err(fail(format!("the members {:?} vote or learn by its first section", header.meta)));
+            return Err(fail(format!("membership does not match the snapshot header {:?}", header.meta)));
         }
         // I16
         let hash = (self.layout.state_hash)(&state);
@@ -136,7 +136,9 @@ impl Reader {
             if kind == section::HEADER { (self.layout.convert_header)(payload) } else { Ok(payload) };
         let payload = Decoder::new(payload.map_err(|error| error.to_string())?);
         if self.header.is_none() != (kind == section::HEADER) {
-            return Err(format!("section of kind {kind} where the header stands or is missing"));
+            return Err(format!(
+                "unexpected section of kind {kind}: the header must come first, and only once"
+            ));
         }
         let read = match kind {
             section::HEADER => read_header(payload).map(|header| self.header = Some(header)),
@@ -144,7 +146,7 @@ impl Reader {
             section::AUTH => self.auth.piece(payload),
             section::RECORDS => read_records(payload, &mut self.records),
             section::END => read_end(payload).map(|end| self.end = Some(end)),
-            other => return Err(format!("section of unknown kind {other}")),
+            other => return Err(format!("unknown section kind {other}")),
         };
         read.map_err(|error| error.to_string())
     }
@@ -182,7 +184,7 @@ fn read_header(mut from: Decoder) -> Result<Header, DecodeError> {
 fn read_counter(from: &mut Decoder, what: &'static str) -> Result<u64, DecodeError> {
     let count = from.u64(what)?;
     if count >= COUNTER_LIMIT {
-        return Err(from.error(what, format!("below {COUNTER_LIMIT} wanted, {count} found")));
+        return Err(from.error(what, format!("expected a value below {COUNTER_LIMIT}, found {count}")));
     }
     Ok(count)
 }
@@ -195,7 +197,7 @@ fn read_version(from: &mut Decoder) -> Result<Release, DecodeError> {
 /// It begins at 1: 0 is no revision.
 fn read_auth_revision(from: &mut Decoder) -> Result<u64, DecodeError> {
     match read_counter(from, "auth revision")? {
-        0 => Err(from.error("auth revision", "at least 1 wanted, 0 found")),
+        0 => Err(from.error("auth revision", "expected at least 1, found 0")),
         revision => Ok(revision),
     }
 }
@@ -231,7 +233,7 @@ fn read_members(from: &mut Decoder) -> Result<BTreeMap<MemberId, Member>, Decode
 fn read_leases(mut from: Decoder, leases: &mut Vec<Lease>) -> Result<(), DecodeError> {
     while from.remaining() > 0 {
         let id = LeaseId(from.i64("lease id")?);
-        let grant_number = from.u64("number of the grant")?;
+        let grant_number = from.u64("grant number")?;
         let granted_ttl_secs = from.i64("lease ttl")?;
         let is_noted = from.bool("remaining time noted")?;
         let remaining = from.i64("remaining time")?;
@@ -270,7 +272,7 @@ pub(crate) fn attach_keys(leased: Vec<RecordRef>, leases: &mut Lessor) -> Result
     for record in leased {
         if !leases.contains(record.lease()) {
             return Err(format!(
-                "key {:?} hangs on lease {:?}, which is missing",
+                "key {:?} is attached to lease {:?}, which is missing",
                 record.key(),
                 record.lease()
             ));

@@ -46,10 +46,10 @@ impl Sections {
     /// All was pushed. Where it ended, for what is found wrong with the whole.
     pub(super) fn finish(self) -> Result<u64, SnapshotError> {
         if !self.is_over {
-            return Err(self.error("it ends before its last section".to_owned()));
+            return Err(self.error("truncated before the last section".to_owned()));
         }
         if !self.buffer.is_empty() {
-            return Err(self.error(format!("{} bytes after its last section", self.buffer.len())));
+            return Err(self.error(format!("{} trailing bytes after the last section", self.buffer.len())));
         }
         Ok(self.at)
     }
@@ -60,7 +60,7 @@ impl Sections {
             return Ok(false);
         }
         if self.buffer[..8] != MAGIC {
-            return Err(self.error("not a detcd snapshot: its magic number is missing".to_owned()));
+            return Err(self.error("not a detcd snapshot: the magic number is missing".to_owned()));
         }
         let version: [u8; 4] = self.buffer[8..12].try_into().expect("four bytes");
         let version = u32::from_le_bytes(version);
@@ -85,7 +85,7 @@ impl Sections {
         };
         let payload_bytes = u32::from_le_bytes(length.try_into().expect("four bytes")) as usize;
         if payload_bytes > SECTION_BYTES_MAX {
-            return Err(self.error(format!("a section of {payload_bytes} bytes")));
+            return Err(self.error(format!("invalid section length of {payload_bytes} bytes")));
         }
         let section_bytes = payload_bytes + SECTION_FRAME_BYTES;
         Ok((rest.len() >= section_bytes).then_some(section_bytes))
@@ -96,10 +96,12 @@ impl Sections {
         let stored = u32::from_le_bytes(stored.try_into().expect("four bytes"));
         self.crc = crc32c::crc32c_append(self.crc, body);
         if self.crc != stored {
-            return Err(self.error(format!("checksum {stored:08x} stored, {:08x} computed", self.crc)));
+            return Err(
+                self.error(format!("checksum mismatch: {stored:08x} stored, {:08x} computed", self.crc))
+            );
         }
         if self.is_over {
-            return Err(self.error("a section after the last one".to_owned()));
+            return Err(self.error("unexpected section after the last one".to_owned()));
         }
         self.is_over = body[0] == section::END;
         Ok(())

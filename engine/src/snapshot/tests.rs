@@ -298,7 +298,7 @@ fn a_section_of_more_than_a_gigabyte_is_refused_by_its_length_alone() {
             [&super::MAGIC[..], &1_u32.to_le_bytes(), &[super::section::HEADER], &length.to_le_bytes()]
                 .concat();
         let problem = Reader::new().push(&begun).err().map(|error| error.problem);
-        assert_eq!(problem, is_refused.then(|| format!("a section of {length} bytes")));
+        assert_eq!(problem, is_refused.then(|| format!("invalid section length of {length} bytes")));
     }
 }
 
@@ -344,7 +344,7 @@ fn counters_at_the_end_of_numbers_are_refused() {
     for applied in [(1 << 62, 2), (u64::MAX, 2), (100, u64::MAX)] {
         state.applied = applied;
         let error = read(&write(&state), 1000).expect_err("no cluster counts so far");
-        assert!(error.problem.contains("below 4611686018427387904 wanted"), "{error}");
+        assert!(error.problem.contains("expected a value below 4611686018427387904"), "{error}");
     }
 }
 

@@ -9,7 +9,7 @@ use crate::mvcc::Recount;
 /// A version of a key is not what came with the log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error(
-    "memory does not hold what was written to it: the hash of revision {revision} was {expected:032x} and is {found:032x}"
+    "memory corruption detected: the hash at revision {revision} was {expected:032x} and is now {found:032x}"
 )]
 pub struct MemoryDamage {
     /// The state's.

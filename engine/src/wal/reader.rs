@@ -217,7 +217,7 @@ fn synced_bytes_of(body: &[u8]) -> u64 {
 /// bytes, of which `rest` may be the beginning, if it is long enough for the least record.
 fn framed(rest: &[u8], left: usize, length: usize) -> Result<Framed, String> {
     if left < RECORD_HEAD_BYTES + BODY_BYTES_MIN {
-        return Err(format!("{left} bytes are no record"));
+        return Err(format!("{left} bytes are too few for a record"));
     }
     if rest[..4] != RECORD_MARKER {
         return Err(format!("marker {RECORD_MARKER:?} expected, {:?} found", &rest[..4]));
@@ -226,7 +226,7 @@ fn framed(rest: &[u8], left: usize, length: usize) -> Result<Framed, String> {
     let (body_length, previous, checksum) = (field(4), field(8), field(12));
     let body_bytes = body_length as usize;
     if body_bytes < BODY_BYTES_MIN || body_bytes > left - RECORD_HEAD_BYTES {
-        return Err(format!("a body of {body_bytes} bytes in a segment of {length}"));
+        return Err(format!("invalid record length {body_bytes} in a segment of {length} bytes"));
     }
     Ok(Framed { length: body_length, previous, checksum, end: RECORD_HEAD_BYTES + body_bytes })
 }
@@ -241,7 +241,10 @@ fn next_record(rest: &[u8], framed: &Framed, chain: &Chain) -> Result<(Bytes, Ch
         return Err(format!("checksum {checksum:#010x} expected, {found:#010x} found"));
     }
     if previous != chain.checksum {
-        return Err(format!("it follows checksum {previous:#010x}, found after {:#010x}", chain.checksum));
+        return Err(format!(
+            "broken checksum chain: the record follows checksum {previous:#010x}, but the previous checksum is {:#010x}",
+            chain.checksum
+        ));
     }
     let end_offset = chain.end_offset + end as u64;
     Ok((Bytes::copy_from_slice(body), Chain { checksum, end_offset, ..*chain }))
@@ -251,7 +254,7 @@ fn next_record(rest: &[u8], framed: &Framed, chain: &Chain) -> Result<(Bytes, Ch
 /// and so many zeros.
 fn proof_of_durability(mut tail: Vec<u8>, zeros: usize, chain: &Chain, is_last: bool) -> Option<String> {
     if !is_last {
-        return Some("a newer segment exists, so all of this one was durable".to_owned());
+        return Some("a newer segment exists, so this segment was fully synced".to_owned());
     }
     let (offset, length) = (place(chain.end_offset), tail.len() + zeros);
     // A record may begin right before the zeros, and end in some of them.
@@ -274,9 +277,7 @@ fn proof_of_durability(mut tail: Vec<u8>, zeros: usize, chain: &Chain, is_last: 
             if checksums.append(place, at + RECORD_HEAD_BYTES, at + later.end) == later.checksum {
                 let at = offset + at;
                 probe!("last_batch_proved_by_closing_record", later.end == 30);
-                return Some(format!(
-                    "the record at offset {at} says that {synced} bytes were durable before it"
-                ));
+                return Some(format!("the record at offset {at} shows that {synced} bytes had been synced"));
             }
         }
         from = at + 1;

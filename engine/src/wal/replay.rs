@@ -36,7 +36,7 @@ impl LogTail {
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ReplayError {
     /// Entries are missing in between.
-    #[error("entry {found} follows entry {last}")]
+    #[error("entries are not consecutive: entry {found} follows entry {last}")]
     Gap {
         /// The last one before it.
         last: u64,
@@ -44,7 +44,7 @@ pub enum ReplayError {
         found: u64,
     },
     /// An entry replaces one that is committed.
-    #[error("entry {found} replaces one that is committed (up to {commit})")]
+    #[error("entry {found} overwrites a committed entry (commit index {commit})")]
     Overwrites {
         /// The one found.
         found: u64,
@@ -52,7 +52,7 @@ pub enum ReplayError {
         commit: u64,
     },
     /// Terms only go up, in a log and in the hard state.
-    #[error("{what} went back from term {before} to {found}")]
+    #[error("{what} regressed from term {before} to {found}")]
     TermBack {
         /// Which one.
         what: &'static str,
@@ -62,7 +62,7 @@ pub enum ReplayError {
         found: u64,
     },
     /// A vote that was given is another within its term: this member would have voted twice.
-    #[error("the vote of term {term} was for {before}, then for {found}")]
+    #[error("conflicting votes in term {term}: first for {before}, then for {found}")]
     Vote {
         /// The term.
         term: u64,
@@ -72,7 +72,9 @@ pub enum ReplayError {
         found: MemberId,
     },
     /// The hard state counts entries as committed that are not there, or forgets some that were.
-    #[error("commit {commit} in a log of {last} whose commit was {before}")]
+    #[error(
+        "invalid commit index {commit}: the last index is {last} and the previous commit index is {before}"
+    )]
     Commit {
         /// As the hard state says.
         commit: u64,
@@ -82,7 +84,7 @@ pub enum ReplayError {
         last: u64,
     },
     /// A segment does not continue the one before it.
-    #[error("segment begins at {found:?}, the one before it ends at {expected:?}")]
+    #[error("segment begins at {found:?}, but the previous segment ends at {expected:?}")]
     Segment {
         /// As the records add up.
         expected: LogTail,
@@ -90,7 +92,7 @@ pub enum ReplayError {
         found: LogTail,
     },
     /// The newest snapshot is too old for the oldest segment: files are missing.
-    #[error("the newest snapshot stands at {snapshot}, the log begins after {base}")]
+    #[error("the newest snapshot is at index {snapshot}, but the WAL begins after index {base}")]
     MissingEntries {
         /// The snapshot's index.
         snapshot: u64,
@@ -99,7 +101,8 @@ pub enum ReplayError {
     },
     /// The snapshot stands after the log's end: no record says that it was installed.
     #[error(
-        "the newest snapshot stands at {snapshot}, the log ends at {last} and does not say that it was installed"
+        "the newest snapshot is at index {snapshot}, but the WAL ends at index {last} and does not record its \
+         installation"
     )]
     NotInstalled {
         /// The snapshot's index.
@@ -108,7 +111,7 @@ pub enum ReplayError {
         last: u64,
     },
     /// The snapshot and the log disagree about an entry.
-    #[error("entry {index} has term {log} in the log and term {snapshot} in the snapshot")]
+    #[error("entry {index} has term {log} in the WAL but term {snapshot} in the snapshot")]
     SnapshotDiffers {
         /// Where.
         index: u64,

@@ -111,7 +111,7 @@ pub(super) fn record(body: Bytes, offset: u64) -> Result<LogRecord, DecodeError>
     let mut decoder = Decoder::new(body);
     let synced_bytes = decoder.u64("record, synced bytes")?;
     if synced_bytes > offset {
-        let problem = format!("{offset} at most wanted, {synced_bytes} found");
+        let problem = format!("expected at most {offset}, found {synced_bytes}");
         return Err(decoder.error("record, synced bytes", problem));
     }
     let record = match decoder.u8("record, kind")? {
@@ -126,7 +126,7 @@ pub(super) fn record(body: Bytes, offset: u64) -> Result<LogRecord, DecodeError>
             hard_state: fields::hard_state(&mut decoder)?,
             meta: fields::snapshot_meta(&mut decoder)?,
         },
-        other => return Err(decoder.error("record, kind", format!("1 or 2 wanted, {other} found"))),
+        other => return Err(decoder.error("record, kind", format!("expected 1 or 2, found {other}"))),
     };
     decoder.finish("record")?;
     Ok(record)

@@ -229,7 +229,7 @@ fn a_tail_full_of_what_looks_like_records_is_looked_through() {
     encode_batch(&mut chain, &[append(None, &[(2, 1)])], synced, &mut bytes);
     let Err(WalError::Corrupt { offset, proof, .. }) = read(&bytes, true) else { panic!("not noticed") };
     assert_eq!(offset, start as u64);
-    assert_eq!(proof, format!("the record at offset {end} says that {end} bytes were durable before it"));
+    assert_eq!(proof, format!("the record at offset {end} shows that {end} bytes had been synced"));
 }
 
 #[test]
@@ -244,18 +244,18 @@ fn errors_name_expected_and_found() {
     assert_eq!(with(|e| e.member = MemberId(2)), "member 2 expected, 1 found");
     assert_eq!(with(|e| e.incarnation = Incarnation(2)), "incarnation 2 expected, 9 found");
     assert_eq!(with(|e| e.number = 8), "segment number 8 expected, 7 found");
-    let wanted = "checksum of the segment before 0x00000006 expected, 0x00000005 found";
+    let wanted = "previous segment checksum 0x00000006 expected, 0x00000005 found";
     assert_eq!(with(|e| e.previous = Some(6)), wanted);
     let mut newer = bytes.clone();
     newer[8] = 3;
     let text = read(&newer, true).unwrap_err().to_string();
-    assert_eq!(text, "write-ahead log of format 3, this release reads format 2");
+    assert_eq!(text, "unsupported WAL format 3: this release reads format 2");
     let mut damaged = bytes.clone();
     damaged[starts[1]] = 0;
     let text = read(&damaged, true).unwrap_err().to_string();
     let (at, proof) = (starts[1], starts[2]);
     assert!(text.starts_with(&format!("corrupt record at offset {at}: marker")), "{text}");
-    let wanted = format!("the record at offset {proof} says that {proof} bytes were durable before it");
+    let wanted = format!("the record at offset {proof} shows that {proof} bytes had been synced");
     assert!(text.ends_with(&wanted), "{text}");
 }
 
@@ -272,7 +272,7 @@ fn no_more_was_durable_than_was_written() {
     let checksum = crc32c::crc32c(&[&place, &chain.checksum.to_le_bytes()[..], &bytes[body..]].concat());
     bytes[body - 4..body].copy_from_slice(&checksum.to_le_bytes());
     let text = read(&bytes, true).unwrap_err().to_string();
-    let problem = format!("{start} at most wanted, {} found (at byte 8)", start + 1);
+    let problem = format!("expected at most {start}, found {} (at byte 8)", start + 1);
     assert_eq!(text, format!("record at offset {start}: record, synced bytes: {problem}"));
 }
 
@@ -345,7 +345,7 @@ fn a_vote_is_given_once_in_a_term() {
         LogRecord::Append { hard_state: Some(hard_state), entries: Vec::new() }
     };
     let twice = replay(&[voted(3, 1), voted(3, 2)]).unwrap_err();
-    assert_eq!(twice.to_string(), "the vote of term 3 was for 1, then for 2");
+    assert_eq!(twice.to_string(), "conflicting votes in term 3: first for 1, then for 2");
     assert!(replay(&[voted(3, 1), voted(3, 0)]).is_err(), "a vote that is taken back can be given again");
     assert!(replay(&[voted(3, 0), voted(3, 2), voted(3, 2), voted(4, 0), voted(4, 1)]).is_ok());
 }

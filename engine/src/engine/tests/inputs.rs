@@ -109,7 +109,7 @@ fn a_command_forwarded_in_the_name_of_another_is_refused() {
     assert_eq!(settle(&mut member, now).refused, []);
     member.receive(now, &forwarded(2, 3));
     let refused = settle(&mut member, now).refused;
-    assert_eq!(refused, [(MemberId(2), "a forwarded command of member 3".to_owned())]);
+    assert_eq!(refused, [(MemberId(2), "forwarded command originates from another member, 3".to_owned())]);
 }
 
 /// What one frame may hold is no more than a leader keeps waiting.

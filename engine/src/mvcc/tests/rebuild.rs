@@ -19,23 +19,23 @@ fn unsound_records_are_refused() {
             RecordHeader { create_revision: 0, mod_revision: 3, sub: 0, version: 0, lease: LeaseId(lease) };
         RecordRef::new(header, b"a", value)
     };
-    let order = "is where";
-    let follow = "does not follow";
+    let order = "found change";
+    let follow = "inconsistent with the previous";
     let table: Vec<(i64, i64, Vec<RecordRef>, &str)> = vec![
-        (0, -1, vec![], "cannot be"),
-        (3, 4, vec![], "cannot be"),
-        (3, -2, vec![], "cannot be"),
-        (i64::MAX, i64::MAX, vec![], "cannot be"),
-        (i64::MAX, i64::MAX, vec![put("a", i64::MAX, 0, i64::MAX, 1)], "cannot be"),
-        (2, -1, vec![], "the last change is of revision 1"),
-        (1, -1, vec![put("a", 2, 0, 2, 1)], "outside"),
-        (2, -1, vec![put("a", 1, 0, 1, 1)], "outside"),
+        (0, -1, vec![], "invalid revision"),
+        (3, 4, vec![], "invalid revision"),
+        (3, -2, vec![], "invalid revision"),
+        (i64::MAX, i64::MAX, vec![], "invalid revision"),
+        (i64::MAX, i64::MAX, vec![put("a", i64::MAX, 0, i64::MAX, 1)], "invalid revision"),
+        (2, -1, vec![], "the last change has revision 1"),
+        (1, -1, vec![put("a", 2, 0, 2, 1)], "out of range"),
+        (2, -1, vec![put("a", 1, 0, 1, 1)], "out of range"),
         (2, -1, vec![put("", 2, 0, 2, 1)], "empty"),
         (2, -1, vec![put("a", 2, 1, 2, 1)], order),
         (3, -1, vec![put("a", 3, 0, 3, 1)], order),
         (2, -1, vec![put("a", 2, 0, 2, 1), put("b", 2, 0, 2, 1)], order),
         (2, -1, vec![put("a", 2, 0, 2, 1), put("b", 2, 2, 2, 1)], order),
-        (2, -1, vec![put("a", 2, 0, 2, 1), put("a", 2, 0, 2, 1)], "twice"),
+        (2, -1, vec![put("a", 2, 0, 2, 1), put("a", 2, 0, 2, 1)], "duplicate"),
         (2, -1, vec![put("a", 2, 0, 2, 2)], follow),
         (2, -1, vec![put("a", 2, 0, 1, 1)], follow),
         (2, -1, vec![put("a", 2, 0, 2, -1)], follow),
@@ -44,8 +44,8 @@ fn unsound_records_are_refused() {
         (3, -1, vec![put("a", 2, 0, 2, 1), burdened(b"", 7)], follow),
         (3, -1, vec![put("a", 2, 0, 2, 1), put("a", 3, 0, 3, 1)], follow),
         (3, -1, vec![put("a", 2, 0, 2, 1), put("a", 3, 0, 2, 3)], follow),
-        (3, 3, vec![put("a", 2, 0, 2, 1), put("a", 3, 0, 2, 2)], "forgotten"),
-        (4, 4, vec![gone("a", 3, 0), put("b", 4, 0, 4, 1)], "forgotten"),
+        (3, 3, vec![put("a", 2, 0, 2, 1), put("a", 3, 0, 2, 2)], "should have been compacted"),
+        (4, 4, vec![gone("a", 3, 0), put("b", 4, 0, 4, 1)], "should have been compacted"),
         (4, 4, vec![put("b", 4, 0, 5, 2)], follow),
         (4, 4, vec![put("b", 4, 0, 3, i64::MAX)], follow),
     ];
