@@ -1,7 +1,7 @@
-//! `--auth-audit`: who was refused what, and who administered. Never what they read or wrote.
+//! `--auth-audit`: logs rejected requests and administrative actions with their user, never the data read or written.
 //!
-//! Here it is said what came of a request. Which call that was, and where it came from, is known to whoever serves the
-//! connection, on whose task this runs.
+//! This module reports a request's outcome. The RPC name and client address come from the connection's task, on which
+//! it runs.
 
 use detcd_engine::request::{AuthRequest, Caller, Request, RequestError};
 use detcd_engine::watch::WatchRefusal;

@@ -1,4 +1,4 @@
-//! Long work that the engine asks for and that no put waits for: a snapshot to the disk, a snapshot to a member.
+//! Background work that the engine requests and no put waits for: saving a snapshot and sending one to a peer.
 
 use crate::clock::{Clock, Stopwatch};
 use crate::disk::snapshot_file::{self, SnapshotName, SnapshotWriter};
@@ -64,7 +64,11 @@ impl Background {
                 }
                 // It has no name yet, and the log before it stays.
                 Err(error) if error.is_no_room() => {
-                    tracing::error!(%error, snapshot_index = index, "gave up a snapshot; another is written later");
+                    tracing::error!(
+                        %error,
+                        snapshot_index = index,
+                        "failed to save a snapshot because the disk is full; will retry later"
+                    );
                     match SnapshotWriter::remove(&*disk, &dir, CHECKPOINT).await {
                         Ok(()) => drop(inputs.send(Input::CheckpointAbandoned)),
                         Err(error) => drop(failed.send(error.into())),
@@ -94,7 +98,11 @@ impl Background {
                 biased;
                 _ = replaced => {
                     metrics.sending.end(to, false, began.elapsed());
-                    return tracing::info!(snapshot_index, remote_peer_id, "gave up a snapshot: a newer one is being sent");
+                    return tracing::info!(
+                        snapshot_index,
+                        remote_peer_id,
+                        "canceled a snapshot transfer because a newer snapshot is being sent"
+                    );
                 }
                 sent = snapshot::send(outgoing, cluster, transport, clock, &metrics) => sent,
             };
@@ -133,7 +141,7 @@ impl Drop for Background {
 /// Writes the snapshot file of a state that was made just now.
 pub(crate) async fn write(disk: &Arc<dyn Disk>, dir: &Path, checkpoint: Checkpoint) -> Result<(), DiskError> {
     let damage = write_if_whole(disk, dir, checkpoint).await?;
-    assert!(damage.is_none(), "memory does not hold what was written to it a moment ago: {damage:?}");
+    assert!(damage.is_none(), "memory corruption detected while writing a snapshot: {damage:?}");
     Ok(())
 }
 

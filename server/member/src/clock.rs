@@ -1,4 +1,4 @@
-//! The machine's clock as engine time, and its calendar for ids that hold a date.
+//! Converts the system clock to engine time, and provides wall-clock time for IDs that contain a timestamp.
 
 use detcd_engine::time::Time;
 use std::fmt;

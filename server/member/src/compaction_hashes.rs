@@ -1,5 +1,6 @@
-//! The hashes of the last revisions that were compacted to, each as it was before: etcd computes them while it compacts, and
-//! answers `HashKV` with them until it ends. Whoever compares a state before and after a compaction asks for just those.
+//! Caches the pre-compaction hashes of the most recent compaction revisions. etcd computes these during compaction and
+//! serves `HashKV` from them until it exits, and clients request them to compare the state before and after a
+//! compaction.
 
 use crate::readers::{LOOKS_AT_ONCE, Readers};
 use detcd_engine::etcd_file::{HashKv, KvHash};

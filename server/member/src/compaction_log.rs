@@ -1,4 +1,4 @@
-//! One line in the log for each compaction, when its physical work is done: in etcd's words, which scripts look for.
+//! Logs each compaction when its physical work finishes, with etcd's message, which scripts match on.
 
 use crate::metrics::TaskMetrics;
 use detcd_engine::effects::CompactionStep;

@@ -1,4 +1,4 @@
-//! What an operator decides about one member. Parsed from flags by the binary, written down by hand in a simulation.
+//! A member's configuration. The binary parses it from flags; the simulator constructs it directly.
 
 mod joining;
 
@@ -87,8 +87,7 @@ pub enum ConfigError {
     },
     /// `--initial-cluster` and `--initial-advertise-peer-urls` disagree about this member.
     #[error(
-        "--initial-cluster has {name}={listed} but --initial-advertise-peer-urls is {advertised}: \
-         they must be the same"
+        "--initial-cluster has {name}={listed} but --initial-advertise-peer-urls is {advertised}: they must match"
     )]
     AdvertisedDiffers {
         /// `--name`.
@@ -99,7 +98,7 @@ pub enum ConfigError {
         advertised: String,
     },
     /// Two members of `--initial-cluster` have a URL in common, and would have each other's messages.
-    #[error("--initial-cluster: {url} is given twice")]
+    #[error("--initial-cluster: duplicate URL {url}")]
     UrlTwice {
         /// The URL.
         url: String,

@@ -1,4 +1,4 @@
-//! The events of a watch response, encoded: once for each batch, however many watchers share it.
+//! The encoded events of a watch response. Each batch is encoded once and shared by all its watchers.
 
 use bytes::Bytes;
 use detcd_engine::watch::{EventRange, WatchResponse};

@@ -1,4 +1,4 @@
-//! Why a running member ends: the tasks report it, and whoever holds the member ends the process.
+//! Fatal errors of a running member. Tasks report them, and the member's owner decides how to exit.
 
 use crate::disk::{DiskError, NEXT_STEP_OF_A_LOSS};
 use detcd_engine::effects::{Diverged, LogLost};
@@ -6,18 +6,19 @@ use detcd_engine::release::TooNew;
 use detcd_engine::state::MemoryDamage;
 
 /// What to do about the directory of a member that was removed.
-pub(crate) const NEXT_STEP_OF_REMOVED: &str = "its data directory is of no use any more: remove it. For a member in its place, add one (etcdctl member add) and \
-     start it with an empty directory and --initial-cluster-state=existing";
+pub(crate) const NEXT_STEP_OF_REMOVED: &str = "delete its data directory, which can no longer be used. To \
+     replace the member, run etcdctl member add and start the new member with an empty data directory and \
+     --initial-cluster-state=existing";
 
 /// What to do about a member whose state is wrong.
-const NEXT_STEP_OF_DIVERGED: &str = "start it again: it makes its state anew from what its disk holds; if it ends so again, remove \
-     the member and add another (docs/operating.md, \"Members that differ\")";
+const NEXT_STEP_OF_DIVERGED: &str = "restart the member to rebuild its state from disk; if the error recurs, \
+     remove the member and add a new one (see docs/disaster-recovery.md#state-divergence)";
 
 /// Why a running member ended. Nothing can be done within the process.
 #[derive(Debug, thiserror::Error)]
 pub enum MemberError {
     /// A write or a sync failed: what the disk holds is unknown until it is read again.
-    #[error("{0}; mend that and start the member again: it recovers from what its disk holds")]
+    #[error("{0}; fix the cause and restart the member, which then recovers from disk")]
     Disk(#[from] DiskError),
     /// What it acknowledged is gone: it can never catch up, and must not vote.
     #[error("{0}; {NEXT_STEP_OF_A_LOSS}")]
@@ -35,6 +36,6 @@ pub enum MemberError {
     #[error("the member has been permanently removed from the cluster; {NEXT_STEP_OF_REMOVED}")]
     Removed,
     /// The main loop is gone: an assertion did not hold, its message is in the log.
-    #[error("the main loop ended; start the member again: it recovers from what its disk holds")]
+    #[error("the main loop exited unexpectedly; restart the member, which then recovers from disk")]
     MainLoop,
 }

@@ -1,7 +1,7 @@
-//! What the services hold of a member: requests and watch streams go in, answers and watch responses come out.
+//! The services' handle to a member: submits requests and watch streams, and returns their responses.
 //!
-//! Everything here runs on the tasks of the clients. A read's view is evaluated there too, unless that takes long: then
-//! the readers do it. The main loop only takes the view.
+//! This code runs on the client tasks. They also evaluate reads, except long ones, which go to the reader threads. The
+//! main loop only takes the view.
 
 use crate::audit::{self, Audited};
 use crate::callers::{Callers, Proof};

@@ -1,5 +1,5 @@
-//! Lines of the log that a peer or a client can cause, however often it likes: one a second, which says how many
-//! were left out since the last.
+//! Rate-limits log lines that a peer or client can trigger at will: at most one per second, with a count of the lines
+//! suppressed since the previous one.
 
 use detcd_engine::time::Time;
 use std::sync::Mutex;

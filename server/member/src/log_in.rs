@@ -1,8 +1,8 @@
-//! Passwords, on their way in: only their hashes go further than here.
+//! Password hashing and login. Only password hashes leave this module.
 //!
-//! A log-in is held against the hash that this member knows, on a thread for that, and then goes through the log, so that
-//! every member hears of the token. Where users changed between the two the password is looked at again: it may be
-//! another by then.
+//! A login is verified against this member's stored hash on a dedicated thread, and is then replicated through Raft so
+//! that every member learns the token. If users changed between the two steps, the password may have changed, so it is
+//! verified again.
 
 use crate::callers::Callers;
 use crate::handle::MemberHandle;

@@ -1,4 +1,4 @@
-//! The task that owns the log: everything that waits is written with one sync.
+//! The task that owns the WAL. It writes all pending records with one fsync (group commit).
 
 use crate::clock::{Clock, Stopwatch};
 use crate::disk::DiskError;
@@ -216,10 +216,11 @@ impl LogTask {
     fn room_is(&mut self, has_room: bool) {
         if has_room != self.room.looks_at.is_none() {
             if has_room {
-                tracing::info!("the disk has room for the log again");
+                tracing::info!("disk space is available for the WAL again");
             } else {
                 tracing::error!(
-                    "the disk has no room for more of the log: what would make the state grow is refused here until there is"
+                    "no disk space left for the WAL: this member rejects requests that grow the state until \
+                     space is freed"
                 );
             }
             drop(self.inputs.send(Input::LogRoom(has_room)));

@@ -1,18 +1,18 @@
-//! The only owner of the engine: inputs in batches, effects out.
+//! The main loop, which is the engine's only owner: it feeds in batches of inputs and dispatches the effects.
 //!
 //! ```text
 //!   clients ──requests──▶ ┌───────────┐ ──persist──▶ log task ──▶ disk ──▶ Persisted, then_send
 //!   streams ──watches───▶ │ main loop │ ──send─────▶ transport
-//!   peers ────messages──▶ │  Engine   │ ──replies, reads, watch──▶ the tasks of the clients
-//!   disk ─────inputs────▶ └───────────┘ ──checkpoint, send_snapshots──▶ a task each
+//!   peers ────messages──▶ │  Engine   │ ──replies, reads, watch──▶ client tasks
+//!   disk ─────inputs────▶ └───────────┘ ──checkpoint, send_snapshots──▶ one task each
 //! ```
 //!
-//! One turn: take what has come, up to a bound; step the engine through all of it; take its effects once; hand each
-//! to whoever does it. Nothing here waits for a disk or a socket, nor for a lock that is held while something is awaited.
-//! While the disk syncs, turns go on, and what they collect shares the next sync.
+//! Each iteration (a "turn") takes a bounded batch of inputs, steps the engine through them, collects the effects once
+//! and dispatches them. The loop never waits for a disk, a socket or a lock that is held across an await. Iterations
+//! continue during an fsync, and their writes share the next one.
 //!
-//! Back-pressure: requests wait in a bounded queue, first come first served, with their clients' tasks; messages of
-//! peers are dropped when the loop is behind; answers of the shell's own tasks are as many as the engine asked for.
+//! Backpressure: client tasks wait in a bounded FIFO request queue. Peer messages are dropped when the loop falls
+//! behind. Responses from the member's own tasks are bounded by the work that the engine requested.
 
 mod turn;
 
@@ -309,7 +309,7 @@ impl MainLoop {
             self.outlets.background.send_snapshot(snapshot);
         }
         for (member, reason) in refused {
-            log_refusal(&self.outlets.refusals, self.clock.now(), &format!("of member {member}: {reason}"));
+            log_refusal(&self.outlets.refusals, self.clock.now(), &format!("from member {member}: {reason}"));
         }
         let removed = is_removed.then_some(MemberError::Removed);
         let ends = [log_lost.map(Into::into), diverged.map(Into::into), too_new.map(Into::into), removed];

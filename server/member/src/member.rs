@@ -1,4 +1,4 @@
-//! A running member: recover the engine, start the tasks, stop them in order.
+//! A running member: recovers the engine, starts the tasks and shuts them down in order.
 
 mod open;
 mod survivor;
@@ -389,7 +389,7 @@ impl Member {
         tokio::select! {
             biased;
             _ = self.may_stop.wait_for(|may_stop| *may_stop) => {}
-            () = too_late => tracing::warn!("stopping without having handed leadership on"),
+            () = too_late => tracing::warn!("stopping before the leadership transfer completed"),
         }
         // A main loop that ended before has nobody to be told.
         let _ = self.stop.send(());
@@ -397,13 +397,13 @@ impl Member {
         self.transport.detach();
         // The main loop held the log's queue and, with its background work, is gone: the log task ends.
         if ended.is_err() || self.log_task.await.is_err() {
-            tracing::error!("a task of this member panicked");
+            tracing::error!("a member task panicked");
         }
         if self.was_removed
             && let Err(error) = self.data_dir.retire().await
         {
             // The others will tell it again.
-            tracing::warn!(%error, "failed to note that this member was removed");
+            tracing::warn!(%error, "failed to record this member's removal in the data directory");
         }
         self.data_dir.release().await;
     }

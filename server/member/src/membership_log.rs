@@ -1,4 +1,4 @@
-//! One line in the log for each change of who the members are, in etcd's words, which scripts look for.
+//! Logs each membership change with etcd's messages, which scripts match on.
 
 use detcd_engine::ids::{ClusterId, MemberId};
 use detcd_engine::membership::Member;

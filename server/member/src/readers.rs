@@ -1,4 +1,4 @@
-//! Where long reads are evaluated: on a client's thread they would delay all other clients of that thread.
+//! The reader threads, which evaluate long reads. On a client's thread these would delay all its other clients.
 
 use std::fmt;
 use tokio::sync::oneshot;

@@ -1,4 +1,4 @@
-//! One line in the log for each change of the cluster's version, in etcd's words, which scripts look for.
+//! Logs each cluster version change with etcd's messages, which scripts match on.
 
 use detcd_engine::engine::Status;
 use detcd_engine::ids::{ClusterId, MemberId};

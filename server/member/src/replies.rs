@@ -1,8 +1,8 @@
-//! Which client waits for which answer.
+//! Maps pending requests to their waiting clients.
 //!
-//! Request ids count up and are answered roughly in order, so the waiting clients are kept in a ring buffer that
-//! is indexed by the counter: no hash, no search. A request that waits long holds the ring's front; each later request
-//! then takes eight bytes until it is answered.
+//! Request IDs increase and complete roughly in order, so waiters are kept in a ring buffer indexed by the counter,
+//! without hashing or searching. A slow request pins the front of the ring, and each later request then takes eight
+//! bytes until the slow one completes.
 
 use detcd_engine::effects::{Read, ReadQuery};
 use detcd_engine::ids::{MemberId, RequestId};

@@ -1,11 +1,11 @@
-//! Whether memory and files still hold what was written to them: `--corrupt-check-time`.
+//! `--corrupt-check-time`: periodically checks memory and data files for corruption.
 //!
-//! What members compare are sums that each of them keeps as versions come and go. A bit that changes in memory changes no
-//! sum, and clients would be told what nobody wrote. So now and then the readers look at every version again, beside all
-//! other work.
+//! The hashes that members compare are maintained incrementally, so a bit flip in memory does not change them, and
+//! clients would read data that was never written. The reader threads therefore rehash every key version periodically,
+//! in the background.
 //!
-//! Then the files are read again. What is wrong with one is no loss as long as memory is right: the state is written anew,
-//! and the damaged file goes with those that it makes needless.
+//! The files are then re-read. A corrupt file loses no data while memory is intact: the member writes a new snapshot,
+//! and deletes the corrupt file with the others that the snapshot makes obsolete.
 
 use crate::clock::Stopwatch;
 use crate::disk::at_rest::{DamagedFile, FilesAtRest};
@@ -45,7 +45,7 @@ async fn look_on(
             return Ok(damage);
         }
         let (revision, took) = (state.store().revision(), began.elapsed());
-        tracing::info!(revision, ?took, "memory holds what was written to it");
+        tracing::info!(revision, ?took, "memory corruption check passed");
         look_at_files(member, files).await;
     }
 }
@@ -55,14 +55,14 @@ pub async fn look_at_files(member: &MemberHandle, files: &FilesAtRest) {
     let damaged = match files.damaged().await {
         Ok(damaged) => damaged,
         // The log's own writes decide whether a member can go on with its disk.
-        Err(error) => return tracing::warn!(%error, "could not look at the files of the data directory"),
+        Err(error) => return tracing::warn!(%error, "failed to check the data directory for corruption"),
     };
     for DamagedFile { path, problem } in &damaged {
         let file = path.display();
-        tracing::error!(%file, problem, "a file is damaged, and memory is not: the state is written anew");
+        tracing::error!(%file, problem, "corrupt data file; writing a new snapshot from memory");
     }
     if damaged.is_empty() {
-        tracing::info!("snapshots and log hold what was written to them");
+        tracing::info!("snapshot and WAL corruption check passed");
     } else {
         member.metrics().tasks.found_damaged(damaged.len());
         probe!("damaged_file_replaced");

@@ -1,4 +1,4 @@
-//! URLs as etcd's flags have them: where a member listens, and where others find it.
+//! Listen and advertise URLs in the syntax of etcd's flags.
 
 use std::fmt;
 use std::path::PathBuf;

@@ -153,7 +153,7 @@ async fn sigterm_hands_leadership_on_and_exits_with_0_without_a_timeout() {
     cluster.members[leader].ready().await;
     writing.check(&cluster).await;
     let log = cluster.members[leader].log();
-    assert!(!log.contains("without having handed leadership on"), "{log}");
+    assert!(!log.contains("before the leadership transfer completed"), "{log}");
     assert!(!log.contains("timed out waiting for open requests"), "{log}");
 }
 

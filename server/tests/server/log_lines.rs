@@ -134,12 +134,12 @@ async fn memory_is_looked_at_as_often_as_is_asked_for() {
     let cluster = Cluster::alone(&["--corrupt-check-time=10ms"]).await;
     cluster.members[0].kv().put(put("key", "value")).await.unwrap();
     let found = eventually("three looks at memory", || async {
-        let found = lines(&cluster.members[0], "memory holds what was written to it").await;
+        let found = lines(&cluster.members[0], "memory corruption check passed").await;
         (found.len() >= 3).then_some(found)
     })
     .await;
     assert!(found[0].contains("\"revision\":"), "{found:?}");
-    lines(&cluster.members[0], "snapshots and log hold what was written to them").await;
+    lines(&cluster.members[0], "snapshot and WAL corruption check passed").await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -151,5 +151,5 @@ async fn a_call_that_takes_long_is_told_and_neither_key_nor_value() {
     assert!(found[0].contains("\"level\":\"warn\"") && found[0].contains("\"time spent\":"), "{found:?}");
     assert!(found[0].contains("\"response type\":\"/etcdserverpb."), "{found:?}");
     assert!(!member.log().contains("secret-"));
-    assert!(!member.log().contains("memory holds"), "nobody asked for that");
+    assert!(!member.log().contains("memory corruption check"), "nobody asked for that");
 }

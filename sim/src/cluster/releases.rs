@@ -1,4 +1,4 @@
-//! An operator replaces all members by a later release, one after the other, and may go back as docs/operating.md has it: the
+//! An operator replaces all members by a later release, one after the other, and may go back as in docs/upgrades.md#downgrade: the
 //! downgrade is asked for first, and a member is replaced once it says that it is ready.
 
 use super::Cluster;

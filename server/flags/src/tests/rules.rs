@@ -90,7 +90,7 @@ fn the_first_cluster_must_know_this_member_as_it_advertises_itself() {
         "{differs}"
     );
     let twice = refusal(&["--initial-cluster=default=http://localhost:2380,b=http://localhost:2380"]);
-    assert!(twice.contains("http://localhost:2380 is given twice"), "{twice}");
+    assert!(twice.contains("duplicate URL http://localhost:2380"), "{twice}");
 }
 
 #[test]
@@ -103,7 +103,7 @@ fn a_member_that_joins_must_be_listed_and_is_reached_where_the_cluster_says() {
     let unlisted = check(&["--initial-cluster=a=http://a:1"]).unwrap_err();
     assert!(unlisted.contains("couldn't find local name \"b\""), "{unlisted}");
     let twice = check(&["--initial-cluster=a=http://a:1,b=http://a:1"]).unwrap_err();
-    assert!(twice.contains("http://a:1 is given twice"), "{twice}");
+    assert!(twice.contains("duplicate URL http://a:1"), "{twice}");
 }
 
 #[test]

@@ -1,8 +1,8 @@
-//! `--auth-lockout`: after wrong passwords a user's log-ins wait, so that nobody tries many of them.
+//! `--auth-lockout`: limits password guessing by locking a user out after failed logins.
 //!
-//! Three are free. Each further one locks the user out for twice as long as the one before, from a second up to the longest;
-//! the right password is refused until then, too. All is forgotten after a log-in that succeeds, and after as long as the
-//! longest without another wrong one. Every member counts for itself, and a restart begins anew.
+//! Three failures are free. Each further failure doubles the lockout, from one second up to the maximum, and even the
+//! correct password is rejected during it. The count resets after a successful login, or after the maximum lockout
+//! passes without another failure. Each member counts separately, and a restart resets the counts.
 
 use detcd_engine::time::Time;
 use std::collections::BTreeMap;

@@ -1,11 +1,11 @@
-//! Who asks: from what a client sends with its call to a caller that the engine can decide on.
+//! Authentication: turns a request's credentials into a caller that the engine can authorize.
 //!
-//! A caller is a name with its proof: a token that it got for its password, a token that somebody signed, or the
-//! certificate of its connection. Here the proof is looked at; what the name may do is decided in the engine, from the
-//! replicated state. While auth is off nobody is looked at, as in etcd.
+//! The credentials are a simple token, a signed token (JWT) or the connection's client certificate. This module
+//! verifies them; the engine authorizes the user from the replicated state. As in etcd, credentials are not checked
+//! while auth is disabled.
 //!
-//! The auth revision of a simple token or a certificate is that of this member now, read *before* the token is looked up:
-//! whatever makes the token void meanwhile makes the revision old, and the call is refused for that.
+//! A simple token or certificate gets this member's current auth revision, read *before* the token lookup. Any change
+//! that invalidates the token in between also makes that revision stale, so the request is rejected.
 
 mod lockout;
 mod simple;

@@ -1,5 +1,5 @@
-//! Simple tokens: letters that nobody can guess and the log index at which every member heard of them. They are good for a
-//! time after their last use at a member, by that member's clock; whoever has one is its user.
+//! Simple tokens: an unguessable random string and the log index at which every member learned of it. These are bearer
+//! tokens. Each member expires a token a fixed time after its last use there, by its own clock.
 
 use detcd_engine::request::Secret;
 use detcd_engine::state::TokenChange;

@@ -1,5 +1,5 @@
-//! Who a member is in a running cluster that it was added to: `--initial-cluster` and the cluster itself must agree on
-//! the members. What etcd checks, in its words (etcd `server/etcdserver/api/membership`).
+//! Determines a joining member's identity. `--initial-cluster` must match the running cluster's membership. The checks
+//! and messages follow etcd (`server/etcdserver/api/membership`).
 
 use super::{ServerConfig, sorted_texts};
 use detcd_engine::ids::MemberId;
@@ -11,8 +11,8 @@ use std::collections::BTreeSet;
 pub enum JoinError {
     /// `--initial-cluster` and the cluster name different members.
     #[error(
-        "error validating peerURLs {cluster}: {difference}; --initial-cluster must name the members that the cluster has, \
-         this one among them, and no others: as etcdctl member add prints it"
+        "error validating peerURLs {cluster}: {difference}; --initial-cluster must list exactly the cluster's \
+         members, including this one, as printed by etcdctl member add"
     )]
     OtherMembers {
         /// The members by the cluster's word, as `--initial-cluster` has them.
@@ -22,9 +22,9 @@ pub enum JoinError {
     },
     /// The member ran before. Under the same id it would vote without what it had promised.
     #[error(
-        "member {id} has already been bootstrapped, from a data directory that is not here: start it with the --data-dir \
-         that it had; where that is lost, remove the member and add it again (docs/operating.md, \"A member that lost \
-         data\")"
+        "member {id} has already been bootstrapped with another data directory: start it with its original \
+         --data-dir; if that is lost, remove the member and add it again (see \
+         docs/disaster-recovery.md#member-data-loss)"
     )]
     HasStarted {
         /// This member.
@@ -62,7 +62,7 @@ impl ServerConfig {
             }
         }
         match me {
-            None => differs(format!("none of them has the URLs of {}", self.name)),
+            None => differs(format!("no member has the peer URLs of {}", self.name)),
             Some(member) if has_started(member) => Err(JoinError::HasStarted { id: member.id }),
             Some(member) => Ok(member.id),
         }

@@ -1,8 +1,7 @@
-//! Whether the files that nobody writes to any more still hold what was written: snapshots, and all segments of the log but
-//! the newest.
+//! Checks immutable files for corruption: the snapshots and every WAL segment except the newest.
 //!
-//! A start reads them, and may be years away: until then a sector that has rotted is not noticed. They are read slowly, a
-//! piece at a time, so that the disk is there for the log meanwhile.
+//! Otherwise bit rot would go unnoticed until the next start, which may be years away. Files are read slowly, in
+//! chunks, to leave disk bandwidth for the WAL.
 
 use super::snapshot_file::{self, READ_BYTES};
 use super::wal::{WalConfig, segment_numbers, segment_path};

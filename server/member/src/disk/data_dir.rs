@@ -1,17 +1,17 @@
-//! The data directory: whose it is, which format it has, and that nobody else is in it.
+//! The data directory: its identity, format version and lock.
 //!
 //! ```text
 //! <data-dir>/             locked while a member runs
-//!   member/meta           text, below; replaced at each start (the boot count)
-//!   member/removed        empty; there once the member was removed from its cluster
-//!   member/wal/           the log, see `wal`
+//!   member/meta           text, described below; replaced on every start (the boot count)
+//!   member/removed        empty; exists once the member was removed from its cluster
+//!   member/wal/           the WAL, see `wal`
 //!   member/snap/          snapshots, see `snapshot_file`
-//!   member.tmp/           a first start that has not finished; removed by the next one
+//!   member.tmp/           an unfinished first start; removed by the next start
 //! ```
 //!
-//! A first start builds `member.tmp` whole and durable, then renames it. So a `member` directory always has all its
-//! parts, and one that lacks any has lost it: a member that lost its log has forgotten its votes and must not start
-//! (raft §5.1).
+//! The first start builds and syncs `member.tmp`, then renames it. A `member` directory is therefore always created
+//! complete, and a missing part means data loss. A member that lost its WAL has lost its votes and must not start (raft
+//! §5.1).
 
 use super::{Context, DirLock, Disk, DiskError, NEXT_STEP_OF_A_LOSS, read_all, replace};
 use crate::clock::BoxFuture;
@@ -45,15 +45,15 @@ pub enum DataDirError {
     #[error(transparent)]
     Disk(#[from] DiskError),
     /// Another process uses it.
-    #[error("data directory {} is locked: another member is running in it; stop that one, or give this one a \
-             directory of its own with --data-dir", dir.display())]
+    #[error("data directory {} is locked by another process; stop that process, or give this \
+             member its own --data-dir", dir.display())]
     Locked {
         /// The directory.
         dir: PathBuf,
     },
     /// etcd's own.
-    #[error("data directory {} belongs to etcd (it has member/snap/db); detcd cannot read it: \
-             save a snapshot of that etcd, and restore it to an empty directory (docs/migration.md)", dir.display())]
+    #[error("data directory {} belongs to etcd (it contains member/snap/db) and detcd cannot read it; save a \
+         snapshot from etcd and restore it into an empty directory (see docs/migration.md#backup-and-restore)", dir.display())]
     EtcdDirectory {
         /// The directory.
         dir: PathBuf,
@@ -67,7 +67,7 @@ pub enum DataDirError {
         missing: &'static str,
     },
     /// The description is not readable.
-    #[error("{} is damaged: {problem}; {NEXT_STEP_OF_A_LOSS}", path.display())]
+    #[error("{} is corrupt: {problem}; {NEXT_STEP_OF_A_LOSS}", path.display())]
     Damaged {
         /// The file.
         path: PathBuf,
@@ -75,7 +75,8 @@ pub enum DataDirError {
         problem: String,
     },
     /// Of a later release, or damaged just there.
-    #[error("{} is of format {found}, this release reads format {FORMAT}; start the release of detcd that wrote it",
+    #[error("{} has unsupported format {found}: this release reads format {FORMAT}; start the release of detcd that \
+         wrote it",
             path.display())]
     Format {
         /// The file that says so.
@@ -167,10 +168,10 @@ impl DataDir {
             Err(problem) => return Err(DataDirError::Damaged { path, problem }),
         };
         if self.list("member/wal").await?.is_none_or(|names| names.is_empty()) {
-            return Err(DataDirError::Incomplete { dir: dir(), missing: "the log, member/wal," });
+            return Err(DataDirError::Incomplete { dir: dir(), missing: "the WAL (member/wal)" });
         }
         if snap.is_none_or(|names| names.is_empty()) {
-            return Err(DataDirError::Incomplete { dir: dir(), missing: "the snapshot, member/snap," });
+            return Err(DataDirError::Incomplete { dir: dir(), missing: "the snapshot (member/snap)" });
         }
         Ok(Some(meta))
     }
@@ -296,18 +297,18 @@ fn format(meta: &Meta) -> Vec<u8> {
 
 /// `Ok(Err(format))` where it is ours but of another format: the lines after that one are not looked at.
 fn parse(bytes: &[u8]) -> Result<Result<Meta, u32>, String> {
-    let text = std::str::from_utf8(bytes).map_err(|_| "not text".to_owned())?;
+    let text = std::str::from_utf8(bytes).map_err(|_| "not valid UTF-8".to_owned())?;
     let mut lines = text.lines();
     if lines.next() != Some(TITLE) {
         return Err(format!("its first line is not {TITLE:?}"));
     }
     let mut value = |name: &str| {
         let found = lines.next().and_then(|line| line.strip_prefix(name)?.strip_prefix(' '));
-        found.map(str::to_owned).ok_or_else(|| format!("no {name}"))
+        found.map(str::to_owned).ok_or_else(|| format!("field {name} is missing"))
     };
     let format = value("format")?.parse();
     probe!("data_dir_format_not_a_number", format.is_err());
-    let format = format.map_err(|_| "its format is not a number".to_owned())?;
+    let format = format.map_err(|_| "the format version is not a number".to_owned())?;
     if format != FORMAT {
         return Ok(Err(format));
     }
@@ -320,7 +321,7 @@ fn parse(bytes: &[u8]) -> Result<Result<Meta, u32>, String> {
         boot: value("boot")?.parse().map_err(|_| "the boot count is not a number".to_owned())?,
     };
     if bytes != self::format(&meta) {
-        return Err("its checksum does not match".to_owned());
+        return Err("checksum mismatch".to_owned());
     }
     Ok(Ok(meta))
 }

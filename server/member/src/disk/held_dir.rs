@@ -1,4 +1,4 @@
-//! A directory that this process keeps others out of. The system gives it back when the process ends, however that ends.
+//! An exclusive lock on a directory. The operating system releases it when the process exits for any reason.
 
 use std::fs::File;
 use std::io;

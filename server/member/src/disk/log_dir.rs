@@ -1,5 +1,5 @@
-//! A log in a directory of its own, which may be on another disk: `--wal-dir`. The data directory has a link there, so that a
-//! member finds its log whatever it is started with.
+//! `--wal-dir`: a separate WAL directory, possibly on another disk. The data directory links to it, so a member finds
+//! its WAL regardless of its flags.
 
 use std::fs::{self, DirBuilder, File};
 use std::io;
@@ -26,7 +26,7 @@ pub(super) fn make(dir: &Path, link: &Path) -> io::Result<()> {
     let dir = dir.canonicalize()?;
     if let Some(entry) = fs::read_dir(&dir)?.next() {
         let problem = format!(
-            "{} (--wal-dir) is not empty: {} is there; give another directory, or move away what is in it",
+            "{} (--wal-dir) is not empty: it contains {}; empty it or use another directory",
             dir.display(),
             entry?.path().display()
         );

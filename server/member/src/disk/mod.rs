@@ -1,28 +1,26 @@
-//! The few calls that a member makes of a file system, and what it believes of one.
+//! The file system interface that a member uses, and its assumptions.
 //!
-//! # The failure model
+//! # Failure model
 //!
-//! The rest of the shell is written against these rules and no others; the simulated disk breaks everything that
-//! they leave open.
+//! The server relies on these rules and no others. The simulated disk injects every failure that they allow.
 //!
-//! - After a crash (of the process with the machine) only what was synced is certain. Bytes written since the last
-//!   `sync_data` of their file may be there, or not, sector by sector (512 bytes) in any subset: later ones can
-//!   survive where earlier ones did not.
-//! - A file that was created, renamed or removed is so after a crash only if its directory was synced since. A
-//!   rename within a directory is atomic: the name shows the old file or the new one, each with what was synced of it.
-//! - `preallocate` gives zeros that need no sync of the file's length later, once it was itself synced.
-//! - A failed `sync_data` or `sync_dir` is final. The kernel may have dropped the dirty pages and marked them clean,
-//!   so a second sync that succeeds proves nothing ("fsyncgate", 2018). Nobody retries: the member ends, and the next
-//!   start reads what the disk really holds.
-//! - Bytes that were synced may rot. Everything that is read back is under a checksum.
-//! - Out of the model: a disk that lies about a sync, and somebody else writing to the directory. The lock keeps a
-//!   second member of ours away.
+//! - After a crash of the machine, only synced data is guaranteed. Of the bytes written since a file's last
+//!   `sync_data`, any subset of 512-byte sectors may survive, including later ones without earlier ones.
+//! - Creating, renaming or removing a file is durable only after its directory is synced. A rename within a directory
+//!   is atomic: the name refers to the old file or the new one, each with its synced contents.
+//! - `preallocate` provides zeros. Once it is synced, later writes need no sync of the file's length.
+//! - A failed `sync_data` or `sync_dir` is fatal. The kernel may have dropped the dirty pages and marked them clean, so
+//!   a successful retry proves nothing ("fsyncgate", 2018). The member exits, and the next start reads what is really
+//!   on disk.
+//! - Synced data can suffer bit rot. Everything that is read back is covered by a checksum.
+//! - Out of scope: a disk that falsely reports a sync, and other writers in the directory. The lock excludes a second
+//!   detcd member.
 //!
-//! # Whose it is
+//! # Ownership
 //!
-//! A disk is for one member from its start to its end. A call that nobody waits for any more, as a task was aborted,
-//! takes effect all the same, and may do so late: `close` is where that ends. Only then is the directory given back,
-//! so that whoever locks it next finds files that nothing of the member before can change.
+//! A disk belongs to one member from start to stop. An operation whose task was aborted still takes effect, possibly
+//! late; `close` ends that. The directory lock is released only afterwards, so the previous member cannot modify files
+//! once the next one holds the lock.
 
 pub mod at_rest;
 pub mod data_dir;
@@ -70,7 +68,7 @@ pub type DirLock = Box<dyn Any + Send + Sync>;
 
 /// What a call gets once its disk was closed.
 pub fn closed() -> io::Error {
-    io::Error::other("the disk was closed: its member has ended")
+    io::Error::other("the disk is closed because the member has stopped")
 }
 
 /// An open file. Calls take effect in the order in which they were made, whether or not their answers were awaited.
@@ -93,9 +91,9 @@ pub trait File: Send + Sync + fmt::Debug {
 }
 
 /// What to do about a member whose files lost something that it needs: the end of every text that says so.
-pub const NEXT_STEP_OF_A_LOSS: &str = "it may not go on without what it had acknowledged: leave it stopped; if it is one of \
-     several, the others go on; if it is alone, put a copy of its whole data directory in place (docs/operating.md, \
-     \"A member that lost data\")";
+pub const NEXT_STEP_OF_A_LOSS: &str = "the member cannot run without the data that it acknowledged: leave it \
+     stopped; in a multi-member cluster, replace it; in a single-member cluster, restore a backup or a copy of \
+     the whole data directory (see docs/disaster-recovery.md#member-data-loss)";
 
 /// An operation on a file or directory that failed, with its name: what a log line needs.
 #[derive(Debug, thiserror::Error)]

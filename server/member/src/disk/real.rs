@@ -1,9 +1,9 @@
-//! The operating system's file system. Each open file has a thread of its own: a member has two or three files
-//! open, and the sync of a large snapshot must not delay the log's. The rest shares one thread.
+//! The operating system's file system. Each open file has its own thread: a member has only two or three files open,
+//! and the fsync of a large snapshot must not delay the WAL's. All other operations share one thread.
 //!
-//! A call is queued when it is made, so that a write and the sync behind it cost one round to the thread, not two.
-//! It is done even if nobody waits for it. Each holds a share in the disk's use until it is done: once the disk is
-//! closed, the last of them, on whichever thread, gives the directory back.
+//! An operation is queued when it is called, so a write and the following sync cost one round trip to the thread. It
+//! runs even if nothing awaits it, and holds a reference to the disk until it completes. After the disk is closed, the
+//! last operation to complete releases the directory lock, on whichever thread it runs.
 
 use super::held_dir::HeldDir;
 use super::{DirLock, Disk, File, closed, log_dir};
@@ -82,7 +82,7 @@ impl Worker {
             drop(answer.send(done));
         }));
         Box::pin(async move {
-            let gone = || io::Error::other("the disk thread is gone");
+            let gone = || io::Error::other("the disk I/O thread has exited");
             queued.map_err(|_| gone())?;
             answered.await.unwrap_or_else(|_| Err(gone()))
         })

@@ -1,11 +1,11 @@
-//! Snapshots as files: written under a temporary name, synced, renamed, their directory synced; so a name that ends
-//! in `.snap` is always a whole snapshot. `detcd_engine::snapshot` encodes what is inside.
+//! Snapshot files. Each is written under a temporary name, synced and renamed, and then its directory is synced, so a
+//! `.snap` file is always complete. `detcd_engine::snapshot` encodes the contents.
 //!
-//! A received one gets its name only when the engine has taken it, and counts only once the log says that it was
-//! installed: a start removes those that are newer than what the log records (`remove_newer`).
+//! A received snapshot is renamed only after the engine accepts it, and is valid only once the WAL records its
+//! installation. Startup removes snapshots that are newer than the WAL records (`remove_newer`).
 //!
-//! Two are kept, and the log from the older one on: where the newest is damaged, a start goes back to the older one and
-//! sets the damaged one aside (`set_aside`).
+//! Two snapshots are retained, with the WAL from the older one onwards. If the newest is corrupt, startup falls back to
+//! the older one and renames the corrupt file (`set_aside`).
 
 use super::{Context, Disk, DiskError, File, NEXT_STEP_OF_A_LOSS};
 use detcd_engine::probe;
@@ -57,7 +57,7 @@ pub enum ReadError {
     #[error(transparent)]
     Disk(#[from] DiskError),
     /// The bytes are not a snapshot.
-    #[error("snapshot {} is damaged: {cause}, and no older one that the log reaches is whole; {NEXT_STEP_OF_A_LOSS}",
+    #[error("snapshot {} is corrupt: {cause}, and no older snapshot is usable with the WAL; {NEXT_STEP_OF_A_LOSS}",
             path.display())]
     Damaged {
         /// The file.
@@ -203,7 +203,7 @@ pub async fn remove_newer(disk: &dyn Disk, dir: &Path, than: SnapshotName) -> Re
     newer.retain(|name| *name > than);
     for name in &newer {
         let path = name.path(dir);
-        tracing::warn!(file = %path.display(), "removing a snapshot that the log does not know");
+        tracing::warn!(file = %path.display(), "removing a snapshot that is not recorded in the WAL");
         disk.remove(&path).await.context("remove", &path)?;
     }
     if !newer.is_empty() {

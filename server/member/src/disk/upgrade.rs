@@ -128,7 +128,7 @@ async fn read_snapshot(
             }
         }
     }
-    Err(first_error.unwrap_or_else(|| damaged(dir, "it holds no snapshot")))
+    Err(first_error.unwrap_or_else(|| damaged(dir, "no snapshot found")))
 }
 
 async fn read_log(
@@ -146,7 +146,7 @@ async fn read_log(
             legacy::read_segment(&bytes, expected(config, number, previous), position == numbers.len());
         let segment = segment.map_err(|error| damaged(&path, error))?;
         if let Some(problem) = segment.torn {
-            warn!(file = %path.display(), offset = segment.end_offset, problem, "cutting a torn tail");
+            warn!(file = %path.display(), offset = segment.end_offset, problem, "discarding a torn write at the end of the WAL");
         }
         previous = Some(segment.chain.checksum());
         replay.begin_segment(&segment.header).map_err(|error| damaged(&path, error))?;

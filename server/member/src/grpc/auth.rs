@@ -1,4 +1,4 @@
-//! Service Auth. Passwords end here: what goes further is their hashes.
+//! The Auth service. Plaintext passwords stop here; only their hashes are passed on.
 
 use super::{CallMetadata, Service};
 use crate::log_in;

@@ -1,7 +1,8 @@
-//! `Maintenance.Snapshot`: the state as a file that etcd's tools read, in messages of the size of etcd's.
+//! `Maintenance.Snapshot`: streams the state as a file that etcd's tools can read, with etcd's message size.
 //!
-//! The state is a view, taken once. Counting its pages, writing them and the checksum are the work of the readers, a piece
-//! at a time and only once the client has taken the piece before; a client that leaves takes all of it along.
+//! The backup reads one view of the state. The reader threads count pages, encode them and compute the checksum one
+//! chunk at a time, each only after the client has consumed the previous chunk. If the client disconnects, the work is
+//! dropped.
 
 use crate::handle::MemberHandle;
 use crate::metrics::HeldView;
@@ -57,10 +58,10 @@ impl Backup {
         let export = Export::new(member.state().await?);
         let (left_bytes, export) = member.elsewhere_in_pieces(export, Export::measure).await?;
         if let Some(damage) = export.damage() {
-            tracing::error!(%damage, "made no backup; start the member again: it makes its state anew from what its disk holds");
+            tracing::error!(%damage, "backup failed; restart the member to rebuild its state from disk");
             return Err(RequestError::Corrupt);
         }
-        tracing::info!(bytes = left_bytes, "sending a snapshot of the state to a client");
+        tracing::info!(bytes = left_bytes, "sending a backup snapshot to a client");
         let rest = Rest {
             version: export.storage_version(),
             export,

@@ -1,4 +1,4 @@
-//! What a client says about itself in metadata.
+//! Parses the gRPC metadata of a client request.
 
 use crate::callers::Proof;
 use detcd_engine::request::{RequestError, Secret};

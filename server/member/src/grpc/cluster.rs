@@ -1,4 +1,4 @@
-//! Service Cluster.
+//! The Cluster service.
 
 use super::Service;
 use crate::clock::unix_secs;

@@ -1,4 +1,4 @@
-//! Service Election.
+//! The Election service.
 
 use super::Service;
 use crate::pb::v3electionpb as pb;

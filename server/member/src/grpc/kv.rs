@@ -1,5 +1,5 @@
-//! Service KV. What most clients ask most of the time (Range, Put, Txn) is answered by functions that know a caller's
-//! metadata and messages alone, so that a server may call them without tonic in between.
+//! The KV service. The handlers of the most frequent RPCs (Range, Put, Txn) take only metadata and messages, so a
+//! server can call them without going through tonic.
 
 use super::{CallMetadata, Service};
 use crate::handle::MemberHandle;

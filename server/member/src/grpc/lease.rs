@@ -1,4 +1,4 @@
-//! Service Lease.
+//! The Lease service.
 
 use super::{CallMetadata, Service};
 use crate::handle::WatchStream;

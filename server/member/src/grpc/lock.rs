@@ -1,4 +1,4 @@
-//! Service Lock.
+//! The Lock service.
 
 use super::Service;
 use crate::pb::v3lockpb as pb;

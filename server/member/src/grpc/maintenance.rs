@@ -1,4 +1,4 @@
-//! Service Maintenance.
+//! The Maintenance service.
 
 use super::Service;
 use super::backup::Backup;
@@ -124,7 +124,7 @@ impl pb::maintenance_server::Maintenance for Service {
         tracing::info!(
             bytes = now.state_bytes,
             bytes_being_given_back = now.forgotten_bytes,
-            "asked to defragment: what compactions forget is given back without being asked for; the log is cut short"
+            "defragmentation requested: trimming the WAL; compaction frees memory automatically"
         );
         self.member.renew_files(1);
         Ok(Response::new(pb::DefragmentResponse { header: None }))

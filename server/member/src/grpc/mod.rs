@@ -1,7 +1,8 @@
-//! The services: decode, hand over to the member, await, encode. Nothing here knows what a request means.
+//! The gRPC services: decode a request, pass it to the member, await the result and encode it. They contain no request
+//! semantics.
 //!
-//! The same source runs on tonic and on the simulated tonic, so it names only what both have: listeners, limits,
-//! health and reflection are the binary's (`process`).
+//! The same source compiles against tonic and the simulated tonic, so it uses only what both provide. Listeners,
+//! limits, health checks and reflection are outside this crate.
 
 mod auth;
 mod backup;

@@ -1,7 +1,7 @@
-//! Service Watch: one stream of the client's is one stream of the member's.
+//! The Watch service: each client stream maps to one watch stream in the member.
 //!
-//! No task and no channel stand between the member and the socket: the response stream *is* the loop that takes the
-//! next of either side, so an event costs one wake-up. The client may close its half; its watches go on.
+//! There is no task or channel between the member and the socket. The response stream itself polls both sides, so an
+//! event costs one wake-up. Watches continue if the client half-closes the stream.
 
 use super::Service;
 use crate::encoded_events::EncodedEvents;

@@ -1,4 +1,4 @@
-//! What comes to the main loop, and how much of it one turn takes.
+//! The main loop's inputs, and the limits on how many one iteration takes.
 
 use crate::clock::Clock;
 use crate::handle::{QueueLengths, RequestCall, WatchCall};

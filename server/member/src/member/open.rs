@@ -1,8 +1,8 @@
-//! From a data directory to a member's recovered state: lock it, read it, or begin it. Which member of which cluster it
-//! is follows from the configuration when the directory is begun, and from the directory alone after that.
+//! Locks a data directory and recovers the member's state from it, or initializes it. The member and cluster IDs come
+//! from the configuration at initialization, and only from the directory afterwards.
 //!
-//! A member that founds a cluster begins with the state that all its first members begin with, at index 1. One that joins
-//! begins with nothing, at index 0, and gets the leader's snapshot before it serves anybody.
+//! A member that bootstraps a cluster starts at index 1, with the same state as every other initial member. A joining
+//! member starts empty at index 0, and receives the leader's snapshot before it serves clients.
 
 use super::{MemberConfig, survivor};
 use crate::background;
@@ -36,21 +36,21 @@ pub enum StartError {
     #[error(transparent)]
     DataDir(#[from] DataDirError),
     /// No member ever started in it, and none is to begin.
-    #[error("data directory {} holds no member", dir.display())]
+    #[error("data directory {} is not initialized", dir.display())]
     NotBegun {
         /// The data directory.
         dir: PathBuf,
     },
     /// A member has started in it, and another is to be founded.
-    #[error("data directory {} holds a member already; nothing of it was changed", dir.display())]
+    #[error("data directory {} is already initialized; it was left unchanged", dir.display())]
     IsBegun {
         /// The data directory.
         dir: PathBuf,
     },
     /// The member was removed from its cluster.
     #[error(
-        "data directory {} is of member {member}: the member has been permanently removed from the cluster; \
-         {NEXT_STEP_OF_REMOVED}", dir.display()
+        "data directory {} belongs to member {member}: the member has been permanently removed from the \
+         cluster; {NEXT_STEP_OF_REMOVED}", dir.display()
     )]
     Removed {
         /// The data directory.
@@ -73,7 +73,7 @@ pub enum StartError {
         cause: TooNew,
     },
     /// Log and snapshot do not belong together: one of them was damaged or replaced, and nothing says which.
-    #[error("{} and {} do not belong together: {cause}; {NEXT_STEP_OF_A_LOSS}", log.display(), snapshot.display())]
+    #[error("{} and {} are inconsistent: {cause}; {NEXT_STEP_OF_A_LOSS}", log.display(), snapshot.display())]
     Replay {
         /// The log's directory.
         log: PathBuf,
@@ -84,8 +84,8 @@ pub enum StartError {
     },
     /// The member cannot go on as a cluster of its own.
     #[error(
-        "data directory {} cannot become a cluster of its own (--force-new-cluster): {cause}. Take the directory of another \
-         member, or restore a backup (docs/operating.md, \"A quorum that is lost\")", dir.display()
+        "cannot apply --force-new-cluster to data directory {}: {cause}. Use another member's data directory, \
+         or restore a backup (see docs/disaster-recovery.md#quorum-loss)", dir.display()
     )]
     NoSurvivor {
         /// The data directory.
@@ -160,7 +160,7 @@ pub(super) async fn open(
     for damaged in damaged {
         let file = damaged.path(&snap);
         probe!("damaged_snapshot_set_aside");
-        tracing::warn!(file = %file.display(), snapshot = snapshot.index, "set aside a damaged snapshot as .damaged");
+        tracing::warn!(file = %file.display(), snapshot = snapshot.index, "renamed a corrupt snapshot to .damaged");
         snapshot_file::set_aside(&**disk, &snap, damaged).await?;
     }
     snapshot_file::remove_newer(&**disk, &snap, name).await?;
@@ -267,6 +267,6 @@ async fn first_start(
     let hard_state = HardState { term: meta.term, vote: MemberId(0), commit: meta.index };
     wal.append_all(&[vec![LogRecord::Installed { hard_state, meta }]]).await?;
     data_dir.finish_first_start(&begun).await?;
-    tracing::info!(%member, %cluster, "began a new data directory");
+    tracing::info!(%member, %cluster, "initialized a new data directory");
     Ok(begun)
 }

@@ -1,8 +1,9 @@
-//! `--force-new-cluster`: a member whose cluster has lost its quorum becomes a cluster of its own, before it starts.
+//! `--force-new-cluster`: before startup, turns a member whose cluster lost its quorum into a single-member cluster.
 //!
-//! The engine says which state that is (`detcd_engine::survivor`). It takes the place of the old one as a leader's snapshot
-//! would (docs/data-format.md, "A received snapshot"): its file is there, whole and durable, before the log says that it was
-//! installed. Until that record is durable the directory is what it was, and a start without the flag goes on from there.
+//! The engine computes the new state (`detcd_engine::survivor`). It is installed like a snapshot from a leader
+//! (docs/data-format.md#receiving-a-snapshot): the file is complete and durable before the WAL records its
+//! installation. Until that record is durable the old state remains valid, and a start without the flag resumes from
+//! it.
 
 use super::MembershipLog;
 use crate::background;
@@ -25,8 +26,8 @@ pub(super) fn of(meta: &Meta, this: Release, recovered: &Recovered) -> Result<Op
     let Meta { cluster, member, .. } = *meta;
     let Some(state) = survivor::alone(member, this, recovered)? else {
         tracing::warn!(
-            "--force-new-cluster changed nothing: this member is the only one of its cluster. Take the flag away: once other \
-             members are added, the next start with it removes them"
+            "--force-new-cluster changed nothing: this is the cluster's only member. Remove the flag: starting \
+             with it after members are added removes them"
         );
         return Ok(None);
     };
@@ -41,9 +42,9 @@ pub(super) fn of(meta: &Meta, this: Release, recovered: &Recovered) -> Result<Op
         commit_index = recovered.log.hard_state.commit,
         last_index,
         revision = state.store().revision(),
-        "--force-new-cluster: this member goes on as a cluster of its own, with all that its log holds. The other members are \
-         removed for ever: never start them from their data directories again. Take the flag away before members are added: \
-         each start with it removes all others"
+        "--force-new-cluster: this member continues as a single-member cluster with every entry in its WAL. The \
+         other members are permanently removed: never start them from their data directories again. Remove the \
+         flag before adding members: every start with it removes all other members"
     );
     let left: Vec<Member> = state.members().values().cloned().collect();
     MembershipLog::new(cluster, member, before.members().clone()).note(&left);

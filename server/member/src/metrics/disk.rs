@@ -1,4 +1,4 @@
-//! How long the disk takes, told apart by what the file is for.
+//! Disk latency metrics, by type of file.
 
 use super::{Bounds, MILLISECONDS, Names};
 use prometheus::{Histogram, IntGauge};
@@ -48,28 +48,29 @@ impl DiskMetrics {
         DiskMetrics {
             wal_fsync: names.histogram(
                 "etcd_disk_wal_fsync_duration_seconds",
-                "How long syncs of the log took.",
+                "Latency of WAL fsync calls.",
                 MILLISECONDS,
             ),
             wal_fsync_fine: names.histogram(
                 "detcd_wal_fsync_duration_seconds",
-                "How long syncs of the log took, in bounds that tell fast disks apart.",
+                "Latency of WAL fsync calls, with finer buckets for fast disks.",
                 Bounds::doubling(0.000_02, 18),
             ),
             wal_write: names.histogram(
                 "etcd_disk_wal_write_duration_seconds",
-                "How long writes to the log took, without their syncs.",
+                "Latency of WAL writes, excluding fsync.",
                 MILLISECONDS,
             ),
-            wal_write_bytes: names.gauge("etcd_disk_wal_write_bytes_total", "Bytes written to the log."),
+            wal_write_bytes: names
+                .gauge("etcd_disk_wal_write_bytes_total", "Total bytes written to the WAL."),
             checkpoint_fsync: names.histogram(
                 "etcd_snap_fsync_duration_seconds",
-                "How long syncs took of snapshots that this member wrote of its own state.",
+                "Latency of fsync calls for snapshots of this member's own state.",
                 MILLISECONDS,
             ),
             received_fsync: names.histogram(
                 "etcd_snap_db_fsync_duration_seconds",
-                "How long syncs took of snapshots that a leader sent.",
+                "Latency of fsync calls for snapshots received from a leader.",
                 MILLISECONDS,
             ),
         }

@@ -1,10 +1,10 @@
-//! What a member measures of itself as it works, under etcd's names where etcd measures the same: for Prometheus.
+//! A member's Prometheus metrics, under etcd's names where etcd measures the same thing.
 //!
-//! A group belongs to who measures: the disk, the way to the other members, the requests and watches of clients, the
-//! member's own tasks. All of a group is there from the start, at zero. Nothing that the member does depends on what it
-//! measured. What the engine counts is not here: it is asked for when somebody looks (`MemberHandle::measurements`).
+//! Metrics are grouped by component: disk, peer transport, client requests and watches, and internal tasks. Every
+//! metric in a group exists from startup, at zero. The member's behaviour never depends on a metric. The engine's
+//! counters are not here; they are read on demand (`MemberHandle::measurements`).
 //!
-//! docs/metrics.md lists all names, with what has no counterpart in etcd, or none here.
+//! docs/metrics.md lists all metrics, including those that exist only in detcd or only in etcd.
 
 mod disk;
 mod peers;

@@ -1,4 +1,4 @@
-//! What goes to the other members and comes from them. Labels are members' ids in hexadecimal, as etcd writes them.
+//! Peer traffic metrics. Labels are member IDs in hexadecimal, as in etcd.
 
 mod arriving;
 mod sending;
@@ -43,44 +43,44 @@ impl PeerMetrics {
         PeerMetrics {
             sent_bytes: names.counters(
                 "etcd_network_peer_sent_bytes_total",
-                "Bytes of messages sent to a member.",
+                "Total bytes of messages sent to a peer.",
                 &["To"],
             ),
             sent_failures: names.counters(
                 "etcd_network_peer_sent_failures_total",
-                "Messages to a member that were given up: it cannot be reached, or takes them too slowly.",
+                "Total messages dropped because the peer was unreachable or too slow.",
                 &["To"],
             ),
             received_bytes: names.counters(
                 "etcd_network_peer_received_bytes_total",
-                "Bytes of messages received from a member.",
+                "Total bytes of messages received from a peer.",
                 &["From"],
             ),
             received_failures: names.counters(
                 "etcd_network_peer_received_failures_total",
-                "Streams of messages from a member that broke.",
+                "Total failures of incoming message streams from a peer.",
                 &["From"],
             ),
             active: names.gauges(
                 "etcd_network_active_peers",
-                "Whether messages can be sent to a member now: 1, or 0.",
+                "Whether messages can currently be sent to a peer (1) or not (0).",
                 &["Local", "Remote"],
             ),
             known: names.gauges(
                 "etcd_network_known_peers",
-                "1 for each member that messages are meant for.",
+                "Set to 1 for each known member, including this one.",
                 &["Local", "Remote"],
             ),
             disconnected: names.counters(
                 "etcd_network_disconnected_peers_total",
-                "Streams of messages to a member that broke.",
+                "Total disconnections of outgoing message streams to a peer.",
                 &["Local", "Remote"],
             ),
             sending: SendingMetrics::new(names),
             arriving: ArrivingMetrics::new(names),
             round_trip: names.histograms(
                 "etcd_network_peer_round_trip_time_seconds",
-                "From a heartbeat of this member, leading, to the answer that came next from that member.",
+                "Time from a heartbeat to the peer's next response. Measured by the leader only.",
                 &["To"],
                 Bounds::doubling(0.0001, 16),
             ),

@@ -1,4 +1,4 @@
-//! What clients ask of a member, and what its watchers are sent.
+//! Metrics of client requests and watch events.
 
 use super::{Bounds, MILLISECONDS, Names};
 use detcd_engine::request::AuthRequest::{Authenticate, Change, IsSomebody, MayAdminister, PasswordOf, Read};
@@ -92,13 +92,13 @@ impl RequestMetrics {
     pub(super) fn new(names: Names<'_>) -> RequestMetrics {
         let durations = names.histograms(
             "etcd_server_request_duration_seconds",
-            "How long requests took until they were decided; reading large ranges comes after that.",
+            "Request latency until the result is known, excluding the evaluation of large ranges.",
             &["type", "success"],
             MILLISECONDS,
         );
         let range = names.histograms(
             "etcd_server_range_duration_seconds",
-            "How long it took to find the keys of ranges, once it was known which state they see.",
+            "Time to evaluate a range, excluding the wait for the read index.",
             &["success"],
             Bounds::doubling(0.0001, 20),
         );
@@ -114,35 +114,35 @@ impl RequestMetrics {
             },
             ranges: names.counter(
                 "detcd_reads_total",
-                "Ranges and reading transactions that this member evaluated for its clients.",
+                "Total ranges and read-only transactions evaluated for this member's clients.",
             ),
             hash: names.histogram(
                 "etcd_mvcc_hash_rev_duration_seconds",
-                "How long the hash of a revision took (HashKV).",
+                "Time to compute the hash at a revision (HashKV).",
                 Bounds::doubling(0.01, 15),
             ),
             hash_of_all: names.histogram(
                 "etcd_mvcc_hash_duration_seconds",
-                "How long the hash of a whole state took (Hash).",
+                "Time to compute the hash of the whole state (Hash).",
                 Bounds::doubling(0.01, 15),
             ),
             backup: names.histogram(
                 "etcd_disk_backend_snapshot_duration_seconds",
-                "How long backups took that clients took to their end.",
+                "Duration of backups that the client read completely.",
                 Bounds::doubling(0.01, 17),
             ),
-            events_sent: names.counter("etcd_debugging_mvcc_events_total", "Events sent to watchers."),
+            events_sent: names.counter("etcd_debugging_mvcc_events_total", "Total events sent to watchers."),
             events_pending: names.gauge(
                 "etcd_debugging_mvcc_pending_events_total",
-                "Events for watchers that their streams have not taken yet.",
+                "Number of events queued on watch streams but not yet sent.",
             ),
             promotions: names.counter(
                 "etcd_server_learner_promote_successes",
-                "Learners that this member's clients had promoted.",
+                "Total successful learner promotions requested through this member.",
             ),
             promotions_refused: names.counters(
                 "etcd_server_learner_promote_failures",
-                "Promotions that this member's clients asked for in vain.",
+                "Total failed learner promotions requested through this member.",
                 &["Reason"],
             ),
         }

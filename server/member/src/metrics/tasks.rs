@@ -1,4 +1,4 @@
-//! How the member's own tasks do: the main loop, the log, snapshots.
+//! Metrics of the member's internal tasks: the main loop, the WAL and snapshots.
 
 use super::{Bounds, MILLISECONDS, Names};
 use crate::clock::Stopwatch;
@@ -30,7 +30,7 @@ impl TaskMetrics {
     pub(super) fn new(names: Names<'_>) -> TaskMetrics {
         let turn = names.histograms(
             "etcd_server_apply_duration_seconds",
-            "How long turns of the main loop took, in each of which many commands may be applied.",
+            "Duration of main loop iterations, each of which may apply many commands.",
             &["version", "op", "success"],
             Bounds::doubling(0.0001, 20),
         );
@@ -38,36 +38,36 @@ impl TaskMetrics {
             turn: turn.with_label_values(&["v3", "Turn", "true"]),
             turn_inputs: names.histogram(
                 "detcd_main_loop_turn_inputs",
-                "How many requests, messages and other inputs turns of the main loop had.",
+                "Number of requests, messages and other inputs per main loop iteration.",
                 Bounds::doubling(1.0, 13),
             ),
             slow_turns: names.counter(
                 "etcd_server_slow_apply_total",
-                "Turns of the main loop that took longer than --warning-apply-duration.",
+                "Total main loop iterations that took longer than --warning-apply-duration.",
             ),
             slow_turn_ms: AtomicU64::new(SLOW_TURN_MS),
             log_batch: names.histogram(
                 "detcd_wal_batch_writes",
-                "How many writes shared a sync of the log.",
+                "Number of writes per WAL fsync.",
                 Bounds::doubling(1.0, 11),
             ),
             log_round: names.histogram(
                 "etcd_disk_backend_commit_duration_seconds",
-                "How long it took to make committed entries durable: a write and a sync of the log, with the way there.",
+                "Time to make a batch of entries durable: the WAL write, the fsync and the handoff to the disk thread.",
                 MILLISECONDS,
             ),
             checkpoint: names.histogram(
                 "etcd_debugging_snap_save_total_duration_seconds",
-                "How long it took to write a snapshot of the state, aside from all else.",
+                "Time to write a snapshot of the state in the background.",
                 MILLISECONDS,
             ),
             damaged_files: names.counter(
                 "detcd_damaged_files_total",
-                "Files of the data directory that were found damaged, at each look again.",
+                "Total corrupt files found in the data directory, counted again on every scan.",
             ),
             compaction_ms: names.histogram(
                 "etcd_debugging_mvcc_db_compaction_total_duration_milliseconds",
-                "How long it took until the memory was given back of what a compaction forgot, slice by slice.",
+                "Time until a compaction has freed its memory, which it does incrementally.",
                 Bounds::doubling(100.0, 14),
             ),
             last_compaction: Mutex::default(),

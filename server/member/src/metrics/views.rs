@@ -1,5 +1,5 @@
-//! Views of the state that long work holds: large ranges on their way to a client, hashes, backups, snapshots. What is written
-//! over or deleted meanwhile stays in memory until the view is let go.
+//! Tracks the state views held by long-running work: large range responses, hashes, backups and snapshots. Data that is
+//! overwritten or deleted meanwhile stays in memory until the view is released.
 
 use crate::clock::Stopwatch;
 use std::collections::BTreeMap;

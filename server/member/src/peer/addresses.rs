@@ -1,6 +1,6 @@
-//! Who is reached where. The members, as the engine told them last; and a few senders that are not among them and must be
-//! answered all the same: a leader that joined while this member was behind, and a member that was removed and has not
-//! heard of it. Those say themselves where they are, as they open a stream of frames.
+//! Peer addresses. Holds the membership that the engine last reported, and a few non-members that still need responses:
+//! a leader that joined while this member was behind, and a removed member that does not know of its removal.
+//! Non-members announce their own address when they open a frame stream.
 
 use crate::line_limit::LineLimit;
 use detcd_engine::ids::MemberId;

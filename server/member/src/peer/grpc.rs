@@ -1,5 +1,5 @@
-//! The way to the other members over gRPC: for each of them one stream of frames and, on a connection of its own,
-//! the pieces of snapshots, so that a heartbeat never waits behind a snapshot.
+//! The gRPC peer transport. Each peer gets one frame stream, and a separate connection for snapshot chunks so that a
+//! heartbeat never waits behind a snapshot.
 
 mod fallback;
 mod link;
@@ -38,7 +38,7 @@ pub const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
 /// One frame: the largest entry that a command of `--max-request-bytes` can make, many times over.
 pub const FRAME_BYTES_MAX: usize = 64 * 1024 * 1024;
 
-const STREAM_SUPERSEDED: &str = "a newer stream has taken the place of this one";
+const STREAM_SUPERSEDED: &str = "stream superseded by a newer one";
 
 /// How a peer URL is connected to: with TLS or without is the caller's to decide.
 pub trait Dial: Send + Sync + fmt::Debug {
@@ -255,7 +255,7 @@ impl Peer for PeerService {
     }
 
     async fn inspect(&self, _: Request<InspectRequest>) -> Result<Response<InspectResponse>, Status> {
-        let stopped = || Status::unavailable("the member stops");
+        let stopped = || Status::unavailable("the member is stopping");
         let Inspection { term, applied, revision, state_hash } =
             self.inbox.inspect().await.ok_or_else(stopped)?;
         Ok(Response::new(InspectResponse {

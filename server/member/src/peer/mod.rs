@@ -1,5 +1,5 @@
-//! Messages between members: sent without waiting, dropped where a queue is full (raft sends again), accepted only
-//! when `detcd_engine::frame` decodes them. Snapshots travel apart, see `snapshot`.
+//! Peer messaging. Sending never blocks: a message is dropped if its queue is full, and Raft retransmits. A message is
+//! accepted only if `detcd_engine::frame` decodes it. Snapshots are transferred separately; see `snapshot`.
 
 mod addresses;
 pub mod grpc;
@@ -190,7 +190,7 @@ fn room(bytes: &Arc<Semaphore>, length: usize) -> Option<OwnedSemaphorePermit> {
 /// Logs why a message was refused, one line a second at most.
 pub(crate) fn log_refusal(lines: &LineLimit, now: Time, reason: &str) {
     if let Some(left_out) = lines.due(now) {
-        tracing::warn!(reason, left_out, "refused a message of a peer");
+        tracing::warn!(reason, left_out, "rejected a peer message");
     }
 }
 

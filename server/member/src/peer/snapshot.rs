@@ -1,7 +1,6 @@
-//! A snapshot on its way to a member that lags behind the log: piece by piece, each answered with how far the
-//! receiver has come. An answer that does not come is asked for again; a receiver that restarted says so by an
-//! offset of 0. A snapshot's bytes follow from the state alone, so the sender can write them again from any view it
-//! still holds, and needs no copy of what it sent.
+//! Sends a snapshot, in chunks, to a member that is behind the retained log. The receiver acknowledges each chunk with
+//! its current offset, which is 0 after a restart. A chunk is retried if no response arrives. Snapshot encoding is
+//! deterministic, so the sender can re-encode from a view that it still holds and keeps no copy of what it sent.
 
 pub(crate) mod receiver;
 
@@ -75,7 +74,7 @@ pub(crate) async fn send(
         }
         tokio::task::yield_now().await;
     }
-    tracing::warn!(member = %to, "gave up sending a snapshot: no answer");
+    tracing::warn!(member = %to, "aborted a snapshot transfer: no response from the peer");
     Ok(false)
 }
 

@@ -1,7 +1,7 @@
-//! The streams of frames that are open here, each of which may hold a frame of 64 MiB that has not come whole. Their
-//! number is bounded: one stream for each sender, the newest, as an older one of the same sender is broken without this
-//! member having noticed; and a few on which no frame has named its sender yet. A new stream ends the oldest rather than
-//! being refused, so that a stranger who opens many keeps no member out.
+//! Limits the number of incoming frame streams, because each can buffer an incomplete frame of 64 MiB. Each sender
+//! keeps only its newest stream, since an older one has broken unnoticed. A few more streams are allowed whose sender
+//! no frame has identified yet. A new stream evicts the oldest instead of being rejected, so an unknown peer that opens
+//! many streams cannot lock members out.
 
 use super::Addresses;
 use detcd_engine::ids::MemberId;

@@ -1,8 +1,8 @@
-//! One claim, from a client's request to its answer.
+//! One claim on a lock or leadership, from the client's request to the response.
 //!
-//! A client may leave while it waits, and its claim must not stay behind: those after it would wait for nobody. So a
-//! claim is a task of its own, which ends when it has been answered or given up, whatever becomes of the call. Where it
-//! cannot be given up, because no quorum can be reached, it goes with its lease.
+//! If a client disconnects while waiting, its claim must be removed, or it would block the claims behind it. Each claim
+//! therefore runs in its own task until it is granted or withdrawn, even if the RPC is canceled. A claim that cannot be
+//! withdrawn because there is no quorum expires with its lease.
 
 use super::queue::{Joined, Place, Queue};
 use super::{Refusal, ask};

@@ -1,4 +1,4 @@
-//! Elections: the first in a queue leads, and its key's value is what it proclaims.
+//! Elections: the first candidate in the queue is the leader, and its key holds the proclaimed value.
 
 use super::claim::{Acquired, Claim, claim, grant};
 use super::queue::{Place, Queue};

@@ -1,4 +1,4 @@
-//! Locks: the first in a queue holds it, until its key is gone.
+//! Locks: the first claim in the queue holds the lock until its key is deleted.
 
 use super::claim::{Acquired, Claim, claim};
 use super::{Refusal, ask};

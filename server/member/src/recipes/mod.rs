@@ -1,4 +1,4 @@
-//! etcd's recipes, as members run them for their clients: locks and elections.
+//! etcd's lock and election recipes, run by a member on behalf of its clients.
 //!
 //! ```text
 //!    lock ──┐
@@ -6,10 +6,9 @@
 //! election ─┴───────────┘
 //! ```
 //!
-//! They ask of the member what any client could ask, and know nothing that a client could not: a recipe holds no state
-//! that others rely on. Both rest on one queue (`queue`): keys below a prefix, each attached to the lease of whoever
-//! waits, of which the one that was created first holds what is waited for. `claim` is a place in it from the request to
-//! the answer, with all that can happen meanwhile.
+//! Recipes use only operations and information available to any client, and hold no state that others rely on. Both
+//! build on `queue`: keys under a prefix, each attached to its waiter's lease, where the oldest key holds the lock or
+//! leadership. `claim` manages one queue entry from request to response.
 
 mod claim;
 mod election;

@@ -1,7 +1,7 @@
-//! What an election's leaders proclaim, as it happens.
+//! Streams the values that an election's leaders proclaim.
 //!
-//! The leader's key is followed until it is deleted; then whoever leads now is looked for. A leader that came and went
-//! in between is not told of, as in etcd.
+//! Watches the leader's key until it is deleted, then looks up the current leader. As in etcd, a leader that came and
+//! went in between is not reported.
 
 use super::queue::Queue;
 use super::{Refusal, ask, refused};

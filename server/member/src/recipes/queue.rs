@@ -1,9 +1,8 @@
-//! Who waits for a lock or a leadership, in the order in which they came: keys below a prefix, ordered by their create
-//! revision. The layout is etcd's (docs/etcd-notes.md#locks-and-elections), so a client that runs the recipe itself
-//! queues with those for whom a member runs it.
+//! The FIFO queue of waiters for a lock or leadership: keys under a prefix, ordered by create revision. The layout is
+//! etcd's (docs/etcd-notes.md#locks-and-elections), so client-side and server-side recipes share one queue.
 //!
-//! Each waits for the deletion of the key before its own alone, so a deletion wakes one of them. It looks at its own key
-//! too: a claim can go before its turn comes, with its lease.
+//! Each waiter waits only for its predecessor's deletion, so a deletion wakes one waiter. It also checks its own key,
+//! which can expire with its lease before its turn.
 
 use super::{ask, refused};
 use crate::handle::MemberHandle;

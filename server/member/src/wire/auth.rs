@@ -1,4 +1,4 @@
-//! Users, roles and permissions: messages, in and out.
+//! Converts user, role and permission messages.
 
 use crate::pb;
 use detcd_engine::request::{Access, AuthChange, Permission, RequestError};

@@ -1,4 +1,4 @@
-//! Members, and changes of who is one.
+//! Converts member and membership change messages.
 
 use crate::pb;
 use crate::url::Url;

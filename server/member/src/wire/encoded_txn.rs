@@ -1,12 +1,12 @@
-//! A TxnRequest as it came, to be taken apart level by level.
+//! An encoded TxnRequest, decoded one nesting level at a time.
 //!
-//! An operation may be two bytes on the wire, and what prost makes of it is 128. Decoded as a whole, a request of a
-//! megabyte held a hundred, and only then could anybody count its operations. So the bytes of a request are walked
-//! once, as prost would decode them but keeping nothing: from there on they are known to be well formed. Then they are
-//! decoded one level of nesting at a time, and a level whose lists are too long is refused before anything is made of
-//! what is in them.
+//! An operation can take 2 bytes on the wire and 128 after prost decodes it, so a 1 MB request could allocate 100 MB
+//! before its operations are counted. Instead, one pass validates the bytes as prost would, without keeping anything.
+//! Each level is then decoded separately, and a level whose lists are too long is rejected before its elements are
+//! decoded.
 //!
-//! Smaller messages would not do: a compare is two bytes and 112, and a list of one has room for four.
+//! Smaller message types would not be enough: a compare takes 2 bytes encoded and 112 decoded, and a one-element list
+//! allocates capacity for four.
 
 use crate::pb;
 use bytes::{Buf, BufMut, Bytes};

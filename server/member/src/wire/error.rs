@@ -1,4 +1,5 @@
-//! The gRPC code of every refusal. The text is the error's own: clients compare it, byte by byte.
+//! Maps each request error to its gRPC status code. The message is the error's own text, which clients compare byte for
+//! byte.
 
 use detcd_engine::request::RequestError;
 use tonic::{Code, Status};

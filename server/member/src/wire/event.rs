@@ -1,7 +1,7 @@
-//! `mvccpb.Event`, encoded once however many watchers see it.
+//! `mvccpb.Event`, encoded once for all watchers.
 //!
-//! A batch of events leaves the engine once; `encode_batch` turns it into shared bytes, and every watch response
-//! copies those into its frame. The client side, and tests, read the fields with `decoded`.
+//! The engine emits each batch of events once. `encode_batch` turns it into shared bytes, which every watch response
+//! copies into its frame. Clients and tests read the fields with `decoded`.
 
 use super::key_value::KeyValue;
 use bytes::{Buf, BufMut, Bytes};

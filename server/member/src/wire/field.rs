@@ -1,4 +1,4 @@
-//! Single protobuf fields, for the messages written by hand. As in prost, a field at its default is left out.
+//! Encodes single protobuf fields for the hand-written messages. As in prost, default values are omitted.
 
 use bytes::BufMut;
 use prost::encoding::{WireType, encode_key, encode_varint, encoded_len_varint, key_len};

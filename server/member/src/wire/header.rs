@@ -1,4 +1,4 @@
-//! The header on every response: who answered, and how far the store had come.
+//! The response header: the responding member and the store's revision.
 
 use crate::pb;
 use detcd_engine::ids::{ClusterId, MemberId};

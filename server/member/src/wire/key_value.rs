@@ -1,8 +1,7 @@
-//! `mvccpb.KeyValue`, encoded straight from the store's record.
+//! `mvccpb.KeyValue`, encoded directly from the store's record.
 //!
-//! A LIST of 10,000 keys would otherwise copy every value into a message first and from there into the frame. The
-//! client side, and tests, see the same type with fields of its own. Equality is that of the fields, whichever way
-//! they are held.
+//! Otherwise a LIST of 10,000 keys would copy every value twice: into a message, then into the frame. Clients and tests
+//! use the same type with owned fields. Equality compares the fields, regardless of representation.
 
 use super::field;
 use bytes::{Buf, BufMut, Bytes};

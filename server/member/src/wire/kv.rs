@@ -1,4 +1,4 @@
-//! Range, Put, DeleteRange and Compact, in and out.
+//! Converts Range, Put, DeleteRange and Compact messages.
 
 use super::error::status;
 use super::key_value::KeyValue;

@@ -1,4 +1,4 @@
-//! Lease messages, in and out.
+//! Converts lease messages.
 
 use crate::pb;
 use detcd_engine::request::{

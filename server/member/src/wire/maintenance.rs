@@ -1,4 +1,4 @@
-//! Alarms, downgrades, status and hashes.
+//! Converts alarm, downgrade, status and hash messages.
 
 use crate::pb;
 use detcd_engine::engine::Status;

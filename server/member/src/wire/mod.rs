@@ -1,10 +1,9 @@
-//! Between etcd's protobuf messages and the engine's domain: shapes only, no decisions.
+//! Converts between etcd's protobuf messages and the engine's types. It makes no decisions.
 //!
-//! `kv`, `txn`, `lease`, `cluster`, `maintenance`, `auth` and `watch` turn requests into the engine's and its answers into responses;
-//! `error` gives each refusal its gRPC code; `range_answer` encodes a Range's answer in pieces, `range_chunks` makes
-//! messages of it. Three messages are written by hand: `key_value` and `event` are most of the traffic, and encode
-//! straight from what the engine holds; `encoded_txn` is a transaction that is not decoded before its operations are
-//! counted.
+//! `kv`, `txn`, `lease`, `cluster`, `maintenance`, `auth` and `watch` convert requests and responses. `error` maps
+//! errors to gRPC codes. `range_answer` encodes a Range response in chunks, and `range_chunks` splits it into messages.
+//! Three messages are hand-written: `key_value` and `event` make up most of the traffic and encode directly from the
+//! engine's data, and `encoded_txn` defers decoding a transaction until its operations are counted.
 
 pub mod auth;
 pub mod cluster;

@@ -1,11 +1,11 @@
-//! The answer to a Range, encoded piece by piece.
+//! Encodes a Range response in chunks.
 //!
-//! A message of gRPC begins with its length. So a large answer is gone through twice: once to know how long it is, which
-//! takes the time of looking at its keys, and then again as fast as the client reads, a piece at a time. Between two
-//! pieces nothing of it is in memory but a view and a place in it (`detcd_engine::mvcc::Scan`).
+//! A gRPC message starts with its length, so a large response takes two passes. The first scans the keys to compute the
+//! length. The second encodes one chunk at a time, as fast as the client reads. Between chunks, only a view and a
+//! cursor are in memory (`detcd_engine::mvcc::Scan`).
 //!
-//! Pieces are made on the thread of the client, beside those of others. A range may have many keys that are not asked for
-//! (deleted ones, or those that a filter leaves out) between two that are: a piece ends after some keys, whatever they were.
+//! Chunks are encoded on the client's thread, which other clients share. Many deleted or filtered keys can lie between
+//! two results, so a chunk ends after a bounded number of scanned keys, whether they match or not.
 
 use super::key_value::KeyValue;
 use super::kv::count;

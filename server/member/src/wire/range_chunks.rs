@@ -1,8 +1,7 @@
-//! The answer to a RangeStream: a Range's, as messages that are merged by the client.
+//! The RangeStream response: a Range response split into messages that the client merges.
 //!
-//! Each message has keys of its own; header, `more` and `count` are in the last one alone, as in etcd. Between two
-//! messages nothing is in memory but a view, a place in it and the keys of one look ahead: whether a message is the last
-//! is known when it is made.
+//! Each message carries its own keys. As in etcd, only the last has the header, `more` and `count`. Between messages,
+//! memory holds only a view, a cursor and the keys of one lookahead scan, which tells whether a message is the last.
 
 use super::key_value::KeyValue;
 use super::kv::count;

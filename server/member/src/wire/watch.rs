@@ -1,4 +1,4 @@
-//! Watch messages, in and out.
+//! Converts watch messages.
 
 use super::event::Event;
 use super::header::Headers;

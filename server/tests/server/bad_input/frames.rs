@@ -131,13 +131,13 @@ async fn frames_of_another_cluster_or_damaged_ones_are_refused_and_change_nothin
     let table = [
         (
             of_another_cluster.clone(),
-            format!("member bad belongs to cluster 111, this one to cluster {ours}"),
+            format!("member bad belongs to cluster 111, but this member belongs to cluster {ours}"),
         ),
-        (to_another, format!("member bad speaks to member 222, this is member {me}")),
-        (damaged, "peer frame with checksum ".to_owned()),
-        (good[..good.len() - 1].to_vec(), "peer frame with checksum ".to_owned()),
+        (to_another, format!("member bad addressed member 222, but this is member {me}")),
+        (damaged, "peer frame checksum mismatch: ".to_owned()),
+        (good[..good.len() - 1].to_vec(), "peer frame checksum mismatch: ".to_owned()),
         (b"GET / HTTP/1.1".to_vec(), "not a peer frame: magic ".to_owned()),
-        (other_format, "peer frame of format 2, this release speaks format 1".to_owned()),
+        (other_format, "unsupported peer frame format 2: this release uses format 1".to_owned()),
         (Vec::new(), "malformed peer frame: ".to_owned()),
     ];
     for (frame, text) in table {

@@ -133,8 +133,9 @@ async fn a_snapshot_that_the_log_does_not_know_is_removed_by_a_start() {
     assert_eq!(value_of(member, "honest").await.as_deref(), Some("value"));
     assert_eq!(snapshots(member), before);
     let log = member.log();
-    let is_said =
-        |line: &str| line.contains("removing a snapshot that the log does not know") && line.contains(&name);
+    let is_said = |line: &str| {
+        line.contains("removing a snapshot that is not recorded in the WAL") && line.contains(&name)
+    };
     assert!(log.lines().any(is_said), "{name} is not named in {log}");
 }
 
@@ -189,7 +190,7 @@ async fn what_a_stranger_announces_takes_no_room_and_is_logged_once_a_second() {
         assert!(send(member, announcement(&me, from, meta), piece, false).await.refused);
     }
     assert_eq!(snapshots(member), before);
-    let lines = member.log().matches("refused a piece of a snapshot").count() as u64;
+    let lines = member.log().matches("rejected a snapshot chunk").count() as u64;
     let seconds = since.elapsed().as_secs();
     assert!((1..=seconds + 2).contains(&lines), "{lines} lines in {seconds} s");
 }

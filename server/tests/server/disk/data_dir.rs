@@ -65,8 +65,7 @@ async fn one_member_at_a_time() {
     let member = starting(config_in(dir.path())).await.unwrap();
     let error = starting(config_in(dir.path())).await.expect_err("two members started").to_string();
     let shown = dir.path().display();
-    let locked =
-        format!("data directory {shown} is locked: another member is running in it; stop that one, or");
+    let locked = format!("data directory {shown} is locked by another process; stop that process, or");
     assert!(error.starts_with(&locked), "{error}");
     member.stop().await;
     starting(config_in(dir.path())).await.unwrap().stop().await;
@@ -80,7 +79,7 @@ async fn another_formats_directory_is_refused() {
     assert_eq!(
         refusal(dir.path()).await,
         format!(
-            "{shown}/member/meta is of format 2, this release reads format 1; start the release of detcd that wrote it"
+            "{shown}/member/meta has unsupported format 2: this release reads format 1; start the release of detcd that wrote it"
         )
     );
 }
@@ -93,17 +92,17 @@ async fn etcds_own_directory_is_refused() {
     std::fs::write(dir.path().join("member/snap/db"), b"bolt").unwrap();
     std::fs::write(dir.path().join("member/wal/0000000000000000-0000000000000000.wal"), b"").unwrap();
     let error = refusal(dir.path()).await;
-    assert!(error.contains("belongs to etcd (it has member/snap/db)"), "{error}");
+    assert!(error.contains("belongs to etcd (it contains member/snap/db)"), "{error}");
 }
 
 #[tokio::test]
 async fn what_is_missing_or_damaged_is_named() {
     for (lost, named) in [
         ("member/meta", "member/meta is missing"),
-        ("member/wal", "the log, member/wal, is missing"),
-        ("member/wal/0000000000000001.wal", "the log, member/wal, is missing"),
-        ("member/snap", "the snapshot, member/snap, is missing"),
-        ("member/snap/0000000000000001-0000000000000001.snap", "the snapshot, member/snap, is missing"),
+        ("member/wal", "the WAL (member/wal) is missing"),
+        ("member/wal/0000000000000001.wal", "the WAL (member/wal) is missing"),
+        ("member/snap", "the snapshot (member/snap) is missing"),
+        ("member/snap/0000000000000001-0000000000000001.snap", "the snapshot (member/snap) is missing"),
     ] {
         let dir = used().await;
         let path = dir.path().join(lost);
@@ -116,10 +115,10 @@ async fn what_is_missing_or_damaged_is_named() {
     }
     for (from, to, problem) in [
         ("detcd", "other", "its first line is not"),
-        ("cluster ", "clutter ", "no cluster"),
-        ("boot 1", "boot 2", "its checksum does not match"),
+        ("cluster ", "clutter ", "field cluster is missing"),
+        ("boot 1", "boot 2", "checksum mismatch"),
         ("boot 1", "boot one", "the boot count is not a number"),
-        ("crc32c", "crc33c", "its checksum does not match"),
+        ("crc32c", "crc33c", "checksum mismatch"),
     ] {
         let dir = used().await;
         edit_meta(dir.path(), |text| text.replace(from, to));

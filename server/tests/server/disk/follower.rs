@@ -169,10 +169,7 @@ async fn memory_that_is_not_what_was_written_is_found() {
     let (member, written) = (member.handle(), store.hash());
     assert!(scrub::look(&member, store.view(), written).await.unwrap().is_none());
     let damage = scrub::look(&member, store.view(), written ^ 1).await.unwrap().unwrap().to_string();
-    assert!(
-        damage.starts_with("memory does not hold what was written to it: the hash of revision 25001"),
-        "{damage}"
-    );
+    assert!(damage.starts_with("memory corruption detected: the hash at revision 25001"), "{damage}");
 }
 
 fn real_clock() -> Arc<dyn Clock> {
@@ -286,7 +283,7 @@ async fn a_member_that_lost_what_it_acknowledged_ends_with_advice() {
     let (said, beat) = (follower.sent.others[0], Bytes::from(follower.sent.frame(0, heartbeat)));
     let failure = follower.ends_by(&[beat]).await;
     let says = format!(
-        "this member acknowledged entries that its log does not hold: leader {said} counts on entry 50, the log here \
+        "acknowledged entries are missing from this member's WAL: leader {said} expects entry 50, but the WAL \
          ends at 1"
     );
     assert!(failure.starts_with(&says) && failure.contains("leave it stopped"), "{failure}");
@@ -343,8 +340,8 @@ async fn a_member_whose_state_is_not_the_others_ends_with_advice() {
     let [one, other] =
         [0, 1].map(|from| Bytes::from(sent.frame_of(from, PeerBody::StateHash { index: 2, hash: 5 })));
     let failure = follower.ends_by(&[entry, one, other]).await;
-    let says = "this member's state is not the cluster's: its hash at entry 2 is ";
-    assert!(failure.starts_with(says) && failure.contains("start it again"), "{failure}");
+    let says = "this member's state has diverged from the cluster: its hash at entry 2 is ";
+    assert!(failure.starts_with(says) && failure.contains("restart the member"), "{failure}");
     follower.member.stop().await;
 }
 

@@ -106,7 +106,7 @@ async fn a_restart_needs_its_directory_alone() {
     for _ in ["no directory", "an empty one"] {
         let error = restarting(&dir).await.expect_err("a member started");
         assert!(matches!(error, StartError::NotBegun { .. }), "{error}");
-        assert_eq!(error.to_string(), format!("data directory {} holds no member", dir.display()));
+        assert_eq!(error.to_string(), format!("data directory {} is not initialized", dir.display()));
         assert_eq!(std::fs::read_dir(parent.path()).unwrap().count(), usize::from(dir.exists()));
         std::fs::create_dir_all(&dir).unwrap();
         assert_eq!(std::fs::read_dir(&dir).unwrap().count(), 0);

@@ -181,8 +181,8 @@ async fn a_damaged_newest_snapshot_is_set_aside() {
         let last = snap.join(files(&snap, ".snap").pop().unwrap());
         let config = MemberConfig { data_dir: dir.path().to_owned(), ..config_in(source.path()) };
         let error = starting(config).await.expect_err("a member started").to_string();
-        assert!(error.starts_with(&format!("snapshot {} is damaged: ", last.display())), "{error}");
-        assert!(error.contains("no older one that the log reaches is whole; it may not go on"), "{error}");
+        assert!(error.starts_with(&format!("snapshot {} is corrupt: ", last.display())), "{error}");
+        assert!(error.contains("no older snapshot is usable with the WAL; the member cannot run"), "{error}");
     }
     // The older one alone is no help where it is the damaged one, and none is needed.
     std::fs::write(snap.join(&older), b"").unwrap();
@@ -209,12 +209,12 @@ async fn a_log_and_a_snapshot_that_do_not_belong_together_are_both_named() {
         old.path().join("member/snap").join(&founding),
     )
     .unwrap();
-    for (dir, problem) in [(young, "the log ends at 0 and"), (old, "the log begins after ")] {
+    for (dir, problem) in [(young, "the WAL ends at index 0 and"), (old, "the WAL begins after ")] {
         let error = starting(config_in(dir.path())).await.expect_err("a member started").to_string();
         let (log, snap) = (dir.path().join("member/wal"), dir.path().join("member/snap").join(&founding));
-        let names = format!("{} and {} do not belong together: ", log.display(), snap.display());
-        let says = format!("{names}the newest snapshot stands at 1, {problem}");
-        assert!(error.starts_with(&says) && error.contains("; it may not go on without"), "{error}");
+        let names = format!("{} and {} are inconsistent: ", log.display(), snap.display());
+        let says = format!("{names}the newest snapshot is at index 1, but {problem}");
+        assert!(error.starts_with(&says) && error.contains("; the member cannot run without"), "{error}");
     }
 }
 
@@ -231,7 +231,7 @@ pub(super) fn copy(from: &Path, to: &Path) {
     }
 }
 
-/// What docs/operating.md says of a member that is alone: a copy of the whole directory brings back what it held then.
+/// docs/disaster-recovery.md#in-a-single-member-cluster: a copy of the whole directory brings back what it held then.
 #[tokio::test]
 async fn a_member_alone_goes_on_from_a_copy_of_its_directory() {
     let (dir, backup) = (TempDir::new().unwrap(), TempDir::new().unwrap());
@@ -252,7 +252,7 @@ async fn a_member_alone_goes_on_from_a_copy_of_its_directory() {
     std::fs::write(&log, &std::fs::read(&log).unwrap()[..200]).unwrap();
     let error = starting(config_in(dir.path())).await.expect_err("a member started").to_string();
     assert!(
-        error.contains("bytes long, but made") && error.contains("a copy of its whole data directory"),
+        error.contains("segment is truncated") && error.contains("a copy of the whole data directory"),
         "{error}"
     );
     std::fs::remove_dir_all(dir.path().join("member")).unwrap();
@@ -324,7 +324,7 @@ async fn a_failed_sync_ends_the_member_and_acknowledges_nothing() {
     );
     let log = dir.path().join("member/wal/0000000000000001.wal");
     let says =
-        format!("cannot sync {}: the disk is on fire; mend that and start the member again", log.display());
+        format!("cannot sync {}: the disk is on fire; fix the cause and restart the member", log.display());
     assert!(failure.to_string().starts_with(&says), "{failure}");
     assert_eq!(answer, Err(RequestError::Stopped));
     let member = starting(config_in(dir.path())).await.unwrap();

@@ -104,7 +104,7 @@ async fn a_damaged_one_is_an_error_that_names_it() {
         let error = snapshot_file::read(&*disk, dir.path(), name).await.unwrap_err();
         assert!(matches!(error, ReadError::Damaged { .. }), "byte {at}: {error}");
         assert!(
-            error.to_string().starts_with(&format!("snapshot {} is damaged: ", path.display())),
+            error.to_string().starts_with(&format!("snapshot {} is corrupt: ", path.display())),
             "{error}"
         );
         std::fs::write(&path, &whole[..at]).unwrap();

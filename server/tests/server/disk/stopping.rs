@@ -101,7 +101,7 @@ async fn nothing_of_a_stopped_member_changes_a_file() {
     real_disk().lock(dir.path()).await.unwrap();
     // A task that was aborted in the middle of a step asks for one thing more.
     let error = disk.rename(&held.path("after"), &held.path("again")).await.unwrap_err();
-    assert_eq!(error.to_string(), "the disk was closed: its member has ended");
+    assert_eq!(error.to_string(), "the disk is closed because the member has stopped");
     assert!(held.is_renamed());
 }
 

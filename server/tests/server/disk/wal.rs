@@ -183,7 +183,7 @@ async fn damage_to_a_closed_last_batch_is_refused_too() {
             error.starts_with(&format!("{}: corrupt record at offset ", path.display())),
             "byte {at}: {error}"
         );
-        assert!(error.contains("\"A member that lost data\""), "{error}");
+        assert!(error.contains("docs/disaster-recovery.md#member-data-loss"), "{error}");
         assert_eq!(std::fs::read(&path).unwrap(), damaged, "nothing may be written to a damaged log");
     }
     // Without its closing record the batch counts as well: it was durable, and a process that is killed may be quick.
@@ -215,7 +215,7 @@ async fn a_segment_that_was_cut_is_refused_wherever_it_was_cut() {
             std::fs::write(&path, &whole[..length]).unwrap();
             let error = wal::open(&disk, config.clone(), 0).await.unwrap_err().to_string();
             assert!(error.starts_with(&path.display().to_string()), "cut to {length}: {error}");
-            let says_so = format!("{length} bytes long, but made {} bytes long", whole.len());
+            let says_so = format!("{length} bytes long, expected {};", whole.len());
             assert!(length < HEADER_BYTES || error.contains(&says_so), "cut to {length}: {error}");
         }
         std::fs::write(&path, &whole).unwrap();
@@ -259,7 +259,7 @@ async fn a_segment_that_is_missing_or_anothers_is_refused_by_name() {
     std::fs::copy(dir.path().join("0000000000000003.wal"), &second).unwrap();
     let error = wal::open(&disk, config.clone(), 0).await.unwrap_err().to_string();
     let wrong =
-        format!("{}: segment number 2 expected, 3 found; it was written in another", second.display());
+        format!("{}: segment number 2 expected, 3 found; the segment was renamed or", second.display());
     assert!(error.starts_with(&wrong), "{error}");
     std::fs::rename(&aside, &second).unwrap();
     let other = WalConfig { incarnation: Incarnation(4), ..config.clone() };
@@ -289,7 +289,7 @@ async fn segments_before_a_snapshot_go_and_the_rest_still_adds_up() {
     // The log begins after what an older snapshot holds: that one alone is not enough.
     let opened = wal::open(&disk, config, 0).await.unwrap();
     let error = opened.replay.finish(&place(1)).unwrap_err().to_string();
-    assert!(error.starts_with("the newest snapshot stands at 1, the log begins after"), "{error}");
+    assert!(error.starts_with("the newest snapshot is at index 1, but the WAL begins after"), "{error}");
 }
 
 #[tokio::test]
@@ -379,7 +379,7 @@ async fn only_segments_are_of_the_log() {
         std::fs::write(dir.path().join(name), "not a segment").unwrap();
     }
     let error = wal::open(&disk, config.clone(), 0).await.unwrap_err().to_string();
-    assert!(error.starts_with(&format!("{} holds no log; ", dir.path().display())), "{error}");
+    assert!(error.starts_with(&format!("{} contains no WAL segments; ", dir.path().display())), "{error}");
     assert_eq!(files(dir.path(), ".tmp"), [""; 0], "it takes the room of a segment");
     drop(begin(&disk, config.clone()).await);
     assert_eq!(reopen(&disk, config, 1).await.0.segments(), 1);

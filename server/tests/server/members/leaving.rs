@@ -19,7 +19,8 @@ async fn has_left(member: &mut Process) {
     let (log, dir) = (member.log(), member.data_dir.display().to_string());
     let last = log.lines().last().unwrap();
     assert!(
-        last.contains(&format!("data directory {dir} is of member")) && last.contains("remove it"),
+        last.contains(&format!("data directory {dir} belongs to member"))
+            && last.contains("delete its data directory"),
         "{last}"
     );
 }

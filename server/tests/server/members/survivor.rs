@@ -74,7 +74,7 @@ async fn the_member_that_is_left_goes_on_with_all_data_and_grows_again() {
     }
     member.kv().put(put("key-new", "v")).await.unwrap();
     let log = member.log();
-    assert!(log.contains("this member goes on as a cluster of its own"), "{log}");
+    assert!(log.contains("this member continues as a single-member cluster"), "{log}");
     assert_eq!(log.matches("\"msg\":\"removed member\"").count(), 2, "{log}");
 
     // Once more with the flag: it is alone already.

@@ -492,7 +492,7 @@ impl File for PowerFile {
     }
 
     fn preallocate(&self, length: u64) -> Answer<()> {
-        self.disk.call("make room for", &self.path, |state| {
+        self.disk.call("allocate space for", &self.path, |state| {
             state.has_room(self.node, length as usize)?;
             state.nodes[self.node].bytes.resize(length as usize, 0);
             Ok(())

@@ -1,12 +1,12 @@
-//! The write-ahead log on disk: segments of a fixed size, appended to by one task, synced once for all that waits.
+//! The write-ahead log (WAL) on disk: fixed-size segments, appended to by one task, with one fsync per batch.
 //!
-//! The bytes are `detcd_engine::wal`'s; here is only which file they are in and when they are durable. A segment is
-//! made under a temporary name, synced, renamed and its directory synced before it is used, and only when the one
-//! before it is durable to its end: so a torn tail can only be in the newest. A file has its whole length from the
-//! start, which its header says.
+//! `detcd_engine::wal` defines the encoding; this module handles files and durability. A segment is created under a
+//! temporary name, synced and renamed, and its directory is synced before use. That happens only after the previous
+//! segment is fully durable, so only the newest segment can have a torn write. A file is preallocated to the full
+//! length that its header records.
 //!
-//! The next segment's file is made once half of the newest is written, so that it is known early where the disk has no
-//! room for it: what is left of the newest is for what the cluster needs itself.
+//! The next segment's file is allocated when the newest is half full, which detects a full disk early. The rest of the
+//! newest segment is then reserved for the cluster's internal writes.
 
 mod recover;
 
@@ -31,7 +31,7 @@ const FIRST_SEGMENT_BYTES_MAX: u64 = 1024 * 1024;
 /// The file of a segment that is being made.
 const UNFINISHED: &str = "next.wal.tmp";
 /// What fails where the disk is full.
-const MAKE_ROOM: &str = "make room for";
+const MAKE_ROOM: &str = "allocate space for";
 
 /// Where a log is and whose.
 #[derive(Clone, Debug)]

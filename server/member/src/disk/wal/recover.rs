@@ -1,4 +1,4 @@
-//! Reading the log back when a member starts.
+//! WAL recovery at startup.
 
 use super::super::{Context, Disk, DiskError, File, NEXT_STEP_OF_A_LOSS};
 use super::{Segment, Wal, WalConfig, segment_numbers, segment_path};
@@ -24,14 +24,14 @@ pub enum OpenError {
     #[error(transparent)]
     Disk(#[from] DiskError),
     /// There is no segment at all.
-    #[error("{} holds no log; {NEXT_STEP_OF_A_LOSS}", dir.display())]
+    #[error("{} contains no WAL segments; {NEXT_STEP_OF_A_LOSS}", dir.display())]
     Empty {
         /// The log's directory.
         dir: PathBuf,
     },
     /// A segment is not there, though an older and a newer one are.
-    #[error("{} is missing, though there are segments before and after it: put it back, if it was moved; else \
-             {NEXT_STEP_OF_A_LOSS}", path.display())]
+    #[error("{} is missing, but earlier and later WAL segments exist; if it was moved, put it back; otherwise \
+         {NEXT_STEP_OF_A_LOSS}", path.display())]
     Missing {
         /// Its name.
         path: PathBuf,
@@ -58,7 +58,7 @@ fn next_step(cause: &WalError) -> &'static str {
     match cause {
         WalError::Version { .. } => "start the release of detcd that wrote it",
         WalError::Identity { .. } => {
-            "it was written in another data directory or under another name: put back the file that belongs here"
+            "the segment was renamed or comes from another data directory: put the original file back"
         }
         WalError::Magic { .. }
         | WalError::HeaderChecksum { .. }
@@ -100,7 +100,7 @@ pub async fn open(disk: &Arc<dyn Disk>, config: WalConfig, covered: u64) -> Resu
         newest = Some(Newest::of(&contents, found_bytes));
         if let Some(problem) = &contents.torn {
             probe!("torn_tail_cut");
-            tracing::warn!(file = %path.display(), offset = contents.end_offset, problem, "cutting a torn tail");
+            tracing::warn!(file = %path.display(), offset = contents.end_offset, problem, "discarding a torn write at the end of the WAL");
         }
         segments.push_back(Segment { number: *number, highest_index: added.highest_index });
         probe!("empty_segment_found", is_last && place > 0 && contents.doubtful.is_empty());
@@ -118,7 +118,7 @@ pub async fn open(disk: &Arc<dyn Disk>, config: WalConfig, covered: u64) -> Resu
         newest.write_again(&*file).await.context("write", &path)?;
     }
     file.sync_data().await.context("sync", &path)?;
-    file.done_reading().await.context("let go of", &path)?;
+    file.done_reading().await.context("drop cached pages of", &path)?;
     let Newest { chain, length, is_closed, .. } = newest;
     let (disk, replay, durable_bytes) = (Arc::clone(disk), added.replay, chain.end_offset());
     let tail = replay.tail();

@@ -1,4 +1,4 @@
-//! Snapshots that other members send to this one.
+//! Metrics of snapshots received from peers.
 
 use crate::clock::Stopwatch;
 use crate::metrics::{Bounds, Names};
@@ -32,38 +32,38 @@ impl ArrivingMetrics {
         ArrivingMetrics {
             in_flight: names.gauges(
                 "etcd_network_snapshot_receive_inflights_total",
-                "Snapshots that are being received from a member.",
+                "Number of snapshots currently being received from a peer.",
                 &["From"],
             ),
             received: names.counters(
                 "etcd_network_snapshot_receive_success",
-                "Snapshots that a member sent and that arrived whole.",
+                "Total snapshots received completely from a peer.",
                 &["From"],
             ),
             not_received: names.counters(
                 "etcd_network_snapshot_receive_failures",
-                "Snapshots that a member began to send and that were given up or refused.",
+                "Total incoming snapshot transfers that were aborted or rejected.",
                 &["From"],
             ),
             receive: names.histograms(
                 "etcd_network_snapshot_receive_total_duration_seconds",
-                "How long it took to receive snapshots, until the member went on from them.",
+                "Time to receive a snapshot and install it.",
                 &["From"],
                 Bounds::doubling(0.1, 10),
             ),
             received_bytes: names.counters(
                 "detcd_snapshot_received_bytes_total",
-                "Bytes of snapshots that came from a member and were taken.",
+                "Total bytes of snapshot data accepted from a peer.",
                 &["From"],
             ),
             save: names.histogram(
                 "etcd_snap_db_save_total_duration_seconds",
-                "How long it took until snapshots that a leader sent were durable, from their first piece on.",
+                "Time from the first chunk of a received snapshot until it is durable.",
                 Bounds::doubling(0.1, 10),
             ),
             being_applied: names.gauge(
                 "etcd_server_snapshot_apply_in_progress_total",
-                "Whether the state is being replaced by a snapshot that a leader sent: 1, or 0.",
+                "Whether a snapshot from the leader is being applied (1) or not (0).",
             ),
         }
     }

@@ -1,4 +1,4 @@
-//! Snapshots that this member, leading, sends to others.
+//! Metrics of snapshots that this member sends as leader.
 
 use crate::metrics::{Bounds, Names};
 use detcd_engine::ids::MemberId;
@@ -20,28 +20,28 @@ impl SendingMetrics {
         SendingMetrics {
             in_flight: names.gauges(
                 "etcd_network_snapshot_send_inflights_total",
-                "Snapshots that are being sent to a member.",
+                "Number of snapshots currently being sent to a peer.",
                 &["To"],
             ),
             sent: names.counters(
                 "etcd_network_snapshot_send_success",
-                "Snapshots that arrived at a member.",
+                "Total snapshots sent successfully to a peer.",
                 &["To"],
             ),
             not_sent: names.counters(
                 "etcd_network_snapshot_send_failures",
-                "Snapshots that did not arrive at a member.",
+                "Total failed snapshot transfers to a peer.",
                 &["To"],
             ),
             send: names.histograms(
                 "etcd_network_snapshot_send_total_duration_seconds",
-                "How long snapshots took that arrived at a member.",
+                "Duration of successful snapshot transfers to a peer.",
                 &["To"],
                 Bounds::doubling(0.1, 10),
             ),
             acknowledged_bytes: names.counters(
                 "detcd_snapshot_sent_bytes_total",
-                "Bytes of snapshots that a member has acknowledged.",
+                "Total bytes of snapshot data acknowledged by a peer.",
                 &["To"],
             ),
         }

@@ -1,4 +1,4 @@
-//! The sending end of streams of frames. Whoever opens one says in its first message where it is reached itself.
+//! The sending side of frame streams. The first message of a stream carries the sender's own address.
 
 use super::link::{Link, cause};
 use super::{Dial, fallback};

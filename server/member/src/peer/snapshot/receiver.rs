@@ -1,19 +1,19 @@
-//! The receiving side of a snapshot: one at a time, from the leader of the present term alone.
+//! Receives snapshots: one at a time, and only from the leader of the current term.
 //!
 //! ```text
-//!   first piece ─▶ engine: may it come? ─no─▶ refused, nothing was stored
+//!   first chunk ─▶ engine: admit it? ─no─▶ rejected, nothing stored
 //!                         │ yes
-//!   pieces ──────▶ received.snap.tmp and the decoder ─damaged, too large, silent─▶ removed
-//!                         │ whole, synced
-//!                 engine: is it taken? ─no─▶ removed
+//!   chunks ──────▶ received.snap.tmp and the decoder ─corrupt, too large, timed out─▶ removed
+//!                         │ complete, synced
+//!                 engine: accept it? ─no─▶ removed
 //!                         │ yes
-//!                 log task: its name, the directory synced ─▶ then the record that it was installed
+//!                 log task: rename, sync the directory ─▶ then record the installation in the WAL
 //! ```
 //!
-//! So a file has its name only once the engine has taken it, and counts at a start only where the log says so: a crash
-//! before the record leaves a file that the next start removes. A leader that was deposed may go on sending for a
-//! while beside its successor: of two terms the later counts, and of one leader's snapshots that of the higher index.
-//! Were each piece to begin its own anew, neither would ever be whole.
+//! The file is renamed only after the engine accepts it, and is valid at startup only if the WAL records it. After a
+//! crash before that record, the next start removes the file. A deposed leader may keep sending alongside its
+//! successor, so the higher term wins, and within a term the higher index. If each sender's chunks restarted the
+//! transfer, neither snapshot would complete.
 
 use crate::clock::Clock;
 use crate::disk::snapshot_file::{SnapshotName, SnapshotTmp, SnapshotWriter};
@@ -172,7 +172,7 @@ impl Receiver {
         match untaken {
             Untaken::Refused(reason) => {
                 if let Some(left_out) = self.refusals.due(self.config.clock.now()) {
-                    tracing::warn!(member = %from, reason, left_out, "refused a piece of a snapshot");
+                    tracing::warn!(member = %from, reason, left_out, "rejected a snapshot chunk");
                 }
             }
             Untaken::RefusedByEngine => {}
@@ -184,9 +184,9 @@ impl Receiver {
 
     async fn try_take(&mut self, message: PeerMessage, chunk: SnapshotChunk) -> Result<u64, Untaken> {
         let PeerBody::Raft(raft) = &message.body else {
-            return Err("its announcement is no message of raft's".into());
+            return Err("snapshot announcement is not a Raft message".into());
         };
-        let meta = raft.snapshot.clone().ok_or("its announcement names no snapshot")?;
+        let meta = raft.snapshot.clone().ok_or("snapshot announcement has no snapshot metadata")?;
         let (from, term) = (message.from, raft.term);
         // It may come once more, from its beginning: raft did not take it when it was whole, in a term gone by.
         let arrives = self.current.as_ref().is_some_and(|now| now.is(from, term, &meta));
@@ -202,9 +202,11 @@ impl Receiver {
         if let Some(other) = self.current.as_ref().filter(|other| other.counts_more_than(term, &meta, now)) {
             probe!("snapshot_superseded");
             probe!("snapshot_of_deposed_leader_superseded", term < other.term);
-            return Err(
-                format!("one at index {} of term {} is arriving", other.meta.index, other.term).into()
-            );
+            return Err(format!(
+                "another snapshot, at index {} and term {}, is being received",
+                other.meta.index, other.term
+            )
+            .into());
         }
         // I18
         if !arrives {
@@ -235,8 +237,8 @@ impl Receiver {
         let (answer, answered) = oneshot::channel();
         let question = Question::MayCome { announcement: announcement.clone(), answer };
         let asked = self.config.questions.send(question).await;
-        asked.map_err(|_| "this member stops")?;
-        let may_come = answered.await.map_err(|_| "this member stops")?;
+        asked.map_err(|_| "the member is stopping")?;
+        let may_come = answered.await.map_err(|_| "the member is stopping")?;
         probe!("snapshot_not_admitted", may_come.is_err());
         Ok(may_come?)
     }
@@ -256,7 +258,7 @@ impl Receiver {
         let incoming = self.current.as_mut().expect("a piece is of a snapshot that arrives");
         let bytes_max = self.config.bytes_max;
         if incoming.file.written() + chunk.piece.len() as u64 > bytes_max {
-            return Ok(Err(format!("it is larger than {bytes_max} bytes; see --quota-backend-bytes")));
+            return Ok(Err(format!("snapshot is larger than {bytes_max} bytes; see --quota-backend-bytes")));
         }
         if let Err(error) = incoming.reader.push(&chunk.piece) {
             return Ok(Err(error.to_string()));
@@ -271,7 +273,7 @@ impl Receiver {
             self.current.take().expect("it has just come whole");
         let state = match reader.finish() {
             Ok((found, state)) if found == meta => Ok(state),
-            Ok((found, _)) => Err(format!("announced as {meta:?}, but it is {found:?}")),
+            Ok((found, _)) => Err(format!("snapshot was announced as {meta:?}, but contains {found:?}")),
             Err(error) => Err(error.to_string()),
         };
         let state = match state {
@@ -292,8 +294,8 @@ impl Receiver {
         let received = ReceivedSnapshot { message, state };
         let (answer, answered) = oneshot::channel();
         let asked = self.config.questions.send(Question::IsTaken { received, file, name, answer }).await;
-        asked.map_err(|_| "this member stops")?;
-        match answered.await.map_err(|_| "this member stops")? {
+        asked.map_err(|_| "the member is stopping")?;
+        match answered.await.map_err(|_| "the member is stopping")? {
             Fate::Installed => {}
             Fate::NotNeeded(file) => file.discard().await?,
             Fate::Refused(file) => {
@@ -326,7 +328,7 @@ impl Receiver {
         if self.config.clock.now() < silent_until {
             return Some(silent_until);
         }
-        tracing::warn!(member = %from, index, "gave up a snapshot: no piece of it came for a minute");
+        tracing::warn!(member = %from, index, "aborted an incoming snapshot: no chunk received for a minute");
         probe!("snapshot_given_up");
         if let Err(error) = self.give_up().await {
             // A member that ends already has nobody to tell.
