@@ -308,10 +308,10 @@ damaged_files() {
     local whole=$scratch/detcd.db bad=$scratch/bad.db
     : >"$bad"
     refused "an empty file" "bad.db: snapshot checksum not found in 0 bytes" "$bad"
-    refused "an empty file, unchecked" "bad.db: page 0: the file ends after 0 bytes" "$bad" --skip-hash-check
+    refused "an empty file, unchecked" "bad.db: page 0: file is truncated at 0 bytes" "$bad" --skip-hash-check
     head -c 20001 "$whole" >"$bad"
     refused "a file that was cut off" "bad.db: snapshot checksum not found in 20001 bytes" "$bad"
-    refused "a file that was cut off, unchecked" "bad.db: page 4: a file of [0-9]+ pages that ends after 4" "$bad" --skip-hash-check
+    refused "a file that was cut off, unchecked" "bad.db: page 4: file is truncated: [0-9]+ pages expected, 4 found" "$bad" --skip-hash-check
     cp "$whole" "$bad"
     utl hashkv "$bad" >/dev/null
     refused "a file that etcdutl has rewritten" "expected sha256 .*etcdutl hashkv.*--skip-hash-check" "$bad"
@@ -320,7 +320,7 @@ damaged_files() {
     printf '\377' | dd of="$bad" bs=1 seek=30000 conv=notrunc 2>/dev/null
     refused "a flipped byte" "expected sha256 [0-9a-f]{64}, got [0-9a-f]{64}: .*bad.db" "$bad"
     printf '\377' | dd of="$bad" bs=1 seek=28680 conv=notrunc 2>/dev/null
-    refused "a damaged page, unchecked" "bad.db: page 7: a leaf or a branch expected" "$bad" --skip-hash-check
+    refused "a damaged page, unchecked" "bad.db: page 7: expected a leaf or branch page" "$bad" --skip-hash-check
     truncate -s 10G "$bad.zeros"
     refused "10 GB of zeros" "page 0: magic number ed0cdaed expected, 00000000 found" "$bad.zeros" --skip-hash-check
     rm "$bad.zeros"

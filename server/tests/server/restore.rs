@@ -137,7 +137,7 @@ async fn a_member_restored_from_another_backup_ends() {
         odd.start();
         assert_eq!(odd.ended().await.code(), Some(1));
         let log = odd.log();
-        assert_eq!(log.matches("this member's state is not the cluster's").count(), starts, "{log}");
+        assert_eq!(log.matches("this member's state has diverged from the cluster").count(), starts, "{log}");
         assert_eq!(log.matches("2 of 3 voters have").count(), starts, "{log}");
     }
     one.kv().put(put("key", "newest")).await.unwrap();
@@ -175,7 +175,7 @@ async fn a_database_beside_a_log_needs_one_that_can_be_read() {
     let restored = &other.members[0];
     let said = restore(&snap.join("db"), restored, &[]);
     let text = String::from_utf8_lossy(&said.stderr).into_owned();
-    assert!(!said.status.success() && text.contains("0.wal: the record at byte 0 is cut off"), "{text}");
+    assert!(!said.status.success() && text.contains("0.wal: the record at byte 0 is truncated"), "{text}");
     assert!(!restored.data_dir.exists());
     std::fs::remove_file(wal.join("0.wal")).unwrap();
     let said = restore(&snap.join("db"), restored, &[]);
