@@ -1,6 +1,6 @@
 //! Hooks for the simulator (docs/simulation.md#probes-and-tunables). Not a stable API.
 //!
-//! Only the simulator enables the `simulation` feature. Without it, [`probe!`] generates no code and [`tunable!`] is the
+//! Only the simulator enables the `simulation` feature. Without it, `probe!` generates no code and `tunable!` is the
 //! shipped value. Cargo unifies features in workspace-wide builds, so the hooks also do nothing with the feature until a
 //! simulation activates them on its own thread.
 

@@ -1,4 +1,4 @@
-//! A member's gRPC, from the moment that it is ready to the end of its last calls; as `server/src/process/run.rs` has
+//! A member's gRPC, from the moment that it is ready to the end of its last calls; as `server/embed/src/serve.rs` has
 //! it, which is not part of the simulation.
 
 use super::Cluster;
