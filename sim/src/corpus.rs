@@ -50,17 +50,3 @@ pub fn check(case: &Case) -> Result<(), String> {
     }
     Err(format!("neither the case nor its variants reach the probe {probe}: it no longer tests its bug"))
 }
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_regression_case_must_name_and_reach_a_probe() {
-        let mut case = Case::standard(1, 1);
-        (case.swarm.members, case.calls_max) = (1, Some(1));
-        assert!(check(&case).unwrap_err().contains("field reaches"));
-        case.reaches = Some("snapshot_sent".to_owned());
-        assert!(check(&case).unwrap_err().contains("no longer tests its bug"));
-    }
-}

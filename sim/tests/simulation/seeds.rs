@@ -71,3 +71,13 @@ fn det_a_run_that_is_watched_is_the_same_run() {
     assert_eq!(run_case(&case, &Trace::keeping()), plain);
     assert_eq!(run_case(&case, &Trace::linking()), plain);
 }
+
+/// Not a unit test: one that runs a cluster would compile the whole simulator a second time.
+#[test]
+fn a_regression_case_must_name_and_reach_a_probe() {
+    let mut case = Case::standard(1, 1);
+    (case.swarm.members, case.calls_max) = (1, Some(1));
+    assert!(corpus::check(&case).unwrap_err().contains("field reaches"));
+    case.reaches = Some("snapshot_sent".to_owned());
+    assert!(corpus::check(&case).unwrap_err().contains("no longer tests its bug"));
+}
