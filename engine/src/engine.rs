@@ -17,6 +17,7 @@ mod admission;
 mod applying;
 mod auth;
 mod auto_compaction;
+mod backlog;
 mod checkpoints;
 mod divergence;
 mod leadership;
@@ -49,6 +50,7 @@ use crate::state::State;
 use crate::time::Time;
 use crate::watch::{DRAINED_BYTES_DUE, Hub, WatchInput};
 use auto_compaction::AutoCompactor;
+use backlog::Backlog;
 use checkpoints::Checkpoints;
 use divergence::ToldHashes;
 use leadership::Leadership;
@@ -89,6 +91,9 @@ pub struct Engine {
     random: Random,
     raft: Driver,
     state: State,
+    backlog: Backlog,
+    /// States that were replaced in this turn.
+    garbage: Vec<State>,
     deadlines: Deadlines,
     auto_compaction: AutoCompactor,
     watches: Hub,
@@ -153,6 +158,8 @@ impl Engine {
             raft,
             log_at_start,
             state,
+            backlog: Backlog::default(),
+            garbage: Vec::new(),
             deadlines: Deadlines::new(),
             auto_compaction: AutoCompactor::new(config.auto_compaction, now),
             watches,
@@ -216,6 +223,7 @@ impl Engine {
 
     /// What is to be done about it.
     pub fn take_effects(&mut self) -> Effects {
+        self.garbage.clear();
         self.run_timers();
         self.note_leadership();
         self.propose_or_forward();
@@ -223,6 +231,7 @@ impl Engine {
         self.take_raft_output();
         self.note_leadership();
         self.serve_confirmed_reads();
+        self.serve_independent_keepalives();
         let is_compacting = self.compact_a_slice();
         let has_watch_work = self.watches.pump(self.now, &self.state.mvcc, &mut self.effects.watch);
         self.ask_for_checkpoint();
@@ -233,6 +242,16 @@ impl Engine {
         let is_busy = is_compacting || has_watch_work || self.should_propose_more();
         self.effects.wake_at = Some(if is_busy { self.now } else { self.next_timer() });
         std::mem::take(&mut self.effects)
+    }
+
+    /// What the last `take_effects` made obsolete and may take long to free, such as the state before a large delete.
+    /// Drop it on another thread. If it is not taken, the next `take_effects` frees it.
+    pub fn take_garbage(&mut self) -> Option<impl Send + use<>> {
+        (!self.garbage.is_empty()).then(|| std::mem::take(&mut self.garbage))
+    }
+
+    fn replace_state(&mut self, state: State) {
+        self.garbage.push(std::mem::replace(&mut self.state, state));
     }
 
     /// The replicated state: for checkers and for what operators are shown of it.
@@ -267,7 +286,11 @@ impl Engine {
 
     /// Answers a request that never waited.
     fn push_reply(&mut self, id: RequestId, answer: Result<Response, RequestError>) {
-        let (revision, term) = (self.state.mvcc.revision(), self.raft.term());
+        self.push_reply_at(id, answer, self.state.mvcc.revision());
+    }
+
+    fn push_reply_at(&mut self, id: RequestId, answer: Result<Response, RequestError>, revision: i64) {
+        let term = self.raft.term();
         let answer = answer.map(|response| Reply { revision, term, response });
         self.effects.replies.push((id, answer));
     }

@@ -10,7 +10,7 @@ mod hooks;
 pub mod memory;
 
 #[cfg(feature = "simulation")]
-pub use hooks::{Tunable, activate, is_active, record_probe, take_probes, tuned};
+pub use hooks::{Tunable, activate, is_active, record_probe, retune, take_probes, tuned};
 
 /// Whether a simulation runs on this thread.
 #[cfg(not(feature = "simulation"))]

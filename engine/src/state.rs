@@ -2,6 +2,7 @@
 
 mod apply;
 mod authorize;
+mod deletion;
 mod membership;
 mod memory_damage;
 mod release;
@@ -21,6 +22,7 @@ use twox_hash::XxHash3_128;
 
 pub use apply::TokenChange;
 pub(crate) use apply::{Applied, Effect, LeaseChange, Outcome, grows};
+pub(crate) use deletion::Progress;
 pub use memory_damage::MemoryDamage;
 
 /// The largest TTL, in seconds (etcd's `MaxLeaseTTL`).

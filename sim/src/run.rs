@@ -1,5 +1,6 @@
 //! One run, from an empty cluster through the faults of its plan to the final checks.
 
+mod busy_apply;
 mod given_back;
 mod leader_churn;
 mod restoration;
@@ -22,7 +23,7 @@ use crate::swarm::Swarm;
 use crate::trace::Trace;
 use crate::workload::client::Client;
 use crate::workload::{self, Role};
-use detcd_engine::simulation::take_probes;
+use detcd_engine::simulation::{Tunable, retune, take_probes};
 use madsim::runtime::NodeHandle;
 use madsim::task::JoinHandle;
 use std::collections::BTreeMap;
@@ -124,6 +125,7 @@ pub(crate) async fn execute(case: Case, trace: Trace, handles: RunHandles) -> Re
     if let Some(links) = run.cluster.links() {
         links.heal();
     }
+    retune(Tunable::ApplySliceMs, None);
     run.phase.recover();
     run.all_progress().await?;
     nemesis::end_liveness(&run.cluster, &run.trace);
@@ -143,6 +145,8 @@ pub(crate) async fn execute(case: Case, trace: Trace, handles: RunHandles) -> Re
             run.cluster.hold(place);
         }
         restored.goes_on().await?;
+    } else {
+        run.leases_survive_busy_apply().await?;
     }
     let Run { swarm, cluster, history, trace, .. } = run;
     let operations = history.operations();

@@ -42,7 +42,7 @@ pub struct Swarm {
     #[serde(default)]
     pub skips_pre_votes: bool,
     /// The engine's constants that are small in this run. All others have their shipped values.
-    #[serde(default = "SizeGroup::all")]
+    #[serde(default = "SizeGroup::original")]
     pub small_sizes: Vec<SizeGroup>,
     /// The network.
     pub network: NetworkProfile,

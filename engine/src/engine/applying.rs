@@ -1,63 +1,88 @@
 //! Committed entries to the state, and what that means for those who wait.
 
 use super::Engine;
+use super::backlog::{Entry, Staged};
 use super::pending::WaitsFor;
 use crate::command::{Command, Proposal, decode_entry};
-use crate::effects::{CompactionStep, ReadQuery};
+use crate::effects::{CompactionStep, Read, ReadQuery};
 use crate::ids::RequestId;
 use crate::raft::{EntryKind, LogEntry};
 use crate::request::{AuthResponse, RequestError, Response};
 use crate::snapshot::meta_of;
 use crate::state::{Applied, Effect, Outcome};
 
+fn decode(entry: LogEntry) -> Entry {
+    let LogEntry { term, index, kind, data } = entry;
+    let size_bytes = data.len();
+    if data.is_empty() {
+        // A new leader's first entry.
+        return Entry { index, term, size_bytes, proposals: Vec::new() };
+    }
+    // Every member has the same bytes and stops at the same entry: a log of a later release, or a disk that lied.
+    let proposals = decode_entry(data)
+        .unwrap_or_else(|error| panic!("committed entry {index} of term {term} cannot be read: {error}"));
+    // Raft must know of a change before the next one: I21.
+    let is_change = |proposal: &Proposal| matches!(proposal.command, Command::Membership(..));
+    let is_well_formed = match kind {
+        EntryKind::Commands => !proposals.iter().any(is_change),
+        EntryKind::Membership => proposals.len() == 1 && is_change(&proposals[0]),
+    };
+    assert!(is_well_formed, "entry {index} of term {term} is of kind {kind:?}, but does not hold that");
+    probe!("entry_of_many_commands", proposals.len() >= 10);
+    Entry { index, term, size_bytes, proposals }
+}
+
 impl Engine {
-    /// Applies what raft has delivered, in order. The state after each entry is a function of the log alone.
+    /// Queues what raft has delivered and applies one slice of the backlog. The state after each entry is a function of
+    /// the log alone.
     pub(super) fn apply_committed(&mut self, entries: Vec<LogEntry>) {
-        let Some(last) = entries.last().map(|entry| entry.index) else {
-            return;
-        };
-        for entry in entries {
-            self.apply_entry(entry);
+        entries.into_iter().for_each(|entry| self.backlog.push(decode(entry)));
+        let (before, _) = self.state.applied();
+        let mut keys_left = self.backlog.slice_keys();
+        while let Some((entry, staged)) = self.backlog.pop(&self.state, self.now, &mut keys_left) {
+            self.note_committed_term(entry.term);
+            self.checkpoints.applied(entry.size_bytes);
+            self.checkpoints.applied_commands(entry.proposals.len() as u64);
+            match staged {
+                Some(staged) => self.publish_staged(&entry, *staged),
+                None => self.apply_entry(&entry, &mut keys_left),
+            }
             self.checkpoints.version_is(self.state.cluster_version());
             self.note_own_hash();
             self.report_hash();
         }
-        self.tell_own_hash();
-        self.raft.applied(last);
-        self.raft.set_snapshot(meta_of(&self.state));
-    }
-
-    fn apply_entry(&mut self, entry: LogEntry) {
-        let LogEntry { term, index, kind, data } = entry;
-        self.state.begin_entry(index, term);
-        self.note_committed_term(term);
-        self.checkpoints.applied(data.len());
-        if data.is_empty() {
-            // A new leader's first entry.
-            return;
-        }
-        // Every member has the same bytes and stops at the same entry: a log of a later release, or a disk that lied.
-        let proposals = decode_entry(data)
-            .unwrap_or_else(|error| panic!("committed entry {index} of term {term} cannot be read: {error}"));
-        // Raft must know of a change before the next one: I21.
-        let is_change = |proposal: &Proposal| matches!(proposal.command, Command::Membership(..));
-        let is_well_formed = match kind {
-            EntryKind::Commands => !proposals.iter().any(is_change),
-            EntryKind::Membership => proposals.len() == 1 && is_change(&proposals[0]),
-        };
-        assert!(is_well_formed, "entry {index} of term {term} is of kind {kind:?}, but does not hold that");
-        self.checkpoints.applied_commands(proposals.len() as u64);
-        probe!("entry_of_many_commands", proposals.len() >= 10);
-        for proposal in &proposals {
-            self.apply_proposal(proposal);
+        self.backlog.end_turn(&self.state);
+        let (last, _) = self.state.applied();
+        if last > before {
+            self.tell_own_hash();
+            self.raft.applied(last);
+            self.raft.set_snapshot(meta_of(&self.state));
         }
     }
 
-    fn apply_proposal(&mut self, proposal: &Proposal) {
+    fn apply_entry(&mut self, entry: &Entry, keys_left: &mut u64) {
+        self.state.begin_entry(entry.index, entry.term);
+        for proposal in &entry.proposals {
+            let applied = self.state.apply(proposal);
+            let changes = applied.as_ref().map_or(0, |applied| applied.effect.changes.len());
+            *keys_left = keys_left.saturating_sub(changes.max(1) as u64);
+            self.publish(proposal, applied);
+        }
+    }
+
+    fn publish_staged(&mut self, entry: &Entry, staged: Staged) {
+        self.replace_state(staged.state);
+        for (proposal, applied) in entry.proposals.iter().zip(staged.applied) {
+            self.publish(proposal, applied);
+        }
+    }
+
+    /// Tells clients, watchers and timers about a command. The state may already include the rest of its entry.
+    fn publish(&mut self, proposal: &Proposal, applied: Option<Applied>) {
         self.proposals.forget(proposal.id);
         let waiting =
             if self.is_own(proposal) { self.pending.take_command(proposal.id.number) } else { None };
-        let Some(applied) = self.state.apply(proposal) else {
+        let Some(applied) = applied else {
             probe!("command_dropped_as_repeat");
             // It was applied before and its client, if any, was answered then; or it comes so late that nobody can
             // tell any more.
@@ -67,7 +92,7 @@ impl Engine {
             return;
         };
         self.counters.note_applied(&proposal.command, &applied);
-        let Applied { outcome, effect: Effect { changes, leases, member, tokens } } = applied;
+        let Applied { outcome, effect: Effect { changes, leases, member, tokens }, revision } = applied;
         self.note_growth(proposal, outcome.is_ok());
         self.on_token_changes(tokens);
         if let Some(member) = member {
@@ -90,16 +115,16 @@ impl Engine {
         if let (Command::LeaseExpire(grants), Err(_)) = (&proposal.command, &outcome) {
             grants.iter().for_each(|grant| self.deadlines.refused(*grant, self.now));
         }
-        if let (Ok(_), Command::Compact(revision)) = (&outcome, &proposal.command) {
+        if let (Ok(Outcome::Compact(before)), Command::Compact(revision)) = (&outcome, &proposal.command) {
             self.compactions_in_flight.push(*revision);
-            let before = self.state.mvcc.before_compaction();
+            let before = before.clone();
             self.effects.compactions.push(CompactionStep::Begun { revision: *revision, before });
         }
         if let (Err(error), Command::LeaseRemaining(notes)) = (&outcome, &proposal.command) {
             self.refuse_clearing(notes, *error);
         }
         if let Some(id) = waiting {
-            self.answer_applied(id, &proposal.command, outcome);
+            self.answer_applied(id, &proposal.command, outcome, revision);
         }
     }
 
@@ -120,7 +145,13 @@ impl Engine {
         id.member == self.config.member && id.boot == self.config.boot
     }
 
-    fn answer_applied(&mut self, id: RequestId, command: &Command, outcome: Result<Outcome, RequestError>) {
+    fn answer_applied(
+        &mut self,
+        id: RequestId,
+        command: &Command,
+        outcome: Result<Outcome, RequestError>,
+        revision: i64,
+    ) {
         let is_physical = matches!(command, Command::Compact(_)) && self.physical_compactions.contains(&id);
         if is_physical && outcome.is_ok() {
             self.pending.change(id, WaitsFor::Compaction);
@@ -130,14 +161,14 @@ impl Engine {
             Ok(Outcome::Put(before)) => Ok(Response::Put(before)),
             Ok(Outcome::DeleteRange(deleted)) => Ok(Response::DeleteRange(deleted)),
             Ok(Outcome::Txn(done)) => Ok(Response::Txn(done)),
-            // The state is still as the transaction left it.
-            Ok(Outcome::UnfinishedTxn(rest)) => {
+            Ok(Outcome::UnfinishedTxn(rest, view)) => {
                 if self.pending.finish(id) {
-                    self.hand_out(id, ReadQuery::Rest(rest));
+                    let (query, term) = (ReadQuery::Rest(rest), self.raft.term());
+                    self.effects.reads.push(Read { id, view, query, term });
                 }
                 return;
             }
-            Ok(Outcome::Compact) => Ok(Response::Compact),
+            Ok(Outcome::Compact(_)) => Ok(Response::Compact),
             Ok(Outcome::LeaseGrant(granted)) => Ok(Response::LeaseGrant(granted)),
             Ok(Outcome::LeaseRevoke) => Ok(Response::LeaseRevoke),
             Ok(Outcome::Alarm(alarms)) => Ok(Response::Alarm(alarms)),
@@ -148,11 +179,17 @@ impl Engine {
             Ok(Outcome::OfAMember) => unreachable!("client request {id} waits for {command:?}"),
             Err(refusal) => Err(refusal),
         };
-        self.reply(id, response);
+        if let Some(answer) = self.pending.answer(id, response) {
+            self.push_reply_at(id, answer, revision);
+        }
     }
 
     /// A slice of a compaction's physical work; true where more is left.
     pub(super) fn compact_a_slice(&mut self) -> bool {
+        // The staged copy is about to replace this state, and any work on it.
+        if self.backlog.is_staging() {
+            return false;
+        }
         let swept_before = self.state.mvcc.swept();
         let has_more = self.state.mvcc.compact_slice(self.config.compaction_slice_keys);
         self.counters.compacted_versions += self.state.mvcc.swept() - swept_before;

@@ -176,7 +176,7 @@ impl Engine {
         if !self.leadership.committed_in_term {
             return;
         }
-        let due = self.deadlines.take_due(self.now, leases_per_command());
+        let due = self.take_due_leases();
         if !due.is_empty() {
             probe!("lease_expired");
             self.propose_own(Command::LeaseExpire(due));
@@ -187,6 +187,22 @@ impl Engine {
             let notes = left.into_iter().map(|(grant, secs)| (grant, Some(secs))).collect();
             self.propose_own(Command::LeaseRemaining(notes));
         }
+    }
+
+    /// A lease is not due while an authorized keepalive for it waits here, however long apply takes.
+    fn take_due_leases(&mut self) -> Vec<Grant> {
+        let mut waiting: Option<Vec<(LeaseId, &Caller)>> = None;
+        self.deadlines.take_due_unless(self.now, leases_per_command(), |id| {
+            let waiting = waiting.get_or_insert_with(|| {
+                let mut waiting: Vec<_> = self.reads.keepalives().collect();
+                waiting.sort_by_key(|(lease, _)| *lease);
+                waiting
+            });
+            let first = waiting.partition_point(|(lease, _)| *lease < id);
+            let mut callers = waiting[first..].iter().take_while(|(lease, _)| *lease == id);
+            self.waiting_for_clear.contains_key(&id)
+                || callers.any(|(_, caller)| self.state.authorize_renewal(caller, id).is_ok())
+        })
     }
 
     /// This member does not lead any more: what only a leader can say is left to the next one.

@@ -120,7 +120,7 @@ impl Counters {
         match &applied.outcome {
             Ok(Outcome::DeleteRange(_)) => self.deletes += 1,
             Ok(Outcome::Txn(done)) => self.note_txn(done),
-            Ok(Outcome::UnfinishedTxn(unfinished)) => self.note_txn(unfinished.response()),
+            Ok(Outcome::UnfinishedTxn(unfinished, _)) => self.note_txn(unfinished.response()),
             _ => {}
         }
     }

@@ -195,8 +195,10 @@ impl Engine {
     pub(super) fn propose_or_forward(&mut self) {
         let cancelled = std::mem::take(&mut self.proposals.cancelled);
         if self.raft.is_leader() {
-            self.propose_changes();
-            self.propose_entries();
+            if !self.is_catching_up() {
+                self.propose_changes();
+                self.propose_entries();
+            }
         } else if let Some(leader) = self.raft.leader() {
             self.forward(leader);
             for numbers in cancelled.chunks(CANCELLED_AT_ONCE) {
@@ -207,8 +209,17 @@ impl Engine {
         }
     }
 
+    /// A new leader must apply the entries that it knows to be committed before it proposes: a downgrade among them
+    /// changes `entry_format`.
+    fn is_catching_up(&self) -> bool {
+        !self.leadership.committed_in_term && !self.backlog.is_empty()
+    }
+
     /// Whether the next entry need not wait for anything to happen.
     pub(super) fn should_propose_more(&self) -> bool {
+        if self.is_catching_up() {
+            return false;
+        }
         self.can_propose_more() && !self.proposals.is_refused
             || self.proposals.next_change().is_some()
                 && self.raft.can_change_members()

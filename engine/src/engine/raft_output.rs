@@ -67,7 +67,8 @@ impl Engine {
             // What became of their users in the entries that are passed over is not known.
             self.effects.tokens.push(TokenChange::AllVoid);
         }
-        self.state = *received.state;
+        self.garbage.extend(self.backlog.clear());
+        self.replace_state(*received.state);
         self.tell_members();
         self.checkpoints.installed(meta.index, &self.state);
         self.watches.restored(&self.state.mvcc);

@@ -6,7 +6,7 @@
 
 use super::Engine;
 use crate::effects::ReadQuery;
-use crate::ids::{MemberId, RequestId};
+use crate::ids::{LeaseId, MemberId, RequestId};
 use crate::peer_message::{LeaseRequest, PeerBody};
 use crate::raft::ReadTicket;
 use crate::release::Release;
@@ -126,6 +126,13 @@ impl Reads {
         self.round.take_if(|round| round.question == question)
     }
 
+    /// The keepalives that wait at any stage.
+    pub(super) fn keepalives(&self) -> impl Iterator<Item = (LeaseId, &Caller)> {
+        let in_round = self.round.iter().flat_map(|round| &round.reads);
+        let confirmed = self.confirmed.iter().flat_map(|(_, reads)| reads);
+        self.waiting.iter().chain(in_round).chain(confirmed).filter_map(WaitingRead::as_keepalive)
+    }
+
     /// Questions of other members and about leases, which a member that does not lead cannot answer.
     pub(super) fn take_for_leader(&mut self) -> Vec<WaitingRead> {
         probe!(
@@ -140,6 +147,15 @@ impl Reads {
         let (for_leader, others) = all.into_iter().partition(is_for_leader);
         self.waiting = others;
         for_leader
+    }
+}
+
+impl WaitingRead {
+    fn as_keepalive(&self) -> Option<(LeaseId, &Caller)> {
+        match self {
+            WaitingRead::Lease(_, caller, LeaseRequest::KeepAlive(lease)) => Some((*lease, caller)),
+            _ => None,
+        }
     }
 }
 
@@ -254,6 +270,26 @@ impl Engine {
                 self.serve_read(read);
             }
         }
+    }
+
+    /// Serves the confirmed keepalives whose result the backlog cannot change, so that sessions survive a long delete.
+    pub(super) fn serve_independent_keepalives(&mut self) {
+        if self.backlog.is_empty() || !self.leadership.committed_in_term {
+            return;
+        }
+        let (applied, _) = self.state.applied();
+        let mut independent = Vec::new();
+        for (index, reads) in &mut self.reads.confirmed {
+            independent.extend(reads.extract_if(.., |read| {
+                read.as_keepalive().is_some_and(|(lease, caller)| {
+                    self.backlog.preserves_lease(lease, applied, *index)
+                        && self.state.authorize_renewal(caller, lease).is_ok()
+                })
+            }));
+        }
+        self.reads.confirmed.retain(|(_, reads)| !reads.is_empty());
+        probe!("keepalive_served_during_staged_entry", self.backlog.is_staging() && !independent.is_empty());
+        independent.into_iter().for_each(|read| self.serve_read(read));
     }
 
     /// Where its client still waits, and may read that.

@@ -10,6 +10,7 @@ mod command;
 mod inputs;
 mod parse;
 mod script;
+mod slices;
 mod words;
 
 use cluster::Cluster;

@@ -58,6 +58,7 @@ impl Engine {
     pub(super) fn next_timer(&self) -> Time {
         let tick = self.raft.next_tick_at();
         let others = [
+            self.backlog.next_at(),
             self.pending.next_at(),
             self.watches.next_at(),
             self.leadership.committed_in_term.then(|| self.deadlines.next_at()).flatten(),

@@ -23,6 +23,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 /// An end that was refused (the CORRUPT alarm is raised) is proposed again after this long (etcd's interval).
 const RETRY_AFTER_MS: u64 = 3_000;
+/// How soon a due lease whose keepalive is waiting is checked again.
+const POSTPONE_MS: u64 = 100;
 
 /// When leases are due. Empty and inert on a member that does not lead.
 #[derive(Debug, Default)]
@@ -142,12 +144,26 @@ impl Deadlines {
     /// Leases to revoke, the longest overdue first. Each is expiring from now on, and handed out once: what a leader
     /// proposes is applied, or it leads no more.
     pub fn take_due(&mut self, now: Time, max: usize) -> Vec<Grant> {
+        self.take_due_unless(now, max, |_| false)
+    }
+
+    /// Like `take_due`, but postpones the leases for which a keepalive is waiting.
+    pub(crate) fn take_due_unless(
+        &mut self,
+        now: Time,
+        max: usize,
+        mut has_keepalive: impl FnMut(LeaseId) -> bool,
+    ) -> Vec<Grant> {
         let mut due = Vec::new();
         while due.len() < max {
             let Some(&(at, id)) = self.ends.first().filter(|(at, _)| *at <= now) else { break };
             self.ends.remove(&(at, id));
             let deadline = self.leases.get_mut(&id).expect("a filed lease has a deadline");
             assert_eq!(deadline.end_filed_at, Some(at), "lease {} filed twice", id.0);
+            if deadline.end_at <= at && !deadline.is_expiring && has_keepalive(id) {
+                probe!("expiry_postponed_for_keepalive");
+                deadline.end_at = now.plus_ms(POSTPONE_MS);
+            }
             if deadline.end_at > at {
                 // Renewed since it was filed. It may be due all the same, after others that ended before it.
                 deadline.end_filed_at = Some(deadline.end_at);

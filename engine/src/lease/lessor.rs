@@ -7,11 +7,12 @@
 //! The attached keys are no state of their own: they are the live records' lease fields, indexed by lease. So they are
 //! neither in the view nor in the hash; whoever loads a snapshot attaches them again from the records.
 
+use super::attachments::{Attachments, LeaseKeys};
 use super::granted::{BadLeases, Lease, check};
 use crate::ids::Grant;
 use crate::request::{LeaseId, RequestError};
 use bytes::Bytes;
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 /// A chunk splits in two above this. 512 leases are 20 KiB: copied in a few microseconds.
@@ -31,8 +32,7 @@ pub struct Lessor {
     /// How many there ever were: the number of the last grant.
     grants: u64,
     hash: u128,
-    /// Every attachment, so that the keys of a lease are one sorted stretch and a lease without keys costs nothing.
-    attached: BTreeSet<(LeaseId, Bytes)>,
+    attached: Attachments,
 }
 
 /// The leases at one moment. A clone is a pointer.
@@ -98,7 +98,7 @@ impl Lessor {
         if !chunk.is_empty() {
             chunks.insert(chunk[0].id, Arc::new(chunk));
         }
-        Ok(Lessor { chunks: Arc::new(chunks), len, grants, hash, attached: BTreeSet::new() })
+        Ok(Lessor { chunks: Arc::new(chunks), len, grants, hash, attached: Attachments::default() })
     }
 
     /// Creates a lease. Fails with `LeaseExists` where the id is taken. The receiving member chose an id in place
@@ -118,15 +118,16 @@ impl Lessor {
     /// Ends a lease and detaches its keys, which are returned in order: the caller deletes them, in one revision.
     /// Fails with `LeaseNotFound`.
     pub fn revoke(&mut self, id: LeaseId) -> Result<Vec<Bytes>, RequestError> {
+        Ok(self.end(id)?.iter_from(&[]).cloned().collect())
+    }
+
+    /// Like `revoke`, but does not copy the keys.
+    pub(crate) fn end(&mut self, id: LeaseId) -> Result<LeaseKeys, RequestError> {
         if !self.contains(id) {
             return Err(RequestError::LeaseNotFound);
         }
-        let keys: Vec<Bytes> = self.keys(id).cloned().collect();
-        for key in &keys {
-            self.attached.remove(&(id, key.clone()));
-        }
         self.remove(id);
-        Ok(keys)
+        Ok(self.attached.take(id))
     }
 
     /// The lease of this id.
@@ -151,19 +152,27 @@ impl Lessor {
     pub fn attach(&mut self, id: LeaseId, key: Bytes) {
         // I9
         assert!(self.contains(id), "key {key:?} attached to lease {}, which does not exist", id.0);
-        self.attached.insert((id, key));
+        self.attached.attach(id, key);
     }
 
     /// Detaches a key from a lease. Nothing happens where it is not attached: a revoke detaches the keys first and
     /// deletes them after.
     pub fn detach(&mut self, id: LeaseId, key: &Bytes) {
-        self.attached.remove(&(id, key.clone()));
+        self.detach_key(id, key);
+    }
+
+    pub(crate) fn detach_key(&mut self, id: LeaseId, key: &[u8]) {
+        self.attached.detach(id, key);
     }
 
     /// The keys of a lease, in order.
     pub fn keys(&self, id: LeaseId) -> impl Iterator<Item = &Bytes> {
-        let from = (id, Bytes::new());
-        self.attached.range(from..).take_while(move |(of, _)| *of == id).map(|(_, key)| key)
+        self.attached(id).into_iter().flat_map(|keys| keys.iter_from(&[]))
+    }
+
+    /// `None` if the lease has no keys.
+    pub(crate) fn attached(&self, id: LeaseId) -> Option<&LeaseKeys> {
+        self.attached.get(id)
     }
 
     /// Records what is left of a lease, at least a second and at most its TTL. The caller made sure that it exists.

@@ -26,18 +26,22 @@
 //!
 //! A leader elected later starts its clock after step 1, and from the full TTL: what was promised holds.
 //!
+//! A lease does not expire while an authorized keepalive for it waits in one of these steps.
+//!
 //! # Remaining TTLs
 //!
 //! If every new leader began with the full TTL, a cluster that changes its leader often would keep abandoned leases
 //! for ever. So the leader records how much is left (`Deadlines::take_checkpoints`), for leases that look abandoned:
 //! not renewed for half their TTL. Clients renew every third of it, so that a healthy lease costs no log entry.
 
+mod attachments;
 mod deadlines;
 mod granted;
 mod lessor;
 #[cfg(test)]
 mod tests;
 
+pub(crate) use attachments::LeaseKeys;
 pub use deadlines::Deadlines;
 pub use granted::{BadLeases, Lease};
 pub use lessor::{LeaseView, Lessor};

@@ -49,4 +49,5 @@ pub use scan::Scan;
 pub use store::Store;
 pub(crate) use view::LaterRange;
 pub use view::View;
+pub(crate) use write::SuspendedWrite;
 pub use write::Write;

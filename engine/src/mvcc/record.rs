@@ -46,7 +46,11 @@ impl RecordRef {
     /// Copies `key` and `value`. Panics above 4 GiB of key: no request is that large.
     pub fn new(header: RecordHeader, key: &[u8], value: &[u8]) -> RecordRef {
         let key_length = u32::try_from(key.len()).expect("a key is far below 4 GiB");
-        RecordRef(ThinArc::from_header_and_slice(Stored { header, key_length }, &[key, value].concat()))
+        let stored = Stored { header, key_length };
+        if value.is_empty() {
+            return RecordRef(ThinArc::from_header_and_slice(stored, key));
+        }
+        RecordRef(ThinArc::from_header_and_slice(stored, &[key, value].concat()))
     }
 
     /// The end of a generation of `key`.

@@ -57,7 +57,12 @@ impl View {
 
     /// How many keys are there.
     pub fn keys(&self) -> u64 {
-        self.index.live_count(&KeyRange::From(Bytes::new()))
+        self.live_count(&KeyRange::From(Bytes::new()))
+    }
+
+    /// The number of keys in `range`, in O(log n).
+    pub(crate) fn live_count(&self, range: &KeyRange) -> u64 {
+        self.index.live_count(range)
     }
 
     /// Reads outside a transaction: a revision of 0 or less is the current one.

@@ -23,7 +23,22 @@ pub struct Write<'a> {
     changes: Vec<RecordRef>,
 }
 
+/// A transaction that has returned its store and will continue later.
+#[derive(Debug)]
+pub(crate) struct SuspendedWrite {
+    start: i64,
+    changes: Vec<RecordRef>,
+}
+
 impl Store {
+    /// Continues a suspended transaction, or starts a new one.
+    pub(crate) fn resume_write(&mut self, suspended: Option<SuspendedWrite>) -> Write<'_> {
+        match suspended {
+            Some(SuspendedWrite { start, changes }) => Write { store: self, start, changes },
+            None => self.write(),
+        }
+    }
+
     /// Starts a transaction. Its changes are in the store as they are made; `Write::finish` lists them.
     pub fn write(&mut self) -> Write<'_> {
         Write { start: self.revision(), store: self, changes: Vec::new() }
@@ -96,23 +111,35 @@ impl Write<'_> {
 
     /// Deletes the keys of a range: returns them as they were, in key order.
     pub fn delete_range(&mut self, range: &KeyRange) -> Vec<RecordRef> {
-        let deleted: Vec<RecordRef> = match range {
-            KeyRange::One(key) => self.get(key).into_iter().collect(),
-            _ => self
-                .store
-                .current
-                .index
-                .iter_range(range)
-                .filter_map(|versions| versions.live().cloned())
-                .collect(),
+        self.delete_first(range, u64::MAX).0
+    }
+
+    /// Deletes the first `keys_max` keys of a range. Returns them as they were, and whether the range is now empty.
+    pub(crate) fn delete_first(&mut self, range: &KeyRange, keys_max: u64) -> (Vec<RecordRef>, bool) {
+        let (deleted, is_empty) = {
+            let mut live = self.store.current.live(range);
+            let first = live.by_ref().take(usize::try_from(keys_max).unwrap_or(usize::MAX));
+            let deleted: Vec<RecordRef> = first.cloned().collect();
+            let is_empty = (deleted.len() as u64) < keys_max || live.next().is_none();
+            (deleted, is_empty)
         };
-        for live in &deleted {
-            let (mod_revision, sub) = self.next_position();
-            let tombstone = |_: Option<&RecordRef>| RecordRef::tombstone(mod_revision, sub, live.key());
-            let (record, previous) = self.store.current.index.push(live.key(), tombstone);
-            self.changed(record, previous);
-        }
-        deleted
+        deleted.iter().for_each(|live| self.delete_live(live.key()));
+        (deleted, is_empty)
+    }
+
+    /// Deletes a key that exists.
+    pub(crate) fn delete_live(&mut self, key: &[u8]) {
+        let (mod_revision, sub) = self.next_position();
+        let tombstone = |_: Option<&RecordRef>| RecordRef::tombstone(mod_revision, sub, key);
+        let (record, previous) = self.store.current.index.push(key, tombstone);
+        let was_live = previous.as_ref().is_some_and(|previous| !previous.is_tombstone());
+        assert!(was_live, "deleted key {} does not exist", key.escape_ascii());
+        self.changed(record, previous);
+    }
+
+    /// Nothing else may read or change the store until `Store::resume_write`.
+    pub(crate) fn suspend(self) -> SuspendedWrite {
+        SuspendedWrite { start: self.start, changes: self.changes }
     }
 
     /// The changes, in the order of their sub revisions. There is nothing to commit: they are in the store.

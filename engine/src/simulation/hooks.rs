@@ -38,6 +38,10 @@ pub enum Tunable {
     WatchWindowBytes,
     /// Batches of history that lagging watchers read per turn.
     WatchCatchUpSlices,
+    /// Changes that one turn applies.
+    ApplySliceKeys,
+    /// How long each slice of a staged entry takes. The shipped value is 0.
+    ApplySliceMs,
     /// How long the WAL task is preempted after it has sent vote requests. The shipped value is 0.
     WalPreemptionMs,
 }
@@ -60,6 +64,11 @@ pub fn activate(tuned: impl IntoIterator<Item = (Tunable, usize)>) {
         values.iter().for_each(|value| value.set(None));
         tuned.into_iter().for_each(|(tunable, value)| values[tunable as usize].set(Some(value)));
     });
+}
+
+/// Changes one value during a run. Only for tunables that no data structure depends on.
+pub fn retune(tunable: Tunable, value: Option<usize>) {
+    VALUES.with(|values| values[tunable as usize].set(value));
 }
 
 /// Whether a simulation runs on this thread.

@@ -3,12 +3,11 @@
 //! `apply` takes no time, no seed and no configuration: that is the proof that members which apply the same log hold
 //! the same state (I5). A refusal is part of the outcome and the same everywhere; there is no third way out but a panic.
 
-use super::{LEASE_TTL_SECS_MAX, State};
+use super::{LEASE_TTL_SECS_MAX, Progress, State};
 use crate::command::{Caller, Command, DowngradeStep, Proposal};
 use crate::ids::{Grant, LeaseId, MemberId};
-use crate::key_range::KeyRange;
 use crate::membership::Member;
-use crate::mvcc::RecordRef;
+use crate::mvcc::{RecordRef, View};
 use crate::release::Release;
 use crate::request::{
     Alarm, AlarmKind, AuthChange, Authenticate, Authenticated, DeleteRangeResponse, LeaseGrantResponse,
@@ -23,6 +22,8 @@ pub(crate) struct Applied {
     pub(crate) outcome: Result<Outcome, RequestError>,
     /// What it changed. A refusal changes nothing.
     pub(crate) effect: Effect,
+    /// The store's revision after it.
+    pub(crate) revision: i64,
 }
 
 /// What a command came to, each its own.
@@ -34,10 +35,10 @@ pub(crate) enum Outcome {
     DeleteRange(DeleteRangeResponse),
     /// A transaction ran.
     Txn(TxnResponse),
-    /// A transaction ran, and its large ranges are left to be read.
-    UnfinishedTxn(Unfinished),
-    /// The store is compacted.
-    Compact,
+    /// A transaction ran, and its large ranges are left to be read from the store as it left it.
+    UnfinishedTxn(Unfinished, View),
+    /// The store is compacted: the store as it was before.
+    Compact(View),
     /// A lease was granted.
     LeaseGrant(LeaseGrantResponse),
     /// A lease was revoked.
@@ -99,6 +100,13 @@ pub(crate) enum LeaseChange {
 impl State {
     /// One command; `None` where it was applied before, came too late to tell, or is of a member that is gone.
     pub(crate) fn apply(&mut self, proposal: &Proposal) -> Option<Applied> {
+        let mut progress = self.admit(proposal)?;
+        let applied = self.resume(&proposal.command, &mut progress, &mut { u64::MAX });
+        Some(applied.expect("no command deletes so many keys"))
+    }
+
+    /// The first half of `apply`. `resume` must then be called until the command is finished.
+    pub(crate) fn admit(&mut self, proposal: &Proposal) -> Option<Progress> {
         if self.removed.contains(&proposal.id.member) {
             return None;
         }
@@ -106,15 +114,28 @@ impl State {
         if !self.window.admit(proposal.id) {
             return None;
         }
-        let mut effect = Effect::default();
-        let outcome = match self.refused_by_alarm(&proposal.command) {
-            Some(refusal) => Err(refusal),
-            None => match self.authorize(&proposal.caller, &proposal.command) {
-                Err(refusal) => Err(refusal),
-                Ok(()) => self.run(&proposal.command, &mut effect),
-            },
+        let Proposal { caller, command, .. } = proposal;
+        let rejection = self.refused_by_alarm(command).or_else(|| self.authorize(caller, command).err());
+        Some(Progress::new(rejection))
+    }
+
+    /// Continues an admitted command. Returns `None` if it is suspended because it has deleted `keys_left` keys. The
+    /// result does not depend on where it is suspended.
+    pub(crate) fn resume(
+        &mut self,
+        command: &Command,
+        progress: &mut Progress,
+        keys_left: &mut u64,
+    ) -> Option<Applied> {
+        let outcome = match progress.rejection {
+            Some(rejection) => Err(rejection),
+            None => self.run(command, progress, keys_left).transpose()?,
         };
-        Some(Applied { outcome, effect })
+        Some(Applied {
+            outcome,
+            effect: std::mem::take(&mut progress.effect),
+            revision: self.mvcc.revision(),
+        })
     }
 
     /// Whether keys, compaction, leases, alarms and auth would be the same after these commands from etcd's log.
@@ -128,10 +149,8 @@ impl State {
         for (caller, command) in commands {
             if after.refused_by_alarm(command).is_none() && after.authorize(caller, command).is_ok() {
                 // etcd has no limit on compares. Any other rejected command changes nothing there either.
-                if matches!(
-                    after.run(command, &mut Effect::default()),
-                    Err(RequestError::TooManyKeysCompared)
-                ) {
+                let outcome = after.run(command, &mut Progress::default(), &mut { u64::MAX });
+                if matches!(outcome, Err(RequestError::TooManyKeysCompared)) {
                     return false;
                 }
             }
@@ -174,32 +193,46 @@ impl State {
         self.alarms.iter().any(|alarm| alarm.kind == kind)
     }
 
-    fn run(&mut self, command: &Command, effect: &mut Effect) -> Result<Outcome, RequestError> {
+    /// Returns `None` if the command is suspended.
+    fn run(
+        &mut self,
+        command: &Command,
+        progress: &mut Progress,
+        keys_left: &mut u64,
+    ) -> Result<Option<Outcome>, RequestError> {
+        Ok(match command {
+            Command::DeleteRange(delete) => {
+                self.delete_range(delete, progress, keys_left).map(Outcome::DeleteRange)
+            }
+            Command::Txn(txn) => self.run_txn(txn, progress, keys_left)?.map(|done| match done.finish() {
+                Ok(response) => Outcome::Txn(response),
+                Err(unfinished) => Outcome::UnfinishedTxn(unfinished, self.mvcc.view()),
+            }),
+            Command::LeaseRevoke(id) => {
+                self.end_lease(*id, progress, keys_left)?.then_some(Outcome::LeaseRevoke)
+            }
+            Command::LeaseExpire(grants) => {
+                self.expire(grants, progress, keys_left)?.then_some(Outcome::OfAMember)
+            }
+            bounded => Some(self.run_bounded(bounded, &mut progress.effect)?),
+        })
+    }
+
+    /// Runs a command that deletes no keys.
+    fn run_bounded(&mut self, command: &Command, effect: &mut Effect) -> Result<Outcome, RequestError> {
         match command {
+            Command::DeleteRange(_) | Command::Txn(_) | Command::LeaseRevoke(_) | Command::LeaseExpire(_) => {
+                unreachable!("commands that delete keys run in slices")
+            }
             Command::Put(put) => {
                 let mut write = self.mvcc.write();
                 let prev = txn::put(&mut write, &mut self.leases, put)?;
                 effect.add(write.finish());
                 Ok(Outcome::Put(prev))
             }
-            Command::DeleteRange(delete) => {
-                let mut write = self.mvcc.write();
-                let response = txn::delete_range(&mut write, &mut self.leases, delete);
-                effect.add(write.finish());
-                Ok(Outcome::DeleteRange(response))
-            }
-            Command::Txn(txn) => {
-                let mut write = self.mvcc.write();
-                let response = txn::run(&mut write, &mut self.leases, txn)?;
-                effect.add(write.finish());
-                Ok(match response {
-                    Ok(response) => Outcome::Txn(response),
-                    Err(unfinished) => Outcome::UnfinishedTxn(unfinished),
-                })
-            }
             Command::Compact(revision) => {
                 self.mvcc.compact(*revision)?;
-                Ok(Outcome::Compact)
+                Ok(Outcome::Compact(self.mvcc.before_compaction()))
             }
             Command::LeaseGrant { id, ttl_secs } => {
                 if *ttl_secs > LEASE_TTL_SECS_MAX {
@@ -208,14 +241,6 @@ impl State {
                 let grant = self.leases.grant(*id, *ttl_secs)?;
                 effect.leases.push(LeaseChange::Granted(grant, *ttl_secs));
                 Ok(Outcome::LeaseGrant(LeaseGrantResponse { id: *id, ttl_secs: *ttl_secs }))
-            }
-            Command::LeaseRevoke(id) => {
-                self.end_lease(*id, effect)?;
-                Ok(Outcome::LeaseRevoke)
-            }
-            Command::LeaseExpire(grants) => {
-                self.expire(grants, effect)?;
-                Ok(Outcome::OfAMember)
             }
             Command::LeaseRemaining(notes) => {
                 for (grant, remaining_secs) in notes {
@@ -275,32 +300,6 @@ impl State {
         Ok(Outcome::Authenticated(Authenticated { index, auth_revision: self.auth.revision() }))
     }
 
-    /// A client may have revoked a lease, and been granted its id again, while the expiry was on its way.
-    fn expire(&mut self, grants: &[Grant], effect: &mut Effect) -> Result<(), RequestError> {
-        for grant in grants {
-            if self.leases.is_granted(*grant) {
-                self.end_lease(grant.lease, effect)?;
-            }
-        }
-        Ok(())
-    }
-
-    /// Deletes the lease and its keys, in one revision. I10: only a command that is committed calls it, with the lease
-    /// that it names, or whose very grant it names.
-    fn end_lease(&mut self, id: LeaseId, effect: &mut Effect) -> Result<(), RequestError> {
-        let keys = self.leases.revoke(id)?;
-        probe!("lease_with_keys_ended", keys.len() >= 2);
-        let mut write = self.mvcc.write();
-        for key in keys {
-            let deleted = write.delete_range(&KeyRange::One(key.clone()));
-            // I9
-            assert_eq!(deleted.len(), 1, "key {key:?} attached to lease {id:?} exists");
-        }
-        effect.add(write.finish());
-        effect.leases.push(LeaseChange::Ended(id));
-        Ok(())
-    }
-
     fn note_remaining(&mut self, grant: Grant, remaining_secs: Option<i64>, effect: &mut Effect) {
         if !self.leases.is_granted(grant) {
             return;
@@ -317,7 +316,7 @@ impl State {
 
 impl Effect {
     /// The changes of one more revision.
-    fn add(&mut self, changes: Vec<RecordRef>) {
+    pub(super) fn add(&mut self, changes: Vec<RecordRef>) {
         if self.changes.is_empty() {
             self.changes = changes;
         } else {

@@ -9,6 +9,7 @@ use crate::auth::Asked;
 use crate::command::{Caller, Command};
 use crate::ids::LeaseId;
 use crate::key_range::KeyRange;
+use crate::lease::LeaseKeys;
 use crate::request::{
     AuthRead, DeleteRangeRequest, PutLease, PutRequest, RangeRequest, RequestError, Txn, TxnOp,
 };
@@ -132,18 +133,30 @@ impl State {
     }
 
     fn authorize_lease_write(&self, caller: &Caller, lease: LeaseId) -> Decision {
-        if self.auth.decide(caller, Asked::Administer).is_ok() {
-            return Ok(());
-        }
-        let keys = self.leases.keys(lease).map(|key| KeyRange::One(key.clone()));
-        keys.into_iter().try_for_each(|key| self.auth.decide(caller, Asked::Write(&key)))
+        self.authorize_lease_keys(caller, lease, |range| Asked::Write(range))
     }
 
     fn authorize_lease_read(&self, caller: &Caller, lease: LeaseId) -> Decision {
+        self.authorize_lease_keys(caller, lease, |range| Asked::Read(range))
+    }
+
+    fn authorize_lease_keys(
+        &self,
+        caller: &Caller,
+        lease: LeaseId,
+        ask: fn(&KeyRange) -> Asked<'_>,
+    ) -> Decision {
         if self.auth.decide(caller, Asked::Administer).is_ok() {
             return Ok(());
         }
-        let keys = self.leases.keys(lease).map(|key| KeyRange::One(key.clone()));
-        keys.into_iter().try_for_each(|key| self.auth.decide(caller, Asked::Read(&key)))
+        let Some((first, last)) = self.leases.attached(lease).and_then(LeaseKeys::bounds) else {
+            return Ok(());
+        };
+        // One permission usually covers all keys of a lease, which saves a walk over them.
+        let span = KeyRange::Span { start: first.clone(), end: [last, &[0][..]].concat().into() };
+        if self.auth.decide(caller, ask(&span)).is_ok() {
+            return Ok(());
+        }
+        self.leases.keys(lease).try_for_each(|key| self.auth.decide(caller, ask(&KeyRange::One(key.clone()))))
     }
 }

@@ -13,22 +13,56 @@ use crate::request::{
 };
 use bytes::Bytes;
 
-/// Runs a transaction inside an open write. Its response lacks the answers to large ranges, if it has any.
+/// A transaction that can no longer fail. It can be suspended within a delete.
+#[derive(Debug)]
+pub(crate) struct Execution {
+    path: Path,
+    /// While the transaction is suspended, the last response is that of the unfinished operation.
+    response: TxnResponse<TxnRange>,
+    /// For ranges.
+    looks_left: u64,
+}
+
+/// Evaluates the compares and validates the selected operations. Changes nothing.
 ///
 /// # Errors
-/// `TooManyKeysCompared`, or whatever `refusals` finds; then nothing was changed.
-pub(crate) fn run(
+/// `TooManyKeysCompared`, or whatever `refusals` finds.
+pub(crate) fn begin(
     write: &mut Write<'_>,
     leases: &mut Lessor,
     txn: &Txn,
-) -> Result<Result<TxnResponse, Unfinished>, RequestError> {
+) -> Result<Execution, RequestError> {
     let mut looks_left = COMPARE_LOOKS_MAX;
     let path = compare::path(write.current(), txn, &mut looks_left);
     let path = path.ok_or(RequestError::TooManyKeysCompared)?;
     probe!("transaction_refused", refusals(write, Some(leases), txn, &path).is_err());
     refusals(write, Some(leases), txn, &path)?;
-    let mut looks_left = RANGE_LOOKS_MAX;
-    Ok(later::finished(run_branch(write, leases, txn, &path, &mut looks_left)))
+    Ok(Execution { response: nothing_run(&path), path, looks_left: RANGE_LOOKS_MAX })
+}
+
+impl Execution {
+    /// Runs operations until they are done or would delete more than `keys_left` keys. Returns whether they are done.
+    pub(crate) fn resume(
+        &mut self,
+        write: &mut Write<'_>,
+        leases: &mut Lessor,
+        txn: &Txn,
+        keys_left: &mut u64,
+    ) -> bool {
+        let mut runner = Runner { write, leases, looks_left: &mut self.looks_left, keys_left };
+        let is_done = runner.run_branch(txn, &self.path, &mut self.response);
+        probe!("transaction_suspended", !is_done);
+        is_done
+    }
+
+    /// The response, which lacks the results of large ranges if there are any.
+    pub(crate) fn finish(self) -> Result<TxnResponse, Unfinished> {
+        later::finished(self.response)
+    }
+}
+
+fn nothing_run(path: &Path) -> TxnResponse<TxnRange> {
+    TxnResponse { succeeded: path.succeeded, responses: Vec::new() }
 }
 
 /// Looks for a reason to refuse, in the order of the operations, against the store as it was before: a revision that
@@ -153,55 +187,87 @@ fn put_checked(write: &mut Write<'_>, leases: &mut Lessor, request: &PutRequest)
     prev.filter(|_| request.prev_kv)
 }
 
-/// A plain delete, inside an open write. Never refused.
+/// The response of a delete before its first slice.
+pub(crate) fn nothing_deleted() -> DeleteRangeResponse {
+    DeleteRangeResponse { deleted: 0, prev_kvs: Vec::new() }
+}
+
+/// Deletes up to `keys_left` keys and adds them to `response`. Returns whether the range is now empty. Never rejected.
 pub(crate) fn delete_range(
     write: &mut Write<'_>,
     leases: &mut Lessor,
     request: &DeleteRangeRequest,
-) -> DeleteRangeResponse {
-    let prevs = write.delete_range(&request.range);
-    for prev in &prevs {
-        if prev.lease() != LeaseId(0) {
-            leases.detach(prev.lease(), &Bytes::copy_from_slice(prev.key()));
-        }
+    response: &mut DeleteRangeResponse,
+    keys_left: &mut u64,
+) -> bool {
+    let (prevs, is_done) = write.delete_first(&request.range, *keys_left);
+    for prev in prevs.iter().filter(|prev| prev.lease() != LeaseId(0)) {
+        leases.detach_key(prev.lease(), prev.key());
     }
-    let deleted = prevs.len() as u64;
-    DeleteRangeResponse { deleted, prev_kvs: if request.prev_kv { prevs } else { Vec::new() } }
+    *keys_left -= prevs.len() as u64;
+    response.deleted += prevs.len() as u64;
+    if request.prev_kv {
+        response.prev_kvs.extend(prevs);
+    }
+    is_done
 }
 
-fn run_branch(
-    write: &mut Write<'_>,
-    leases: &mut Lessor,
-    txn: &Txn,
-    path: &Path,
-    looks_left: &mut u64,
-) -> TxnResponse<TxnRange> {
-    let mut responses = Vec::new();
-    for (op, nested) in path.ops(txn) {
-        probe!("nested_transaction", nested.is_some());
-        responses.push(match op {
+struct Runner<'a, 'store> {
+    write: &'a mut Write<'store>,
+    leases: &'a mut Lessor,
+    looks_left: &'a mut u64,
+    keys_left: &'a mut u64,
+}
+
+impl Runner<'_, '_> {
+    /// Continues with the operation of the last response in `branch`, if any. Returns whether the branch is done.
+    fn run_branch(&mut self, txn: &Txn, path: &Path, branch: &mut TxnResponse<TxnRange>) -> bool {
+        let mut suspended = branch.responses.pop();
+        for (op, nested) in path.ops(txn).skip(branch.responses.len()) {
+            probe!("nested_transaction", nested.is_some());
+            let (response, is_done) = self.run_op(op, nested, suspended.take());
+            branch.responses.push(response);
+            if !is_done {
+                return false;
+            }
+        }
+        true
+    }
+
+    fn run_op(
+        &mut self,
+        op: &TxnOp,
+        nested: Option<&Path>,
+        suspended: Option<TxnOpResponse<TxnRange>>,
+    ) -> (TxnOpResponse<TxnRange>, bool) {
+        match op {
             TxnOp::Range(range) => {
-                let response = run_range(write, range, looks_left);
-                TxnOpResponse::Range { revision: write.revision(), response }
+                let response = run_range(self.write, range, self.looks_left);
+                (TxnOpResponse::Range { revision: self.write.revision(), response }, true)
             }
             TxnOp::Put(put) => {
-                let prev_kv = put_checked(write, leases, put);
-                TxnOpResponse::Put { revision: write.revision(), prev_kv }
+                let prev_kv = put_checked(self.write, self.leases, put);
+                (TxnOpResponse::Put { revision: self.write.revision(), prev_kv }, true)
             }
             TxnOp::DeleteRange(delete) => {
-                let response = delete_range(write, leases, delete);
-                TxnOpResponse::DeleteRange { revision: write.revision(), response }
+                let mut response = match suspended {
+                    Some(TxnOpResponse::DeleteRange { response, .. }) => response,
+                    _ => nothing_deleted(),
+                };
+                let is_done = delete_range(self.write, self.leases, delete, &mut response, self.keys_left);
+                (TxnOpResponse::DeleteRange { revision: self.write.revision(), response }, is_done)
             }
-            TxnOp::Txn(txn) => TxnOpResponse::Txn(run_branch(
-                write,
-                leases,
-                txn,
-                nested.expect("a nested transaction has a path"),
-                looks_left,
-            )),
-        });
+            TxnOp::Txn(txn) => {
+                let path = nested.expect("a nested transaction has a path");
+                let mut response = match suspended {
+                    Some(TxnOpResponse::Txn(response)) => response,
+                    _ => nothing_run(path),
+                };
+                let is_done = self.run_branch(txn, path, &mut response);
+                (TxnOpResponse::Txn(response), is_done)
+            }
+        }
     }
-    TxnResponse { succeeded: path.succeeded, responses }
 }
 
 /// Evaluates a range while that takes few looks, of which one is for the range itself.

@@ -10,7 +10,7 @@
 //!
 //! A member does nothing else while it applies a transaction that writes. So what it looks at meanwhile is bounded:
 //! comparisons, which decide what is written, by a refusal (`COMPARE_LOOKS_MAX`); ranges, which decide nothing, by being
-//! left for later (`later`).
+//! left for later (`later`). Deletes can be suspended (`Execution`).
 //!
 //! What can be refused without looking at the store (list sizes, duplicate keys) is refused by `check` before the
 //! transaction is proposed.
@@ -28,7 +28,7 @@ use crate::request::{RequestError, Txn, TxnOp, TxnResponse};
 pub use check::check;
 pub use compare::COMPARE_LOOKS_MAX;
 pub(crate) use compare::resolve_excessive_compares;
-pub(crate) use execute::{delete_range, put, run};
+pub(crate) use execute::{Execution, begin, delete_range, nothing_deleted, put};
 pub use later::{RANGE_LOOKS_MAX, Unfinished};
 
 /// What a transaction is judged against: an unchanging view, or the store inside an open write.

@@ -5,16 +5,27 @@ mod hold;
 mod large;
 mod refuse;
 
-use super::{check, compare, evaluate, is_read_only, is_serializable, run};
+use super::{Unfinished, begin, check, compare, evaluate, is_read_only, is_serializable};
 use crate::ids::LeaseId;
 use crate::key_range::KeyRange;
 use crate::lease::Lessor;
-use crate::mvcc::Store;
+use crate::mvcc::{Store, Write};
 use crate::request::{
     Compare, CompareOperand, CompareResult, DeleteRangeRequest, PutLease, PutRequest, PutValue, RangeRequest,
     RequestError, Txn, TxnOp, TxnOpResponse, TxnResponse,
 };
 use bytes::Bytes;
+
+/// Runs a transaction in slices of one deleted key.
+fn run(
+    write: &mut Write<'_>,
+    leases: &mut Lessor,
+    txn: &Txn,
+) -> Result<Result<TxnResponse, Unfinished>, RequestError> {
+    let mut execution = begin(write, leases, txn)?;
+    while !execution.resume(write, leases, txn, &mut 1) {}
+    Ok(execution.finish())
+}
 
 fn bytes(text: &str) -> Bytes {
     Bytes::copy_from_slice(text.as_bytes())

@@ -31,6 +31,7 @@ use crate::membership_log::MembershipLog;
 use crate::metrics::Metrics;
 use crate::peer::snapshot::receiver::{Fate, Question};
 use crate::peer::{Addresses, Inspection, Transport, log_refusal};
+use crate::readers::Readers;
 use crate::release_log::ReleaseLog;
 use crate::replies::{Answer, Replies};
 use bytes::Bytes;
@@ -78,6 +79,7 @@ pub(crate) struct Outlets {
     pub(crate) elections: ElectionLog,
     pub(crate) releases: ReleaseLog,
     pub(crate) compaction_hashes: CompactionHashes,
+    pub(crate) readers: Arc<dyn Readers>,
     pub(crate) metrics: Metrics,
     pub(crate) failed: mpsc::UnboundedSender<MemberError>,
 }
@@ -143,6 +145,9 @@ impl MainLoop {
             self.outlets.releases.note(&status);
             self.outlets.status.send_replace(status);
             self.dispatch(effects);
+            if let Some(garbage) = self.engine.take_garbage() {
+                self.outlets.readers.run(Box::new(move || drop(garbage)));
+            }
             self.note_turn(inputs, began.elapsed());
             if !self.inboxes.wait(&mut turn, &*self.clock, self.wake_at).await {
                 break;

@@ -272,6 +272,7 @@ async fn open_and_start(opening: Opening, deps: Deps, seed: u64) -> Result<Membe
         elections: ElectionLog::new(me),
         releases: ReleaseLog::new(cluster, me, engine.state().cluster_version()),
         compaction_hashes: compaction_hashes.clone(),
+        readers: Arc::clone(&deps.readers),
         metrics: deps.metrics.clone(),
         failed: failures.clone(),
     };

@@ -23,7 +23,7 @@ const ENGINE: &[Layer] = &[
     ("cow_tree", ""),
     ("mvcc", "ids key_range cow_tree"),
     ("request", "ids key_range release membership mvcc"),
-    ("lease", "time ids request"),
+    ("lease", "time ids cow_tree request"),
     ("auth", "codec key_range request"),
     ("command", "ids codec key_range release membership request auth"),
     ("dedup_window", "ids codec"),

@@ -33,11 +33,18 @@ pub enum SizeGroup {
     WatchBatches,
     /// The WAL task's time slice: it is preempted after it has sent vote requests.
     WalTimeSlice,
+    /// Deletes are applied one key at a time, and each slice takes time until the faults end.
+    ApplySlices,
 }
 
 impl SizeGroup {
-    /// Every group. Case files that predate the setting ran with all of them small.
+    /// Every group.
     pub(crate) fn all() -> Vec<SizeGroup> {
+        [SizeGroup::original(), vec![SizeGroup::ApplySlices]].concat()
+    }
+
+    /// The groups that are small in case files that predate the setting.
+    pub(crate) fn original() -> Vec<SizeGroup> {
         use SizeGroup as G;
         vec![
             G::Trees,
@@ -86,6 +93,7 @@ impl SizeGroup {
                 &[(T::WatchWindowRecords, 16), (T::WatchWindowBytes, 2048), (T::WatchCatchUpSlices, 1)]
             }
             SizeGroup::WalTimeSlice => &[(T::WalPreemptionMs, 40)],
+            SizeGroup::ApplySlices => &[(T::ApplySliceKeys, 1), (T::ApplySliceMs, 30)],
         }
     }
 }
