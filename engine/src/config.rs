@@ -36,7 +36,7 @@ pub struct Config {
     pub request_timeout_ms: u64,
     /// `--max-request-bytes`: the largest command.
     pub request_bytes_max: usize,
-    /// `--snapshot-count`: commands between two snapshots, at least.
+    /// `--snapshot-count`: commands between two snapshots, at least, unless they exceed 64 MiB.
     pub snapshot_commands_min: u64,
     /// `--quota-backend-bytes`: the state's size at which NOSPACE is raised.
     pub quota_bytes: u64,

@@ -1,9 +1,12 @@
 //! When a snapshot of the state is due.
 //!
-//! Writing one costs as much as the state is large, so it is due when the log written since the last one outweighs
-//! the state (and `--snapshot-count` commands have passed): the cost per put does not grow with the state, and a
-//! restart never replays more than it loads. The state is weighed as it was in the last snapshot, or as it is if it
-//! has shrunk since: a state that keeps all of its history grows faster than its log and would never be outweighed.
+//! The cost of a snapshot is proportional to the state, so one is due when the log written since the last one outweighs
+//! the state: the cost per put does not grow with the state, and a restart never replays more than it loads. The state
+//! is weighed as it was in the last snapshot, or as it is if it has shrunk since: a state that keeps all of its history
+//! grows faster than its log and would never be outweighed.
+//!
+//! So that a small state is not written constantly, the log must also hold `--snapshot-count` commands or
+//! `LOG_BYTES_MIN`.
 //!
 //! One is due at once where the cluster's version went down: only with that can an older release start here; and where the
 //! shell wants one, as files of its disk are damaged or are to shrink.
@@ -16,6 +19,10 @@ use crate::time::Time;
 
 /// After a snapshot was given up. Most often the disk has no room for it, and one that is written in vain costs as much.
 const REST_MS: u64 = 10_000;
+
+/// This much log counts as `--snapshot-count` commands, which could otherwise add up to gigabytes. It is one WAL segment,
+/// the least that a snapshot can free.
+const LOG_BYTES_MIN: u64 = 64 * 1024 * 1024;
 
 /// The log since the last snapshot.
 #[derive(Debug)]
@@ -114,7 +121,9 @@ impl Engine {
         }
         let due = &self.checkpoints;
         let (index, _) = self.state.applied();
-        let is_outweighed = due.commands >= self.config.snapshot_commands_min
+        let has_enough_commands = due.commands >= self.config.snapshot_commands_min;
+        let has_enough_bytes = due.log_bytes >= tunable!(CheckpointLogBytes, LOG_BYTES_MIN);
+        let is_outweighed = (has_enough_commands || has_enough_bytes)
             && due.log_bytes >= due.state_bytes.min(self.state.mvcc.state_bytes());
         let is_due = match due.again_at {
             Some(again_at) => self.now >= again_at,
@@ -127,6 +136,7 @@ impl Engine {
         self.checkpoints.wanted = self.checkpoints.wanted.saturating_sub(1);
         self.checkpoints.being_written = Some(Place::of(index, &self.state));
         probe!("checkpoint_requested");
+        probe!("checkpoint_due_by_bytes", is_outweighed && !has_enough_commands);
         probe!("checkpoint_during_compaction", self.state.mvcc.is_sweeping());
         self.checkpoints.state_bytes = self.state.mvcc.state_bytes();
         self.checkpoints.log_bytes = 0;
@@ -138,5 +148,45 @@ impl Engine {
     /// The oldest release that can start from what this member's disk holds.
     pub(super) fn storage_version(&self) -> Release {
         self.checkpoints.vouched_for.reader
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::engine::Recovered;
+    use crate::ids::LeaseId;
+    use crate::memory_member::{config, first_state};
+    use crate::raft::RecoveredLog;
+
+    const MIB: usize = 1024 * 1024;
+
+    /// Whether one command of `log_bytes` makes a snapshot due, after a snapshot that holds `value_bytes`.
+    fn is_due(value_bytes: usize, log_bytes: usize) -> bool {
+        let (meta, mut state) = first_state(3);
+        let mut write = state.mvcc.write();
+        for key in 0..value_bytes / MIB {
+            write.put(&key.to_le_bytes(), &vec![0; MIB], LeaseId(0));
+        }
+        write.finish();
+        let recovered = Recovered { state, meta, log: RecoveredLog::default() };
+        let mut engine = Engine::recover(config(1), recovered, 1, Time::ZERO);
+        engine.state.begin_entry(2, 1);
+        engine.checkpoints.applied(log_bytes);
+        engine.checkpoints.applied_commands(1);
+        engine.ask_for_checkpoint();
+        engine.effects.checkpoint.is_some()
+    }
+
+    #[test]
+    fn a_snapshot_is_due_after_64_mib_of_log_without_enough_commands() {
+        assert!(!is_due(MIB, 64 * MIB - 1));
+        assert!(is_due(MIB, 64 * MIB));
+    }
+
+    #[test]
+    fn the_log_must_still_outweigh_the_state() {
+        assert!(!is_due(65 * MIB, 64 * MIB));
+        assert!(is_due(65 * MIB, 66 * MIB));
     }
 }

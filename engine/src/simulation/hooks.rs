@@ -20,6 +20,8 @@ pub enum Tunable {
     ForwardBytes,
     /// One section of a snapshot.
     SnapshotSectionBytes,
+    /// Log since the last snapshot that makes the next one due, regardless of the number of commands.
+    CheckpointLogBytes,
     /// Versions that a backup scans per step.
     BackupStepVersions,
     /// Leases that a backup writes per step.

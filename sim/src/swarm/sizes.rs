@@ -23,7 +23,7 @@ pub enum SizeGroup {
     Leases,
     /// Forwarded commands fill several frames.
     Forwards,
-    /// Snapshots have many sections.
+    /// Snapshots have many sections, and a short log makes one due.
     Snapshots,
     /// Backups take many steps and messages.
     Backups,
@@ -81,7 +81,7 @@ impl SizeGroup {
             SizeGroup::Hashes => &[(T::HashIntervalEntries, 8)],
             SizeGroup::Leases => &[(T::CommandLeases, 3), (T::ChunkLeases, 8)],
             SizeGroup::Forwards => &[(T::ForwardBytes, 1024)],
-            SizeGroup::Snapshots => &[(T::SnapshotSectionBytes, 1024)],
+            SizeGroup::Snapshots => &[(T::SnapshotSectionBytes, 1024), (T::CheckpointLogBytes, 16 * 1024)],
             SizeGroup::Backups => &[
                 (T::BackupStepVersions, 8),
                 (T::BackupStepLeases, 2),

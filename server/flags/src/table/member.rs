@@ -16,7 +16,12 @@ pub(super) const FLAGS: &[Flag] = &[
         "",
         "Separate directory for the WAL, for example on another disk; set it on the first start",
     ),
-    works("snapshot-count", number("commands"), "10000", "Minimum number of commands between snapshots"),
+    works(
+        "snapshot-count",
+        number("commands"),
+        "10000",
+        "Minimum number of commands between snapshots, unless they exceed 64 MiB",
+    ),
     works("heartbeat-interval", number("milliseconds"), "100", "Raft heartbeat interval in milliseconds"),
     works(
         "election-timeout",
