@@ -40,7 +40,8 @@ pub struct Config {
     pub snapshot_commands_min: u64,
     /// `--quota-backend-bytes`: the state's size at which NOSPACE is raised.
     pub quota_bytes: u64,
-    /// Log kept in memory for followers that lag; one further behind gets a snapshot.
+    /// Log kept in memory for followers that lag; one further behind gets a snapshot. Also bounds the committed
+    /// entries that a restart holds in memory.
     pub log_bytes_max: usize,
     /// One entry carries at most so many bytes of commands, one large command excepted.
     pub entry_bytes_max: usize,

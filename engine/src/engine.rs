@@ -31,6 +31,7 @@ mod raft_output;
 mod reads;
 mod releases;
 mod requests;
+mod state_replay;
 mod status;
 #[cfg(test)]
 mod tests;
@@ -62,6 +63,8 @@ use reads::Reads;
 use std::collections::BTreeMap;
 
 pub use measurements::{Counters, LEASE_TTL_CLASSES, LeaseTtls, Measurements};
+pub(crate) use state_replay::apply_offline;
+pub use state_replay::{Replayed, StateReplay, StateReplayError};
 pub use status::Status;
 
 /// Events of one revision beyond this are split over several responses for clients that can take it: the largest
@@ -73,9 +76,9 @@ const _: () =
 /// What a data directory held when the member started.
 #[derive(Debug)]
 pub struct Recovered {
-    /// The newest snapshot's state (the first state of the cluster, for a new member).
+    /// The newest snapshot's state (the first state of the cluster, for a new member), which a `StateReplay` may have advanced.
     pub state: State,
-    /// Where that snapshot stands in the log.
+    /// Where that state stands in the log.
     pub meta: SnapshotMeta,
     /// The log after it.
     pub log: RecoveredLog,

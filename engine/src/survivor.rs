@@ -15,11 +15,9 @@
 //! read list it again, and users log in again.
 
 use crate::codec::DecodeError;
-use crate::command;
-use crate::engine::Recovered;
+use crate::engine::{Recovered, apply_offline};
 use crate::ids::MemberId;
 use crate::membership::Member;
-use crate::raft::LogEntry;
 use crate::release::{Release, TooNew};
 use crate::state::State;
 use std::collections::BTreeMap;
@@ -69,7 +67,7 @@ pub fn alone(me: MemberId, this: Release, recovered: &Recovered) -> Result<Optio
     let mut is_alone = is_only_voter(&state, me);
     for entry in &log.entries {
         let is_committed = entry.index <= log.hard_state.commit;
-        apply(&mut state, entry)?;
+        apply_offline(&mut state, entry).map_err(|cause| Unfit::Entry { index: entry.index, cause })?;
         is_alone = (is_alone || is_committed) && is_only_voter(&state, me);
         let found = state.members().get(&me).cloned();
         if is_committed || found.is_some() {
@@ -89,21 +87,6 @@ pub fn alone(me: MemberId, this: Release, recovered: &Recovered) -> Result<Optio
 
 fn is_only_voter(state: &State, me: MemberId) -> bool {
     state.members().len() == 1 && state.members().get(&me).is_some_and(|me| !me.is_learner)
-}
-
-fn apply(state: &mut State, entry: &LogEntry) -> Result<(), Unfit> {
-    let LogEntry { index, term, .. } = *entry;
-    state.begin_entry(index, term);
-    if entry.data.is_empty() {
-        return Ok(());
-    }
-    let proposals =
-        command::decode_entry(entry.data.clone()).map_err(|cause| Unfit::Entry { index, cause })?;
-    for proposal in &proposals {
-        // Whoever waited for its outcome is gone.
-        state.apply(proposal);
-    }
-    Ok(())
 }
 
 /// As if each of the others had been removed by a command. A learner that is left alone votes, or nobody would. The member

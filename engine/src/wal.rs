@@ -33,8 +33,10 @@ mod checksums;
 mod reader;
 mod replay;
 mod segment;
+mod terms;
 
 pub use reader::{SegmentReader, read_segment};
+pub(crate) use replay::DroppedEntries;
 pub use replay::{LogReplay, LogTail, ReplayError};
 pub use segment::{CLOSING_BYTES, SegmentContents, encode_batch, encode_closing};
 

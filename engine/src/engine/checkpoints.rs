@@ -25,7 +25,7 @@ const REST_MS: u64 = 10_000;
 const LOG_BYTES_MIN: u64 = 64 * 1024 * 1024;
 
 /// The log since the last snapshot.
-#[derive(Debug)]
+#[derive(Debug, PartialEq, Eq)]
 pub(super) struct Checkpoints {
     /// The last snapshot whose file is durable.
     written: Place,
@@ -43,7 +43,7 @@ pub(super) struct Checkpoints {
 }
 
 /// Where a snapshot stands.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
 struct Place {
     index: u64,
     /// The latest version that the cluster has had there and since: who starts from this snapshot must read that.
@@ -69,6 +69,10 @@ impl Checkpoints {
             log_bytes: 0,
             commands: 0,
         }
+    }
+
+    pub(super) fn written_index(&self) -> u64 {
+        self.written.index
     }
 
     pub(super) fn is_being_written(&self) -> bool {

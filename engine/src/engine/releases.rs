@@ -21,7 +21,7 @@ impl Recovered {
     }
 }
 
-fn check_entries(entries: &[LogEntry], this: Release) -> Result<(), TooNew> {
+pub(super) fn check_entries(entries: &[LogEntry], this: Release) -> Result<(), TooNew> {
     let too_new = entries.iter().find_map(|entry| {
         let found = *entry.data.first()?;
         (found > this.format()).then_some(TooNew::Entry { index: entry.index, found, this })

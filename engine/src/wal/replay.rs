@@ -1,8 +1,9 @@
 //! From records to the log they add up to.
 
+use super::terms::Terms;
 use crate::ids::MemberId;
 use crate::raft::{HardState, LogEntry, LogRecord, RecoveredLog, SnapshotMeta};
-use bytes::Bytes;
+use std::collections::VecDeque;
 
 /// Where the log stands after its last record. The shell keeps one, to write it into the next segment's header.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -129,11 +130,25 @@ pub struct LogReplay {
     tail: LogTail,
     /// The last entry before the first segment read: the newest snapshot covers all up to it, or files are missing.
     removed: u64,
-    /// What the first of `entries` follows. Its term is 0 where it was only in segments that are removed.
-    base: (u64, u64),
-    pub(super) entries: Vec<LogEntry>,
-    /// A snapshot covers the entries up to here: what is in them is not kept.
+    /// The base's term is 0 where that entry was only in segments that are removed.
+    terms: Terms,
+    /// The entries after `covered`.
+    pub(super) entries: VecDeque<LogEntry>,
+    /// The data in `entries`.
+    entries_bytes: usize,
+    /// Above this, committed entries are dropped, oldest first.
+    entries_bytes_max: Option<usize>,
+    /// The entries up to here are not kept: a snapshot covers them, or a second pass reads them again.
     covered: u64,
+}
+
+/// The committed entries after a snapshot that a bounded replay did not keep.
+#[derive(Debug)]
+pub(crate) struct DroppedEntries {
+    /// The snapshot's index if there are none.
+    pub(crate) last_index: u64,
+    /// Distinguishes them from the entries that they replaced.
+    pub(crate) terms: Terms,
 }
 
 impl LogReplay {
@@ -145,6 +160,12 @@ impl LogReplay {
     /// As `new`, of a log that is to be finished with a snapshot at this index or later.
     pub fn after(covered: u64) -> LogReplay {
         LogReplay { covered, ..LogReplay::default() }
+    }
+
+    /// Like `after`, but keeps at most `bytes_max` of entry data, unless the uncommitted entries alone are larger. Finish
+    /// it with `engine::StateReplay`, which applies the dropped entries in a second pass.
+    pub fn bounded(covered: u64, bytes_max: usize) -> LogReplay {
+        LogReplay { entries_bytes_max: Some(bytes_max), ..LogReplay::after(covered) }
     }
 
     /// Where the log stands: what the next segment's header is to say.
@@ -163,7 +184,7 @@ impl LogReplay {
         if !self.has_begun {
             self.has_begun = true;
             self.tail = header.tail;
-            self.base = (header.tail.last_index, header.tail.last_term);
+            self.terms = Terms::after(header.tail.last_index, header.tail.last_term);
             self.removed = header.tail.last_index;
         }
         Ok(())
@@ -184,31 +205,44 @@ impl LogReplay {
         self.tail.note(&record);
         self.check_hard_state(before)?;
         match record {
-            LogRecord::Append { entries, .. } => {
-                if let Some(first) = entries.first() {
-                    if first.index <= self.base.0 {
-                        probe!("replaced_entry_of_a_removed_segment");
-                        // A new leader replaced what the removed segments ended with and nobody had committed.
-                        self.base = (first.index - 1, 0);
-                    }
-                    let kept =
-                        usize::try_from(first.index - self.base.0 - 1).expect("within the entries kept");
-                    probe!("replaced_entries_replayed", kept < self.entries.len());
-                    self.entries.truncate(kept);
-                }
-                let covered = self.covered;
-                let kept = |entry: LogEntry| match entry.index <= covered {
-                    true => LogEntry { data: Bytes::new(), ..entry },
-                    false => entry,
-                };
-                self.entries.extend(entries.into_iter().map(kept));
-            }
+            LogRecord::Append { entries, .. } => entries.into_iter().for_each(|entry| self.append(entry)),
             LogRecord::Installed { meta, .. } => {
                 self.entries.clear();
-                self.base = (meta.index, meta.term);
+                self.entries_bytes = 0;
+                self.terms = Terms::after(meta.index, meta.term);
             }
         }
+        self.enforce_bound();
         Ok(())
+    }
+
+    fn append(&mut self, entry: LogEntry) {
+        if entry.index <= self.terms.base_index() {
+            probe!("replaced_entry_of_a_removed_segment");
+            // A new leader replaced what the removed segments ended with and nobody had committed.
+            self.terms = Terms::after(entry.index - 1, 0);
+        }
+        probe!("replaced_entries_replayed", entry.index <= self.terms.last_index());
+        self.terms.push(entry.index, entry.term);
+        while let Some(replaced) = self.entries.pop_back_if(|last| last.index >= entry.index) {
+            self.entries_bytes -= replaced.data.len();
+        }
+        if entry.index > self.covered {
+            self.entries_bytes += entry.data.len();
+            self.entries.push_back(entry);
+        }
+    }
+
+    /// Only committed entries are dropped, because a dropped entry is applied and can never be replaced.
+    fn enforce_bound(&mut self) {
+        let Some(bytes_max) = self.entries_bytes_max else { return };
+        let commit = self.tail.hard_state.commit;
+        while self.entries_bytes > bytes_max
+            && let Some(dropped) = self.entries.pop_front_if(|oldest| oldest.index <= commit)
+        {
+            self.entries_bytes -= dropped.data.len();
+            self.covered = dropped.index;
+        }
     }
 
     fn check_entries(&self, entries: &[LogEntry]) -> Result<(), ReplayError> {
@@ -220,7 +254,7 @@ impl LogReplay {
         if first.index - 1 > self.tail.last_index {
             return Err(ReplayError::Gap { last: self.tail.last_index, found: first.index });
         }
-        let mut last = (first.index - 1, self.term_at(first.index - 1).unwrap_or(0));
+        let mut last = (first.index - 1, self.terms.at(first.index - 1).unwrap_or(0));
         for entry in entries {
             if Some(entry.index) != last.0.checked_add(1) {
                 return Err(ReplayError::Gap { last: last.0, found: entry.index });
@@ -252,40 +286,47 @@ impl LogReplay {
         Ok(())
     }
 
-    /// The term at an index of the log, its base included.
-    fn term_at(&self, index: u64) -> Option<u64> {
-        if index == self.base.0 {
-            return Some(self.base.1);
-        }
-        let at = usize::try_from(index.checked_sub(self.base.0)?.checked_sub(1)?).ok()?;
-        self.entries.get(at).map(|entry| entry.term)
-    }
-
     /// I17: whether the log says of a snapshot at this place that it is this member's: it holds the entry there, which was
     /// persisted before it was applied and long before a snapshot of it was written; or the record that a snapshot
     /// was installed there. A file that stands anywhere else was received and not installed, or never received.
     pub fn vouches_for(&self, index: u64, term: u64) -> bool {
-        self.term_at(index) == Some(term)
+        self.terms.at(index) == Some(term)
     }
 
     /// The log after the newest snapshot that it vouches for.
     ///
     /// # Errors
     /// The snapshot is older than the log's beginning, or not one that the log vouches for.
-    pub fn finish(self, snapshot: &SnapshotMeta) -> Result<RecoveredLog, ReplayError> {
+    pub fn finish(mut self, snapshot: &SnapshotMeta) -> Result<RecoveredLog, ReplayError> {
         let (index, covered) = (snapshot.index, self.covered);
         assert!(index >= covered, "a snapshot at {index}, where one at {covered} was to come");
+        self.take_log(snapshot)
+    }
+
+    /// Like `finish`, but the log begins after the entries that were dropped.
+    pub(crate) fn finish_bounded(
+        mut self,
+        snapshot: &SnapshotMeta,
+    ) -> Result<(DroppedEntries, RecoveredLog), ReplayError> {
+        let log = self.take_log(snapshot)?;
+        let (last_index, commit) = (self.covered.max(snapshot.index), log.hard_state.commit);
+        assert!(
+            last_index <= commit,
+            "entries up to {last_index} were dropped, but the commit index is {commit}"
+        );
+        Ok((DroppedEntries { last_index, terms: self.terms }, log))
+    }
+
+    fn take_log(&mut self, snapshot: &SnapshotMeta) -> Result<RecoveredLog, ReplayError> {
         let found = self.tail.hard_state;
-        let base = self.base.0.max(self.removed);
+        let base = self.terms.base_index().max(self.removed);
         if snapshot.index < base {
             return Err(ReplayError::MissingEntries { snapshot: snapshot.index, base });
         }
         let hard_state = HardState { commit: found.commit.max(snapshot.index), ..found };
-        match self.term_at(snapshot.index) {
+        match self.terms.at(snapshot.index) {
             Some(term) if term == snapshot.term => {
-                let obsolete =
-                    usize::try_from(snapshot.index - self.base.0).expect("within the entries kept");
-                let entries = self.entries.into_iter().skip(obsolete).collect();
+                let entries = self.entries.drain(..).filter(|entry| entry.index > snapshot.index).collect();
                 Ok(RecoveredLog { hard_state, entries })
             }
             Some(log) => {

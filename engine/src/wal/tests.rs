@@ -418,7 +418,6 @@ fn what_a_snapshot_covers_is_replayed_without_its_data() {
     for record in [append(Some((1, 0)), &[(1, 1), (2, 1), (3, 1)]), append(Some((1, 3)), &[(4, 1)])] {
         replay.push(record).expect("one after the other");
     }
-    let kept: Vec<(u64, bool)> =
-        replay.entries.iter().map(|entry| (entry.index, !entry.data.is_empty())).collect();
-    assert_eq!(kept, [(1, false), (2, false), (3, true), (4, true)]);
+    assert_eq!(replay.entries, [entry(3, 1), entry(4, 1)]);
+    assert!((1..=4).all(|index| replay.vouches_for(index, 1)));
 }

@@ -45,9 +45,9 @@ const ENGINE: &[Layer] = &[
     ("effects", "time ids release membership mvcc request txn state raft peer_message snapshot watch"),
     (
         "engine",
-        "simulation time random ids release config membership request lease command txn state raft peer_message snapshot watch input effects",
+        "simulation time random ids codec release config membership request lease command txn state raft peer_message snapshot wal watch input effects",
     ),
-    ("survivor", "ids release codec membership command state raft engine"),
+    ("survivor", "ids release codec membership state engine"),
     (
         "memory_member",
         "time ids config membership request state raft peer_message snapshot wal frame input effects engine survivor",
