@@ -191,9 +191,16 @@ impl Inner {
         if index <= self.applied {
             return;
         }
-        self.applied = index;
-        let proposals = self.logs.get_mut(&place).and_then(|log| log.remove(&index));
-        for Proposal { id, caller, command } in proposals.into_iter().flatten() {
+        // A restart reports only the last index of a streamed replay, and may be the first to apply the entries before it.
+        let unseen = std::mem::replace(&mut self.applied, index) + 1..=index;
+        let entries: Vec<_> = self.logs.entry(place).or_default().extract_if(unseen, |_, _| true).collect();
+        for (index, proposals) in entries {
+            self.apply_entry(index, proposals, members);
+        }
+    }
+
+    fn apply_entry(&mut self, index: u64, proposals: Vec<Proposal>, members: Option<&[Member]>) {
+        for Proposal { id, caller, command } in proposals {
             if self.removed.contains(&id.member) {
                 continue;
             }
