@@ -32,8 +32,8 @@ use detcd_engine::input::Input;
 use detcd_engine::membership::{self, InitialCluster};
 use detcd_engine::state::State;
 use detcd_engine::watch::EventBatch;
-use open::Opening;
 pub use open::StartError;
+use open::{Opening, Recovery};
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -176,11 +176,17 @@ pub async fn found(
     reason = "channels laid from one task to the next: a straight line, no decisions"
 )]
 async fn open_and_start(opening: Opening, deps: Deps, seed: u64) -> Result<Member, StartError> {
-    let (data_dir, engine_config, recovered, wal) = open::open(&opening, &deps.disk, seed).await?;
+    let Recovery { data_dir, config: engine_config, recovered, replayed, wal } =
+        open::open(&opening, &deps.disk, &*deps.clock, seed).await?;
     let (me, cluster, boot) = (engine_config.member, engine_config.cluster, engine_config.boot);
     let election_timeout_ms = engine_config.election_timeout_ms;
     let (quota_bytes, incarnation) = (engine_config.quota_bytes, engine_config.incarnation);
-    let mut engine = Engine::recover(engine_config, recovered, seed, deps.clock.now());
+    let mut engine = match replayed {
+        Some(replayed) => {
+            Engine::recover_replayed(engine_config, recovered, replayed, seed, deps.clock.now())
+        }
+        None => Engine::recover(engine_config, recovered, seed, deps.clock.now()),
+    };
     // What the log says is committed is applied now, and with it who the members are.
     let first_effects = engine.take_effects();
     let membership = engine.state().members().clone();

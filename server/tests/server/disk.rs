@@ -7,6 +7,7 @@ mod data_dir;
 mod failures;
 mod follower;
 mod identity;
+mod long_wal;
 mod ready;
 mod real;
 pub(crate) mod recovery;

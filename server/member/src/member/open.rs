@@ -6,14 +6,15 @@
 
 use super::{MemberConfig, survivor};
 use crate::background;
+use crate::clock::Clock;
 use crate::disk::data_dir::{DataDir, DataDirError, Meta};
 use crate::disk::snapshot_file::{self, ReadError, SnapshotName};
 use crate::disk::upgrade::upgrade;
-use crate::disk::wal::{self, OpenError, Opened, Wal, WalConfig};
+use crate::disk::wal::{self, OpenError, Opened, RereadError, Wal, WalConfig};
 use crate::disk::{Disk, DiskError, NEXT_STEP_OF_A_LOSS};
 use crate::failure::NEXT_STEP_OF_REMOVED;
 use detcd_engine::config::Config;
-use detcd_engine::engine::Recovered;
+use detcd_engine::engine::{Recovered, Replayed, StateReplay, StateReplayError};
 use detcd_engine::ids::{Incarnation, MemberId};
 use detcd_engine::legacy;
 use detcd_engine::probe;
@@ -22,7 +23,8 @@ use detcd_engine::release::TooNew;
 use detcd_engine::snapshot::{Checkpoint, meta_of};
 use detcd_engine::state::State;
 use detcd_engine::survivor::Unfit;
-use detcd_engine::wal::{ReplayError, WalError};
+use detcd_engine::wal::{LogReplay, ReplayError, WalError};
+use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
@@ -114,12 +116,23 @@ impl Opening {
     }
 }
 
+/// What a member starts with.
+pub(super) struct Recovery {
+    pub(super) data_dir: DataDir,
+    pub(super) config: Config,
+    pub(super) recovered: Recovered,
+    /// `None` if `--force-new-cluster` wrote the recovered state as a new snapshot.
+    pub(super) replayed: Option<Replayed>,
+    pub(super) wal: Wal,
+}
+
 /// Locks and reads the data directory; makes it on a first start.
 pub(super) async fn open(
     opening: &Opening,
     disk: &Arc<dyn Disk>,
+    clock: &dyn Clock,
     seed: u64,
-) -> Result<(DataDir, Config, Recovered, Wal), StartError> {
+) -> Result<Recovery, StartError> {
     let dir = &opening.data_dir;
     if opening.first.is_none() && !DataDir::is_begun(&**disk, dir).await? {
         return Err(StartError::NotBegun { dir: dir.clone() });
@@ -142,21 +155,26 @@ pub(super) async fn open(
     snapshot_file::sync_names(&**disk, &data_dir.snap()).await?;
     let snap = data_dir.snap();
     let Whole { name, meta: snapshot, state, opened, damaged } =
-        match newest_whole(disk, &snap, &wal_config, dir).await {
+        match newest_whole(disk, &snap, &wal_config, opening).await {
             Err(StartError::Wal(OpenError::Segment {
                 cause: WalError::Version { found: legacy::WAL_VERSION },
                 ..
             })) => {
                 upgrade(disk, &wal_config, &snap).await?;
-                newest_whole(disk, &snap, &wal_config, dir).await?
+                newest_whole(disk, &snap, &wal_config, opening).await?
             }
             whole => whole?,
         };
     let Opened { mut wal, replay } = opened;
-    let does_not_fit = |cause| StartError::Replay { log: data_dir.wal(), snapshot: name.path(&snap), cause };
-    let log = replay.finish(&snapshot);
-    probe!("log_does_not_match_snapshot", log.is_err());
-    let log = log.map_err(does_not_fit)?;
+    let rejected = |error| replay_error(error, dir, data_dir.wal(), name.path(&snap));
+    let replay = StateReplay::new(replay, &snapshot, state, meta.member, opening.engine.release);
+    probe!("log_does_not_match_snapshot", matches!(replay, Err(StateReplayError::Log(_))));
+    let mut replay = replay.map_err(rejected)?;
+    wal::reread(&wal, &mut replay, clock).await.map_err(|error| match error {
+        RereadError::Wal(error) => error.into(),
+        RereadError::Replay(error) => rejected(error),
+    })?;
+    let (mut recovered, replayed) = replay.finish().map_err(rejected)?;
     for damaged in damaged {
         let file = damaged.path(&snap);
         probe!("damaged_snapshot_set_aside");
@@ -166,22 +184,32 @@ pub(super) async fn open(
     snapshot_file::remove_newer(&**disk, &snap, name).await?;
     // A loss of power brings back what was removed just before it.
     snapshot_file::keep_two(&**disk, &snap, name.index).await?;
-    let mut recovered = Recovered { state, meta: snapshot, log };
-    recovered
-        .check_release(meta.member, opening.engine.release)
-        .map_err(|cause| StartError::TooNew { dir: dir.clone(), cause })?;
+    let (mut snapshot, mut replayed) = (snapshot.index, Some(replayed));
     if opening.is_survivor {
         let survivor = survivor::of(&meta, opening.engine.release, &recovered);
         let survivor = survivor.map_err(|cause| StartError::NoSurvivor { dir: dir.clone(), cause })?;
         if let Some(state) = survivor {
             recovered = survivor::install(state, disk, &snap, &mut wal).await?;
+            (snapshot, replayed) = (recovered.meta.index, None);
         }
     }
     let Meta { cluster, member, incarnation, boot } = data_dir.count_boot(meta).await?;
-    let (snapshot, entries) = (recovered.meta.index, recovered.log.entries.len());
+    let entries = recovered.meta.index - snapshot + recovered.log.entries.len() as u64;
     tracing::info!(%member, %cluster, boot, snapshot, entries, "recovered");
-    let engine_config = Config { cluster, member, incarnation, boot, ..opening.engine.clone() };
-    Ok((data_dir, engine_config, recovered, wal))
+    let config = Config { cluster, member, incarnation, boot, ..opening.engine.clone() };
+    Ok(Recovery { data_dir, config, recovered, replayed, wal })
+}
+
+fn replay_error(error: StateReplayError, dir: &Path, log: PathBuf, snapshot: PathBuf) -> StartError {
+    match error {
+        StateReplayError::Log(cause) => StartError::Replay { log, snapshot, cause },
+        StateReplayError::TooNew(cause) => StartError::TooNew { dir: dir.to_owned(), cause },
+        // `StartError` is a released enum and cannot gain a variant for an undecodable entry.
+        other => {
+            let cause = io::Error::new(io::ErrorKind::InvalidData, other);
+            DiskError { operation: "replay", path: log, cause }.into()
+        }
+    }
 }
 
 /// The snapshot that a member starts from.
@@ -200,11 +228,14 @@ async fn newest_whole(
     disk: &Arc<dyn Disk>,
     snap: &Path,
     wal_config: &WalConfig,
-    data_dir: &Path,
+    opening: &Opening,
 ) -> Result<Whole, StartError> {
+    let open_after = |index| {
+        wal::open_with(disk, wal_config.clone(), LogReplay::bounded(index, opening.engine.log_bytes_max))
+    };
     let mut names = snapshot_file::list(&**disk, snap).await?;
     let newest_file = names.last().map_or(0, |name| name.index);
-    let mut opened = wal::open(disk, wal_config.clone(), newest_file).await?;
+    let mut opened = open_after(newest_file).await?;
     // Where the log knows none of them, it says of the newest what is missing.
     if names.iter().any(|name| opened.replay.vouches_for(name.index, name.term)) {
         names.retain(|name| opened.replay.vouches_for(name.index, name.term));
@@ -218,7 +249,7 @@ async fn newest_whole(
             Ok((meta, state)) => {
                 if name.index < newest_file {
                     // The entries behind an older one are wanted too.
-                    opened = wal::open(disk, wal_config.clone(), name.index).await?;
+                    opened = open_after(name.index).await?;
                 }
                 return Ok(Whole { name, meta, state, opened, damaged });
             }
@@ -229,7 +260,7 @@ async fn newest_whole(
             Err(ReadError::Disk(failure)) => return Err(failure.into()),
         }
     }
-    let missing = DataDirError::Incomplete { dir: data_dir.to_owned(), missing: "the snapshot" };
+    let missing = DataDirError::Incomplete { dir: opening.data_dir.clone(), missing: "the snapshot" };
     Err(newest_damage.map_or(missing.into(), StartError::Snapshot))
 }
 

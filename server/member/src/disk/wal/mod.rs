@@ -9,8 +9,11 @@
 //! newest segment is then reserved for the cluster's internal writes.
 
 mod recover;
+mod reread;
 
+pub(crate) use recover::open_with;
 pub use recover::{OpenError, Opened, open};
+pub(crate) use reread::{RereadError, reread};
 
 use super::{Context, Disk, DiskError, File};
 use detcd_engine::ids::{ClusterId, Incarnation, MemberId};

@@ -13,9 +13,9 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 /// How much is read, and how much is put zeros into, at once.
-const PIECE_BYTES: usize = 1024 * 1024;
+pub(super) const PIECE_BYTES: usize = 1024 * 1024;
 /// How much of a piece is decoded at once: what the reader holds besides the records grows with it.
-const DECODED_BYTES: usize = 64 * 1024;
+pub(super) const DECODED_BYTES: usize = 64 * 1024;
 
 /// Why a log cannot be used. A member must not start then: it may have forgotten what it promised.
 #[derive(Debug, thiserror::Error)]
@@ -80,10 +80,19 @@ pub struct Opened {
 
 /// Reads all segments, and cuts a torn tail off durably. What a snapshot at `covered` has is not kept.
 pub async fn open(disk: &Arc<dyn Disk>, config: WalConfig, covered: u64) -> Result<Opened, OpenError> {
+    open_with(disk, config, LogReplay::after(covered)).await
+}
+
+/// Like `open`, with an empty `replay` that decides which entries are kept.
+pub(crate) async fn open_with(
+    disk: &Arc<dyn Disk>,
+    config: WalConfig,
+    replay: LogReplay,
+) -> Result<Opened, OpenError> {
     let numbers = numbers(&**disk, &config).await?;
     // The newest segment's name may come from a rename whose sync failed; what is appended to it must not go with it.
     disk.sync_dir(&config.dir).await.context("sync", &config.dir)?;
-    let mut added = Added { replay: LogReplay::after(covered), highest_index: 0 };
+    let mut added = Added { replay, highest_index: 0 };
     let mut segments = VecDeque::new();
     let mut newest: Option<Newest> = None;
     for (place, number) in numbers.iter().enumerate() {
