@@ -2,11 +2,11 @@
 
 use crate::Failure;
 use crate::drive::Operation;
-use crate::keys::{Keys, Random};
 use crate::options::Workload;
 use crate::user::Token;
 use detcd::pb::kv_client::KvClient;
 use detcd::pb::{PutRequest, RangeRequest, RequestOp, TxnRequest, request_op};
+use detcd_testkit::load::keys::{Keys, Random};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use tonic::service::interceptor::InterceptedService;
@@ -52,7 +52,7 @@ impl Kv {
 
     async fn fill(&mut self) -> Result<bool, Failure> {
         let n = self.filled.fetch_add(1, Ordering::Relaxed);
-        if n >= self.keys.len() {
+        if n >= self.keys.count() {
             return Ok(false);
         }
         let request = self.put(self.keys.key(n));

@@ -9,7 +9,6 @@
 mod connect;
 mod drive;
 mod keepalive;
-mod keys;
 mod kv;
 mod options;
 mod procs;

@@ -4,7 +4,6 @@ use crate::Failure;
 use crate::connect::connect;
 use crate::drive::{Operation, Pace, Tally, Window, drive};
 use crate::keepalive::Keepalive;
-use crate::keys::{Keys, Random};
 use crate::kv::Kv;
 use crate::options::{Options, Workload};
 use crate::procs::{Usage, usage};
@@ -13,6 +12,7 @@ use crate::users::{Users, add_roles};
 use crate::watch::{Watchers, fan_out};
 use detcd::pb::auth_client::AuthClient;
 use detcd::pb::kv_client::KvClient;
+use detcd_testkit::load::keys::{Keys, Random};
 use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
 use std::time::{Duration, Instant};
@@ -54,7 +54,7 @@ pub(crate) async fn run(options: &Options, workload: Workload) -> Result<Outcome
             run_clients(options, workload, clients.collect()).await
         }
         _ => {
-            let keys = Keys::new(options);
+            let keys = Keys::new(options.keys, options.key_size, options.value_size);
             let filled = Arc::new(AtomicU64::new(0));
             // Another seed for every run, or a second run would read what the first has brought into caches.
             let seed = u64::from(std::process::id()) << 32;

@@ -3,6 +3,7 @@
 
 pub mod cancels;
 pub mod floods;
+pub mod keys;
 pub mod large;
 
 use crate::raw::Connection;
