@@ -14,7 +14,12 @@ pub struct Cluster {
 impl Cluster {
     /// Members `m1`, `m2`, ... with these flags besides; none is started.
     pub fn of(size: usize, flags: &[&str]) -> Cluster {
-        let dir = tempfile::tempdir().unwrap();
+        Cluster::in_dir(&std::env::temp_dir(), size, flags)
+    }
+
+    /// Like [`Cluster::of`], with the members' temporary directory in `parent`.
+    pub fn in_dir(parent: &Path, size: usize, flags: &[&str]) -> Cluster {
+        let dir = tempfile::tempdir_in(parent).unwrap();
         let places: Vec<(String, u16, u16)> =
             (1..=size).map(|number| (format!("m{number}"), free_port(), free_port())).collect();
         let pairs = places.iter().map(|(name, peer, _)| format!("{name}=http://127.0.0.1:{peer}"));

@@ -27,7 +27,7 @@ use detcd_member::peer::pb::{InspectRequest, InspectResponse};
 use rustix::process::{Pid, Signal, kill_process};
 use std::fs::File;
 use std::future::Future;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::process::{Child, Command, ExitStatus, Stdio};
 use std::time::{Duration, Instant};
 use tonic::transport::{Channel, Endpoint};
@@ -57,7 +57,11 @@ fn binary() -> PathBuf {
 
 /// The binary, with an environment that says nothing.
 pub fn detcd() -> Command {
-    let mut command = Command::new(binary());
+    without_etcd_variables(&binary())
+}
+
+fn without_etcd_variables(program: &Path) -> Command {
+    let mut command = Command::new(program);
     for (name, _) in std::env::vars_os() {
         if name.to_string_lossy().starts_with("ETCD_") {
             command.env_remove(name);
@@ -82,6 +86,11 @@ impl Process {
     /// Starts it (again).
     pub fn start(&mut self) {
         self.spawn(detcd());
+    }
+
+    /// Starts `program`, an absolute path, instead of the binary that Cargo built.
+    pub fn start_program(&mut self, program: &Path) {
+        self.spawn(without_etcd_variables(program));
     }
 
     /// Starts it from a shell that runs `script` first.
@@ -136,11 +145,22 @@ impl Process {
 
     /// Its own memory, that no file stands behind.
     pub fn anonymous_bytes(&self) -> u64 {
-        let pid = self.child.as_ref().expect("it runs").id();
-        let status = std::fs::read_to_string(format!("/proc/{pid}/status")).unwrap();
-        let line = status.lines().find_map(|line| line.strip_prefix("RssAnon:")).expect("Linux tells it");
-        let kilobytes = line.trim().strip_suffix(" kB").expect("in kB");
+        let line = self.proc_field("status", "RssAnon:");
+        let kilobytes = line.strip_suffix(" kB").expect("in kB");
         kilobytes.parse::<u64>().unwrap() * 1024
+    }
+
+    /// The bytes that it has read from storage devices, which excludes page cache hits.
+    pub fn disk_read_bytes(&self) -> u64 {
+        self.proc_field("io", "read_bytes:").parse().unwrap()
+    }
+
+    fn proc_field(&self, file: &str, name: &str) -> String {
+        let pid = self.child.as_ref().expect("it runs").id();
+        let text = std::fs::read_to_string(format!("/proc/{pid}/{file}")).unwrap();
+        let value = text.lines().find_map(|line| line.strip_prefix(name));
+        // Linux omits the memory fields of a process that has exited.
+        value.unwrap_or_else(|| panic!("{} has exited", self.name)).trim().to_owned()
     }
 
     pub fn is_running(&self) -> bool {
