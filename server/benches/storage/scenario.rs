@@ -1,0 +1,50 @@
+//! The scenarios and their sizes.
+
+use crate::dataset::Dataset;
+use crate::large_delete::Request;
+
+#[derive(Clone, Copy)]
+pub(crate) enum Workload {
+    Restart,
+    LargeDelete { request: Request, watched: bool },
+}
+
+#[derive(Clone)]
+pub(crate) struct Scenario {
+    pub(crate) name: &'static str,
+    pub(crate) help: &'static str,
+    pub(crate) workload: Workload,
+    pub(crate) dataset: Dataset,
+}
+
+impl Scenario {
+    /// Every scenario, with `scale` times its number of keys.
+    pub(crate) fn all(scale: f64) -> [Scenario; 5] {
+        let scaled = |keys: f64| (keys * scale).round().max(1.0) as u64;
+        let history = Dataset::new(scaled(150_000.0), 4_096, 3);
+        let keys = Dataset::new(scaled(1_000_000.0), 256, 1);
+        let restart = |name, help, dataset: &Dataset| Scenario {
+            name,
+            help,
+            workload: Workload::Restart,
+            dataset: dataset.clone(),
+        };
+        let delete = |name, help, request, watched| Scenario {
+            name,
+            help,
+            workload: Workload::LargeDelete { request, watched },
+            dataset: keys.clone(),
+        };
+        [
+            restart("history", "Memory, restart and cold reads: 150,000 keys of 4 KiB, 3 versions", &history),
+            restart("keys", "The same with 1,000,000 keys of 256 B", &keys),
+            delete("revoke", "Three members revoke a lease with 1,000,000 keys", Request::Revoke, false),
+            delete("delete", "One DeleteRange instead of the revoke", Request::DeleteRange, false),
+            delete("revoke-watched", "The revoke, with a watcher of the keys", Request::Revoke, true),
+        ]
+    }
+
+    pub(crate) fn title(&self) -> String {
+        format!("`{}`: {}", self.name, self.dataset)
+    }
+}
