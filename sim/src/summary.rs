@@ -13,9 +13,9 @@ use crate::run::Report;
 use crate::runner::{Broken, Observed};
 use crate::trace::{Event, Shape};
 use crate::workload::Role;
+use comfy_table::CellAlignment::{Left, Right};
+use comfy_table::Table;
 use std::collections::BTreeMap;
-use std::fmt::Write;
-use table::{Side, Table};
 
 /// Faults in one line.
 const FAULTS_A_LINE: usize = 4;
@@ -66,21 +66,20 @@ impl Summary<'_> {
             *done += usize::from(injected.next_if(|event| event.what == what).is_some());
         }
         let (done, all) = kinds.values().fold((0, 0), |sum, kind| (sum.0 + kind.0, sum.1 + kind.1));
-        let mut text = format!("faults: {}\n", of(done, all));
-        let mut table = Table::new([Side::Left, Side::Right].repeat(FAULTS_A_LINE));
+        let mut table = Table::new();
         let kinds: Vec<_> = kinds.into_iter().collect();
         for line in kinds.chunks(FAULTS_A_LINE) {
-            table.row(line.iter().flat_map(|(name, (done, all))| [(*name).to_owned(), of(*done, *all)]));
+            table.add_row(line.iter().flat_map(|(name, (done, all))| [(*name).to_owned(), of(*done, *all)]));
         }
-        write!(text, "{}", table.text("  ")).expect("a string takes all");
-        text
+        let table = table::render(table, &[Left, Right].repeat(FAULTS_A_LINE), "  ");
+        format!("faults: {}\n{table}", of(done, all))
     }
 
     /// How often each member started, went down and led, and how it stood at the end.
     fn members(&self) -> String {
-        let mut table = Table::new([Side::Left].into_iter().chain([Side::Right; 6]).chain([Side::Left]));
+        let mut table = Table::new();
         let head = ["member", "starts", "power losses", "kills", "stops", "exits", "led", "at the end"];
-        table.row(head.map(str::to_owned));
+        table.add_row(head);
         for place in 0..self.case.swarm.members {
             let name = format!("m{place}");
             let events = || self.events.iter().filter(|event| event.place == name);
@@ -90,7 +89,7 @@ impl Summary<'_> {
                 of_words.count().to_string()
             };
             let count = |shape: &Shape| events().filter(|event| event.shape == *shape).count().to_string();
-            table.row([
+            table.add_row([
                 name.clone(),
                 count(&Shape::Ends("down")),
                 downs("loses power"),
@@ -101,7 +100,7 @@ impl Summary<'_> {
                 state_at_the_end(events()),
             ]);
         }
-        table.text("")
+        table::render(table, &[[Left].as_slice(), &[Right; 6]].concat(), "")
     }
 
     fn leaders(&self) -> String {
@@ -124,10 +123,10 @@ impl Summary<'_> {
             *clients += 1;
             *sum += self.observed.clients.get(place).copied().unwrap_or_default();
         }
-        let mut table = Table::new([Side::Left].into_iter().chain([Side::Right; 8]));
+        let mut table = Table::new();
         let head =
             ["role", "clients", "calls", "done", "refused", "not done", "unknown", "watches", "responses"];
-        table.row(head.map(str::to_owned));
+        table.add_row(head);
         let mut total = (0, ClientCounts::default());
         let row = |role: String, clients: usize, counts: ClientCounts| {
             let ClientCounts { done, refused, not_done, unknown, streams, responses } = counts;
@@ -137,25 +136,25 @@ impl Summary<'_> {
         for (role, (clients, counts)) in roles {
             total.0 += clients;
             total.1 += counts;
-            table.row(row(format!("{role:?}").to_lowercase(), clients, counts));
+            table.add_row(row(format!("{role:?}").to_lowercase(), clients, counts));
         }
-        table.row(row("all".to_owned(), total.0, total.1));
-        table.text("")
+        table.add_row(row("all".to_owned(), total.0, total.1));
+        table::render(table, &[[Left].as_slice(), &[Right; 8]].concat(), "")
     }
 
     fn totals(&self) -> String {
         let Observed { probes, frames, .. } = self.observed;
         let hash = self.events.last().map_or(0, |event| event.link);
         let (delivered, lost) = (frames.delivered, frames.lost + frames.overflowed);
-        let mut table = Table::new([Side::Left; 2]);
+        let mut table = Table::new();
         for (what, text) in [
             ("frames", format!("{delivered} delivered, {lost} lost, {} refused", frames.refused)),
             ("probes", format!("{} of {} reached", probes.len(), PROBES.len())),
             ("trace", format!("{hash:032x} ({} events)", self.events.len())),
         ] {
-            table.row([what.to_owned(), text]);
+            table.add_row([what.to_owned(), text]);
         }
-        table.text("")
+        table::render(table, &[], "")
     }
 }
 

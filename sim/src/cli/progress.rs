@@ -2,15 +2,13 @@
 
 use crate::probes::PROBES;
 use crate::run::Report;
+use indicatif::{ProgressBar, ProgressDrawTarget, ProgressStyle};
 use std::collections::BTreeMap;
-use std::io::{IsTerminal, Write};
 use std::time::{Duration, Instant};
 
 /// Between two lines where the output is not a terminal.
 const LINE_EVERY: Duration = Duration::from_secs(20);
-/// Between two updates of the bar.
-const BAR_EVERY: Duration = Duration::from_millis(200);
-const BAR_WIDTH: usize = 24;
+const BAR_REFRESH_HZ: u8 = 5;
 
 /// The sums of many runs.
 #[derive(Debug, Default)]
@@ -73,60 +71,44 @@ impl Sum {
     }
 }
 
-/// The bar.
+/// Reports progress on standard output.
 pub(super) struct Progress {
-    started: Instant,
+    bar: ProgressBar,
     printed: Instant,
-    is_terminal: bool,
     total: u64,
 }
 
 impl Progress {
-    /// Of so many seeds.
+    /// `total` is the number of seeds.
     pub(super) fn new(total: u64) -> Progress {
-        let now = Instant::now();
-        Progress { started: now, printed: now, is_terminal: std::io::stdout().is_terminal(), total }
+        let target = ProgressDrawTarget::stdout_with_hz(BAR_REFRESH_HZ);
+        let style = ProgressStyle::with_template("{bar:24} {msg}").expect("the template is valid");
+        let bar = ProgressBar::with_draw_target(Some(total), target).with_style(style);
+        Progress { bar, printed: Instant::now(), total }
     }
 
-    /// Since the beginning.
+    /// The time since the first seed started.
     pub(super) fn wall(&self) -> Duration {
-        self.started.elapsed()
+        self.bar.elapsed()
     }
 
-    /// Prints, if it is time to. `besides` is called only then.
-    pub(super) fn print(&mut self, sum: &Sum, besides: impl FnOnce() -> String) {
-        if self.printed.elapsed() < if self.is_terminal { BAR_EVERY } else { LINE_EVERY } {
-            return;
+    /// Updates the bar, or prints a line if one is due. `suffix` ends the text.
+    pub(super) fn print(&mut self, sum: &Sum, suffix: impl FnOnce() -> String) {
+        let (total, wall) = (self.total, self.wall());
+        let text =
+            || format!("{} of {total} seeds, {}, {}{}", sum.seeds, sum.pace(wall), sum.reached(), suffix());
+        if !self.bar.is_hidden() {
+            self.bar.set_position(sum.seeds);
+            self.bar.set_message(text());
+        } else if self.printed.elapsed() >= LINE_EVERY {
+            // indicatif draws only on terminals, but a CI log must show progress and name a seed that hangs.
+            self.printed = Instant::now();
+            println!("{}", text());
         }
-        self.printed = Instant::now();
-        let text = format!(
-            "{} of {} seeds, {}, {}{}",
-            sum.seeds,
-            self.total,
-            sum.pace(self.wall()),
-            sum.reached(),
-            besides()
-        );
-        if !self.is_terminal {
-            println!("{text}");
-            return;
-        }
-        let done = usize::try_from(sum.seeds * BAR_WIDTH as u64 / self.total.max(1)).unwrap_or(BAR_WIDTH);
-        let (done, left) = ("█".repeat(done), "░".repeat(BAR_WIDTH.saturating_sub(done)));
-        print!("\r\x1b[K{done}{left} {text}");
-        flush();
     }
 
     /// Removes the bar.
     pub(super) fn clear(&self) {
-        if self.is_terminal {
-            print!("\r\x1b[K");
-            flush();
-        }
+        self.bar.finish_and_clear();
     }
-}
-
-fn flush() {
-    // A bar that cannot be printed is no failure of the run.
-    let _ = std::io::stdout().flush();
 }

@@ -1,18 +1,20 @@
 //! The settings of a run that say what it was like, a line for each part.
 
-use super::counted;
-use super::table::{Side, Table};
+use super::{counted, table};
 use crate::case::Case;
 use crate::network::NetworkProfile;
 use crate::served::Tier;
 use crate::swarm::Swarm;
+use comfy_table::Table;
 
 /// All lines, each with a newline.
 pub(super) fn text(case: &Case) -> String {
     let Case { swarm, bug, calls_max, .. } = case;
     let Swarm { knobs, disk, load, .. } = swarm;
-    let mut table = Table::new([Side::Left; 2]);
-    let mut row = |what: &str, text: String| table.row([what.to_owned(), text]);
+    let mut table = Table::new();
+    let mut row = |what: &str, text: String| {
+        table.add_row([what, &text]);
+    };
     row("cluster", cluster(swarm));
     row(
         "raft",
@@ -73,7 +75,7 @@ pub(super) fn text(case: &Case) -> String {
     if let Some(bug) = bug {
         row("bug", bug.clone());
     }
-    table.text("")
+    table::render(table, &[], "")
 }
 
 fn cluster(swarm: &Swarm) -> String {
