@@ -7,11 +7,11 @@
 
 use crate::ids::{MemberId, PersistId, RequestId};
 use crate::membership::Member;
-use crate::mvcc::View;
+use crate::mvcc::{Missing, View};
 use crate::peer_message::PeerMessage;
 use crate::raft::LogRecord;
 use crate::release::TooNew;
-use crate::request::{RangeRequest, Reply, RequestError, Response, Txn};
+use crate::request::{CompareOperand, RangeRequest, Reply, RequestError, Response, SortTarget, Txn, TxnOp};
 use crate::snapshot::{Checkpoint, OutgoingSnapshot};
 use crate::state::TokenChange;
 use crate::time::Time;
@@ -171,6 +171,31 @@ pub struct Read {
 }
 
 impl Read {
+    /// False if `missing_values` is certain to return `None`. It does not look at the store.
+    #[doc(hidden)]
+    pub fn may_read_values(&self) -> bool {
+        let sorts = |range: &RangeRequest| range.target == SortTarget::Value;
+        match &self.query {
+            ReadQuery::Range(range) => sorts(range),
+            ReadQuery::Txn(txn) => {
+                let mut ops = txn.success.iter().chain(&txn.failure);
+                txn.compares.iter().any(|compare| matches!(compare.operand, CompareOperand::Value(_)))
+                    || ops.any(|op| matches!(op, TxnOp::Range(range) if sorts(range)))
+            }
+            ReadQuery::Rest(_) => true,
+        }
+    }
+
+    /// The values that must be provided to the view before `evaluate`. Call it until it returns `None`.
+    #[doc(hidden)]
+    pub fn missing_values(&self) -> Option<Missing> {
+        self.view.values().missing(match &self.query {
+            ReadQuery::Range(range) => self.view.missing_for_range(range),
+            ReadQuery::Txn(txn) => txn::missing_for_read(&self.view, txn),
+            ReadQuery::Rest(rest) => rest.missing(&self.view),
+        })
+    }
+
     /// Evaluates it, however long that takes.
     ///
     /// # Errors

@@ -24,6 +24,7 @@ mod leadership;
 mod leases;
 mod measurements;
 mod membership;
+mod paging;
 mod peers;
 mod pending;
 mod proposals;
@@ -48,6 +49,7 @@ use crate::random::Random;
 use crate::request::{Caller, Reply, RequestError, Response};
 use crate::snapshot::{ReceivedSnapshot, meta_of};
 use crate::state::State;
+use crate::storage::Limits;
 use crate::time::Time;
 use crate::watch::{DRAINED_BYTES_DUE, Hub, WatchInput};
 use auto_compaction::AutoCompactor;
@@ -63,7 +65,8 @@ use reads::Reads;
 use std::collections::BTreeMap;
 
 pub use measurements::{Counters, LEASE_TTL_CLASSES, LeaseTtls, Measurements};
-pub(crate) use state_replay::apply_offline;
+#[doc(hidden)]
+pub use state_replay::apply_offline;
 pub use state_replay::{Replayed, StateReplay, StateReplayError};
 pub use status::Status;
 
@@ -94,9 +97,12 @@ pub struct Engine {
     random: Random,
     raft: Driver,
     state: State,
+    limits: Limits,
     backlog: Backlog,
     /// States that were replaced in this turn.
     garbage: Vec<State>,
+    /// States that hold the write buffers that were flushed since the last turn.
+    flushed: Vec<State>,
     deadlines: Deadlines,
     auto_compaction: AutoCompactor,
     watches: Hub,
@@ -161,8 +167,10 @@ impl Engine {
             raft,
             log_at_start,
             state,
+            limits: Limits::default(),
             backlog: Backlog::default(),
             garbage: Vec::new(),
+            flushed: Vec::new(),
             deadlines: Deadlines::new(),
             auto_compaction: AutoCompactor::new(config.auto_compaction, now),
             watches,
@@ -226,7 +234,7 @@ impl Engine {
 
     /// What is to be done about it.
     pub fn take_effects(&mut self) -> Effects {
-        self.garbage.clear();
+        self.garbage = std::mem::take(&mut self.flushed);
         self.run_timers();
         self.note_leadership();
         self.propose_or_forward();

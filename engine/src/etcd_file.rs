@@ -4,6 +4,7 @@
 //! `users` the three auth buckets, and `small_buckets` the rest except leases. `export` and `import` convert between a state
 //! and such a file. `hash_kv` hashes the versions and `file_hash` all buckets. `log` reads etcd's WAL.
 
+mod crc;
 mod export;
 mod file_hash;
 mod hash_kv;

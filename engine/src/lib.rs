@@ -37,6 +37,8 @@ pub mod release;
 pub mod request;
 pub mod snapshot;
 pub mod state;
+#[doc(hidden)]
+pub mod storage;
 pub mod survivor;
 pub mod time;
 pub mod txn;

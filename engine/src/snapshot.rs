@@ -5,6 +5,7 @@
 //! format version, and sections, each with a checksum chained to the section before; the last one carries the state
 //! hash, which the reader compares with the hash of what it built. A file that ends early is not a snapshot.
 
+mod manifest;
 mod reader;
 mod sections;
 #[cfg(test)]
@@ -15,9 +16,12 @@ mod writer;
 use crate::raft::SnapshotMeta;
 use crate::state::State;
 
+#[doc(hidden)]
+pub use manifest::{FileList, named_files};
 pub use reader::Reader;
 pub(crate) use reader::{Layout, attach_keys};
 pub use sections::SnapshotCheck;
+pub(crate) use sections::{Sections, put_section};
 pub use transfer::{Checkpoint, OutgoingSnapshot, ReceivedSnapshot};
 pub use writer::Writer;
 
@@ -37,6 +41,11 @@ pub fn meta_of(state: &State) -> SnapshotMeta {
 
 /// How every snapshot begins.
 pub const MAGIC: [u8; 8] = *b"DETCDSNP";
+/// How a manifest begins: a snapshot that names the files of a paged store in place of its records.
+#[doc(hidden)]
+pub const MANIFEST_MAGIC: [u8; 8] = *b"DETCDMAN";
+/// How an index run begins.
+pub(crate) const RUN_MAGIC: [u8; 8] = *b"DETCDRUN";
 /// About how large a section grows before the next one begins; a single large record makes a larger one.
 fn section_bytes() -> usize {
     tunable!(SnapshotSectionBytes, 64 * 1024)
@@ -46,12 +55,14 @@ fn section_bytes() -> usize {
 const SECTION_BYTES_MAX: usize = 1 << 30;
 
 /// What a section holds, as its first byte says.
-mod section {
+pub(crate) mod section {
     pub(super) const HEADER: u8 = 1;
     pub(super) const LEASES: u8 = 2;
     pub(super) const RECORDS: u8 = 3;
-    pub(super) const END: u8 = 4;
+    pub(crate) const END: u8 = 4;
     pub(super) const AUTH: u8 = 5;
+    pub(super) const FILES: u8 = 6;
+    pub(crate) const ENTRIES: u8 = 7;
 }
 
 /// Why some bytes are not a snapshot. Nothing of it is used then.

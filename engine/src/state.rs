@@ -6,6 +6,7 @@ mod deletion;
 mod membership;
 mod memory_damage;
 mod release;
+mod values;
 
 use crate::auth::Auth;
 use crate::codec::Encode;
@@ -14,7 +15,7 @@ use crate::dedup_window::DedupWindow;
 use crate::ids::{ClusterId, CommandId, MemberId};
 use crate::lease::{LeaseView, Lessor};
 use crate::membership::{InitialCluster, Member};
-use crate::mvcc::{Store, View};
+use crate::mvcc::{Store, Total, View};
 use crate::release::{Release, put_release};
 use crate::request::Alarm;
 use std::collections::{BTreeMap, BTreeSet};
@@ -66,6 +67,7 @@ pub struct StateView {
     pub(crate) applied: (u64, u64),
     pub(crate) hash: u128,
     pub(crate) store_hash: u128,
+    pub(crate) kept: Total,
 }
 
 impl StateView {
@@ -192,6 +194,7 @@ impl State {
             applied: self.applied,
             hash: self.hash(),
             store_hash: self.mvcc.hash(),
+            kept: self.mvcc.kept,
         }
     }
 

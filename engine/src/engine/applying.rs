@@ -43,6 +43,7 @@ impl Engine {
             self.note_committed_term(entry.term);
             self.checkpoints.applied(entry.size_bytes);
             self.checkpoints.applied_commands(entry.proposals.len() as u64);
+            let was_staged = staged.is_some();
             match staged {
                 Some(staged) => self.publish_staged(&entry, *staged),
                 None => self.apply_entry(&entry, &mut keys_left),
@@ -50,6 +51,11 @@ impl Engine {
             self.checkpoints.version_is(self.state.cluster_version());
             self.note_own_hash();
             self.report_hash();
+            if was_staged {
+                // Both pause during staging, and the next entry may be staged as well.
+                self.compact_a_slice();
+                self.ask_for_checkpoint();
+            }
         }
         self.backlog.end_turn(&self.state);
         let (last, _) = self.state.applied();
@@ -70,7 +76,9 @@ impl Engine {
         }
     }
 
-    fn publish_staged(&mut self, entry: &Entry, staged: Staged) {
+    fn publish_staged(&mut self, entry: &Entry, mut staged: Staged) {
+        // Flushes and rewrites have continued. No buffer was sealed, because no checkpoint starts during staging.
+        staged.state.mvcc.values_mut().files.clone_from(&self.state.values().files);
         self.replace_state(staged.state);
         for (proposal, applied) in entry.proposals.iter().zip(staged.applied) {
             self.publish(proposal, applied);

@@ -1,11 +1,13 @@
 //! Committed entries that have not been applied yet.
 //!
 //! One turn applies about `SLICE_KEYS` changes, so that heartbeats and serializable reads continue during a large delete.
-//! An entry that deletes more is *staged*: it is applied over several turns to a private copy of the state, which then
-//! replaces the engine's. The engine's state is therefore always that after a whole entry.
+//! An entry that deletes more, or that may read values from disk, is *staged*: it is applied over several turns to a
+//! private copy of the state, which then replaces the engine's. The engine's state is therefore always that after a whole
+//! entry.
 
 use crate::command::{Command, Proposal};
 use crate::ids::LeaseId;
+use crate::mvcc::{Missing, Provided};
 use crate::request::{PutLease, Txn, TxnOp};
 use crate::state::{Applied, Progress, State};
 use crate::time::Time;
@@ -33,18 +35,25 @@ pub(super) struct Staged {
     /// One for each finished command; `None` for a duplicate.
     pub(super) applied: Vec<Option<Applied>>,
     suspended: Option<Progress>,
+    /// The next command waits for values.
+    is_loading: bool,
+    /// Those values, until the server takes the list.
+    missing: Option<Missing>,
 }
 
 impl Staged {
     fn new(state: &State, entry: &Entry) -> Staged {
         let mut state = state.clone();
         state.begin_entry(entry.index, entry.term);
-        Staged { state, applied: Vec::new(), suspended: None }
+        Staged { state, applied: Vec::new(), suspended: None, is_loading: false, missing: None }
     }
 
     /// Returns whether the entry is finished.
     fn resume(&mut self, entry: &Entry, keys_left: &mut u64) -> bool {
         while let Some(proposal) = entry.proposals.get(self.applied.len()) {
+            if self.suspended.is_none() && !self.has_values(entry) {
+                return false;
+            }
             let Some(mut progress) = self.suspended.take().or_else(|| self.state.admit(proposal)) else {
                 self.applied.push(None);
                 continue;
@@ -54,8 +63,20 @@ impl Staged {
                 return false;
             };
             self.applied.push(Some(applied));
+            self.state.trim_provided();
         }
+        self.state.forget_provided();
         true
+    }
+
+    /// Whether the next command can run. If not, its values are requested.
+    fn has_values(&mut self, entry: &Entry) -> bool {
+        if !self.is_loading {
+            self.missing = self.state.missing_values(&entry.proposals[self.applied.len()..]);
+            self.is_loading = self.missing.is_some();
+            probe!("apply_waited_for_values", self.is_loading);
+        }
+        !self.is_loading
     }
 }
 
@@ -96,7 +117,24 @@ impl Backlog {
 
     /// When there is more to apply.
     pub(super) fn next_at(&self) -> Option<Time> {
-        (!self.is_empty()).then_some(self.resume_at)
+        (!self.is_empty() && !self.is_loading()).then_some(self.resume_at)
+    }
+
+    fn is_loading(&self) -> bool {
+        self.staged.as_ref().is_some_and(|staged| staged.is_loading)
+    }
+
+    pub(super) fn take_missing(&mut self) -> Option<Missing> {
+        self.staged.as_mut()?.missing.take()
+    }
+
+    /// Values that were loaded for an entry that a snapshot has since replaced are harmless: a position always has the
+    /// same value, and the next command asks again for what it lacks.
+    pub(super) fn provide(&mut self, provided: Provided) {
+        if let Some(staged) = &mut self.staged {
+            staged.state.provide(provided);
+            staged.is_loading = false;
+        }
     }
 
     /// The number of changes to apply in this turn.
@@ -115,7 +153,9 @@ impl Backlog {
         let entry = self.entries.front().filter(|_| *keys_left > 0 && now >= self.resume_at)?;
         if self.staged.is_none() {
             let deletions = entry.proposals.iter().map(|proposal| state.deletions_max(&proposal.command));
-            if deletions.fold(0, u64::saturating_add) > self.slice_keys() {
+            if deletions.fold(0, u64::saturating_add) > self.slice_keys()
+                || entry.proposals.iter().any(|proposal| state.may_miss_values(&proposal.command))
+            {
                 probe!("entry_staged");
                 probe!("entry_of_many_commands_staged", entry.proposals.len() >= 2);
                 self.staged = Some(Box::new(Staged::new(state, entry)));
@@ -124,7 +164,9 @@ impl Backlog {
         if let Some(staged) = &mut self.staged
             && !staged.resume(entry, keys_left)
         {
-            self.resume_at = now.plus_ms(tunable!(ApplySliceMs, 0));
+            if !staged.is_loading {
+                self.resume_at = now.plus_ms(tunable!(ApplySliceMs, 0));
+            }
             return None;
         }
         self.size_bytes -= entry.size_bytes;

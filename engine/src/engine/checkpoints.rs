@@ -8,6 +8,9 @@
 //! So that a small state is not written constantly, the log must also hold `--snapshot-count` commands or
 //! `LOG_BYTES_MIN`.
 //!
+//! A paged state writes only what has changed, so one is also due whenever its write buffer is full, after
+//! `LOG_BYTES_MIN` of log, and when a compaction has freed as much as a buffer holds, so that its files are cleaned up.
+//!
 //! One is due at once where the cluster's version went down: only with that can an older release start here; and where the
 //! shell wants one, as files of its disk are damaged or are to shrink.
 
@@ -79,6 +82,10 @@ impl Checkpoints {
         self.being_written.is_some()
     }
 
+    pub(super) fn has_failed(&self) -> bool {
+        self.again_at.is_some()
+    }
+
     pub(super) fn applied(&mut self, entry_bytes: usize) {
         self.log_bytes += entry_bytes as u64;
     }
@@ -129,13 +136,20 @@ impl Engine {
         let has_enough_bytes = due.log_bytes >= tunable!(CheckpointLogBytes, LOG_BYTES_MIN);
         let is_outweighed = (has_enough_commands || has_enough_bytes)
             && due.log_bytes >= due.state_bytes.min(self.state.mvcc.state_bytes());
+        let (values, buffer_bytes) = (self.state.values(), self.limits.buffer_bytes);
+        let has_shrunk = self.state.mvcc.state_bytes() + buffer_bytes <= due.state_bytes;
+        let is_outweighed = is_outweighed
+            || values.is_paged()
+                && (values.active.size_bytes >= buffer_bytes || has_enough_bytes || has_shrunk);
         let is_due = match due.again_at {
             Some(again_at) => self.now >= again_at,
             None => is_outweighed || due.wanted > 0 || self.state.cluster_version() < due.written.reader,
         };
-        if due.being_written.is_some() || index <= due.written.index || !is_due {
+        // A staged entry still appends to a copy of the write buffer.
+        if due.being_written.is_some() || index <= due.written.index || !is_due || self.backlog.is_staging() {
             return;
         }
+        self.state.seal_buffer(0);
         self.checkpoints.again_at = None;
         self.checkpoints.wanted = self.checkpoints.wanted.saturating_sub(1);
         self.checkpoints.being_written = Some(Place::of(index, &self.state));
@@ -147,6 +161,15 @@ impl Engine {
         self.checkpoints.commands = 0;
         let meta = meta_of(&self.state);
         self.effects.checkpoint = Some(Checkpoint { meta, state: self.state.view() });
+    }
+
+    /// Snapshots are named by their index, so an idle member needs one more entry to replace a manifest.
+    pub(super) fn needs_entry_for_checkpoint(&self) -> bool {
+        let due = &self.checkpoints;
+        self.state.values().is_paged()
+            && due.wanted > 0
+            && due.being_written.is_none()
+            && self.raft.last_index() <= due.written.index
     }
 
     /// The oldest release that can start from what this member's disk holds.

@@ -102,7 +102,7 @@ impl Counters {
         let effect = &applied.effect;
         for change in effect.changes.iter().filter(|change| !change.is_tombstone()) {
             self.puts += 1;
-            self.put_bytes += (change.key().len() + change.value().len()) as u64;
+            self.put_bytes += (change.key().len() + change.value_bytes()) as u64;
         }
         for change in &effect.leases {
             match change {

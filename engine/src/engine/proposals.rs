@@ -210,9 +210,10 @@ impl Engine {
     }
 
     /// A new leader must apply the entries that it knows to be committed before it proposes: a downgrade among them
-    /// changes `entry_format`.
+    /// changes `entry_format`. Any leader waits for a flush that has fallen behind.
     fn is_catching_up(&self) -> bool {
         !self.leadership.committed_in_term && !self.backlog.is_empty()
+            || self.are_buffers_full() && self.checkpoints.is_being_written()
     }
 
     /// Whether the next entry need not wait for anything to happen.

@@ -90,17 +90,29 @@ impl StateReplay {
         // The first pass verified that the snapshot is not older than the last `Installed` record.
         let LogRecord::Append { entries, .. } = record else { return Ok(()) };
         for entry in entries {
-            if entry.index > self.target_index() || entry.index != self.applied_index() + 1 {
-                continue;
-            }
-            // Index and term identify an entry (Raft's log matching property). Any other was replaced by a later record.
-            let is_replaced = self.dropped.terms.at(entry.index) != Some(entry.term);
-            probe!("streamed_replay_skipped_replaced_entry", is_replaced);
-            if !is_replaced {
+            if self.is_next(entry) {
                 self.apply(entry)?;
             }
         }
         Ok(())
+    }
+
+    /// Whether `push` would apply this entry now.
+    #[doc(hidden)]
+    pub fn is_next(&self, entry: &LogEntry) -> bool {
+        if entry.index > self.target_index() || entry.index != self.applied_index() + 1 {
+            return false;
+        }
+        // Index and term identify an entry (Raft's log matching property). Any other was replaced by a later record.
+        let is_replaced = self.dropped.terms.at(entry.index) != Some(entry.term);
+        probe!("streamed_replay_skipped_replaced_entry", is_replaced);
+        !is_replaced
+    }
+
+    /// For providing values to a paged state and flushing it.
+    #[doc(hidden)]
+    pub fn state_mut(&mut self) -> &mut State {
+        &mut self.state
     }
 
     fn apply(&mut self, entry: &LogEntry) -> Result<(), StateReplayError> {
@@ -153,7 +165,8 @@ impl Engine {
 
 /// Applies an entry while no engine runs, and returns the number of its commands. Their outcomes are discarded: no
 /// client, watcher or token outlives a restart.
-pub(crate) fn apply_offline(state: &mut State, entry: &LogEntry) -> Result<u64, DecodeError> {
+#[doc(hidden)]
+pub fn apply_offline(state: &mut State, entry: &LogEntry) -> Result<u64, DecodeError> {
     state.begin_entry(entry.index, entry.term);
     if entry.data.is_empty() {
         return Ok(0);

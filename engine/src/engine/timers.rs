@@ -95,7 +95,9 @@ impl Engine {
             && me.client_urls == self.config.client_urls
             && me.incarnation == Some(self.config.incarnation)
             && me.release == Some(self.config.release);
-        if is_known || self.raft.leader().is_none() || self.now < self.backoff.attributes {
+        // Publishing the same attributes again is an entry that changes nothing.
+        let is_needed = !is_known || self.needs_entry_for_checkpoint();
+        if !is_needed || self.raft.leader().is_none() || self.now < self.backoff.attributes {
             return;
         }
         self.backoff.attributes = self.now.plus_ms(self.config.election_timeout_ms);

@@ -112,6 +112,12 @@ impl Export {
         self.damage
     }
 
+    /// The versions that are written next. `next_piece` stops at one that is not loaded.
+    #[doc(hidden)]
+    pub fn upcoming(&mut self) -> &mut [RecordRef] {
+        self.pass.found.as_mut_slice()
+    }
+
     /// The next bytes of the file: about so many, and more where a value is larger; of the last piece fewer, and none
     /// behind it. Panics where the file is not measured.
     pub fn next_piece(&mut self, bytes: usize) -> Option<Vec<u8>> {
@@ -120,7 +126,7 @@ impl Export {
         if !std::mem::replace(&mut self.is_begun, true) {
             piece = meta_pages(counted.root, counted.pages);
         }
-        while !self.is_done && piece.len() < bytes {
+        while !self.is_done && piece.len() < bytes && !self.pass.needs_value() {
             if let Some(root) = self.pass.go_on(&self.state) {
                 self.is_done = true;
                 let written = Counted { root, pages: self.pass.pages.count() };
@@ -169,11 +175,16 @@ impl Pass {
         None
     }
 
+    /// Counting pages takes only the lengths of values.
+    fn needs_value(&self) -> bool {
+        self.recount.is_none() && self.found.as_slice().first().is_some_and(|record| !record.is_loaded())
+    }
+
     /// Whether that was all.
     fn some_versions(&mut self) -> bool {
         let mut key = Vec::new();
         // A version may be as large as the largest request: no more of them wait than need be.
-        while self.pages.waiting_bytes() < WAITING_BYTES {
+        while self.pages.waiting_bytes() < WAITING_BYTES && !self.needs_value() {
             let Some(record) = self.found.next() else {
                 if self.records.is_done() {
                     return true;

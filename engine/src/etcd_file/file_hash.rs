@@ -39,13 +39,9 @@ impl FileHash {
         let mut add = |key: &[u8], value: &[u8]| crc = crc32c_append(crc32c_append(crc, key), value);
         match content {
             Content::Versions => {
-                let (mut key, mut value) = (Vec::new(), Vec::new());
+                let mut scratch = Vec::new();
                 for record in self.records.next_records(looks_max) {
-                    key.clear();
-                    value.clear();
-                    key_bucket::put_key(&mut key, &record);
-                    key_bucket::put_value(&mut value, &record);
-                    add(&key, &value);
+                    crc = key_bucket::append_crc(crc, &record, &mut scratch);
                 }
             }
             Content::Leases => {

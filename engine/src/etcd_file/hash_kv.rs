@@ -42,10 +42,7 @@ impl HashKv {
     /// Looks at this many keys or changes at most. The hash, once all were looked at.
     pub fn go_on(&mut self, looks_max: usize) -> Option<KvHash> {
         for record in self.records.next_records(looks_max) {
-            self.bytes.clear();
-            key_bucket::put_key(&mut self.bytes, &record);
-            key_bucket::put_value(&mut self.bytes, &record);
-            self.hash.crc = crc32c::crc32c_append(self.hash.crc, &self.bytes);
+            self.hash.crc = key_bucket::append_crc(self.hash.crc, &record, &mut self.bytes);
         }
         self.records.is_done().then_some(self.hash)
     }

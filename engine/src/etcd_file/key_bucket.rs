@@ -4,6 +4,7 @@
 //! big-endian), and a `t` behind that where it is a tombstone. Its value is an `mvccpb.KeyValue`; a tombstone's has the
 //! key alone.
 
+use super::crc;
 use super::protobuf::{self, KeyValue};
 use crate::ids::LeaseId;
 use crate::mvcc::{RecordHeader, RecordRef};
@@ -11,6 +12,9 @@ use prost::encoding::{WireType, encode_key, encode_varint, encoded_len_varint, k
 
 /// The bucket's name.
 pub(super) const NAME: &[u8] = b"key";
+
+/// `KeyValue.value`.
+const VALUE_TAG: u32 = 5;
 
 /// Main revision, `_`, sub revision.
 const REVISION_BYTES: usize = 17;
@@ -32,7 +36,8 @@ pub(super) fn put_key(out: &mut Vec<u8>, record: &RecordRef) {
 }
 
 /// Calls `visit` with the tag, wire type, varint and payload of each field of the version's `KeyValue` that is not at its
-/// default. Hashes and backups encode every version, and the derived encoder would need a copy of each value.
+/// default. Hashes and backups encode every version, and the derived encoder would need a copy of each value. The
+/// payload of a stub's value is empty.
 fn for_each_field(record: &RecordRef, mut visit: impl FnMut(u32, WireType, u64, &[u8])) {
     let bytes = |payload| (WireType::LengthDelimited, <[u8]>::len(payload) as u64, payload);
     let number = |number: i64| (WireType::Varint, number.cast_unsigned(), &[][..]);
@@ -41,7 +46,11 @@ fn for_each_field(record: &RecordRef, mut visit: impl FnMut(u32, WireType, u64, 
         number(record.create_revision()),
         number(record.mod_revision()),
         number(record.version()),
-        bytes(record.value()),
+        (
+            WireType::LengthDelimited,
+            record.value_bytes() as u64,
+            if record.is_loaded() { record.value() } else { &[] },
+        ),
         number(record.lease().0),
     ];
     let count = if record.is_tombstone() { 1 } else { fields.len() };
@@ -54,6 +63,7 @@ fn for_each_field(record: &RecordRef, mut visit: impl FnMut(u32, WireType, u64, 
 
 /// Appends its value.
 pub(super) fn put_value(out: &mut Vec<u8>, record: &RecordRef) {
+    assert!(record.is_loaded(), "the value at revision {:?} was not loaded", record.position());
     for_each_field(record, |tag, wire_type, varint, payload| {
         encode_key(tag, wire_type, out);
         encode_varint(varint, out);
@@ -61,11 +71,32 @@ pub(super) fn put_value(out: &mut Vec<u8>, record: &RecordRef) {
     });
 }
 
+/// Extends a CRC-32C by what `put_key` and `put_value` append, without reading the value of a stub.
+pub(super) fn append_crc(mut crc: u32, record: &RecordRef, scratch: &mut Vec<u8>) -> u32 {
+    scratch.clear();
+    put_key(scratch, record);
+    for_each_field(record, |tag, wire_type, varint, payload| {
+        encode_key(tag, wire_type, scratch);
+        encode_varint(varint, scratch);
+        scratch.extend_from_slice(payload);
+        if let Some(external) = record.external().filter(|_| tag == VALUE_TAG) {
+            crc = crc::append(
+                crc32c::crc32c_append(crc, scratch),
+                external.digest.value_crc,
+                external.value_bytes,
+            );
+            scratch.clear();
+        }
+    });
+    crc32c::crc32c_append(crc, scratch)
+}
+
 /// How many bytes `put_value` appends.
 pub(super) fn value_bytes(record: &RecordRef) -> usize {
     let mut bytes = 0;
-    for_each_field(record, |tag, _, varint, payload| {
-        bytes += key_len(tag) + encoded_len_varint(varint) + payload.len()
+    for_each_field(record, |tag, wire_type, varint, _| {
+        let payload_bytes = if wire_type == WireType::Varint { 0 } else { varint as usize };
+        bytes += key_len(tag) + encoded_len_varint(varint) + payload_bytes;
     });
     bytes
 }

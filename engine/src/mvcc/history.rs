@@ -17,12 +17,19 @@ pub(crate) struct Total {
     pub(crate) hash: u128,
     /// The sum of their sizes.
     pub(crate) bytes: u64,
+    /// The part of `bytes` that is the values of stubs.
+    pub(crate) external_bytes: u64,
 }
 
 impl Total {
     /// The total of one version.
     pub(crate) fn of(record: &RecordRef) -> Total {
-        Total { hash: record.hash(), bytes: record.size_bytes() }
+        let bytes = record.size_bytes();
+        Total { hash: record.hash(), bytes, external_bytes: bytes - record.resident_bytes() }
+    }
+
+    pub(crate) fn resident_bytes(&self) -> u64 {
+        self.bytes - self.external_bytes
     }
 }
 
@@ -30,10 +37,12 @@ impl Summary for Total {
     fn add(&mut self, other: Total) {
         self.hash = self.hash.wrapping_add(other.hash);
         self.bytes += other.bytes;
+        self.external_bytes += other.external_bytes;
     }
     fn subtract(&mut self, other: Total) {
         self.hash = self.hash.wrapping_sub(other.hash);
         self.bytes -= other.bytes;
+        self.external_bytes -= other.external_bytes;
     }
 }
 

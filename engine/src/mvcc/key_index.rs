@@ -174,7 +174,7 @@ impl KeyIndex {
     pub(crate) fn push(
         &mut self,
         key: &[u8],
-        make: impl Fn(Option<&RecordRef>) -> RecordRef,
+        mut make: impl FnMut(Option<&RecordRef>) -> RecordRef,
     ) -> (RecordRef, Option<RecordRef>) {
         let pushed = self.tree.modify(key, |versions| {
             let record = make(Some(&versions.newest));

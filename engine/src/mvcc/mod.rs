@@ -19,14 +19,18 @@
 //! `record` is one version; `key_index` finds versions by key, `history` by revision; `range_request` is what a read asks
 //! and is answered, `view` and `range` read, `scan` a few keys at a time, `by_revision` all versions in the order of
 //! their changes; `store` holds and compacts, `write` changes; `rebuild` makes a store of a snapshot's records; `hash` says what members
-//! compare, and `rehash` whether memory still holds it.
+//! compare, and `rehash` whether memory still holds it. `values`, `buffer` and `files` track the values of a paged store.
 
 #[cfg(feature = "simulation")]
 mod bit_flip;
+mod buffer;
 mod by_revision;
+mod files;
 mod hash;
 mod history;
+mod kept_versions;
 mod key_index;
+mod pager;
 mod range;
 mod range_request;
 mod rebuild;
@@ -36,17 +40,29 @@ mod scan;
 mod store;
 #[cfg(test)]
 mod tests;
+mod values;
 mod view;
 mod write;
 
 pub use by_revision::ByRevision;
+pub(crate) use files::{Extent, Files};
+#[doc(hidden)]
+pub use files::{FileId, FilesUpdate, IndexRun, ValueFile};
+pub(crate) use history::Total;
+#[doc(hidden)]
+pub use kept_versions::KeptVersions;
+pub(crate) use pager::Pager;
 pub use range_request::{RangeRequest, RangeResponse, RevisionError, SortOrder, SortTarget};
 pub(crate) use rebuild::{Forgotten, Rebuilt, rebuild};
+pub(crate) use record::{Digest, External, Position};
 pub use record::{RECORD_OVERHEAD_BYTES, RecordHeader, RecordRef};
 pub(crate) use rehash::Recount;
 pub use rehash::Rehash;
 pub use scan::Scan;
 pub use store::Store;
+pub(crate) use values::Need;
+#[doc(hidden)]
+pub use values::{Location, Missing, Provided, Values};
 pub(crate) use view::LaterRange;
 pub use view::View;
 pub(crate) use write::SuspendedWrite;

@@ -8,6 +8,7 @@
 use super::key_index::Versions;
 use super::range_request::{RangeRequest, RangeResponse, SortOrder, SortTarget};
 use super::record::RecordRef;
+use super::values::Need;
 use super::view::{End, View};
 use crate::key_range::KeyRange;
 use std::cmp::Ordering;
@@ -22,10 +23,11 @@ impl View {
     /// the one with its own writes.
     pub(super) fn evaluate(&self, request: &RangeRequest, end: End) -> RangeResponse {
         let mut keys_left = u64::MAX;
-        self.evaluate_within(request, end, &mut keys_left).expect("no range looks at so many keys")
+        self.evaluate_within(request, end, &mut keys_left).expect("the values to sort were provided")
     }
 
-    /// As `evaluate`; `None` where it would look at more keys than are left to it. Those it looked at are taken off.
+    /// As `evaluate`; `None` where it would look at more keys than are left to it, or must sort values that are not in
+    /// memory. Those it looked at are taken off.
     pub(super) fn evaluate_within(
         &self,
         request: &RangeRequest,
@@ -44,7 +46,9 @@ impl View {
             return Some(answer(request, Vec::new(), false, count));
         }
         let mut kvs = self.fetch(request, end, keys_left)?;
-        if request.target != SortTarget::Key {
+        if request.target == SortTarget::Value {
+            kvs = self.sorted_by_value(&kvs, request.order)?;
+        } else if request.target != SortTarget::Key {
             kvs.sort_by(|left, right| order(request.order, request.target, left, right));
         }
         let limit = match request.limit {
@@ -54,6 +58,22 @@ impl View {
         let more = kvs.len() > limit;
         kvs.truncate(limit);
         Some(answer(request, kvs, more, count))
+    }
+
+    fn sorted_by_value(&self, kvs: &[RecordRef], order: SortOrder) -> Option<Vec<RecordRef>> {
+        let pairs = kvs.iter().map(|record| Some((self.values.prefix(record, usize::MAX)?, record)));
+        let mut pairs: Vec<(&[u8], &RecordRef)> = pairs.collect::<Option<_>>()?;
+        pairs.sort_by(|left, right| directed(order, left.0.cmp(right.0)));
+        Some(pairs.into_iter().map(|(_, record)| record.clone()).collect())
+    }
+
+    pub(super) fn missing_for_sort(&self, request: &RangeRequest, end: End) -> Vec<Need> {
+        if request.target != SortTarget::Value || request.count_only {
+            return Vec::new();
+        }
+        let kvs = self.fetch(request, end, &mut { u64::MAX }).expect("no range looks at so many keys");
+        let missing = kvs.into_iter().filter(|record| self.values.prefix(record, usize::MAX).is_none());
+        missing.map(|record| (record, usize::MAX)).collect()
     }
 
     /// The keys that pass the filters, in key order (or against it, where that is the order asked for); no more
@@ -75,7 +95,7 @@ impl View {
         let mut look = |versions| {
             let record = visible(versions, end).filter(|record| passes(request, record));
             let to_sort = record.filter(|_| request.target == SortTarget::Value);
-            let to_sort = to_sort.map_or(0, |record| record.value().len() / SORTED_BYTES_PER_LOOK);
+            let to_sort = to_sort.map_or(0, |record| record.value_bytes() / SORTED_BYTES_PER_LOOK);
             *keys_left = keys_left.checked_sub(step + to_sort as u64)?;
             found.extend(record.cloned());
             Some(found.len() < most)
@@ -159,8 +179,12 @@ fn order(order: SortOrder, target: SortTarget, left: &RecordRef, right: &RecordR
         SortTarget::Version => left.version().cmp(&right.version()),
         SortTarget::Create => left.create_revision().cmp(&right.create_revision()),
         SortTarget::Mod => left.mod_revision().cmp(&right.mod_revision()),
-        SortTarget::Value => left.value().cmp(right.value()),
+        SortTarget::Value => unreachable!("values are sorted by `sorted_by_value`"),
     };
+    directed(order, ascending)
+}
+
+fn directed(order: SortOrder, ascending: Ordering) -> Ordering {
     match order {
         SortOrder::None | SortOrder::Ascend => ascending,
         SortOrder::Descend => ascending.reverse(),

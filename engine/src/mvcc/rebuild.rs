@@ -191,7 +191,7 @@ fn check(
     let unknown = before.is_none() && main <= compacted;
     let live = before.filter(|before| !before.is_tombstone());
     let sound = if record.is_tombstone() {
-        let bare = create == 0 && record.value().is_empty() && record.lease() == LeaseId(0);
+        let bare = create == 0 && record.value_bytes() == 0 && record.lease() == LeaseId(0);
         bare && (unknown || live.is_some())
     } else {
         match live {

@@ -1,20 +1,33 @@
 //! One version of one key, in one allocation.
 //!
-//! Keys and values arrive as slices of a receive buffer or of a log entry of a megabyte; keeping such a slice would
-//! keep all of it. So a record copies its bytes once and owns them. Header, key and value are one allocation behind
-//! one thin pointer: with a million keys the store holds several pointers to each record, and each lookup follows
-//! a dozen of them.
+//! Keys and values arrive as slices of large buffers, which a record must not keep alive, so it copies them. A record is
+//! either *loaded* and holds its value, or a *stub* that holds the value's address and checksums (see `values`).
 //!
-//! Whoever wants a value asks [`RecordRef::value`] and nothing else: where values live is this file's business.
+//! ```text
+//!   loaded   key | value | version, age, lease                                  | tail length
+//!   stub     key |         version, age, lease, address, value length, digest   | tail length + STUB
+//! ```
+//!
+//! The numbers in the tail are varints, because this layout determines the memory per key.
 
 use crate::ids::LeaseId;
+use prost::encoding::{decode_varint, encode_varint};
 use std::fmt;
 use triomphe::ThinArc;
 use twox_hash::XxHash3_128;
 
-/// Bytes a version takes besides its key and value, counted alike on every member: the header and the reference
-/// count (56), and its places in index and history (40).
+/// What a version counts for besides its key and value, in bytes. It is the same on every member.
 pub const RECORD_OVERHEAD_BYTES: u64 = 96;
+
+/// Set in the last byte of a stub.
+const STUB: u8 = 0x80;
+/// Set in `Stored::key_length` of a tombstone, so that counting live keys reads only the start of each record.
+const TOMBSTONE: u32 = 1 << 31;
+/// Five varints, the digest and the length.
+const TAIL_BYTES_MAX: usize = 5 * 10 + Digest::BYTES + 1;
+
+/// Main and sub revision: the order of all changes.
+pub(crate) type Position = (i64, u32);
 
 /// The fixed part of a record.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -31,10 +44,32 @@ pub struct RecordHeader {
     pub lease: LeaseId,
 }
 
+/// What a stub knows about its value.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct External {
+    pub(crate) address: u64,
+    pub(crate) value_bytes: u32,
+    pub(crate) digest: Digest,
+}
+
+/// Checksums that let the state hash and `HashKV` be computed without reading the value.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct Digest {
+    /// XXH3-128 of the key followed by the value.
+    pub(crate) content_hash: u128,
+    /// CRC-32C of the value.
+    pub(crate) value_crc: u32,
+}
+
+impl Digest {
+    /// With one more byte, the parity of the key.
+    const BYTES: usize = 21;
+}
+
 #[derive(Clone, Copy, PartialEq)]
 struct Stored {
-    header: RecordHeader,
-    /// How much of the bytes that follow is the key.
+    mod_revision: i64,
+    sub: u32,
     key_length: u32,
 }
 
@@ -42,15 +77,45 @@ struct Stored {
 #[derive(Clone)]
 pub struct RecordRef(ThinArc<Stored, u8>);
 
+fn parity(key: &[u8]) -> u8 {
+    key.iter().fold(0, |parity, byte| parity ^ byte)
+}
+
+fn varint(tail: &mut &[u8]) -> u64 {
+    decode_varint(tail).expect("the tail was encoded by `build`")
+}
+
 impl RecordRef {
-    /// Copies `key` and `value`. Panics above 4 GiB of key: no request is that large.
+    /// Copies `key` and `value`. Panics above 2 GiB of key: no request is that large.
     pub fn new(header: RecordHeader, key: &[u8], value: &[u8]) -> RecordRef {
-        let key_length = u32::try_from(key.len()).expect("a key is far below 4 GiB");
-        let stored = Stored { header, key_length };
-        if value.is_empty() {
-            return RecordRef(ThinArc::from_header_and_slice(stored, key));
+        RecordRef::build(header, key, value, None)
+    }
+
+    pub(crate) fn stub(header: RecordHeader, key: &[u8], external: External) -> RecordRef {
+        RecordRef::build(header, key, &[], Some(external))
+    }
+
+    fn build(header: RecordHeader, key: &[u8], value: &[u8], external: Option<External>) -> RecordRef {
+        let RecordHeader { create_revision, mod_revision, sub, version, lease } = header;
+        let key_length = u32::try_from(key.len()).ok().filter(|length| *length < TOMBSTONE);
+        let key_length = key_length.expect("a key is below 2 GiB") | if version == 0 { TOMBSTONE } else { 0 };
+        let mut bytes = Vec::with_capacity(key.len() + value.len() + TAIL_BYTES_MAX);
+        bytes.extend_from_slice(key);
+        bytes.extend_from_slice(value);
+        for number in [version, mod_revision.wrapping_sub(create_revision), lease.0] {
+            encode_varint(number.cast_unsigned(), &mut bytes);
         }
-        RecordRef(ThinArc::from_header_and_slice(stored, &[key, value].concat()))
+        if let Some(External { address, value_bytes, digest }) = external {
+            encode_varint(address, &mut bytes);
+            encode_varint(value_bytes.into(), &mut bytes);
+            bytes.extend_from_slice(&digest.content_hash.to_le_bytes());
+            bytes.extend_from_slice(&digest.value_crc.to_le_bytes());
+            bytes.push(parity(key));
+        }
+        let tail_bytes =
+            u8::try_from(bytes.len() + 1 - key.len() - value.len()).expect("at most TAIL_BYTES_MAX");
+        bytes.push(tail_bytes | if external.is_some() { STUB } else { 0 });
+        RecordRef(ThinArc::from_header_and_slice(Stored { mod_revision, sub, key_length }, &bytes))
     }
 
     /// The end of a generation of `key`.
@@ -64,38 +129,95 @@ impl RecordRef {
         RecordRef::new(self.header(), self.key(), &[])
     }
 
+    /// The stub of a loaded record whose value is stored at `address`.
+    pub(crate) fn to_stub(&self, address: u64) -> RecordRef {
+        let value = self.value();
+        let digest = Digest { content_hash: self.content_hash(), value_crc: crc32c::crc32c(value) };
+        let value_bytes = u32::try_from(value.len()).expect("a value is below 4 GiB");
+        RecordRef::stub(self.header(), self.key(), External { address, value_bytes, digest })
+    }
+
+    /// The loaded form of a stub, or `None` if `value` does not match its hash.
+    #[doc(hidden)]
+    pub fn with_value(&self, value: &[u8]) -> Option<RecordRef> {
+        let loaded = RecordRef::new(self.header(), self.key(), value);
+        (loaded.content_hash() == self.content_hash()).then_some(loaded)
+    }
+
     fn stored(&self) -> &Stored {
         &self.0.header.header
     }
 
+    fn last_byte(&self) -> u8 {
+        self.0.slice[self.0.slice.len() - 1]
+    }
+
+    /// The key followed by the value, if any; and the tail.
+    fn split(&self) -> (&[u8], &[u8]) {
+        self.0.slice.split_at(self.0.slice.len() - usize::from(self.last_byte() & !STUB))
+    }
+
     /// Everything but key and value.
     pub fn header(&self) -> RecordHeader {
-        self.stored().header
+        let (Stored { mod_revision, sub, .. }, mut tail) = (*self.stored(), self.split().1);
+        let [version, age, lease] = [(); 3].map(|()| varint(&mut tail).cast_signed());
+        let create_revision = mod_revision.wrapping_sub(age);
+        RecordHeader { create_revision, mod_revision, sub, version, lease: LeaseId(lease) }
+    }
+
+    /// `None` if the record is loaded.
+    pub(crate) fn external(&self) -> Option<External> {
+        if self.is_loaded() {
+            return None;
+        }
+        let mut tail = self.split().1;
+        let [_, _, _, address, value_bytes] = [(); 5].map(|()| varint(&mut tail));
+        let (content_hash, rest) = tail.split_first_chunk()?;
+        let content_hash = u128::from_le_bytes(*content_hash);
+        let digest = Digest { content_hash, value_crc: u32::from_le_bytes(*rest.first_chunk()?) };
+        Some(External { address, value_bytes: u32::try_from(value_bytes).ok()?, digest })
+    }
+
+    /// Whether `value` may be called. Only the server's own stores hold records that are not loaded.
+    #[doc(hidden)]
+    pub fn is_loaded(&self) -> bool {
+        self.last_byte() & STUB == 0
+    }
+
+    /// False if a bit of a stub's key has changed in memory, which `hash` does not show.
+    pub(crate) fn is_key_intact(&self) -> bool {
+        self.is_loaded() || self.0.slice[self.0.slice.len() - 2] == parity(self.key())
     }
 
     /// The key.
     pub fn key(&self) -> &[u8] {
-        &self.0.slice[..self.stored().key_length as usize]
+        &self.0.slice[..(self.stored().key_length & !TOMBSTONE) as usize]
     }
 
     /// The value; empty for a tombstone.
     pub fn value(&self) -> &[u8] {
-        &self.0.slice[self.stored().key_length as usize..]
+        assert!(self.is_loaded(), "the value at revision {:?} was not loaded", self.position());
+        &self.split().0[self.key().len()..]
+    }
+
+    /// The length of the value.
+    pub fn value_bytes(&self) -> usize {
+        self.external().map_or_else(|| self.value().len(), |external| external.value_bytes as usize)
     }
 
     /// The main revision in which this generation of the key began; 0 for a tombstone.
     pub fn create_revision(&self) -> i64 {
-        self.stored().header.create_revision
+        self.header().create_revision
     }
 
     /// The main revision of this change.
     pub fn mod_revision(&self) -> i64 {
-        self.stored().header.mod_revision
+        self.stored().mod_revision
     }
 
     /// The position of this change among those of its main revision, from 0.
     pub fn sub(&self) -> u32 {
-        self.stored().header.sub
+        self.stored().sub
     }
 
     /// Main and sub revision: the order of all changes.
@@ -105,30 +227,39 @@ impl RecordRef {
 
     /// Changes since the key was created, this one included; 0 for a tombstone.
     pub fn version(&self) -> i64 {
-        self.stored().header.version
+        varint(&mut self.split().1).cast_signed()
     }
 
     /// The lease the key is attached to, or 0.
     pub fn lease(&self) -> LeaseId {
-        self.stored().header.lease
+        self.header().lease
     }
 
     /// Whether this change deleted the key.
     pub fn is_tombstone(&self) -> bool {
-        self.version() == 0
+        self.stored().key_length & TOMBSTONE != 0
     }
 
     /// What this version counts for in the size of the state, in bytes.
     pub fn size_bytes(&self) -> u64 {
-        RECORD_OVERHEAD_BYTES + self.0.slice.len() as u64
+        RECORD_OVERHEAD_BYTES + (self.key().len() + self.value_bytes()) as u64
+    }
+
+    /// The part of `size_bytes` that is in this record.
+    pub(crate) fn resident_bytes(&self) -> u64 {
+        RECORD_OVERHEAD_BYTES + self.split().0.len() as u64
+    }
+
+    fn content_hash(&self) -> u128 {
+        self.external().map_or_else(|| XxHash3_128::oneshot(self.split().0), |stub| stub.digest.content_hash)
     }
 
     /// The hash of this version: of the hash of key and value (`xxh3-128`) and all of the header, each field
     /// little-endian and of fixed width.
     pub fn hash(&self) -> u128 {
-        let Stored { header, key_length } = self.stored();
+        let (header, key_length) = (self.header(), self.stored().key_length & !TOMBSTONE);
         let mut canonical = [0_u8; 56];
-        canonical[..16].copy_from_slice(&XxHash3_128::oneshot(&self.0.slice).to_le_bytes());
+        canonical[..16].copy_from_slice(&self.content_hash().to_le_bytes());
         canonical[16..24].copy_from_slice(&header.create_revision.to_le_bytes());
         canonical[24..32].copy_from_slice(&header.mod_revision.to_le_bytes());
         canonical[32..40].copy_from_slice(&header.version.to_le_bytes());
@@ -154,7 +285,11 @@ impl fmt::Debug for RecordRef {
         if self.is_tombstone() {
             return write!(f, " deleted@{main}.{sub}");
         }
-        write!(f, "={} @{main}.{sub}", self.value().escape_ascii())?;
+        match self.external() {
+            Some(external) => write!(f, "=({} bytes at {})", external.value_bytes, external.address)?,
+            None => write!(f, "={}", self.value().escape_ascii())?,
+        }
+        write!(f, " @{main}.{sub}")?;
         write!(f, " create={} version={} lease={}", self.create_revision(), self.version(), self.lease().0)
     }
 }

@@ -17,6 +17,7 @@ impl Recount {
     /// A version that is logically kept: each of them once, in any order.
     pub(crate) fn add(&mut self, record: &RecordRef) {
         self.0.add(Total::of(record));
+        self.0.hash = self.0.hash.wrapping_add(u128::from(!record.is_key_intact()));
     }
 
     /// What `Store::hash` should have been at this view, once all were added.

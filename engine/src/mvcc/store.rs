@@ -6,6 +6,7 @@ use super::key_index::KeyIndex;
 use super::range_request::{RangeRequest, RangeResponse, RevisionError};
 use super::record::RecordRef;
 use super::rehash::Rehash;
+use super::values::Values;
 use super::view::View;
 use crate::cow_tree::Summary;
 use std::fmt;
@@ -15,7 +16,7 @@ use std::fmt;
 pub struct Store {
     pub(super) current: View,
     /// The versions that are logically kept, added up.
-    pub(super) kept: Total,
+    pub(crate) kept: Total,
     /// The size of those that are the present state of a live key.
     pub(super) live_bytes: u64,
     /// The compacted revision before the last compaction. Member-local, as `sweep`.
@@ -43,8 +44,8 @@ impl fmt::Debug for Store {
 impl Store {
     /// An empty store, at revision 1 as etcd's is.
     pub fn new() -> Store {
-        let current =
-            View { index: KeyIndex::default(), history: History::default(), revision: 1, compacted: -1 };
+        let (index, history, values) = (KeyIndex::default(), History::default(), Values::default());
+        let current = View { index, history, values, revision: 1, compacted: -1 };
         let (kept, compacted_before) = (Total::default(), current.compacted);
         Store { current, kept, live_bytes: 0, compacted_before, sweep: None, swept: 0, forgotten_bytes: 0 }
     }
@@ -92,6 +93,15 @@ impl Store {
     /// The size in bytes of everything logically kept, alike on every member.
     pub fn state_bytes(&self) -> u64 {
         self.kept.bytes
+    }
+
+    /// An estimate of the memory that the kept versions of a paged store take, without write buffers.
+    pub(crate) fn index_bytes(&self) -> u64 {
+        self.kept.resident_bytes()
+    }
+
+    pub(crate) fn values_mut(&mut self) -> &mut Values {
+        &mut self.current.values
     }
 
     /// The size in bytes of the present state of the live keys, alike on every member.

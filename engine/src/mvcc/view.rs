@@ -1,6 +1,6 @@
 //! A state of the store, never to change: what reads are made on.
 //!
-//! A view shares its trees with the store it was taken from, and costs two reference counts. The store copies what
+//! A view shares its trees with the store it was taken from, and costs a few reference counts. The store copies what
 //! it changes while views of it live; a view kept for long keeps the memory of what was there.
 
 use super::hash::is_kept;
@@ -8,6 +8,7 @@ use super::history::History;
 use super::key_index::{KeyIndex, Versions};
 use super::range_request::{RangeRequest, RangeResponse, RevisionError};
 use super::record::RecordRef;
+use super::values::{Need, Provided, Values};
 use crate::key_range::KeyRange;
 use bytes::Bytes;
 use std::fmt;
@@ -34,6 +35,7 @@ pub struct View {
     pub(super) index: KeyIndex,
     /// Changes from the compacted revision on; more where the memory of forgotten ones is not yet given back.
     pub(super) history: History,
+    pub(crate) values: Values,
     pub(super) revision: i64,
     pub(super) compacted: i64,
 }
@@ -53,6 +55,26 @@ impl View {
     /// The oldest readable revision; −1 where nothing was ever compacted.
     pub fn compacted_revision(&self) -> i64 {
         self.compacted
+    }
+
+    #[doc(hidden)]
+    pub fn values(&self) -> &Values {
+        &self.values
+    }
+
+    #[doc(hidden)]
+    pub fn provide(&mut self, provided: Provided) {
+        self.values.provide(provided);
+    }
+
+    /// The values that `range` would have to sort and that are not in memory.
+    pub(crate) fn missing_for_range(&self, request: &RangeRequest) -> Vec<Need> {
+        self.readable(request.revision).map_or(Vec::new(), |end| self.missing_for_sort(request, end))
+    }
+
+    /// Like `missing_for_range`, for `later_range`.
+    pub(crate) fn missing_for_later_range(&self, later: &LaterRange) -> Vec<Need> {
+        self.missing_for_sort(&later.request, later.end)
     }
 
     /// How many keys are there.

@@ -98,13 +98,17 @@ impl Write<'_> {
     pub fn put(&mut self, key: &[u8], value: &[u8], lease: LeaseId) -> (RecordRef, Option<RecordRef>) {
         assert!(!key.is_empty(), "an empty key is refused before it comes here");
         let (mod_revision, sub) = self.next_position();
-        let (record, previous) = self.store.current.index.push(key, |previous| {
+        let View { index, values, .. } = &mut self.store.current;
+        let mut loaded = None;
+        let (indexed, previous) = index.push(key, |previous| {
             let live = previous.filter(|previous| !previous.is_tombstone());
             let create_revision = live.map_or(mod_revision, |live| live.create_revision());
             let version = live.map_or(1, |live| live.version() + 1);
-            RecordRef::new(RecordHeader { create_revision, mod_revision, sub, version, lease }, key, value)
+            let header = RecordHeader { create_revision, mod_revision, sub, version, lease };
+            values.indexed(loaded.insert(RecordRef::new(header, key, value)))
         });
-        self.changed(record.clone(), previous.clone());
+        let record = loaded.expect("the index asked for the new version");
+        self.changed(indexed, record.clone(), previous.clone());
         probe!("key_recreated", previous.as_ref().is_some_and(|previous| previous.is_tombstone()));
         (record, previous.filter(|previous| !previous.is_tombstone()))
     }
@@ -134,7 +138,7 @@ impl Write<'_> {
         let (record, previous) = self.store.current.index.push(key, tombstone);
         let was_live = previous.as_ref().is_some_and(|previous| !previous.is_tombstone());
         assert!(was_live, "deleted key {} does not exist", key.escape_ascii());
-        self.changed(record, previous);
+        self.changed(record.clone(), record, previous);
     }
 
     /// Nothing else may read or change the store until `Store::resume_write`.
@@ -156,7 +160,8 @@ impl Write<'_> {
         (self.start + 1, sub)
     }
 
-    fn changed(&mut self, record: RecordRef, previous: Option<RecordRef>) {
+    /// `record` is as the index has it, and `loaded` is the same version with its value.
+    fn changed(&mut self, record: RecordRef, loaded: RecordRef, previous: Option<RecordRef>) {
         // I2: sub revisions count up from 0 without a gap.
         assert_eq!(
             record.position(),
@@ -172,7 +177,8 @@ impl Write<'_> {
             store.live_bytes -= previous.size_bytes();
         }
         store.current.revision = record.mod_revision();
-        store.current.history.push(Change { record: record.clone(), previous });
-        self.changes.push(record);
+        store.current.values.buffer(&record, &loaded);
+        store.current.history.push(Change { record, previous });
+        self.changes.push(loaded);
     }
 }

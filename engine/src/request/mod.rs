@@ -10,6 +10,7 @@ mod error;
 mod kv;
 mod lease;
 mod maintenance;
+mod records;
 
 use crate::ids::MemberId;
 use crate::release::Release;

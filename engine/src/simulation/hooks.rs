@@ -40,6 +40,18 @@ pub enum Tunable {
     WatchWindowBytes,
     /// Batches of history that lagging watchers read per turn.
     WatchCatchUpSlices,
+    /// The largest value that a paged store keeps in its index.
+    InlineValueBytes,
+    /// The write buffer, and a value file.
+    WriteBufferBytes,
+    /// The value cache.
+    ValueCacheBytes,
+    /// What is written to a value file or an index run at once.
+    StorageChunkBytes,
+    /// Small files that are tolerated before they are merged.
+    SmallFilesMax,
+    /// The values that a streamed response loads at once.
+    LoadWindowBytes,
     /// Changes that one turn applies.
     ApplySliceKeys,
     /// How long each slice of a staged entry takes. The shipped value is 0.

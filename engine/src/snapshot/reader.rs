@@ -1,7 +1,7 @@
 //! Bytes, as they come, to a state.
 
-use super::sections::Sections;
-use super::{SnapshotError, meta_of, section};
+use super::sections::{Sections, read_counter};
+use super::{FileList, MAGIC, MANIFEST_MAGIC, SnapshotError, meta_of, section};
 use crate::auth::AuthReader;
 use crate::codec::{DecodeError, Decoder};
 use crate::command::{decode_alarm, decode_urls};
@@ -9,16 +9,13 @@ use crate::dedup_window::DedupWindow;
 use crate::ids::{ClusterId, Incarnation, LeaseId, MemberId};
 use crate::lease::{Lease, Lessor};
 use crate::membership::Member;
-use crate::mvcc::{Forgotten, Rebuilt, RecordHeader, RecordRef, rebuild};
+use crate::mvcc::{Forgotten, IndexRun, Pager, Rebuilt, RecordHeader, RecordRef, ValueFile, rebuild};
 use crate::raft::SnapshotMeta;
 use crate::release::{Release, read_release};
 use crate::request::Alarm;
 use crate::state::State;
 use bytes::Bytes;
 use std::collections::{BTreeMap, BTreeSet};
-
-/// No cluster counts so far.
-const COUNTER_LIMIT: u64 = 1 << 62;
 
 /// Reads a snapshot that is pushed in pieces of any size. Nothing is believed before its checksum, and nothing is
 /// handed out before the state hash.
@@ -30,6 +27,11 @@ pub struct Reader {
     auth: AuthReader,
     leases: Vec<Lease>,
     records: Vec<RecordRef>,
+    /// Of `records`, those that came from index runs.
+    run_entries: usize,
+    /// `None` if the state is to be resident.
+    pager: Option<Pager>,
+    files: Option<FileList>,
     end: Option<End>,
 }
 
@@ -80,6 +82,47 @@ impl Reader {
         Reader { layout, ..Reader::default() }
     }
 
+    /// A reader that builds a paged state, and ends with `finish_paged`. Only a local file may be a manifest.
+    #[doc(hidden)]
+    pub fn paged(is_local: bool) -> Reader {
+        let sections = Sections::accepting(if is_local { &[MAGIC, MANIFEST_MAGIC] } else { &[MAGIC] });
+        Reader { sections, pager: Some(Pager::default()), ..Reader::default() }
+    }
+
+    /// The stubs that were made since the last call, and their values back to back, to be written to value files.
+    #[doc(hidden)]
+    pub fn take_values(&mut self) -> (Vec<RecordRef>, Vec<u8>) {
+        self.pager.as_mut().map(Pager::take_values).unwrap_or_default()
+    }
+
+    /// `None` unless it has read a manifest.
+    #[doc(hidden)]
+    pub fn files(&self) -> Option<&FileList> {
+        self.files.as_ref()
+    }
+
+    /// Takes entries from the index runs that the manifest names.
+    #[doc(hidden)]
+    pub fn add_entries(&mut self, entries: Vec<RecordRef>) {
+        self.run_entries += entries.len();
+        self.records.extend(entries);
+    }
+
+    /// Like `finish`, with the files that a manifest names or that `take_values` was written to.
+    #[doc(hidden)]
+    pub fn finish_paged(
+        mut self,
+        values: Vec<ValueFile>,
+        runs: Vec<IndexRun>,
+    ) -> Result<(SnapshotMeta, State), SnapshotError> {
+        let pager = self.pager.take().expect("the reader was made by `paged`");
+        let next_address = self.files.as_ref().map(|files| files.next_address);
+        let (meta, mut state) = self.finish()?;
+        let values = pager.finish(values, runs, next_address);
+        *state.mvcc.values_mut() = values.map_err(|problem| SnapshotError { at: 0, problem })?;
+        Ok((meta, state))
+    }
+
     /// Takes the next bytes in.
     pub fn push(&mut self, bytes: &[u8]) -> Result<(), SnapshotError> {
         let mut sections = std::mem::take(&mut self.sections);
@@ -90,11 +133,19 @@ impl Reader {
 
     /// The state, where the whole snapshot was read and is what its writer had.
     pub fn finish(self) -> Result<(SnapshotMeta, State), SnapshotError> {
+        let is_manifest = self.sections.magic == MANIFEST_MAGIC;
         let at = self.sections.finish()?;
         let fail = |problem: String| SnapshotError { at, problem };
+        if is_manifest != self.files.is_some() || (is_manifest && self.records.len() > self.run_entries) {
+            return Err(fail(
+                "a manifest must have a file list, and a snapshot must have records".to_owned(),
+            ));
+        }
+        // Index runs still hold versions that were compacted after they were written.
+        let forgotten = if is_manifest { Forgotten::LeftOut } else { Forgotten::Refused };
         let header = self.header.expect("no section comes before it");
         let end = self.end.expect("it was the last section");
-        let found = (self.leases.len() as u64, self.records.len() as u64);
+        let found = (self.leases.len() as u64, (self.records.len() - self.run_entries) as u64);
         if found != (end.lease_count, end.record_count) {
             return Err(fail(format!(
                 "{} leases and {} records expected, {} and {} found",
@@ -103,7 +154,7 @@ impl Reader {
         }
         let (revision, compacted) = (header.revision, header.compacted_revision);
         let Rebuilt { store: mvcc, leased } =
-            rebuild(revision, compacted, self.records, Forgotten::Refused).map_err(fail)?;
+            rebuild(revision, compacted, self.records, forgotten).map_err(fail)?;
         let mut leases =
             Lessor::from_leases(header.lease_grants, self.leases).map_err(|error| fail(error.to_string()))?;
         attach_keys(leased, &mut leases).map_err(fail)?;
@@ -144,7 +195,8 @@ impl Reader {
             section::HEADER => read_header(payload).map(|header| self.header = Some(header)),
             section::LEASES => read_leases(payload, &mut self.leases),
             section::AUTH => self.auth.piece(payload),
-            section::RECORDS => read_records(payload, &mut self.records),
+            section::RECORDS => read_records(payload, &mut self.records, self.pager.as_mut()),
+            section::FILES => FileList::decode(payload).map(|files| self.files = Some(files)),
             section::END => read_end(payload).map(|end| self.end = Some(end)),
             other => return Err(format!("unknown section kind {other}")),
         };
@@ -178,15 +230,6 @@ fn read_header(mut from: Decoder) -> Result<Header, DecodeError> {
     }
     from.finish("header")?;
     Ok(header)
-}
-
-/// What goes up by one: far from where that would overflow.
-fn read_counter(from: &mut Decoder, what: &'static str) -> Result<u64, DecodeError> {
-    let count = from.u64(what)?;
-    if count >= COUNTER_LIMIT {
-        return Err(from.error(what, format!("expected a value below {COUNTER_LIMIT}, found {count}")));
-    }
-    Ok(count)
 }
 
 /// Every cluster has one.
@@ -243,7 +286,11 @@ fn read_leases(mut from: Decoder, leases: &mut Vec<Lease>) -> Result<(), DecodeE
     Ok(())
 }
 
-fn read_records(mut from: Decoder, records: &mut Vec<RecordRef>) -> Result<(), DecodeError> {
+fn read_records(
+    mut from: Decoder,
+    records: &mut Vec<RecordRef>,
+    mut pager: Option<&mut Pager>,
+) -> Result<(), DecodeError> {
     while from.remaining() > 0 {
         let create_revision = from.i64("create revision")?;
         let mod_revision = from.i64("mod revision")?;
@@ -253,7 +300,11 @@ fn read_records(mut from: Decoder, records: &mut Vec<RecordRef>) -> Result<(), D
         let key = from.bytes("record key")?;
         let value = from.bytes("record value")?;
         let header = RecordHeader { create_revision, mod_revision, sub, version, lease };
-        records.push(RecordRef::new(header, &key, &value));
+        let record = RecordRef::new(header, &key, &value);
+        records.push(match &mut pager {
+            Some(pager) => pager.page(&record),
+            None => record,
+        });
     }
     Ok(())
 }

@@ -1,6 +1,7 @@
 //! Bytes, as they come, to the sections of a snapshot, each of which is under a checksum.
 
-use super::{MAGIC, SECTION_BYTES_MAX, SnapshotError, section};
+use super::{MAGIC, MANIFEST_MAGIC, RUN_MAGIC, SECTION_BYTES_MAX, SnapshotError, section};
+use crate::codec::{DecodeError, Decoder, Encode};
 use crate::release::simulated::newest_release;
 use bytes::Bytes;
 
@@ -9,9 +10,24 @@ const PREAMBLE_BYTES: usize = 12;
 /// Kind and length before a payload, checksum after it.
 const SECTION_FRAME_BYTES: usize = 9;
 
+/// No cluster counts so far.
+const COUNTER_LIMIT: u64 = 1 << 62;
+
+/// What goes up by one: far from where that would overflow.
+pub(super) fn read_counter(from: &mut Decoder, what: &'static str) -> Result<u64, DecodeError> {
+    let count = from.u64(what)?;
+    if count >= COUNTER_LIMIT {
+        return Err(from.error(what, format!("expected a value below {COUNTER_LIMIT}, found {count}")));
+    }
+    Ok(count)
+}
+
 /// Cuts what is pushed, in pieces of any size.
-#[derive(Debug, Default)]
-pub(super) struct Sections {
+#[derive(Debug)]
+pub(crate) struct Sections {
+    accepted: &'static [[u8; 8]],
+    /// The magic number that was found.
+    pub(super) magic: [u8; 8],
     buffer: Vec<u8>,
     /// Offset of `buffer` in the whole snapshot.
     at: u64,
@@ -19,9 +35,29 @@ pub(super) struct Sections {
     is_over: bool,
 }
 
+/// Appends kind, length, payload, and the checksum of all that and of every section before.
+pub(crate) fn put_section(out: &mut Vec<u8>, crc: &mut u32, kind: u8, payload: &[u8]) {
+    let start = out.len();
+    out.put_u8_field(kind);
+    out.put_bytes_field(payload);
+    *crc = crc32c::crc32c_append(*crc, &out[start..]);
+    out.put_u32_field(*crc);
+}
+
+impl Default for Sections {
+    fn default() -> Sections {
+        Sections::accepting(&[MAGIC])
+    }
+}
+
 impl Sections {
+    /// For a file that begins with one of these magic numbers.
+    pub(crate) fn accepting(accepted: &'static [[u8; 8]]) -> Sections {
+        Sections { accepted, magic: [0; 8], buffer: Vec::new(), at: 0, crc: 0, is_over: false }
+    }
+
     /// Takes the next bytes in; `take` gets the kind and the payload of each section that is whole.
-    pub(super) fn push(
+    pub(crate) fn push(
         &mut self,
         bytes: &[u8],
         mut take: impl FnMut(u8, Bytes) -> Result<(), String>,
@@ -44,7 +80,7 @@ impl Sections {
     }
 
     /// All was pushed. Where it ended, for what is found wrong with the whole.
-    pub(super) fn finish(self) -> Result<u64, SnapshotError> {
+    pub(crate) fn finish(self) -> Result<u64, SnapshotError> {
         if !self.is_over {
             return Err(self.error("truncated before the last section".to_owned()));
         }
@@ -59,7 +95,8 @@ impl Sections {
         if self.buffer.len() < PREAMBLE_BYTES {
             return Ok(false);
         }
-        if self.buffer[..8] != MAGIC {
+        self.magic.copy_from_slice(&self.buffer[..8]);
+        if !self.accepted.contains(&self.magic) {
             return Err(self.error("not a detcd snapshot: the magic number is missing".to_owned()));
         }
         let version: [u8; 4] = self.buffer[8..12].try_into().expect("four bytes");
@@ -109,8 +146,14 @@ impl Sections {
 }
 
 /// Whether the bytes of a snapshot are those that its writer wrote. No state is made of them, so it takes no memory.
-#[derive(Debug, Default)]
+#[derive(Debug)]
 pub struct SnapshotCheck(Sections);
+
+impl Default for SnapshotCheck {
+    fn default() -> SnapshotCheck {
+        SnapshotCheck(Sections::accepting(&[MAGIC, MANIFEST_MAGIC, RUN_MAGIC]))
+    }
+}
 
 impl SnapshotCheck {
     /// Takes the next bytes in.

@@ -1,10 +1,11 @@
 //! A view to bytes, one piece at a time.
 
-use super::{MAGIC, section, section_bytes};
+use super::sections::put_section;
+use super::{FileList, MAGIC, MANIFEST_MAGIC, section, section_bytes};
 use crate::auth::AuthWriter;
 use crate::codec::Encode;
 use crate::ids::LeaseId;
-use crate::mvcc::{RecordRef, Recount};
+use crate::mvcc::{RecordHeader, RecordRef, Recount};
 use crate::raft::SnapshotMeta;
 use crate::release::put_release;
 use crate::state::{MemoryDamage, StateView, put_alarms, put_members, put_removed};
@@ -12,13 +13,18 @@ use crate::state::{MemoryDamage, StateView, put_alarms, put_members, put_removed
 /// A section may grow so large before it ends between two versions of one key: the next section has to skip that key's
 /// older versions again.
 const SECTION_BYTES_WITHIN_KEY: usize = 16 * 1024 * 1024;
+/// A record's header and its two lengths.
+const RECORD_FIELDS_BYTES: usize = 44;
 
 /// Writes a snapshot piece by piece; between two pieces the state may change as it likes, the view does not.
 #[derive(Debug)]
 pub struct Writer {
     state: StateView,
     meta: SnapshotMeta,
+    is_manifest: bool,
     next: Next,
+    /// The records of the next section, once they are chosen.
+    upcoming: Vec<RecordRef>,
     auth: AuthWriter,
     /// The last lease written.
     last_lease: Option<LeaseId>,
@@ -49,7 +55,9 @@ impl Writer {
         Writer {
             state,
             meta,
+            is_manifest: false,
             next: Next::Header,
+            upcoming: Vec::new(),
             auth,
             last_lease: None,
             last_record: None,
@@ -60,11 +68,26 @@ impl Writer {
         }
     }
 
+    /// A writer of the manifest of a paged state that has no write buffer.
+    #[doc(hidden)]
+    pub fn manifest(meta: SnapshotMeta, state: StateView) -> Writer {
+        Writer { is_manifest: true, ..Writer::new(meta, state) }
+    }
+
+    /// The records of the next section of records. For a paged state, load them before each `next_piece`.
+    #[doc(hidden)]
+    pub fn upcoming(&mut self) -> &mut [RecordRef] {
+        if self.upcoming.is_empty() && !self.is_manifest {
+            self.choose_records();
+        }
+        &mut self.upcoming
+    }
+
     /// Whether what was written is what it should be, once all is. Whoever reads a snapshot that it is not refuses it: so it must
     /// not take the place of an older one.
     pub fn damage(&self) -> Option<MemoryDamage> {
         assert_eq!(self.next, Next::Nothing, "all is written");
-        self.state.damage(&self.recount)
+        self.state.damage(&self.recount).filter(|_| !self.is_manifest)
     }
 
     /// The next piece, about 64 KiB; `None` after the last.
@@ -72,10 +95,14 @@ impl Writer {
         match self.next {
             Next::Header => {
                 self.next = Next::Auth;
-                let mut out = MAGIC.to_vec();
+                let mut out = if self.is_manifest { MANIFEST_MAGIC } else { MAGIC }.to_vec();
                 out.put_u32_field(u32::from(self.state.version.format()));
                 let payload = self.header();
-                self.put_section(&mut out, section::HEADER, &payload);
+                put_section(&mut out, &mut self.crc, section::HEADER, &payload);
+                if self.is_manifest {
+                    let files = FileList::encode(self.state.mvcc.values());
+                    put_section(&mut out, &mut self.crc, section::FILES, &files);
+                }
                 Some(out)
             }
             Next::Auth => match self.auth.next_piece(section_bytes()) {
@@ -156,9 +183,7 @@ impl Writer {
         (!payload.is_empty()).then_some(payload)
     }
 
-    /// The next records; `None` where all are written.
-    fn record_payload(&mut self) -> Option<Vec<u8>> {
-        let mut payload = Vec::new();
+    fn choose_records(&mut self) {
         let (from, after) = match &self.last_record {
             Some((key, position)) => (key.as_slice(), Some((key.as_slice(), *position))),
             None => (&[][..], None),
@@ -166,44 +191,42 @@ impl Writer {
         let is_written = |record: &&RecordRef| {
             after.is_some_and(|(key, last)| record.key() == key && record.position() <= last)
         };
-        let mut last: Option<&RecordRef> = None;
+        let mut payload_bytes = 0;
         for record in self.state.mvcc.records_from(from).skip_while(is_written) {
-            let is_new_key = last.is_none_or(|last| last.key() != record.key());
-            let is_full =
-                payload.len() >= if is_new_key { section_bytes() } else { SECTION_BYTES_WITHIN_KEY };
-            if is_full {
+            let is_new_key = self.upcoming.last().is_none_or(|last| last.key() != record.key());
+            if payload_bytes >= if is_new_key { section_bytes() } else { SECTION_BYTES_WITHIN_KEY } {
                 break;
             }
-            payload.put_i64_field(record.create_revision());
-            payload.put_i64_field(record.mod_revision());
-            payload.put_u32_field(record.sub());
-            payload.put_i64_field(record.version());
-            payload.put_i64_field(record.lease().0);
+            payload_bytes += RECORD_FIELDS_BYTES + record.key().len() + record.value_bytes();
+            self.upcoming.push(record.clone());
+        }
+        if let Some(last) = self.upcoming.last() {
+            self.last_record = Some((last.key().to_vec(), last.position()));
+        }
+    }
+
+    /// The next records; `None` where all are written.
+    fn record_payload(&mut self) -> Option<Vec<u8>> {
+        self.upcoming().first()?;
+        let mut payload = Vec::new();
+        for record in self.upcoming.drain(..) {
+            let RecordHeader { create_revision, mod_revision, sub, version, lease } = record.header();
+            payload.put_i64_field(create_revision);
+            payload.put_i64_field(mod_revision);
+            payload.put_u32_field(sub);
+            payload.put_i64_field(version);
+            payload.put_i64_field(lease.0);
             payload.put_bytes_field(record.key());
             payload.put_bytes_field(record.value());
-            self.recount.add(record);
+            self.recount.add(&record);
             self.record_count += 1;
-            last = Some(record);
         }
-        let last = last.map(|record| (record.key().to_vec(), record.position()));
-        last.map(|last| {
-            self.last_record = Some(last);
-            payload
-        })
+        Some(payload)
     }
 
     fn section(&mut self, kind: u8, payload: &[u8]) -> Vec<u8> {
         let mut out = Vec::with_capacity(payload.len() + 9);
-        self.put_section(&mut out, kind, payload);
+        put_section(&mut out, &mut self.crc, kind, payload);
         out
-    }
-
-    /// Kind, length, payload, and the checksum of all that and of every section before.
-    fn put_section(&mut self, out: &mut Vec<u8>, kind: u8, payload: &[u8]) {
-        let start = out.len();
-        out.put_u8_field(kind);
-        out.put_bytes_field(payload);
-        self.crc = crc32c::crc32c_append(self.crc, &out[start..]);
-        out.put_u32_field(self.crc);
     }
 }

@@ -1,6 +1,6 @@
 //! The comparisons, and which way each transaction on the path goes.
 
-use crate::mvcc::{RecordRef, View};
+use crate::mvcc::{Need, RecordRef, View};
 use crate::request::{Compare, CompareOperand, CompareResult, Txn, TxnOp};
 use std::cmp::Ordering;
 
@@ -34,14 +34,25 @@ impl Path {
 }
 
 /// Decides the whole path against the store as it is before the transaction. `None` where that takes more looks than are
-/// left; those that were taken are taken off.
+/// left, or values that are not in memory; the looks that were taken are taken off.
 pub(super) fn path(view: &View, txn: &Txn, looks_left: &mut u64) -> Option<Path> {
-    let succeeded = all_hold(view, &txn.compares, looks_left)?;
+    let mut missing = Vec::new();
+    speculate(view, txn, looks_left, &mut missing).filter(|_| missing.is_empty())
+}
+
+/// Like `path`, but assumes that a compare holds for a value that is not in memory, and adds the value to `missing`.
+pub(super) fn speculate(
+    view: &View,
+    txn: &Txn,
+    looks_left: &mut u64,
+    missing: &mut Vec<Need>,
+) -> Option<Path> {
+    let succeeded = all_hold(view, &txn.compares, looks_left, missing)?;
     let branch = if succeeded { &txn.success } else { &txn.failure };
     let mut nested = Vec::new();
     for op in branch {
         match op {
-            TxnOp::Txn(txn) => nested.push(path(view, txn, looks_left)?),
+            TxnOp::Txn(txn) => nested.push(speculate(view, txn, looks_left, missing)?),
             TxnOp::Range(_) | TxnOp::Put(_) | TxnOp::DeleteRange(_) => {}
         }
     }
@@ -65,9 +76,14 @@ fn resolved(txn: &Txn, path: &Path) -> Txn {
 }
 
 /// In order, up to the first that does not hold.
-fn all_hold(view: &View, compares: &[Compare], looks_left: &mut u64) -> Option<bool> {
+fn all_hold(
+    view: &View,
+    compares: &[Compare],
+    looks_left: &mut u64,
+    missing: &mut Vec<Need>,
+) -> Option<bool> {
     for compare in compares {
-        if !holds(view, compare, looks_left)? {
+        if !holds(view, compare, looks_left, missing)? {
             return Some(false);
         }
     }
@@ -76,25 +92,30 @@ fn all_hold(view: &View, compares: &[Compare], looks_left: &mut u64) -> Option<b
 
 /// Looks at live keys alone, up to the first for which it does not hold: the members have swept different parts of what a
 /// compaction made forgotten, and must count alike.
-fn holds(view: &View, compare: &Compare, looks_left: &mut u64) -> Option<bool> {
+fn holds(view: &View, compare: &Compare, looks_left: &mut u64, missing: &mut Vec<Need>) -> Option<bool> {
     *looks_left = looks_left.checked_sub(COMPARE_LOOKS)?;
     let mut is_any = false;
     for record in view.live(&compare.range) {
         *looks_left = looks_left.checked_sub(looks(compare, record))?;
-        if !holds_for(compare, Some(record)) {
-            return Some(false);
+        match ordering(view, compare, Some(record)) {
+            Ok(ordering) if !holds_for(compare, ordering) => return Some(false),
+            Ok(_) => {}
+            Err(need) => missing.push(need),
         }
         is_any = true;
     }
     // The API cannot tell an absent value from an empty one, so etcd lets no comparison with it hold.
     let is_value = matches!(compare.operand, CompareOperand::Value(_));
-    Some(is_any || !is_value && holds_for(compare, None))
+    Some(
+        is_any
+            || !is_value && ordering(view, compare, None).is_ok_and(|ordering| holds_for(compare, ordering)),
+    )
 }
 
 /// What comparing with one key counts for.
 fn looks(compare: &Compare, record: &RecordRef) -> u64 {
     match &compare.operand {
-        CompareOperand::Value(value) => 1 + (value.len().min(record.value().len()) / BYTES_PER_LOOK) as u64,
+        CompareOperand::Value(value) => 1 + (value.len().min(record.value_bytes()) / BYTES_PER_LOOK) as u64,
         CompareOperand::Version(_)
         | CompareOperand::Create(_)
         | CompareOperand::Mod(_)
@@ -103,15 +124,36 @@ fn looks(compare: &Compare, record: &RecordRef) -> u64 {
     }
 }
 
-fn holds_for(compare: &Compare, record: Option<&RecordRef>) -> bool {
-    let ordering = match &compare.operand {
+fn ordering(view: &View, compare: &Compare, record: Option<&RecordRef>) -> Result<Ordering, Need> {
+    Ok(match &compare.operand {
         CompareOperand::Version(version) => record.map_or(0, RecordRef::version).cmp(version),
         CompareOperand::Create(revision) => record.map_or(0, RecordRef::create_revision).cmp(revision),
         CompareOperand::Mod(revision) => record.map_or(0, RecordRef::mod_revision).cmp(revision),
-        CompareOperand::Value(value) => record.map_or(&[][..], RecordRef::value).cmp(value.as_ref()),
+        CompareOperand::Value(value) => match record {
+            Some(record) => value_ordering(view, record, compare.result, value)?,
+            None => 0.cmp(&value.len()),
+        },
         CompareOperand::Lease(lease) => record.map_or(0, |record| record.lease().0).cmp(lease),
         CompareOperand::Unknown => Ordering::Equal,
-    };
+    })
+}
+
+/// Reads no more of the stored value than the operand is long, which `looks` bounds.
+fn value_ordering(
+    view: &View,
+    record: &RecordRef,
+    result: CompareResult,
+    operand: &[u8],
+) -> Result<Ordering, Need> {
+    let by_length = record.value_bytes().cmp(&operand.len());
+    if by_length.is_ne() && !matches!(result, CompareResult::Greater | CompareResult::Less) {
+        return Ok(by_length);
+    }
+    let prefix = view.values.prefix(record, operand.len()).ok_or_else(|| (record.clone(), operand.len()))?;
+    Ok(prefix.cmp(operand).then(by_length))
+}
+
+fn holds_for(compare: &Compare, ordering: Ordering) -> bool {
     match compare.result {
         CompareResult::Equal => ordering.is_eq(),
         CompareResult::Greater => ordering.is_gt(),

@@ -12,6 +12,7 @@ use crate::request::{
     TxnOp, TxnOpResponse, TxnResponse,
 };
 use bytes::Bytes;
+use std::borrow::Cow;
 
 /// A transaction that can no longer fail. It can be suspended within a delete.
 #[derive(Debug)]
@@ -33,7 +34,10 @@ pub(crate) fn begin(
     txn: &Txn,
 ) -> Result<Execution, RequestError> {
     let mut looks_left = COMPARE_LOOKS_MAX;
-    let path = compare::path(write.current(), txn, &mut looks_left);
+    let mut missing = Vec::new();
+    let path = compare::speculate(write.current(), txn, &mut looks_left, &mut missing);
+    // Otherwise the result would depend on what this member has in memory.
+    assert!(missing.is_empty(), "the values of {} compares were not provided", missing.len());
     let path = path.ok_or(RequestError::TooManyKeysCompared)?;
     probe!("transaction_refused", refusals(write, Some(leases), txn, &path).is_err());
     refusals(write, Some(leases), txn, &path)?;
@@ -168,11 +172,14 @@ fn put_checked(write: &mut Write<'_>, leases: &mut Lessor, request: &PutRequest)
         (PutLease::Keep, None) => unreachable!("kept is read above whenever the lease is kept"),
     };
     let value = match (&request.value, &kept) {
-        (PutValue::Set(value), _) => value.as_ref(),
-        (PutValue::Keep, Some(kept)) => kept.value(),
+        (PutValue::Set(value), _) => Cow::Borrowed(value.as_ref()),
+        (PutValue::Keep, Some(kept)) => {
+            let value = write.current().values.prefix(kept, usize::MAX);
+            Cow::Owned(value.expect("the kept value was provided").to_vec())
+        }
         (PutValue::Keep, None) => unreachable!("kept is read above whenever the value is kept"),
     };
-    let (_, prev) = write.put(&request.key, value, lease);
+    let (_, prev) = write.put(&request.key, &value, lease);
     let prev_lease = prev.as_ref().map_or(LeaseId(0), |prev| prev.lease());
     if prev_lease != lease {
         if prev_lease != LeaseId(0) {

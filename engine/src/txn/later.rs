@@ -4,7 +4,7 @@
 //! within the transaction's own revision, and can still be read when the transaction is done, from a view, on any thread
 //! (`Unfinished::finish`). Members without a waiting client drop it.
 
-use crate::mvcc::{LaterRange, View};
+use crate::mvcc::{LaterRange, Need, View};
 use crate::request::{RangeResponse, TxnOpResponse, TxnResponse};
 
 /// Looks at a key, at most, for all ranges of a transaction together while it is applied: below half a millisecond. The
@@ -44,6 +44,11 @@ impl Unfinished {
         &self.0
     }
 
+    /// The values that `finish` would have to sort and that are not in memory.
+    pub(crate) fn missing(&self, view: &View) -> Vec<Need> {
+        missing(&self.0, view)
+    }
+
     /// Evaluates what was left, however long it takes. The view is of the state as the transaction left it.
     pub fn finish(self, view: &View) -> TxnResponse {
         with_ranges(self.0, &|range| match range {
@@ -51,6 +56,17 @@ impl Unfinished {
             TxnRange::Later(range) => view.later_range(&range),
         })
     }
+}
+
+fn missing(response: &TxnResponse<TxnRange>, view: &View) -> Vec<Need> {
+    let of_op = |op: &TxnOpResponse<TxnRange>| match op {
+        TxnOpResponse::Range { response: TxnRange::Later(range), .. } => view.missing_for_later_range(range),
+        TxnOpResponse::Txn(nested) => missing(nested, view),
+        TxnOpResponse::Range { .. } | TxnOpResponse::Put { .. } | TxnOpResponse::DeleteRange { .. } => {
+            Vec::new()
+        }
+    };
+    response.responses.iter().flat_map(of_op).collect()
 }
 
 fn has_later(response: &TxnResponse<TxnRange>) -> bool {

@@ -19,6 +19,7 @@ mod check;
 mod compare;
 mod execute;
 mod later;
+mod missing;
 #[cfg(test)]
 mod tests;
 
@@ -30,6 +31,7 @@ pub use compare::COMPARE_LOOKS_MAX;
 pub(crate) use compare::resolve_excessive_compares;
 pub(crate) use execute::{Execution, begin, delete_range, nothing_deleted, put};
 pub use later::{RANGE_LOOKS_MAX, Unfinished};
+pub(crate) use missing::{may_miss_values, missing_for_put, missing_for_read, missing_for_write};
 
 /// What a transaction is judged against: an unchanging view, or the store inside an open write.
 pub(crate) trait Source {
@@ -84,7 +86,7 @@ pub fn is_serializable(txn: &Txn) -> bool {
 /// # Errors
 /// `Compacted` or `FutureRevision`, where a range of the chosen branch asks for such a revision.
 pub fn evaluate(view: &View, txn: &Txn) -> Result<TxnResponse, RequestError> {
-    evaluate_small(view, txn, u64::MAX).expect("no transaction looks at so many keys")
+    evaluate_small(view, txn, u64::MAX).expect("its values were provided")
 }
 
 /// As `evaluate`, where that takes no more than `keys_max` looks at a key; `None` where it takes more.

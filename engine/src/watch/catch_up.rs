@@ -57,7 +57,7 @@ fn slice(store: &Store, from: i64) -> (Vec<RecordRef>, i64) {
         if is_full && is_new_revision {
             return (window, record.mod_revision());
         }
-        bytes += record.key().len() + record.value().len();
+        bytes += record.key().len() + record.value_bytes();
         window.push(RecordRef::clone(record));
     }
     (window, store.revision() + 1)

@@ -97,7 +97,7 @@ impl Hub {
             return;
         }
         self.window_bytes +=
-            changes.iter().map(|record| record.key().len() + record.value().len()).sum::<usize>();
+            changes.iter().map(|record| record.key().len() + record.value_bytes()).sum::<usize>();
         self.window.extend_from_slice(changes);
         if is_window_full(self.window.len(), self.window_bytes) {
             self.fan_out_window(store);

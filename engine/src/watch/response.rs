@@ -41,7 +41,7 @@ const EVENT_BYTES: usize = 48;
 impl Event {
     /// About its size on the wire, in bytes.
     pub(super) fn size_bytes(&self) -> usize {
-        let size_bytes = |record: &RecordRef| record.key().len() + record.value().len();
+        let size_bytes = |record: &RecordRef| record.key().len() + record.value_bytes();
         EVENT_BYTES + size_bytes(&self.record) + self.prev.as_ref().map_or(0, size_bytes)
     }
 }

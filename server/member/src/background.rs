@@ -1,25 +1,32 @@
-//! Background work that the engine requests and no put waits for: saving a snapshot and sending one to a peer.
+//! Background work that the engine requests: checkpoints, loading values for apply, and sending snapshots to peers.
+
+pub(crate) mod checkpoint;
+mod maintenance;
+
+pub(crate) use maintenance::{Maintenance, StorageEvent};
 
 use crate::clock::{Clock, Stopwatch};
-use crate::disk::snapshot_file::{self, SnapshotName, SnapshotWriter};
-use crate::disk::{Disk, DiskError};
+use crate::disk::Disk;
+use crate::disk::snapshot_file::{self, SnapshotWriter};
+use crate::disk::value_store::{Caching, ValueStore, WriteError};
 use crate::failure::MemberError;
 use crate::log_task::LogJob;
 use crate::metrics::Metrics;
 use crate::peer::{Transport, snapshot};
+use crate::readers::Readers;
+use checkpoint::{CHECKPOINT, clean_up, is_cleanup_due, write_manifest};
 use detcd_engine::ids::{ClusterId, MemberId};
 use detcd_engine::input::Input;
 use detcd_engine::probe;
-use detcd_engine::snapshot::{Checkpoint, OutgoingSnapshot, Writer};
-use detcd_engine::state::MemoryDamage;
+use detcd_engine::snapshot::{Checkpoint, OutgoingSnapshot};
+use detcd_engine::state::StateView;
+use detcd_engine::storage::Missing;
+use detcd_engine::time::Time;
 use std::collections::BTreeMap;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::sync::Arc;
 use tokio::sync::{mpsc, oneshot};
 use tokio::task::JoinHandle;
-
-/// What a snapshot of this member's own is written for.
-const CHECKPOINT: &str = "checkpoint";
 
 /// Starts the tasks, each with what it needs of the member.
 #[derive(Debug)]
@@ -29,6 +36,10 @@ pub(crate) struct Background {
     pub(crate) clock: Arc<dyn Clock>,
     pub(crate) transport: Arc<dyn Transport>,
     pub(crate) snap_dir: PathBuf,
+    pub(crate) store: Arc<ValueStore>,
+    pub(crate) readers: Arc<dyn Readers>,
+    pub(crate) events: mpsc::UnboundedSender<StorageEvent>,
+    pub(crate) maintenance: Maintenance,
     pub(crate) log: mpsc::UnboundedSender<LogJob>,
     pub(crate) inputs: mpsc::UnboundedSender<Input>,
     pub(crate) failed: mpsc::UnboundedSender<MemberError>,
@@ -38,43 +49,121 @@ pub(crate) struct Background {
     pub(crate) sending: BTreeMap<MemberId, oneshot::Sender<()>>,
 }
 
+/// What a checkpoint's task needs of the member.
+struct CheckpointTask {
+    disk: Arc<dyn Disk>,
+    dir: PathBuf,
+    store: Arc<ValueStore>,
+    readers: Arc<dyn Readers>,
+    log: mpsc::UnboundedSender<LogJob>,
+    inputs: mpsc::UnboundedSender<Input>,
+    events: mpsc::UnboundedSender<StorageEvent>,
+    metrics: Metrics,
+}
+
+impl CheckpointTask {
+    /// `cleanup` is the result of `Maintenance::begin_checkpoint`.
+    async fn run(self, checkpoint: Checkpoint, cleanup: Option<bool>) -> Result<(), WriteError> {
+        let (index, _held) = (checkpoint.meta.index, self.metrics.views.hold());
+        let (state, input) = match self.write(checkpoint).await {
+            Ok(state) => (Some(state), Input::CheckpointWritten { index }),
+            // The manifest has no name yet, and the log before it stays.
+            Err(WriteError::Disk(error)) if error.is_no_room() => {
+                tracing::error!(
+                    %error,
+                    snapshot_index = index,
+                    "failed to save a snapshot because the disk is full; will retry later"
+                );
+                SnapshotWriter::remove(&*self.disk, &self.dir, CHECKPOINT).await?;
+                (None, Input::CheckpointAbandoned)
+            }
+            Err(error) => return Err(error),
+        };
+        let Some(rewrites_index) = cleanup else {
+            drop(self.inputs.send(input));
+            return Ok(());
+        };
+        let Some(state) = state.filter(|state| rewrites_index || is_cleanup_due(&self.store, state)) else {
+            // First, so that the next checkpoint may run a cleanup.
+            drop(self.events.send(StorageEvent::CleanupEnded));
+            drop(self.inputs.send(input));
+            return Ok(());
+        };
+        drop(self.inputs.send(input));
+        let publish = |update| drop(self.events.send(StorageEvent::Rewritten(update)));
+        match clean_up(&self.store, &*self.readers, state, rewrites_index, publish).await {
+            Err(WriteError::Disk(error)) if error.is_no_room() => {
+                tracing::error!(%error, "failed to reclaim space because the disk is full; will retry later");
+            }
+            cleaned => cleaned?,
+        }
+        drop(self.events.send(StorageEvent::CleanupEnded));
+        Ok(())
+    }
+
+    /// Returns the flushed state.
+    async fn write(&self, mut checkpoint: Checkpoint) -> Result<StateView, WriteError> {
+        let (index, began) = (checkpoint.meta.index, Stopwatch::start());
+        let flushed = self.store.flush(&checkpoint.state).await;
+        probe!("memory_corruption_found_writing_snapshot", matches!(flushed, Err(WriteError::Memory(_))));
+        if let Some(update) = flushed? {
+            checkpoint.state.update_files(update.clone());
+            drop(self.events.send(StorageEvent::Flushed(update)));
+        }
+        let state = checkpoint.state.clone();
+        write_manifest(&self.disk, &self.dir, checkpoint).await?;
+        let oldest_kept = snapshot_file::keep_two(&*self.disk, &self.dir, index).await?;
+        self.metrics.tasks.checkpointed(began.elapsed());
+        tracing::info!(snapshot_index = index, "saved snapshot to disk");
+        drop(self.log.send(LogJob::RemoveUpTo(oldest_kept)));
+        Ok(state)
+    }
+}
+
 impl Background {
-    /// Writes the state to a snapshot file; then the log before it may go.
+    /// Makes the state durable without the log before it, which may then go.
     pub(crate) fn write_checkpoint(&mut self, checkpoint: Checkpoint) {
-        let (disk, dir) = (Arc::clone(&self.disk), self.snap_dir.clone());
-        let (log, inputs, failed) = (self.log.clone(), self.inputs.clone(), self.failed.clone());
-        let (metrics, held) = (Arc::clone(&self.metrics.tasks), self.metrics.views.hold());
+        let task = CheckpointTask {
+            disk: Arc::clone(&self.disk),
+            dir: self.snap_dir.clone(),
+            store: Arc::clone(&self.store),
+            readers: Arc::clone(&self.readers),
+            log: self.log.clone(),
+            inputs: self.inputs.clone(),
+            events: self.events.clone(),
+            metrics: self.metrics.clone(),
+        };
+        let cleanup = self.maintenance.begin_checkpoint();
+        self.spawn_fallible(task.run(checkpoint, cleanup));
+    }
+
+    /// Loads the values that apply is waiting for. A member that cannot read them cannot continue.
+    pub(crate) fn provide(&mut self, missing: Missing) {
+        let (store, events) = (Arc::clone(&self.store), self.events.clone());
+        self.spawn_fallible(async move {
+            drop(events.send(StorageEvent::Provided(store.provide(missing).await?)));
+            Ok(())
+        });
+    }
+
+    /// Deletes obsolete files, if it is time to check for them.
+    pub(crate) fn collect(&mut self, now: Time) {
+        let Some(unused) = self.maintenance.begin_collection(now, || self.store.unused()) else { return };
+        let (store, events) = (Arc::clone(&self.store), self.events.clone());
+        self.spawn_fallible(async move {
+            drop(events.send(StorageEvent::Collected(store.collect(&unused).await?.unwrap_or_default())));
+            Ok(())
+        });
+    }
+
+    /// An error ends the member.
+    fn spawn_fallible(&mut self, work: impl Future<Output = Result<(), WriteError>> + Send + 'static) {
+        let failed = self.failed.clone();
         self.spawn(async move {
-            let index = checkpoint.meta.index;
-            let began = Stopwatch::start();
-            let written = async {
-                if let Some(damage) = write_if_whole(&disk, &dir, checkpoint).await? {
-                    return Ok(Err(damage));
-                }
-                drop(held);
-                snapshot_file::keep_two(&*disk, &dir, index).await.map(Ok)
-            };
-            match written.await {
-                Ok(Err(damage)) => drop(failed.send(damage.into())),
-                Ok(Ok(oldest_kept)) => {
-                    metrics.checkpointed(began.elapsed());
-                    tracing::info!(snapshot_index = index, "saved snapshot to disk");
-                    drop(inputs.send(Input::CheckpointWritten { index }));
-                    drop(log.send(LogJob::RemoveUpTo(oldest_kept)));
-                }
-                // It has no name yet, and the log before it stays.
-                Err(error) if error.is_no_room() => {
-                    tracing::error!(
-                        %error,
-                        snapshot_index = index,
-                        "failed to save a snapshot because the disk is full; will retry later"
-                    );
-                    match SnapshotWriter::remove(&*disk, &dir, CHECKPOINT).await {
-                        Ok(()) => drop(inputs.send(Input::CheckpointAbandoned)),
-                        Err(error) => drop(failed.send(error.into())),
-                    }
-                }
-                Err(error) => drop(failed.send(error.into())),
+            match work.await {
+                Ok(()) => {}
+                Err(WriteError::Disk(error)) => drop(failed.send(error.into())),
+                Err(WriteError::Memory(damage)) => drop(failed.send(damage.into())),
             }
         });
     }
@@ -90,6 +179,7 @@ impl Background {
         let (cluster, transport, clock) =
             (self.cluster, Arc::clone(&self.transport), Arc::clone(&self.clock));
         let (metrics, held) = (Arc::clone(&self.metrics.peers), self.metrics.views.hold());
+        let loader = self.store.loader(outgoing.state.store().values(), Caching::Bypass);
         self.spawn(async move {
             metrics.sending.begin(to);
             let (began, remote_peer_id) = (Stopwatch::start(), to.to_string());
@@ -104,11 +194,16 @@ impl Background {
                         "canceled a snapshot transfer because a newer snapshot is being sent"
                     );
                 }
-                sent = snapshot::send(outgoing, cluster, transport, clock, &metrics) => sent,
+                sent = snapshot::send(outgoing, loader, cluster, transport, clock, &metrics) => sent,
             };
             drop(held);
-            let delivered = sent.unwrap_or_else(|damage| {
-                drop(failed.send(damage.into()));
+            let delivered = sent.unwrap_or_else(|error| {
+                match error {
+                    WriteError::Memory(damage) => drop(failed.send(damage.into())),
+                    WriteError::Disk(error) => {
+                        tracing::error!(%error, "failed to read a value for a snapshot")
+                    }
+                }
                 false
             });
             metrics.sending.end(to, delivered, began.elapsed());
@@ -122,7 +217,7 @@ impl Background {
         });
     }
 
-    fn spawn(&mut self, work: impl Future<Output = ()> + Send + 'static) {
+    pub(crate) fn spawn(&mut self, work: impl Future<Output = ()> + Send + 'static) {
         self.tasks.retain(|task| !task.is_finished());
         self.tasks.push(tokio::spawn(work));
     }
@@ -136,37 +231,6 @@ impl Drop for Background {
             task.abort();
         }
     }
-}
-
-/// Writes the snapshot file of a state that was made just now.
-pub(crate) async fn write(disk: &Arc<dyn Disk>, dir: &Path, checkpoint: Checkpoint) -> Result<(), DiskError> {
-    let damage = write_if_whole(disk, dir, checkpoint).await?;
-    assert!(damage.is_none(), "memory corruption detected while writing a snapshot: {damage:?}");
-    Ok(())
-}
-
-/// Writes a snapshot file, unless memory is found damaged on the way: then there is none.
-async fn write_if_whole(
-    disk: &Arc<dyn Disk>,
-    dir: &Path,
-    checkpoint: Checkpoint,
-) -> Result<Option<MemoryDamage>, DiskError> {
-    let Checkpoint { meta, state } = checkpoint;
-    let name = SnapshotName::of(&meta);
-    let mut file = SnapshotWriter::create(disk, dir, CHECKPOINT).await?;
-    let mut pieces = Writer::new(meta, state);
-    while let Some(piece) = pieces.next_piece() {
-        file.push(piece).await?;
-        // Encoding a piece takes tens of microseconds; the tasks on this thread get their turn in between.
-        tokio::task::yield_now().await;
-    }
-    // Before it takes the place of an older one, which may be the last that is right.
-    let damage = pieces.damage();
-    probe!("memory_corruption_found_writing_snapshot", damage.is_some());
-    if damage.is_none() {
-        file.finish(name).await?;
-    }
-    Ok(damage)
 }
 
 #[cfg(test)]

@@ -9,9 +9,10 @@ use crate::peer::PeerInbox;
 use crate::peer::pb::{SnapshotAck, SnapshotChunk};
 use detcd_engine::ids::Incarnation;
 use detcd_engine::membership::{InitialCluster, Member};
+use detcd_engine::memory_member::write_snapshot;
 use detcd_engine::peer_message::{PeerBody, PeerMessage};
 use detcd_engine::raft::RaftMessage;
-use detcd_engine::snapshot::meta_of;
+use detcd_engine::snapshot::{Reader, meta_of};
 use detcd_engine::state::State;
 use prometheus::TextEncoder;
 use std::sync::Mutex;
@@ -67,6 +68,10 @@ impl Working {
             clock: Arc::new(Standing::default()),
             transport: Arc::clone(&members) as Arc<dyn Transport>,
             snap_dir: PathBuf::from("/snap"),
+            store: ValueStore::unused_by_test(),
+            readers: Arc::new(crate::readers::OnTheSpot),
+            events: mpsc::unbounded_channel().0,
+            maintenance: Maintenance::default(),
             log,
             inputs,
             failed: mpsc::unbounded_channel().0,
@@ -111,7 +116,10 @@ fn first_state() -> State {
 }
 
 fn checkpoint(state: &State) -> Checkpoint {
-    Checkpoint { meta: meta_of(state), state: state.view() }
+    let mut reader = Reader::paged(false);
+    reader.push(&write_snapshot(meta_of(state), state.view())).expect("a snapshot written just now");
+    let (meta, paged) = reader.finish_paged(Vec::new(), Vec::new()).expect("it has no keys");
+    Checkpoint { meta, state: paged.view() }
 }
 
 /// Where the newer one is damaged, a start needs the older one and all that came after it.

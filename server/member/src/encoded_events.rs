@@ -2,6 +2,7 @@
 
 use bytes::Bytes;
 use detcd_engine::watch::{EventRange, WatchResponse};
+use futures_util::future::{BoxFuture, Shared};
 use std::sync::Arc;
 
 /// Some events of a batch that is encoded and shared: to refer to them costs no allocation.
@@ -25,10 +26,21 @@ impl EncodedEvents {
     }
 }
 
+/// Events that are loaded and encoded when a stream first polls them. `None` if a value cannot be read.
+pub(crate) type LazyEvents = Shared<BoxFuture<'static, Option<EncodedEvents>>>;
+
+/// The events of a response in a stream's queue.
+#[derive(Clone, Debug)]
+pub(crate) enum QueuedEvents {
+    Ready(EncodedEvents),
+    Lazy { count: usize, events: LazyEvents },
+}
+
 /// How many events a response has.
-pub(crate) fn event_count(response: &WatchResponse<EncodedEvents>) -> usize {
+pub(crate) fn event_count(response: &WatchResponse<QueuedEvents>) -> usize {
     match response {
-        WatchResponse::Events { events, .. } => events.bodies().len(),
+        WatchResponse::Events { events: QueuedEvents::Ready(events), .. } => events.bodies().len(),
+        WatchResponse::Events { events: QueuedEvents::Lazy { count, .. }, .. } => *count,
         _ => 0,
     }
 }

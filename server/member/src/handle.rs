@@ -3,11 +3,17 @@
 //! This code runs on the client tasks. They also evaluate reads, except long ones, which go to the reader threads. The
 //! main loop only takes the view.
 
+mod reads;
+
+pub(crate) use reads::load_failed;
+
 use crate::audit::{self, Audited};
+use crate::background::StorageEvent;
 use crate::callers::{Callers, Proof};
 use crate::clock::{Clock, Stopwatch};
 use crate::compaction_hashes::CompactionHashes;
-use crate::encoded_events::{EncodedEvents, event_count};
+use crate::disk::value_store::ValueStore;
+use crate::encoded_events::{EncodedEvents, QueuedEvents, event_count};
 use crate::metrics::{Kind, Metrics, RequestMetrics};
 use crate::readers::{KEYS_HERE_MAX, Readers, answering};
 use crate::replies::{Answer, evaluate_small};
@@ -20,6 +26,7 @@ use detcd_engine::request::{Caller, Reply, Request, RequestError};
 use detcd_engine::state::StateView;
 use detcd_engine::tunable;
 use detcd_engine::watch::{DRAINED_BYTES_DUE, WatchCreate, WatchInput, WatchResponse};
+use futures_util::FutureExt;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -41,6 +48,8 @@ pub struct MemberHandle {
     /// Counts the watch streams opened so far.
     pub(crate) streams: Arc<AtomicU64>,
     pub(crate) readers: Arc<dyn Readers>,
+    pub(crate) store: Arc<ValueStore>,
+    pub(crate) storage_events: mpsc::UnboundedSender<StorageEvent>,
     pub(crate) clock: Arc<dyn Clock>,
     pub(crate) metrics: Metrics,
     pub(crate) measurements: mpsc::Sender<oneshot::Sender<(Measurements, QueueLengths)>>,
@@ -114,10 +123,7 @@ impl MemberHandle {
     ) -> Result<Reply, RequestError> {
         match self.ask_by(proof, request, require_leader).await {
             Answer::Done(reply) => reply,
-            Answer::Read(read) => match self.evaluate_here(&read) {
-                Some(reply) => reply,
-                None => self.evaluate_elsewhere(read, |read| read.evaluate()).await,
-            },
+            Answer::Read(read) => self.evaluate(read).await.map(|(reply, _)| reply),
         }
     }
 
@@ -264,8 +270,17 @@ impl MemberHandle {
         let (callers, proof) = (Arc::clone(&self.callers), self.proof.clone());
         let (watches, status) = (self.watches.clone(), self.status.clone());
         let metrics = Arc::clone(&self.metrics.requests);
-        let stream =
-            WatchStream { id, watches, responses, drained_bytes: 0, metrics, callers, proof, status };
+        let stream = WatchStream {
+            id,
+            watches,
+            responses,
+            front: None,
+            drained_bytes: 0,
+            metrics,
+            callers,
+            proof,
+            status,
+        };
         stream.call(WatchCall::Open { require_leader, responses: sender });
         stream
     }
@@ -328,7 +343,7 @@ impl MemberHandle {
 }
 
 /// A response with the size that the engine counts, in bytes.
-pub(crate) type SizedResponse = (WatchResponse<EncodedEvents>, usize);
+pub(crate) type SizedResponse = (WatchResponse<QueuedEvents>, usize);
 
 /// What a watch stream says to the main loop.
 #[derive(Debug)]
@@ -348,6 +363,8 @@ pub struct WatchStream {
     watches: mpsc::UnboundedSender<(StreamId, WatchCall)>,
     /// Bounded by the room that the engine gives a stream.
     responses: mpsc::UnboundedReceiver<SizedResponse>,
+    /// The next response, while its events are being loaded. Later responses wait behind it.
+    front: Option<SizedResponse>,
     /// Taken, and not yet told to the engine.
     drained_bytes: usize,
     metrics: Arc<RequestMetrics>,
@@ -370,22 +387,35 @@ impl WatchStream {
         });
     }
 
-    /// The next response; `None` when the member stops. Taking responses tells the engine there is room again, though
+    /// The next response; `None` when the member stops or cannot read an event. Taking responses tells the engine there is room again, though
     /// not for each: with many streams, waking the main loop for every one of them costs more than the event.
     pub async fn recv(&mut self) -> Option<WatchResponse<EncodedEvents>> {
-        let (response, bytes) = self.responses.recv().await?;
+        if self.front.is_none() {
+            self.front = Some(self.responses.recv().await?);
+        }
+        if let Some((WatchResponse::Events { events, .. }, _)) = &mut self.front
+            && let QueuedEvents::Lazy { events: lazy, .. } = events
+        {
+            // A clone, so that this function can be cancelled and called again.
+            *events = QueuedEvents::Ready(lazy.clone().await?);
+        }
+        let (response, bytes) = self.front.take()?;
         self.taken(&response, bytes);
-        Some(response)
+        Some(response.map_events(|events| match events {
+            QueuedEvents::Ready(events) => events,
+            QueuedEvents::Lazy { .. } => unreachable!("they were loaded above"),
+        }))
     }
 
     /// The next response, if one waits.
     pub(crate) fn try_recv(&mut self) -> Option<WatchResponse<EncodedEvents>> {
-        let (response, bytes) = self.responses.try_recv().ok()?;
-        self.taken(&response, bytes);
-        Some(response)
+        if self.front.is_none() {
+            self.front = Some(self.responses.try_recv().ok()?);
+        }
+        self.recv().now_or_never().flatten()
     }
 
-    fn taken(&mut self, response: &WatchResponse<EncodedEvents>, bytes: usize) {
+    fn taken(&mut self, response: &WatchResponse<QueuedEvents>, bytes: usize) {
         if let WatchResponse::Rejected { reason, .. } = response
             && let Some(audit) = self.callers.audit()
             && audit::is_watch_about_rights(reason)
@@ -411,7 +441,7 @@ impl Drop for WatchStream {
     fn drop(&mut self) {
         self.send(WatchInput::Close);
         self.responses.close();
-        while let Ok((response, _)) = self.responses.try_recv() {
+        while let Some((response, _)) = self.front.take().or_else(|| self.responses.try_recv().ok()) {
             self.metrics.events_taken(event_count(&response), false);
         }
     }

@@ -15,14 +15,16 @@
 //! behind. Responses from the member's own tasks are bounded by the work that the engine requested.
 
 mod turn;
+mod watch_output;
 
-use crate::background::Background;
+use crate::background::{Background, StorageEvent};
 use crate::callers::Callers;
 use crate::clock::{Clock, Stopwatch};
 use crate::compaction_hashes::CompactionHashes;
 use crate::compaction_log::CompactionLog;
+use crate::disk::value_store::{Caching, ValueStore};
 use crate::election_log::ElectionLog;
-use crate::encoded_events::{EncodedEvents, event_count};
+use crate::encoded_events::event_count;
 use crate::failure::MemberError;
 use crate::handle::{RequestCall, SizedResponse, WatchCall};
 use crate::line_limit::LineLimit;
@@ -37,8 +39,9 @@ use crate::replies::{Answer, Replies};
 use bytes::Bytes;
 use detcd_engine::effects::{CompactionStep, Effects, Installed, SnapshotVerdict};
 use detcd_engine::engine::{Engine, Status};
-use detcd_engine::ids::StreamId;
+use detcd_engine::ids::{RequestId, StreamId};
 use detcd_engine::input::Input;
+use detcd_engine::request::{Reply, RequestError};
 use detcd_engine::time::Time;
 use detcd_engine::watch::{EventBatch, WatchEffects, WatchInput};
 use std::collections::BTreeMap;
@@ -50,9 +53,12 @@ use tokio::sync::{mpsc, watch};
 
 pub(crate) use turn::Inboxes;
 use turn::Turn;
+use watch_output::WatchOutput;
 
 /// The longest sleep, also where the engine asked for no wake-up: one turn a second costs next to nothing.
 const IDLE_MS: u64 = 1000;
+/// A reply with more values than this is loaded by a task, even if they are in memory.
+const STUBS_HERE_MAX: usize = 1000;
 
 /// Called with the effects of every turn before they are carried out. For the simulator's checkers; a member without one
 /// works the same.
@@ -80,6 +86,7 @@ pub(crate) struct Outlets {
     pub(crate) releases: ReleaseLog,
     pub(crate) compaction_hashes: CompactionHashes,
     pub(crate) readers: Arc<dyn Readers>,
+    pub(crate) store: Arc<ValueStore>,
     pub(crate) metrics: Metrics,
     pub(crate) failed: mpsc::UnboundedSender<MemberError>,
 }
@@ -100,6 +107,7 @@ pub(crate) struct MainLoop {
     arrived: Vec<TakenSnapshot>,
     wake_at: Time,
     slow_turns: LineLimit,
+    is_index_full: bool,
 }
 
 impl MainLoop {
@@ -124,6 +132,7 @@ impl MainLoop {
             compactions: CompactionLog::default(),
             wake_at,
             slow_turns: LineLimit::new(),
+            is_index_full: false,
         }
     }
 
@@ -145,9 +154,7 @@ impl MainLoop {
             self.outlets.releases.note(&status);
             self.outlets.status.send_replace(status);
             self.dispatch(effects);
-            if let Some(garbage) = self.engine.take_garbage() {
-                self.outlets.readers.run(Box::new(move || drop(garbage)));
-            }
+            self.dispatch_storage();
             self.note_turn(inputs, began.elapsed());
             if !self.inboxes.wait(&mut turn, &*self.clock, self.wake_at).await {
                 break;
@@ -169,6 +176,9 @@ impl MainLoop {
         let (now, queues) = (self.clock.now(), self.inboxes.lengths(turn));
         for input in turn.inputs.drain(..) {
             self.engine.step(now, input);
+        }
+        for event in turn.storage.drain(..) {
+            self.on_storage_event(now, event);
         }
         for delivered in turn.peers.drain(..) {
             self.engine.step(now, Input::Peer(delivered.message));
@@ -220,6 +230,63 @@ impl MainLoop {
         if now >= self.wake_at {
             self.engine.step(now, Input::Wake);
         }
+    }
+
+    fn on_storage_event(&mut self, now: Time, event: StorageEvent) {
+        if self.outlets.background.maintenance.note(&event) {
+            self.engine.step(now, Input::CheckpointsWanted(1));
+        }
+        match event {
+            StorageEvent::Provided(provided) => self.engine.provide_values(provided),
+            StorageEvent::Flushed(update) | StorageEvent::Rewritten(update) => {
+                self.engine.update_files(update)
+            }
+            StorageEvent::CleanupEnded | StorageEvent::Collected(_) | StorageEvent::IndexCorrupt => {}
+        }
+    }
+
+    fn dispatch_storage(&mut self) {
+        if let Some(garbage) = self.engine.take_garbage() {
+            self.outlets.readers.run(Box::new(move || drop(garbage)));
+        }
+        if let Some(missing) = self.engine.take_missing_values() {
+            self.outlets.background.provide(missing);
+        }
+        self.outlets.background.collect(self.clock.now());
+        let was_full = std::mem::replace(&mut self.is_index_full, self.engine.is_index_full());
+        if self.is_index_full && !was_full {
+            tracing::error!(
+                limit_bytes = self.outlets.store.limits().index_bytes,
+                "the key index exceeds half of the memory budget, so writes raise NOSPACE; delete keys and compact, \
+                 or raise --memory-budget-bytes, and then disarm the alarm"
+            );
+        }
+    }
+
+    /// Answers a client, after loading the previous values that a write returns.
+    fn reply(&mut self, id: RequestId, mut answer: Result<Reply, RequestError>) {
+        let (store, values) = (&self.outlets.store, self.engine.state().values());
+        let stubs = answer.as_mut().map(|reply| reply.response.stubs()).unwrap_or_default();
+        if stubs.len() <= STUBS_HERE_MAX && stubs.into_iter().all(|stub| store.load_from_memory(values, stub))
+        {
+            return self.replies.answer(id, Answer::Done(answer));
+        }
+        let (Some(client), Ok(mut reply)) = (self.replies.client(id), answer) else { return };
+        let (loader, limit_bytes) = (store.loader(values, Caching::Bypass), store.limits().request_bytes);
+        self.outlets.background.spawn(async move {
+            let stubs = reply.response.stubs();
+            let size_bytes: u64 = stubs.iter().map(|stub| stub.value_bytes() as u64).sum();
+            let loaded = match size_bytes <= limit_bytes {
+                true => loader.load(stubs).await.map_err(|error| error.to_string()),
+                false => Err(format!("they exceed {limit_bytes} bytes; see --memory-budget-bytes")),
+            };
+            // The write was applied, so the client must not conclude that it failed.
+            let answer = loaded.map(|()| reply).map_err(|error| {
+                tracing::error!(error, "failed to read the values that a write returns");
+                RequestError::Timeout
+            });
+            drop(client.send(Answer::Done(answer)));
+        });
     }
 
     fn answer_receiver(&mut self, now: Time, question: Question) {
@@ -301,7 +368,7 @@ impl MainLoop {
             self.outlets.transport.set_members(&members);
         }
         for (id, answer) in replies {
-            self.replies.answer(id, Answer::Done(answer));
+            self.reply(id, answer);
         }
         for read in reads {
             self.replies.answer(read.id, Answer::Read(Box::new(read)));
@@ -337,13 +404,15 @@ impl MainLoop {
     }
 
     fn tell_watchers(&mut self, effects: WatchEffects) {
-        let batches = effects.batches;
-        let encoded: Vec<Arc<[Bytes]>> = batches.iter().map(self.outlets.encode_events).collect();
-        for (stream, response) in effects.responses {
+        let WatchEffects { batches, responses } = effects;
+        let sizes: Vec<usize> = responses.iter().map(|(_, response)| response.size_bytes(&batches)).collect();
+        let Outlets { encode_events, store, readers, .. } = &self.outlets;
+        let mut output =
+            WatchOutput::new(batches, *encode_events, store, self.engine.state().values(), readers);
+        for ((stream, response), size_bytes) in responses.into_iter().zip(sizes) {
             // A stream that was dropped is closed by an input that is already in flight.
             let Some(responses) = self.streams.get(&stream) else { continue };
-            let size_bytes = response.size_bytes(&batches);
-            let response = response.map_events(|events| EncodedEvents::new(events, &encoded));
+            let response = response.map_events(|events| output.events(events));
             let events = event_count(&response);
             self.outlets.metrics.requests.events_wait(events);
             if responses.send((response, size_bytes)).is_err() {

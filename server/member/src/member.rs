@@ -3,7 +3,7 @@
 mod open;
 mod survivor;
 
-use crate::background::Background;
+use crate::background::{Background, Maintenance};
 use crate::callers::{Callers, Proof};
 use crate::clock::Clock;
 use crate::compaction_hashes::CompactionHashes;
@@ -31,6 +31,7 @@ use detcd_engine::ids::MemberId;
 use detcd_engine::input::Input;
 use detcd_engine::membership::{self, InitialCluster};
 use detcd_engine::state::State;
+use detcd_engine::storage::Limits;
 use detcd_engine::watch::EventBatch;
 pub use open::StartError;
 use open::{Opening, Recovery};
@@ -115,15 +116,13 @@ pub struct Member {
 ///
 /// `seed` feeds election timeouts, lease ids and, on a first start, the incarnation: never the same twice.
 pub async fn start(config: MemberConfig, deps: Deps, seed: u64) -> Result<Member, StartError> {
-    let first = State::first(&config.initial_cluster);
-    open_and_start(Opening::with(config, first), deps, seed).await
+    Options::default().start(config, deps, seed).await
 }
 
 /// As `start`, for a member that was added to a running cluster. `config.initial_cluster` is who the members are, as one
 /// of them told it.
 pub async fn join(config: MemberConfig, deps: Deps, seed: u64) -> Result<Member, StartError> {
-    let first = State::joining(&config.initial_cluster);
-    open_and_start(Opening::with(config, first), deps, seed).await
+    Options::default().join(config, deps, seed).await
 }
 
 /// As `start`, for a member that has a directory.
@@ -137,8 +136,7 @@ pub async fn restart(
     deps: Deps,
     seed: u64,
 ) -> Result<Member, StartError> {
-    let opening = Opening { engine, data_dir, wal_segment_bytes, first: None, is_survivor: false };
-    open_and_start(opening, deps, seed).await
+    Options::default().restart(engine, data_dir, wal_segment_bytes, deps, seed).await
 }
 
 /// As `restart`, for the one member that is left of its cluster: it is a cluster of its own from now on, and the others are
@@ -153,8 +151,7 @@ pub async fn survive(
     deps: Deps,
     seed: u64,
 ) -> Result<Member, StartError> {
-    let opening = Opening { engine, data_dir, wal_segment_bytes, first: None, is_survivor: true };
-    open_and_start(opening, deps, seed).await
+    Options::default().survive(engine, data_dir, wal_segment_bytes, deps, seed).await
 }
 
 /// Makes the data directory of a member that is to start with this state: the first one of its cluster, the same for all
@@ -168,7 +165,62 @@ pub async fn found(
     disk: Arc<dyn Disk>,
     seed: u64,
 ) -> Result<(), StartError> {
-    open::found(&Opening::with(config, state), &disk, seed).await
+    open::found(&Opening::with(config, state, Limits::default()), &disk, seed).await
+}
+
+/// Settings for starting a member, besides those in `MemberConfig`. The functions of this module use the defaults.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Options {
+    /// `--memory-budget-bytes`; `None` for no limit.
+    pub memory_budget_bytes: Option<u64>,
+}
+
+impl Options {
+    fn limits(self) -> Limits {
+        self.memory_budget_bytes.map_or_else(Limits::default, Limits::of_budget)
+    }
+
+    /// Like [`start`].
+    pub async fn start(self, config: MemberConfig, deps: Deps, seed: u64) -> Result<Member, StartError> {
+        let first = State::first(&config.initial_cluster);
+        open_and_start(Opening::with(config, first, self.limits()), deps, seed).await
+    }
+
+    /// Like [`join`].
+    pub async fn join(self, config: MemberConfig, deps: Deps, seed: u64) -> Result<Member, StartError> {
+        let first = State::joining(&config.initial_cluster);
+        open_and_start(Opening::with(config, first, self.limits()), deps, seed).await
+    }
+
+    /// Like [`restart`].
+    pub async fn restart(
+        self,
+        engine: Config,
+        data_dir: PathBuf,
+        wal_segment_bytes: u64,
+        deps: Deps,
+        seed: u64,
+    ) -> Result<Member, StartError> {
+        let limits = self.limits();
+        let opening =
+            Opening { engine, data_dir, wal_segment_bytes, first: None, is_survivor: false, limits };
+        open_and_start(opening, deps, seed).await
+    }
+
+    /// Like [`survive`].
+    pub async fn survive(
+        self,
+        engine: Config,
+        data_dir: PathBuf,
+        wal_segment_bytes: u64,
+        deps: Deps,
+        seed: u64,
+    ) -> Result<Member, StartError> {
+        let limits = self.limits();
+        let opening = Opening { engine, data_dir, wal_segment_bytes, first: None, is_survivor: true, limits };
+        open_and_start(opening, deps, seed).await
+    }
 }
 
 #[expect(
@@ -176,7 +228,7 @@ pub async fn found(
     reason = "channels laid from one task to the next: a straight line, no decisions"
 )]
 async fn open_and_start(opening: Opening, deps: Deps, seed: u64) -> Result<Member, StartError> {
-    let Recovery { data_dir, config: engine_config, recovered, replayed, wal } =
+    let Recovery { data_dir, config: engine_config, recovered, replayed, wal, store, checkpoints_wanted } =
         open::open(&opening, &deps.disk, &*deps.clock, seed).await?;
     let (me, cluster, boot) = (engine_config.member, engine_config.cluster, engine_config.boot);
     let election_timeout_ms = engine_config.election_timeout_ms;
@@ -187,12 +239,15 @@ async fn open_and_start(opening: Opening, deps: Deps, seed: u64) -> Result<Membe
         }
         None => Engine::recover(engine_config, recovered, seed, deps.clock.now()),
     };
+    engine.set_limits(opening.limits);
+    engine.step(deps.clock.now(), Input::CheckpointsWanted(checkpoints_wanted));
     // What the log says is committed is applied now, and with it who the members are.
     let first_effects = engine.take_effects();
     let membership = engine.state().members().clone();
     let members: Vec<membership::Member> = membership.values().cloned().collect();
     let addresses = Arc::new(Addresses::new(me, &members));
     let (inputs, input_queue) = mpsc::unbounded_channel();
+    let (storage_events, storage_queue) = mpsc::unbounded_channel();
     let (peer_messages, peer_queue) = mpsc::channel(PEER_MESSAGES_WAITING);
     let (inspections, inspection_queue) = mpsc::channel(INSPECTIONS_WAITING);
     let (measurements, measurement_queue) = mpsc::channel(INSPECTIONS_WAITING);
@@ -211,6 +266,7 @@ async fn open_and_start(opening: Opening, deps: Deps, seed: u64) -> Result<Membe
         disk: Arc::clone(&deps.disk),
         clock: Arc::clone(&deps.clock),
         dir: data_dir.snap(),
+        store: Arc::clone(&store),
         bytes_max: snapshot_bytes_max(quota_bytes),
         questions,
         failed: failures.clone(),
@@ -240,6 +296,10 @@ async fn open_and_start(opening: Opening, deps: Deps, seed: u64) -> Result<Membe
         clock: Arc::clone(&deps.clock),
         transport: Arc::clone(&deps.transport),
         snap_dir: data_dir.snap(),
+        store: Arc::clone(&store),
+        readers: Arc::clone(&deps.readers),
+        events: storage_events.clone(),
+        maintenance: Maintenance::default(),
         log: log.clone(),
         inputs: inputs.clone(),
         failed: failures.clone(),
@@ -249,6 +309,7 @@ async fn open_and_start(opening: Opening, deps: Deps, seed: u64) -> Result<Membe
     };
     let inboxes = Inboxes {
         inputs: input_queue,
+        storage: storage_queue,
         peers: peer_queue,
         watches: watch_queue,
         inspections: inspection_queue,
@@ -279,6 +340,7 @@ async fn open_and_start(opening: Opening, deps: Deps, seed: u64) -> Result<Membe
         releases: ReleaseLog::new(cluster, me, engine.state().cluster_version()),
         compaction_hashes: compaction_hashes.clone(),
         readers: Arc::clone(&deps.readers),
+        store: Arc::clone(&store),
         metrics: deps.metrics.clone(),
         failed: failures.clone(),
     };
@@ -323,6 +385,8 @@ async fn open_and_start(opening: Opening, deps: Deps, seed: u64) -> Result<Membe
         abandoned,
         streams,
         readers,
+        store,
+        storage_events,
         clock,
         metrics,
         measurements,

@@ -44,11 +44,16 @@ impl Replies {
 
     /// Answers a client. One that stopped waiting is passed over.
     pub(crate) fn answer(&mut self, id: RequestId, answer: Answer) {
-        assert!((id.member, id.boot) == (self.member, self.boot), "{id} is not a request of this boot");
-        if let Some(client) = self.take(id.counter) {
+        if let Some(client) = self.client(id) {
             // An error means that the client left since the last look; the answer is dropped.
             drop(client.send(answer));
         }
+    }
+
+    /// Takes a waiting client, to answer it later.
+    pub(crate) fn client(&mut self, id: RequestId) -> Option<oneshot::Sender<Answer>> {
+        assert!((id.member, id.boot) == (self.member, self.boot), "{id} is not a request of this boot");
+        self.take(id.counter)
     }
 
     /// Forgets the clients that stopped waiting, and names their requests.

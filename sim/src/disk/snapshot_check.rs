@@ -5,6 +5,8 @@ use super::faults::is_snapshot;
 use super::{Machine, State};
 use crate::check::Promise;
 use detcd_engine::snapshot::Reader;
+use detcd_engine::storage::{FileId, RunReader, ValueFile};
+use std::error::Error;
 use std::path::Path;
 
 impl Machine {
@@ -14,8 +16,10 @@ impl Machine {
             return;
         }
         let Some(bytes) = self.lock().unchecked_bytes(from) else { return };
-        let mut reader = Reader::new();
-        if let Err(error) = reader.push(&bytes).and_then(|()| reader.finish().map(drop)) {
+        let checked = self.lock().check_manifest(&bytes, &to.with_file_name("").with_file_name("values"));
+        if let Err(error) = checked
+            && !self.is_damaged()
+        {
             let how = format!("{} of {} is not: {error}", to.display(), self.lock().name);
             panic!("{}", Promise::SnapshotReadable.broken(how));
         }
@@ -29,6 +33,33 @@ impl State {
         if !self.checked_snapshots.insert(path.to_owned()) {
             return None;
         }
+        self.contents(path)
+    }
+
+    /// Builds the state from a manifest and the files that it names.
+    fn check_manifest(&mut self, manifest: &[u8], dir: &Path) -> Result<(), Box<dyn Error>> {
+        let mut reader = Reader::paged(true);
+        reader.push(manifest)?;
+        let files = reader.files().cloned().ok_or("it has no file list")?;
+        let mut read = |number: u64, extension: &str| {
+            let path = dir.join(format!("{number:016x}.{extension}"));
+            self.contents(&path).ok_or_else(|| format!("{} is missing", path.display()))
+        };
+        let (mut values, mut runs) = (Vec::new(), Vec::new());
+        for (number, data_bytes) in files.values {
+            let footer =
+                read(number, "val")?.get(usize::try_from(data_bytes)?..).unwrap_or_default().to_vec();
+            values.push(ValueFile::decode(FileId::new(number), data_bytes, footer.into())?);
+        }
+        for number in files.runs {
+            let mut run = RunReader::new(FileId::new(number));
+            reader.add_entries(run.push(&read(number, "idx")?)?);
+            runs.push(run.finish()?);
+        }
+        Ok(reader.finish_paged(values, runs).map(drop)?)
+    }
+
+    fn contents(&mut self, path: &Path) -> Option<Vec<u8>> {
         let inode = self.filesystem.open(path).ok()?;
         let image = self.filesystem.file(inode).ok()?;
         Some(image.read(0, image.length()))

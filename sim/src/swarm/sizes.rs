@@ -35,12 +35,17 @@ pub enum SizeGroup {
     WalTimeSlice,
     /// Deletes are applied one key at a time, and each slice takes time until the faults end.
     ApplySlices,
+    /// Every value goes to a file, and files hold a few values each.
+    ValueFiles,
+    /// There is no value cache, and responses load one value at a time.
+    ValueCache,
 }
 
 impl SizeGroup {
     /// Every group.
     pub(crate) fn all() -> Vec<SizeGroup> {
-        [SizeGroup::original(), vec![SizeGroup::ApplySlices]].concat()
+        [SizeGroup::original(), vec![SizeGroup::ApplySlices, SizeGroup::ValueFiles, SizeGroup::ValueCache]]
+            .concat()
     }
 
     /// The groups that are small in case files that predate the setting.
@@ -93,6 +98,13 @@ impl SizeGroup {
                 &[(T::WatchWindowRecords, 16), (T::WatchWindowBytes, 2048), (T::WatchCatchUpSlices, 1)]
             }
             SizeGroup::WalTimeSlice => &[(T::WalPreemptionMs, 40)],
+            SizeGroup::ValueFiles => &[
+                (T::InlineValueBytes, 0),
+                (T::WriteBufferBytes, 2048),
+                (T::StorageChunkBytes, 512),
+                (T::SmallFilesMax, 2),
+            ],
+            SizeGroup::ValueCache => &[(T::ValueCacheBytes, 0), (T::LoadWindowBytes, 1)],
             SizeGroup::ApplySlices => &[(T::ApplySliceKeys, 1), (T::ApplySliceMs, 30)],
         }
     }

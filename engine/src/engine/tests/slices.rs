@@ -90,7 +90,8 @@ fn each_command_of_a_staged_entry_gets_its_own_revision() {
     let put = |key| Request::Put(put_request(key, "v", 0, false));
     stage(&mut cluster, vec![put("a"), Request::DeleteRange(delete_all()), put("b")]);
     cluster.run().unwrap();
-    let revisions: Vec<&str> = cluster.out.lines().filter_map(|line| line.split("(revision ").nth(1)?.get(..1)).collect();
+    let revisions: Vec<&str> =
+        cluster.out.lines().filter_map(|line| line.split("(revision ").nth(1)?.get(..1)).collect();
     assert_eq!(revisions, ["3", "4", "5"], "{}", cluster.out);
 }
 

@@ -5,6 +5,8 @@ use super::head::{Encoding, Refusal};
 use super::limits::SENT_BYTES_A_TURN;
 use bytes::{Bytes, BytesMut};
 use detcd_codec::frame::Framed;
+use detcd_member::clock::BoxFuture;
+use detcd_member::disk::DiskError;
 use detcd_member::wire::RangeAnswer;
 use h2::server::SendResponse;
 use h2::{Reason, SendStream};
@@ -75,6 +77,8 @@ enum Rest {
     Body(Body),
     /// More pieces of the message, encoded as the client has room.
     Pieces(Box<RangeAnswer>),
+    /// The values of the next pieces are being read.
+    Loading(BoxFuture<'static, Result<Box<RangeAnswer>, DiskError>>),
     /// More of this, and no trailers behind it.
     Plain(Body),
     /// The status, and with it the end.
@@ -165,6 +169,21 @@ impl Answer {
                     let trailers = std::mem::take(trailers);
                     self.rest = Rest::Nothing;
                     self.stream.send_trailers(trailers)?;
+                }
+                Rest::Loading(loading) => match ready!(loading.as_mut().poll(cx)) {
+                    Ok(pieces) => self.rest = Rest::Pieces(pieces),
+                    // The message has begun, so no status can follow.
+                    Err(error) => {
+                        tracing::error!(%error, "failed to read a value for a client");
+                        self.stream.send_reset(Reason::INTERNAL_ERROR);
+                        return Poll::Ready(Err(Reason::INTERNAL_ERROR.into()));
+                    }
+                },
+                Rest::Pieces(pieces) if pieces.needs_values() => {
+                    if let Rest::Pieces(mut pieces) = std::mem::replace(&mut self.rest, Rest::Nothing) {
+                        self.rest =
+                            Rest::Loading(Box::pin(async move { pieces.load().await.map(|()| pieces) }));
+                    }
                 }
                 Rest::Pieces(pieces) => {
                     let mut piece = BytesMut::with_capacity(RangeAnswer::PIECE_BYTES + 1024);

@@ -66,7 +66,8 @@ impl FilesAtRest {
         Ok(damaged)
     }
 
-    async fn check_snapshot(&self, path: &Path) -> Result<(), String> {
+    /// Also for index runs, which have the same framing.
+    pub(crate) async fn check_snapshot(&self, path: &Path) -> Result<(), String> {
         let Some(file) = self.open(path).await? else { return Ok(()) };
         let mut check = SnapshotCheck::default();
         self.read(&*file, |piece| check.push(piece)).await?;

@@ -6,6 +6,7 @@
 //!   member/removed        empty; exists once the member was removed from its cluster
 //!   member/wal/           the WAL, see `wal`
 //!   member/snap/          snapshots, see `snapshot_file`
+//!   member/values/        value files and index runs, see `value_store`
 //!   member.tmp/           an unfinished first start; removed by the next start
 //! ```
 //!
@@ -21,8 +22,8 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-/// The layout of the directory, the log and the snapshots in it.
-pub const FORMAT: u32 = 1;
+/// The layout of the directory, the log and the snapshots in it. Format 1 has no `member/values`, and is converted.
+pub const FORMAT: u32 = 2;
 const TITLE: &str = "detcd data directory";
 
 /// What the directory says of the member it belongs to.
@@ -75,7 +76,7 @@ pub enum DataDirError {
         problem: String,
     },
     /// Of a later release, or damaged just there.
-    #[error("{} has unsupported format {found}: this release reads format {FORMAT}; start the release of detcd that \
+    #[error("{} has unsupported format {found}: this release reads formats 1 to {FORMAT}; start the release of detcd that \
          wrote it",
             path.display())]
     Format {
@@ -287,9 +288,13 @@ async fn list(disk: &dyn Disk, dir: &Path) -> Result<Option<Vec<String>>, DataDi
 }
 
 fn format(meta: &Meta) -> Vec<u8> {
+    format_as(meta, FORMAT)
+}
+
+fn format_as(meta: &Meta, format: u32) -> Vec<u8> {
     let Meta { cluster, member, incarnation, boot } = meta;
     let mut text = format!(
-        "{TITLE}\nformat {FORMAT}\ncluster {cluster}\nmember {member}\nincarnation {incarnation}\nboot {boot}\n"
+        "{TITLE}\nformat {format}\ncluster {cluster}\nmember {member}\nincarnation {incarnation}\nboot {boot}\n"
     );
     text.push_str(&format!("crc32c {:08x}\n", crc32c::crc32c(text.as_bytes())));
     text.into_bytes()
@@ -309,7 +314,7 @@ fn parse(bytes: &[u8]) -> Result<Result<Meta, u32>, String> {
     let format = value("format")?.parse();
     probe!("data_dir_format_not_a_number", format.is_err());
     let format = format.map_err(|_| "the format version is not a number".to_owned())?;
-    if format != FORMAT {
+    if !(1..=FORMAT).contains(&format) {
         return Ok(Err(format));
     }
     let hex =
@@ -320,7 +325,7 @@ fn parse(bytes: &[u8]) -> Result<Result<Meta, u32>, String> {
         incarnation: Incarnation(hex(value("incarnation")?)?),
         boot: value("boot")?.parse().map_err(|_| "the boot count is not a number".to_owned())?,
     };
-    if bytes != self::format(&meta) {
+    if bytes != format_as(&meta, format) {
         return Err("checksum mismatch".to_owned());
     }
     Ok(Ok(meta))

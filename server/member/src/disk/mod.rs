@@ -29,6 +29,7 @@ pub mod log_dir;
 pub mod real;
 pub mod snapshot_file;
 pub(crate) mod upgrade;
+pub(crate) mod value_store;
 pub mod wal;
 
 use crate::clock::BoxFuture;
@@ -61,6 +62,22 @@ pub trait Disk: Send + Sync + fmt::Debug {
     /// lock is given back, then the answer comes. Every call made after this one fails and changes nothing. All of
     /// that is so whether or not the answer is awaited.
     fn close(&self, lock: DirLock) -> BoxFuture<'static, ()>;
+    /// Reads ranges of files that are no longer written, each given by path, offset and length. A result is shorter only
+    /// where its file ends. Calls may run in parallel, and keep no file open.
+    fn read_ranges(
+        &self,
+        ranges: Vec<(PathBuf, u64, usize)>,
+    ) -> BoxFuture<'static, Vec<io::Result<Vec<u8>>>> {
+        let reads = ranges.into_iter().map(|(path, offset, length)| {
+            let file = self.open(&path);
+            async move { file.await?.read_at(offset, length).await }
+        });
+        Box::pin(futures_util::future::join_all(reads))
+    }
+    /// The space that is available for new files in a directory, if that is known.
+    fn free_bytes(&self, _dir: &Path) -> BoxFuture<'static, io::Result<Option<u64>>> {
+        Box::pin(std::future::ready(Ok(None)))
+    }
 }
 
 /// Keeps others from locking a directory while it is held.

@@ -1,5 +1,6 @@
 //! The operating system's file system. Each open file has its own thread: a member has only two or three files open,
-//! and the fsync of a large snapshot must not delay the WAL's. All other operations share one thread.
+//! and the fsync of a large snapshot must not delay the WAL's. Value files are read by a small pool.
+//! All other operations share one thread.
 //!
 //! An operation is queued when it is called, so a write and the following sync cost one round trip to the thread. It
 //! runs even if nothing awaits it, and holds a reference to the disk until it completes. After the disk is closed, the
@@ -15,7 +16,7 @@ use std::fs;
 use std::io;
 use std::os::unix::fs::{DirBuilderExt, FileExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, OnceLock, PoisonError, mpsc};
 use tokio::sync::oneshot;
 
@@ -24,6 +25,9 @@ type Job = Box<dyn FnOnce() + Send>;
 /// A snapshot is brought to the disk in steps of so much: what the system holds back of a large file, the log's next sync
 /// may have to wait for.
 const UNSYNCED_BYTES_MAX: u64 = 4 * 1024 * 1024;
+
+/// Reads of value files that can wait for the disk at once.
+const READ_THREADS: usize = 8;
 
 /// Shared by all calls that are queued or in flight. Once nobody has a share: the lock is given back, and after
 /// that, in the order of the pair, its end is told.
@@ -93,6 +97,8 @@ impl Worker {
 #[derive(Debug)]
 pub struct RealDisk {
     directories: Worker,
+    /// Each is started when it is first needed, with the number of its queued jobs.
+    readers: [(OnceLock<Worker>, Arc<AtomicUsize>); READ_THREADS],
     metrics: Arc<DiskMetrics>,
     /// Where the log of a new member is made; `None`: in its data directory.
     log_dir: Option<PathBuf>,
@@ -107,7 +113,7 @@ impl RealDisk {
     /// The system refuses another thread.
     pub fn start(metrics: Arc<DiskMetrics>) -> io::Result<RealDisk> {
         let directories = Worker::start("detcd-dirs", Usage::new())?;
-        Ok(RealDisk { directories, metrics, log_dir: None, syncs: true })
+        Ok(RealDisk { directories, readers: Default::default(), metrics, log_dir: None, syncs: true })
     }
 
     /// With the log of a new member in this directory.
@@ -121,6 +127,15 @@ impl RealDisk {
     #[must_use]
     pub fn without_syncs(self) -> RealDisk {
         RealDisk { syncs: false, ..self }
+    }
+
+    /// The first of the least busy readers, so that a light load starts only one thread.
+    fn reader(&self) -> (&Worker, &Arc<AtomicUsize>) {
+        let least_busy = self.readers.iter().min_by_key(|(_, queued)| queued.load(Ordering::Relaxed));
+        let (worker, queued) = least_busy.expect("there are readers");
+        // If the system refuses another thread, reads share the one that exists.
+        let start = || Worker::start("detcd-values", self.directories.usage.clone());
+        (worker.get_or_init(|| start().unwrap_or_else(|_| self.directories.clone())), queued)
     }
 
     fn file(&self, path: &Path, options: fs::OpenOptions) -> BoxFuture<'static, io::Result<Arc<dyn File>>> {
@@ -200,6 +215,29 @@ impl Disk for RealDisk {
         self.directories.run(move || if syncs { fs::File::open(dir)?.sync_all() } else { Ok(()) })
     }
 
+    fn read_ranges(
+        &self,
+        ranges: Vec<(PathBuf, u64, usize)>,
+    ) -> BoxFuture<'static, Vec<io::Result<Vec<u8>>>> {
+        let ((worker, queued), count) = (self.reader(), ranges.len());
+        let queued = Arc::clone(queued);
+        queued.fetch_add(1, Ordering::Relaxed);
+        let read = worker.run(move || {
+            let read = read_ranges(&ranges);
+            queued.fetch_sub(1, Ordering::Relaxed);
+            Ok(read)
+        });
+        Box::pin(async move { read.await.unwrap_or_else(|_| (0..count).map(|_| Err(closed())).collect()) })
+    }
+
+    fn free_bytes(&self, dir: &Path) -> BoxFuture<'static, io::Result<Option<u64>>> {
+        let dir = dir.to_owned();
+        self.directories.run(move || {
+            let found = rustix::fs::statvfs(dir).ok().filter(|found| found.f_blocks > 0);
+            Ok(found.map(|found| found.f_bavail.saturating_mul(found.f_frsize)))
+        })
+    }
+
     fn close(&self, lock: DirLock) -> BoxFuture<'static, ()> {
         // Closed before: there is nothing left to wait for.
         let Some(last_use) = self.directories.usage.end() else {
@@ -214,6 +252,33 @@ impl Disk for RealDisk {
             let _ = told.await;
         })
     }
+}
+
+/// Consecutive ranges of one file share a descriptor.
+fn read_ranges(ranges: &[(PathBuf, u64, usize)]) -> Vec<io::Result<Vec<u8>>> {
+    let mut results = Vec::with_capacity(ranges.len());
+    for ranges in ranges.chunk_by(|one, next| one.0 == next.0) {
+        let file = fs::File::open(&ranges[0].0);
+        results.extend(ranges.iter().map(|(_, offset, length)| match &file {
+            Ok(file) => read_at(file, *offset, *length),
+            Err(error) => Err(io::Error::new(error.kind(), error.to_string())),
+        }));
+    }
+    results
+}
+
+fn read_at(file: &fs::File, offset: u64, length: usize) -> io::Result<Vec<u8>> {
+    let mut bytes = Vec::with_capacity(length);
+    while bytes.len() < length {
+        let at = offset + bytes.len() as u64;
+        match rustix::io::pread(file, spare_capacity(&mut bytes), at) {
+            Ok(0) => break,
+            Ok(_) | Err(Errno::INTR) => {}
+            Err(error) => return Err(error.into()),
+        }
+    }
+    bytes.truncate(length);
+    Ok(bytes)
 }
 
 #[derive(Debug)]
@@ -249,20 +314,7 @@ impl File for RealFile {
 
     fn read_at(&self, offset: u64, length: usize) -> BoxFuture<'static, io::Result<Vec<u8>>> {
         let file = Arc::clone(&self.file);
-        self.worker.run(move || {
-            let mut bytes = Vec::with_capacity(length);
-            // Once there is no room left, nothing is read.
-            loop {
-                let at = offset + bytes.len() as u64;
-                match rustix::io::pread(&*file, spare_capacity(&mut bytes), at) {
-                    Ok(0) => break,
-                    Ok(_) | Err(Errno::INTR) => {}
-                    Err(error) => return Err(error.into()),
-                }
-            }
-            bytes.truncate(length);
-            Ok(bytes)
-        })
+        self.worker.run(move || read_at(&file, offset, length))
     }
 
     fn sync_data(&self) -> BoxFuture<'static, io::Result<()>> {

@@ -1,5 +1,6 @@
 //! Snapshot files. Each is written under a temporary name, synced and renamed, and then its directory is synced, so a
-//! `.snap` file is always complete. `detcd_engine::snapshot` encodes the contents.
+//! `.snap` file is always complete. `detcd_engine::snapshot` encodes the contents: a manifest that names files of
+//! `value_store`, or in directory format 1 the whole state.
 //!
 //! A received snapshot is renamed only after the engine accepts it, and is valid only once the WAL records its
 //! installation. Startup removes snapshots that are newer than the WAL records (`remove_newer`).
@@ -7,10 +8,11 @@
 //! Two snapshots are retained, with the WAL from the older one onwards. If the newest is corrupt, startup falls back to
 //! the older one and renames the corrupt file (`set_aside`).
 
+use super::value_store::{StateError, ValueStore};
 use super::{Context, Disk, DiskError, File, NEXT_STEP_OF_A_LOSS};
 use detcd_engine::probe;
 use detcd_engine::raft::SnapshotMeta;
-use detcd_engine::snapshot::{Reader, SnapshotError};
+use detcd_engine::snapshot::{Checkpoint, MANIFEST_MAGIC, Reader, SnapshotError, Writer};
 use detcd_engine::state::State;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -67,6 +69,18 @@ pub enum ReadError {
     },
 }
 
+impl ReadError {
+    /// `snapshot` is the file that was being read.
+    pub(crate) fn of(error: StateError, snapshot: &Path) -> ReadError {
+        match error {
+            StateError::Disk(error) => ReadError::Disk(error),
+            StateError::Corrupt { path, cause } => {
+                ReadError::Damaged { path: path.unwrap_or_else(|| snapshot.to_owned()), cause }
+            }
+        }
+    }
+}
+
 /// A snapshot file that is being written. Until `finish` it has another name, and does not count.
 #[derive(Debug)]
 pub struct SnapshotWriter {
@@ -108,6 +122,16 @@ impl SnapshotWriter {
         self.file.write_at(self.written, piece).await.context("write", &self.tmp)?;
         self.written += length;
         Ok(())
+    }
+
+    /// Writes the manifest of a flushed, paged state and makes it durable. It does not count yet.
+    pub(crate) async fn manifest(mut self, checkpoint: Checkpoint) -> Result<SnapshotTmp, DiskError> {
+        let mut pieces = Writer::manifest(checkpoint.meta, checkpoint.state);
+        while let Some(piece) = pieces.next_piece() {
+            self.push(piece).await?;
+            tokio::task::yield_now().await;
+        }
+        self.complete().await
     }
 
     /// Makes its bytes durable. It does not count yet.
@@ -235,13 +259,18 @@ pub async fn keep_two(disk: &dyn Disk, dir: &Path, newest: u64) -> Result<u64, D
     Ok(counted.get(surplus).map_or(newest, |oldest| oldest.index))
 }
 
-/// Reads a snapshot back. Every byte is checked.
+/// Reads a snapshot back, with all its values in memory. Every byte is checked.
 pub async fn read(
     disk: &dyn Disk,
     dir: &Path,
     name: SnapshotName,
 ) -> Result<(SnapshotMeta, State), ReadError> {
-    read_with(Reader::new(), disk, dir, name).await
+    let path = name.path(dir);
+    let file = disk.open(&path).await.context("open", &path)?;
+    if file.read_at(0, MANIFEST_MAGIC.len()).await.context("read", &path)? != MANIFEST_MAGIC {
+        return read_with(Reader::new(), disk, dir, name).await;
+    }
+    ValueStore::read_resident(disk, dir, &path).await.map_err(|error| ReadError::of(error, &path))
 }
 
 pub(super) async fn read_with(

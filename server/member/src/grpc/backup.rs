@@ -4,7 +4,8 @@
 //! chunk at a time, each only after the client has consumed the previous chunk. If the client disconnects, the work is
 //! dropped.
 
-use crate::handle::MemberHandle;
+use crate::disk::value_store::Loader;
+use crate::handle::{MemberHandle, load_failed};
 use crate::metrics::HeldView;
 use crate::pb;
 use bytes::{Bytes, BytesMut};
@@ -38,6 +39,7 @@ pub struct Backup {
 #[derive(Debug)]
 struct Rest {
     export: Export,
+    loader: Loader,
     _held: HeldView,
     /// Of the file.
     version: String,
@@ -55,7 +57,8 @@ impl Backup {
     /// The member has stopped, or its memory is damaged.
     pub async fn begin(member: MemberHandle) -> Result<Backup, RequestError> {
         let held = member.metrics().views.hold();
-        let export = Export::new(member.state().await?);
+        let state = member.state().await?;
+        let (loader, export) = (member.loader(state.store().values(), u64::MAX), Export::new(state));
         let (left_bytes, export) = member.elsewhere_in_pieces(export, Export::measure).await?;
         if let Some(damage) = export.damage() {
             tracing::error!(%damage, "backup failed; restart the member to rebuild its state from disk");
@@ -65,6 +68,7 @@ impl Backup {
         let rest = Rest {
             version: export.storage_version(),
             export,
+            loader,
             _held: held,
             sha256: Sha256::new(),
             left_bytes,
@@ -77,13 +81,16 @@ impl Backup {
     /// The next message; `None` behind the last.
     ///
     /// # Errors
-    /// The member has stopped.
+    /// The member has stopped, or a value cannot be read.
     pub async fn next(&mut self) -> Result<Option<pb::SnapshotResponse>, RequestError> {
         loop {
             if let Some(message) = self.ready.next() {
                 return Ok(Some(message));
             }
             let Some(mut rest) = self.rest.take() else { return Ok(None) };
+            if rest.export.upcoming().first().is_some_and(|record| !record.is_loaded()) {
+                rest.loader.load_window(rest.export.upcoming()).await.map_err(load_failed)?;
+            }
             let (messages, rest) = self
                 .member
                 .elsewhere(move || {

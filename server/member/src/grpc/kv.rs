@@ -2,15 +2,17 @@
 //! server can call them without going through tonic.
 
 use super::{CallMetadata, Service};
-use crate::handle::MemberHandle;
+use crate::disk::value_store::Loader;
+use crate::handle::{MemberHandle, load_failed};
 use crate::metrics::HeldView;
 use crate::pb;
 use crate::replies::Answer;
 use crate::wire::error::status;
-use crate::wire::{EncodedTxn, Headers, RangeAnswer, RangeChunks, kv, txn};
+use crate::wire::{EncodedTxn, Headers, KeyValue, RangeAnswer, RangeChunks, kv, txn};
 use detcd_engine::effects::ReadQuery;
 use detcd_engine::mvcc::Scan;
 use detcd_engine::request::{Call, RangeRequest, RangeResponse, Reply, RequestError, Txn};
+use detcd_engine::storage::Values;
 use detcd_engine::txn::{check, is_serializable};
 use futures_util::stream;
 use std::pin::Pin;
@@ -19,7 +21,7 @@ use tonic::metadata::MetadataMap;
 use tonic::{Request, Response, Status};
 
 impl Service {
-    /// Answers a Range in pieces, which need not be in memory all at once.
+    /// Answers a Range in pieces, with all its values in memory.
     ///
     /// # Errors
     /// As etcd: codes and texts are `wire::error`'s.
@@ -30,7 +32,37 @@ impl Service {
     ) -> Result<RangeAnswer, Status> {
         let metadata = self.range_metadata(metadata, &request)?;
         let range = kv::range_request(request).map_err(status)?;
-        self.found_or_scanned(metadata, range, RangeAnswer::of_found, RangeAnswer::of_scan).await
+        let Reply { revision, term, response } = self.call(metadata, range).await?;
+        Ok(RangeAnswer::of_found(self.header(revision, term), response))
+    }
+
+    /// Like `range_in_pieces`, but a large response is found and loaded as it is sent (`RangeAnswer::needs_values`).
+    ///
+    /// # Errors
+    /// As etcd: codes and texts are `wire::error`'s.
+    #[doc(hidden)]
+    pub async fn range_streamed(
+        &self,
+        metadata: &MetadataMap,
+        request: pb::RangeRequest,
+    ) -> Result<RangeAnswer, Status> {
+        let metadata = self.range_metadata(metadata, &request)?;
+        let range = kv::range_request(request).map_err(status)?;
+        let (mut answer, values) =
+            self.found_or_scanned(metadata, range, RangeAnswer::of_found, RangeAnswer::of_scan).await?;
+        let size_bytes = answer.encoded_len();
+        if !answer.is_all_found() || size_bytes > RangeAnswer::FOUND_BYTES_MAX {
+            answer.set_loader(self.member.loader(&values, size_bytes as u64));
+        } else if !answer
+            .upcoming()
+            .iter_mut()
+            .all(|record| self.member.store.load_from_memory(&values, record))
+        {
+            let loader = self.member.loader(&values, size_bytes as u64);
+            let loaded = Box::pin(loader.load(answer.upcoming().iter_mut().collect())).await;
+            loaded.map_err(load_failed).map_err(status)?;
+        }
+        Ok(answer)
     }
 
     /// A learner answers by what it has, to who asks for no more.
@@ -43,14 +75,14 @@ impl Service {
     }
 
     /// What one of the two makes of a range: of the keys, where they are few or must all be found first; else of a scan,
-    /// and then on a reader's thread.
+    /// and then on a reader's thread. Its records are not loaded yet.
     async fn found_or_scanned<T: Send + 'static>(
         &self,
         metadata: CallMetadata,
         range: RangeRequest,
         of_found: fn(Option<pb::ResponseHeader>, RangeResponse) -> T,
         of_scan: fn(Option<pb::ResponseHeader>, Scan, HeldView) -> T,
-    ) -> Result<T, Status> {
+    ) -> Result<(T, Values), Status> {
         let headers = self.headers;
         let of_reply = move |reply: Reply| {
             let Reply { revision, term, response } = reply.to::<RangeRequest>();
@@ -58,12 +90,14 @@ impl Service {
         };
         let read =
             match self.member.ask_by(&metadata.proof, range.into_request(), metadata.require_leader).await {
-                Answer::Done(reply) => return reply.map(of_reply).map_err(status),
+                Answer::Done(reply) => return Ok((reply.map(of_reply).map_err(status)?, Values::default())),
                 Answer::Read(read) => read,
             };
+        let values = read.view.values().clone();
         if let Some(reply) = self.member.evaluate_here(&read) {
-            return reply.map(of_reply).map_err(status);
+            return Ok((reply.map(of_reply).map_err(status)?, values));
         }
+        let read = Box::pin(self.member.provide(read)).await.map_err(status)?;
         let held = self.member.metrics().views.hold();
         let answer = self.member.evaluate_elsewhere(read, move |read| {
             if let ReadQuery::Range(range) = &read.query
@@ -73,7 +107,7 @@ impl Service {
             }
             read.evaluate().map(of_reply)
         });
-        answer.await.map_err(status)
+        Ok((answer.await.map_err(status)?, values))
     }
 
     /// Answers a Put.
@@ -112,14 +146,12 @@ impl Service {
         let reply =
             match self.member.ask_by(&metadata.proof, txn.into_request(), metadata.require_leader).await {
                 Answer::Done(reply) => reply,
-                Answer::Read(read) => match self.member.evaluate_here(&read) {
-                    Some(reply) => reply,
-                    None => {
-                        let encoded = move |reply| encode(txn_answer(headers, reply));
-                        let answer =
-                            self.member.evaluate_elsewhere(read, move |read| read.evaluate().map(encoded));
-                        return answer.await.map_err(status);
+                Answer::Read(read) => match Box::pin(self.member.evaluate(read)).await {
+                    Ok((reply, true)) => {
+                        let encoded = self.member.elsewhere(move || encode(txn_answer(headers, reply)));
+                        return encoded.await.map_err(status);
                     }
+                    evaluated => evaluated.map(|(reply, _)| reply),
                 },
             };
         reply.map(|reply| encode(txn_answer(headers, reply))).map_err(status)
@@ -135,12 +167,18 @@ fn txn_answer(headers: Headers, reply: Reply) -> pb::TxnResponse {
 /// that does not read.
 async fn next_chunk(
     member: MemberHandle,
+    loader: Loader,
     mut chunks: RangeChunks,
 ) -> Result<(Option<pb::RangeStreamResponse>, RangeChunks), RequestError> {
-    if !chunks.looks_at_keys() {
-        return Ok((chunks.next_chunk(), chunks));
+    let (mut chunk, chunks) = match chunks.looks_at_keys() {
+        true => member.elsewhere(move || (chunks.next_chunk(), chunks)).await?,
+        false => (chunks.next_chunk(), chunks),
+    };
+    if let Some(response) = chunk.as_mut().and_then(|chunk| chunk.range_response.as_mut()) {
+        let records = response.kvs.iter_mut().filter_map(KeyValue::valued_record);
+        loader.load(records.collect()).await.map_err(load_failed)?;
     }
-    member.elsewhere(move || (chunks.next_chunk(), chunks)).await
+    Ok((chunk, chunks))
 }
 
 #[tonic::async_trait]
@@ -160,13 +198,13 @@ impl pb::kv_server::Kv for Service {
     ) -> Result<Response<Self::RangeStreamStream>, Status> {
         let metadata = self.read_metadata(request.metadata(), request.get_ref().serializable)?;
         let range = kv::range_stream_request(request.into_inner())?;
-        let chunks =
+        let (chunks, values) =
             self.found_or_scanned(metadata, range, RangeChunks::of_found, RangeChunks::of_scan).await?;
-        let member = self.member.clone();
+        let (member, loader) = (self.member.clone(), self.member.loader(&values, u64::MAX));
         Ok(Response::new(Box::pin(stream::unfold(Some(chunks), move |chunks| {
-            let member = member.clone();
+            let (member, loader) = (member.clone(), loader.clone());
             async move {
-                match next_chunk(member, chunks?).await {
+                match next_chunk(member, loader, chunks?).await {
                     Ok((chunk, chunks)) => Some((Ok(chunk?), Some(chunks))),
                     Err(refusal) => Some((Err(status(refusal)), None)),
                 }

@@ -1,5 +1,6 @@
 //! The main loop's inputs, and the limits on how many one iteration takes.
 
+use crate::background::StorageEvent;
 use crate::clock::Clock;
 use crate::handle::{QueueLengths, RequestCall, WatchCall};
 use crate::peer::snapshot::receiver::Question;
@@ -22,6 +23,7 @@ const TURN_INPUTS: usize = 1024;
 pub(crate) struct Inboxes {
     /// From the log task, background tasks and the transport.
     pub(crate) inputs: mpsc::UnboundedReceiver<Input>,
+    pub(crate) storage: mpsc::UnboundedReceiver<StorageEvent>,
     pub(crate) peers: mpsc::Receiver<Delivered>,
     pub(crate) watches: mpsc::UnboundedReceiver<(StreamId, WatchCall)>,
     pub(crate) requests: mpsc::Receiver<RequestCall>,
@@ -43,6 +45,7 @@ pub(crate) struct Inboxes {
 #[derive(Debug, Default)]
 pub(super) struct Turn {
     pub(super) inputs: Vec<Input>,
+    pub(super) storage: Vec<StorageEvent>,
     pub(super) peers: Vec<Delivered>,
     pub(super) snapshots: Vec<Question>,
     pub(super) watches: Vec<(StreamId, WatchCall)>,
@@ -55,9 +58,18 @@ pub(super) struct Turn {
 impl Turn {
     pub(super) fn len(&self) -> usize {
         // Questions that change nothing are no inputs.
-        let Turn { inputs, peers, snapshots, watches, requests, inspections: _, measurements: _, views: _ } =
-            self;
-        inputs.len() + peers.len() + snapshots.len() + watches.len() + requests.len()
+        let Turn {
+            inputs,
+            storage,
+            peers,
+            snapshots,
+            watches,
+            requests,
+            inspections: _,
+            measurements: _,
+            views: _,
+        } = self;
+        inputs.len() + storage.len() + peers.len() + snapshots.len() + watches.len() + requests.len()
     }
 }
 
@@ -66,6 +78,7 @@ impl Inboxes {
     pub(super) async fn wait(&mut self, turn: &mut Turn, clock: &dyn Clock, wake_at: Time) -> bool {
         let Inboxes {
             inputs,
+            storage,
             peers,
             watches,
             requests,
@@ -84,6 +97,7 @@ impl Inboxes {
                 biased;
                 _ = stop => return false,
                 Some(input) = inputs.recv() => turn.inputs.push(input),
+                Some(event) = storage.recv() => turn.storage.push(event),
                 Some(message) = peers.recv() => turn.peers.push(message),
                 Some(call) = watches.recv() => turn.watches.push(call),
                 Some(call) = requests.recv() => turn.requests.push(call),
@@ -102,6 +116,8 @@ impl Inboxes {
             }
         }
         fill(&mut turn.inputs, || inputs.try_recv().ok());
+        // All of them, and after the inputs: a checkpoint's files must not arrive later than its `CheckpointWritten`.
+        turn.storage.extend(std::iter::from_fn(|| storage.try_recv().ok()));
         fill(&mut turn.peers, || peers.try_recv().ok());
         fill(&mut turn.watches, || watches.try_recv().ok());
         fill(&mut turn.requests, || requests.try_recv().ok());
@@ -167,6 +183,7 @@ mod tests {
         let ((requests, request_queue), (stop, stopped)) = (mpsc::channel(10_000), oneshot::channel());
         let inboxes = Inboxes {
             inputs: input_queue,
+            storage: mpsc::unbounded_channel().1,
             peers: mpsc::channel(1).1,
             watches: watch_queue,
             requests: request_queue,

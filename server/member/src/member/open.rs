@@ -5,11 +5,12 @@
 //! member starts empty at index 0, and receives the leader's snapshot before it serves clients.
 
 use super::{MemberConfig, survivor};
-use crate::background;
+use crate::background::checkpoint::{is_cleanup_due, write_manifest};
 use crate::clock::Clock;
 use crate::disk::data_dir::{DataDir, DataDirError, Meta};
 use crate::disk::snapshot_file::{self, ReadError, SnapshotName};
 use crate::disk::upgrade::upgrade;
+use crate::disk::value_store::ValueStore;
 use crate::disk::wal::{self, OpenError, Opened, RereadError, Wal, WalConfig};
 use crate::disk::{Disk, DiskError, NEXT_STEP_OF_A_LOSS};
 use crate::failure::NEXT_STEP_OF_REMOVED;
@@ -22,6 +23,7 @@ use detcd_engine::raft::{HardState, LogRecord, SnapshotMeta};
 use detcd_engine::release::TooNew;
 use detcd_engine::snapshot::{Checkpoint, meta_of};
 use detcd_engine::state::State;
+use detcd_engine::storage::Limits;
 use detcd_engine::survivor::Unfit;
 use detcd_engine::wal::{LogReplay, ReplayError, WalError};
 use std::io;
@@ -107,12 +109,13 @@ pub(super) struct Opening {
     pub(super) first: Option<State>,
     /// The other members are lost, and this one is to be a cluster of its own.
     pub(super) is_survivor: bool,
+    pub(super) limits: Limits,
 }
 
 impl Opening {
-    pub(super) fn with(config: MemberConfig, first: State) -> Opening {
+    pub(super) fn with(config: MemberConfig, first: State, limits: Limits) -> Opening {
         let MemberConfig { engine, data_dir, initial_cluster: _, wal_segment_bytes } = config;
-        Opening { engine, data_dir, wal_segment_bytes, first: Some(first), is_survivor: false }
+        Opening { engine, data_dir, wal_segment_bytes, first: Some(first), is_survivor: false, limits }
     }
 }
 
@@ -124,6 +127,9 @@ pub(super) struct Recovery {
     /// `None` if `--force-new-cluster` wrote the recovered state as a new snapshot.
     pub(super) replayed: Option<Replayed>,
     pub(super) wal: Wal,
+    pub(super) store: Arc<ValueStore>,
+    /// To finish a conversion, or a cleanup that was interrupted.
+    pub(super) checkpoints_wanted: u8,
 }
 
 /// Locks and reads the data directory; makes it on a first start.
@@ -133,6 +139,66 @@ pub(super) async fn open(
     clock: &dyn Clock,
     seed: u64,
 ) -> Result<Recovery, StartError> {
+    let dir = &opening.data_dir;
+    let (data_dir, meta) = lock(opening, disk, seed).await?;
+    let wal_config = wal_config(opening, data_dir.wal(), &meta);
+    let snap = data_dir.snap();
+    snapshot_file::sync_names(&**disk, &snap).await?;
+    let store = ValueStore::open(disk, &snap, opening.limits).await?;
+    // An interrupted conversion or transfer may have left as much as the next one needs.
+    store.collect(&store.unused()).await?;
+    let Whole { name, meta: snapshot, state, is_converted, opened, damaged } =
+        match newest_whole(disk, &store, &snap, &wal_config, opening).await {
+            Err(StartError::Wal(OpenError::Segment {
+                cause: WalError::Version { found: legacy::WAL_VERSION },
+                ..
+            })) => {
+                upgrade(disk, &wal_config, &snap).await?;
+                newest_whole(disk, &store, &snap, &wal_config, opening).await?
+            }
+            whole => whole?,
+        };
+    let checkpoints_wanted = if is_converted { 2 } else { u8::from(is_cleanup_due(&store, &state.view())) };
+    let Opened { mut wal, replay } = opened;
+    let rejected = |error| replay_error(error, dir, data_dir.wal(), name.path(&snap));
+    let replay = StateReplay::new(replay, &snapshot, state, meta.member, opening.engine.release);
+    probe!("log_does_not_match_snapshot", matches!(replay, Err(StateReplayError::Log(_))));
+    let mut replay = replay.map_err(rejected)?;
+    wal::reread(&wal, &mut replay, &store, clock).await.map_err(|error| match error {
+        RereadError::Wal(error) => error.into(),
+        RereadError::Replay(error) => rejected(error),
+    })?;
+    let (mut recovered, replayed) = replay.finish().map_err(rejected)?;
+    for damaged in damaged {
+        let file = damaged.path(&snap);
+        probe!("damaged_snapshot_set_aside");
+        tracing::warn!(file = %file.display(), snapshot = snapshot.index, "renamed a corrupt snapshot to .damaged");
+        snapshot_file::set_aside(&**disk, &snap, damaged).await?;
+    }
+    snapshot_file::remove_newer(&**disk, &snap, name).await?;
+    // A loss of power brings back what was removed just before it.
+    snapshot_file::keep_two(&**disk, &snap, name.index).await?;
+    let (mut snapshot, mut replayed) = (snapshot.index, Some(replayed));
+    // This also raises the directory's format, which must precede the first manifest.
+    let Meta { cluster, member, incarnation, boot } = data_dir.count_boot(meta).await?;
+    if opening.is_survivor {
+        survivor::provide_values(&mut recovered, &store).await?;
+        let survivor = survivor::of(&meta, opening.engine.release, &recovered);
+        let survivor = survivor.map_err(|cause| StartError::NoSurvivor { dir: dir.clone(), cause })?;
+        if let Some(state) = survivor {
+            recovered = survivor::install(state, disk, &store, &snap, &mut wal).await?;
+            (snapshot, replayed) = (recovered.meta.index, None);
+        }
+    }
+    recovered.state.forget_provided();
+    let entries = recovered.meta.index - snapshot + recovered.log.entries.len() as u64;
+    tracing::info!(%member, %cluster, boot, snapshot, entries, "recovered");
+    let config = Config { cluster, member, incarnation, boot, ..opening.engine.clone() };
+    Ok(Recovery { data_dir, config, recovered, replayed, wal, store, checkpoints_wanted })
+}
+
+/// Locks the data directory, and initializes it on a first start.
+async fn lock(opening: &Opening, disk: &Arc<dyn Disk>, seed: u64) -> Result<(DataDir, Meta), StartError> {
     let dir = &opening.data_dir;
     if opening.first.is_none() && !DataDir::is_begun(&**disk, dir).await? {
         return Err(StartError::NotBegun { dir: dir.clone() });
@@ -151,53 +217,7 @@ pub(super) async fn open(
         (None, None) => return Err(StartError::NotBegun { dir: dir.clone() }),
     };
     data_dir.prove_writable().await?;
-    let wal_config = wal_config(opening, data_dir.wal(), &meta);
-    snapshot_file::sync_names(&**disk, &data_dir.snap()).await?;
-    let snap = data_dir.snap();
-    let Whole { name, meta: snapshot, state, opened, damaged } =
-        match newest_whole(disk, &snap, &wal_config, opening).await {
-            Err(StartError::Wal(OpenError::Segment {
-                cause: WalError::Version { found: legacy::WAL_VERSION },
-                ..
-            })) => {
-                upgrade(disk, &wal_config, &snap).await?;
-                newest_whole(disk, &snap, &wal_config, opening).await?
-            }
-            whole => whole?,
-        };
-    let Opened { mut wal, replay } = opened;
-    let rejected = |error| replay_error(error, dir, data_dir.wal(), name.path(&snap));
-    let replay = StateReplay::new(replay, &snapshot, state, meta.member, opening.engine.release);
-    probe!("log_does_not_match_snapshot", matches!(replay, Err(StateReplayError::Log(_))));
-    let mut replay = replay.map_err(rejected)?;
-    wal::reread(&wal, &mut replay, clock).await.map_err(|error| match error {
-        RereadError::Wal(error) => error.into(),
-        RereadError::Replay(error) => rejected(error),
-    })?;
-    let (mut recovered, replayed) = replay.finish().map_err(rejected)?;
-    for damaged in damaged {
-        let file = damaged.path(&snap);
-        probe!("damaged_snapshot_set_aside");
-        tracing::warn!(file = %file.display(), snapshot = snapshot.index, "renamed a corrupt snapshot to .damaged");
-        snapshot_file::set_aside(&**disk, &snap, damaged).await?;
-    }
-    snapshot_file::remove_newer(&**disk, &snap, name).await?;
-    // A loss of power brings back what was removed just before it.
-    snapshot_file::keep_two(&**disk, &snap, name.index).await?;
-    let (mut snapshot, mut replayed) = (snapshot.index, Some(replayed));
-    if opening.is_survivor {
-        let survivor = survivor::of(&meta, opening.engine.release, &recovered);
-        let survivor = survivor.map_err(|cause| StartError::NoSurvivor { dir: dir.clone(), cause })?;
-        if let Some(state) = survivor {
-            recovered = survivor::install(state, disk, &snap, &mut wal).await?;
-            (snapshot, replayed) = (recovered.meta.index, None);
-        }
-    }
-    let Meta { cluster, member, incarnation, boot } = data_dir.count_boot(meta).await?;
-    let entries = recovered.meta.index - snapshot + recovered.log.entries.len() as u64;
-    tracing::info!(%member, %cluster, boot, snapshot, entries, "recovered");
-    let config = Config { cluster, member, incarnation, boot, ..opening.engine.clone() };
-    Ok(Recovery { data_dir, config, recovered, replayed, wal })
+    Ok((data_dir, meta))
 }
 
 fn replay_error(error: StateReplayError, dir: &Path, log: PathBuf, snapshot: PathBuf) -> StartError {
@@ -217,6 +237,8 @@ struct Whole {
     name: SnapshotName,
     meta: SnapshotMeta,
     state: State,
+    /// The snapshot is of directory format 1, and is converted at every start until manifests replace it.
+    is_converted: bool,
     /// The log, with the entries behind it.
     opened: Opened,
     /// Newer ones that the log vouches for, newest first.
@@ -226,6 +248,7 @@ struct Whole {
 /// Reads the newest snapshot that the log vouches for (I17) and whose bytes are whole, and the log with it.
 async fn newest_whole(
     disk: &Arc<dyn Disk>,
+    store: &Arc<ValueStore>,
     snap: &Path,
     wal_config: &WalConfig,
     opening: &Opening,
@@ -245,13 +268,14 @@ async fn newest_whole(
     let mut damaged = Vec::new();
     let mut newest_damage = None;
     while let Some(name) = names.pop() {
-        match snapshot_file::read(&**disk, snap, name).await {
-            Ok((meta, state)) => {
+        let path = name.path(snap);
+        match store.read_state(&path).await.map_err(|error| ReadError::of(error, &path)) {
+            Ok((meta, state, is_converted)) => {
                 if name.index < newest_file {
                     // The entries behind an older one are wanted too.
                     opened = open_after(name.index).await?;
                 }
-                return Ok(Whole { name, meta, state, opened, damaged });
+                return Ok(Whole { name, meta, state, is_converted, opened, damaged });
             }
             Err(damage @ ReadError::Damaged { .. }) => {
                 damaged.push(name);
@@ -293,7 +317,8 @@ async fn first_start(
     let begun = Meta { cluster, member, incarnation: Incarnation(seed.max(1)), boot: 0 };
     let (wal_dir, snap_dir) = data_dir.begin_first_start().await?;
     let meta = meta_of(first);
-    background::write(disk, &snap_dir, Checkpoint { meta: meta.clone(), state: first.view() }).await?;
+    let state = ValueStore::open(disk, &snap_dir, opening.limits).await?.import_state(first).await?;
+    write_manifest(disk, &snap_dir, Checkpoint { meta: meta.clone(), state: state.view() }).await?;
     let mut wal = Wal::create(disk, wal_config(opening, wal_dir, &begun)).await?;
     let hard_state = HardState { term: meta.term, vote: MemberId(0), commit: meta.index };
     wal.append_all(&[vec![LogRecord::Installed { hard_state, meta }]]).await?;

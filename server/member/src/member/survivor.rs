@@ -6,11 +6,12 @@
 //! it.
 
 use super::MembershipLog;
-use crate::background;
+use crate::background::checkpoint::write_manifest;
 use crate::disk::data_dir::Meta;
+use crate::disk::value_store::ValueStore;
 use crate::disk::wal::Wal;
 use crate::disk::{Disk, DiskError};
-use detcd_engine::engine::Recovered;
+use detcd_engine::engine::{Recovered, apply_offline};
 use detcd_engine::ids::MemberId;
 use detcd_engine::membership::Member;
 use detcd_engine::raft::{HardState, LogRecord, RecoveredLog};
@@ -20,6 +21,26 @@ use detcd_engine::state::State;
 use detcd_engine::survivor::{self, Unfit};
 use std::path::Path;
 use std::sync::Arc;
+
+/// Loads all values that the entries after the recovered state will read.
+pub(super) async fn provide_values(
+    recovered: &mut Recovered,
+    store: &Arc<ValueStore>,
+) -> Result<(), DiskError> {
+    let mut ahead = recovered.state.clone();
+    for entry in &recovered.log.entries {
+        store
+            .prepare(&mut ahead, entry)
+            .await?
+            .into_iter()
+            .for_each(|provided| recovered.state.provide(provided));
+        // `of` reports the error.
+        if apply_offline(&mut ahead, entry).is_err() {
+            break;
+        }
+    }
+    Ok(())
+}
 
 /// The state of a cluster of this member alone; `None` where it is that already. Says what becomes of the others.
 pub(super) fn of(meta: &Meta, this: Release, recovered: &Recovered) -> Result<Option<State>, Unfit> {
@@ -53,13 +74,15 @@ pub(super) fn of(meta: &Meta, this: Release, recovered: &Recovered) -> Result<Op
 
 /// Makes this state the member's, durably.
 pub(super) async fn install(
-    state: State,
+    mut state: State,
     disk: &Arc<dyn Disk>,
+    store: &Arc<ValueStore>,
     snap_dir: &Path,
     wal: &mut Wal,
 ) -> Result<Recovered, DiskError> {
     let meta = meta_of(&state);
-    background::write(disk, snap_dir, Checkpoint { meta: meta.clone(), state: state.view() }).await?;
+    store.flush_offline(&mut state, 0).await?;
+    write_manifest(disk, snap_dir, Checkpoint { meta: meta.clone(), state: state.view() }).await?;
     let hard_state = HardState { term: meta.term, vote: MemberId(0), commit: meta.index };
     wal.append_all(&[vec![LogRecord::Installed { hard_state, meta: meta.clone() }]]).await?;
     Ok(Recovered { state, meta, log: RecoveredLog { hard_state, entries: Vec::new() } })

@@ -22,7 +22,7 @@ pub struct DiskMetrics {
 pub enum FileKind {
     /// A segment of the log.
     Wal,
-    /// A snapshot that this member took.
+    /// A snapshot that this member took, a value file or an index run.
     Checkpoint,
     /// A snapshot that a leader sent.
     Received,
@@ -36,6 +36,7 @@ impl FileKind {
         let name = path.file_name().unwrap_or_default().to_string_lossy();
         match path.parent().and_then(Path::file_name).and_then(|dir| dir.to_str()) {
             Some("wal") => FileKind::Wal,
+            Some("values") => FileKind::Checkpoint,
             Some("snap") if name.starts_with("checkpoint") => FileKind::Checkpoint,
             Some("snap") => FileKind::Received,
             _ => FileKind::Other,

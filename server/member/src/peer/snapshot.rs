@@ -7,12 +7,13 @@ pub(crate) mod receiver;
 use super::Transport;
 use super::pb::{SnapshotAck, SnapshotChunk};
 use crate::clock::Clock;
+use crate::disk::DiskError;
+use crate::disk::value_store::{Loader, WriteError};
 use crate::metrics::PeerMetrics;
 use detcd_engine::frame;
 use detcd_engine::ids::{ClusterId, MemberId};
 use detcd_engine::probe;
 use detcd_engine::snapshot::{OutgoingSnapshot, Writer};
-use detcd_engine::state::MemoryDamage;
 use std::sync::Arc;
 
 /// How long a piece may take: longer than any sync of its few bytes.
@@ -25,17 +26,19 @@ const ATTEMPTS_MAX: u32 = 10;
 /// Sends a snapshot; `true` when all of it is durable at the other member.
 ///
 /// # Errors
-/// This member's memory is damaged: the other one would refuse what it has. The last piece is not sent.
+/// This member's memory is damaged: the other one would refuse what it has. The last piece is not sent. Or a value
+/// cannot be read.
 pub(crate) async fn send(
     outgoing: OutgoingSnapshot,
+    loader: Loader,
     cluster: ClusterId,
     transport: Arc<dyn Transport>,
     clock: Arc<dyn Clock>,
     metrics: &PeerMetrics,
-) -> Result<bool, MemoryDamage> {
+) -> Result<bool, WriteError> {
     let to = outgoing.message.to;
     let announcement = bytes::Bytes::from(frame::encode(&outgoing.message, cluster));
-    let mut pieces = Pieces::of(&outgoing);
+    let mut pieces = Pieces::of(&outgoing, loader).await?;
     let mut attempts = 0;
     while attempts < ATTEMPTS_MAX {
         let Some((piece, last)) = pieces.current() else {
@@ -58,12 +61,12 @@ pub(crate) async fn send(
             Some(SnapshotAck { offset, .. }) if offset == expected => {
                 attempts = 0;
                 metrics.sending.acknowledged(to, piece_bytes);
-                pieces.advance();
+                pieces.advance().await?;
             }
             Some(SnapshotAck { offset, .. }) => {
                 probe!("snapshot_resumed");
                 attempts += 1;
-                if !pieces.seek(&outgoing, offset) {
+                if !pieces.seek(&outgoing, offset).await? {
                     return Ok(false);
                 }
             }
@@ -95,38 +98,40 @@ async fn answer(
 /// The pieces of a snapshot with a look at the next one, which tells the last.
 struct Pieces {
     writer: Writer,
+    loader: Loader,
     offset: u64,
     current: Option<Vec<u8>>,
     next: Option<Vec<u8>>,
 }
 
 impl Pieces {
-    fn of(outgoing: &OutgoingSnapshot) -> Pieces {
+    async fn of(outgoing: &OutgoingSnapshot, loader: Loader) -> Result<Pieces, DiskError> {
         let mut writer = Writer::new(outgoing.meta.clone(), outgoing.state.clone());
-        let current = writer.next_piece();
-        let next = writer.next_piece();
-        Pieces { writer, offset: 0, current, next }
+        let current = loader.next_piece(&mut writer).await?;
+        let next = loader.next_piece(&mut writer).await?;
+        Ok(Pieces { writer, loader, offset: 0, current, next })
     }
 
     fn current(&self) -> Option<(&[u8], bool)> {
         Some((self.current.as_deref()?, self.next.is_none()))
     }
 
-    fn advance(&mut self) {
+    async fn advance(&mut self) -> Result<(), DiskError> {
         self.offset += self.current.as_ref().map_or(0, |piece| piece.len() as u64);
         self.current = self.next.take();
-        self.next = self.writer.next_piece();
+        self.next = self.loader.next_piece(&mut self.writer).await?;
+        Ok(())
     }
 
     /// Goes to where the receiver is; `false` where no piece begins there.
-    fn seek(&mut self, outgoing: &OutgoingSnapshot, offset: u64) -> bool {
+    async fn seek(&mut self, outgoing: &OutgoingSnapshot, offset: u64) -> Result<bool, DiskError> {
         if offset < self.offset {
-            *self = Pieces::of(outgoing);
+            *self = Pieces::of(outgoing, self.loader.clone()).await?;
         }
         while self.offset < offset && self.current.is_some() {
-            self.advance();
+            self.advance().await?;
         }
-        self.offset == offset
+        Ok(self.offset == offset)
     }
 }
 

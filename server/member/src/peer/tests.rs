@@ -4,6 +4,7 @@ use super::snapshot::receiver::{Question, ReceiverConfig};
 use super::*;
 use crate::clock::RealClock;
 use crate::disk::real::RealDisk;
+use crate::disk::value_store::ValueStore;
 use crate::metrics::Metrics;
 use detcd_engine::ids::Incarnation;
 use detcd_engine::peer_message::PeerBody;
@@ -31,6 +32,7 @@ pub(super) fn inbox(me: u64, members: &[Member]) -> (PeerInbox, Arrived) {
         disk: Arc::new(RealDisk::start(Arc::clone(&metrics.disk)).expect("a thread")),
         clock: Arc::clone(&clock),
         dir: PathBuf::new(),
+        store: ValueStore::unused_by_test(),
         bytes_max: 0,
         questions: asked,
         failed: mpsc::unbounded_channel().0,

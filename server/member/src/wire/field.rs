@@ -26,6 +26,6 @@ pub(super) fn put_bytes(tag: u32, value: &[u8], buf: &mut impl BufMut) {
 }
 
 /// Bytes that `put_bytes` writes.
-pub(super) fn bytes_len(tag: u32, value: &[u8]) -> usize {
-    if value.is_empty() { 0 } else { key_len(tag) + encoded_len_varint(value.len() as u64) + value.len() }
+pub(super) fn bytes_len(tag: u32, length: usize) -> usize {
+    if length == 0 { 0 } else { key_len(tag) + encoded_len_varint(length as u64) + length }
 }

@@ -84,6 +84,14 @@ impl KeyValue {
         self.fields().lease
     }
 
+    /// The record, if its value is to be sent.
+    pub(crate) fn valued_record(&mut self) -> Option<&mut RecordRef> {
+        match &mut self.0 {
+            Repr::Record { record, keys_only: false } => Some(record),
+            Repr::Record { .. } | Repr::Fields(_) => None,
+        }
+    }
+
     fn fields(&self) -> Fields<'_> {
         match &self.0 {
             Repr::Record { record, keys_only } => record_fields(record, *keys_only),
@@ -165,12 +173,18 @@ impl Message for KeyValue {
     }
 
     fn encoded_len(&self) -> usize {
-        let fields = self.fields();
-        field::bytes_len(1, fields.key)
+        // A response is measured before its values are loaded.
+        let (fields, value_bytes) = match &self.0 {
+            Repr::Record { record, keys_only: false } => {
+                (Fields { lease: record.lease().0, ..record_fields(record, true) }, record.value_bytes())
+            }
+            Repr::Record { .. } | Repr::Fields(_) => (self.fields(), self.value().len()),
+        };
+        field::bytes_len(1, fields.key.len())
             + field::int64_len(2, fields.create_revision)
             + field::int64_len(3, fields.mod_revision)
             + field::int64_len(4, fields.version)
-            + field::bytes_len(5, fields.value)
+            + field::bytes_len(5, value_bytes)
             + field::int64_len(6, fields.lease)
     }
 
@@ -201,13 +215,14 @@ impl Message for KeyValue {
 
 /// Of a tombstone etcd sends the key and the mod revision alone; its other fields are 0 or empty in the record too.
 fn record_fields(record: &RecordRef, keys_only: bool) -> Fields<'_> {
+    let header = record.header();
     Fields {
         key: record.key(),
-        create_revision: record.create_revision(),
-        mod_revision: record.mod_revision(),
-        version: record.version(),
+        create_revision: header.create_revision,
+        mod_revision: header.mod_revision,
+        version: header.version,
         value: if keys_only { &[] } else { record.value() },
-        lease: if keys_only { 0 } else { record.lease().0 },
+        lease: if keys_only { 0 } else { header.lease.0 },
     }
 }
 

@@ -9,6 +9,8 @@
 
 use super::key_value::KeyValue;
 use super::kv::count;
+use crate::disk::DiskError;
+use crate::disk::value_store::Loader;
 use crate::metrics::HeldView;
 use crate::pb;
 use bytes::{BufMut, Bytes, BytesMut};
@@ -35,6 +37,8 @@ pub struct RangeAnswer {
     keys_only: bool,
     /// Goes last.
     tail: Bytes,
+    /// `None` if no value has to be read from disk.
+    loader: Option<Box<Loader>>,
 }
 
 /// What a Range found, or finds as it is asked for it.
@@ -88,12 +92,54 @@ impl RangeAnswer {
         let head = pb::RangeResponse { header, ..Default::default() }.encode_to_vec();
         let tail = pb::RangeResponse { more, count: count(counted), ..Default::default() }.encode_to_vec();
         let length = head.len() + records_bytes + tail.len();
-        RangeAnswer { length, encoded: 0, head: head.into(), records, keys_only, tail: tail.into() }
+        RangeAnswer {
+            length,
+            encoded: 0,
+            head: head.into(),
+            records,
+            keys_only,
+            tail: tail.into(),
+            loader: None,
+        }
     }
 
     /// How many bytes all pieces have together.
     pub fn encoded_len(&self) -> usize {
         self.length
+    }
+
+    /// The records that were found, are not encoded yet, and whose values are to be sent.
+    pub(crate) fn upcoming(&mut self) -> &mut [RecordRef] {
+        let (Records::Found(found) | Records::Scanned { found, .. }) = &mut self.records;
+        if self.keys_only { &mut [] } else { found.as_mut_slice() }
+    }
+
+    /// Whether `upcoming` holds all records.
+    pub(crate) fn is_all_found(&self) -> bool {
+        matches!(self.records, Records::Found(_))
+    }
+
+    pub(crate) fn set_loader(&mut self, loader: Loader) {
+        self.loader = Some(Box::new(loader));
+    }
+
+    /// Whether `load` must be called before the next piece. Only `Service::range_streamed` returns such responses.
+    #[doc(hidden)]
+    pub fn needs_values(&self) -> bool {
+        let (Records::Found(found) | Records::Scanned { found, .. }) = &self.records;
+        !self.keys_only && found.as_slice().first().is_some_and(|record| !record.is_loaded())
+    }
+
+    /// Loads the values of the next pieces.
+    ///
+    /// # Errors
+    /// A value cannot be read.
+    #[doc(hidden)]
+    pub async fn load(&mut self) -> Result<(), DiskError> {
+        let Some(loader) = self.loader.take() else { return Ok(()) };
+        let loaded = loader.load_window(self.upcoming()).await;
+        self.loader = Some(loader);
+        loaded.map(drop)
     }
 
     /// Appends the next piece, which is empty where keys were looked at in vain; `false` when nothing was left.
@@ -108,6 +154,9 @@ impl RangeAnswer {
             // Behind the last record there may be many keys that are not asked for.
             if self.encoded + (piece.len() - before) + self.tail.len() == self.length {
                 piece.put(std::mem::take(&mut self.tail));
+                break;
+            }
+            if self.needs_values() {
                 break;
             }
             let Some(record) = self.records.next_found() else {

@@ -1,5 +1,6 @@
 //! The second pass of WAL recovery: reads the entries that the first pass did not keep, and applies them as they arrive.
 
+use super::super::value_store::ValueStore;
 use super::super::{Context, File};
 use super::recover::{DECODED_BYTES, OpenError, PIECE_BYTES};
 use super::{Wal, WalConfig, segment_path};
@@ -10,6 +11,7 @@ use detcd_engine::raft::LogRecord;
 use detcd_engine::time::Time;
 use detcd_engine::wal::{ExpectedSegment, SegmentReader};
 use std::path::Path;
+use std::sync::Arc;
 
 /// Often enough for an operator to tell a long replay from a hung start.
 const PROGRESS_INTERVAL_MS: u64 = 5000;
@@ -23,14 +25,15 @@ pub(crate) enum RereadError {
     Replay(#[from] StateReplayError),
 }
 
-/// Feeds `replay` the segments that hold the entries it needs. Changes no file.
+/// Feeds `replay` the segments that hold the entries it needs. Changes no file of the WAL.
 pub(crate) async fn reread(
     wal: &Wal,
     replay: &mut StateReplay,
+    store: &Arc<ValueStore>,
     clock: &dyn Clock,
 ) -> Result<(), RereadError> {
     let snapshot_index = replay.applied_index();
-    let mut pass = Pass { replay, clock, report_at: clock.now() };
+    let mut pass = Pass { replay, store, clock, report_at: clock.now() };
     let WalConfig { ref dir, cluster, member, incarnation, .. } = wal.config;
     for (position, segment) in wal.segments.iter().enumerate() {
         if pass.is_complete() {
@@ -56,6 +59,7 @@ pub(crate) async fn reread(
 
 struct Pass<'a> {
     replay: &'a mut StateReplay,
+    store: &'a Arc<ValueStore>,
     clock: &'a dyn Clock,
     report_at: Time,
 }
@@ -78,19 +82,40 @@ impl Pass<'_> {
             let read = file.read_at(offset, PIECE_BYTES).await;
             let chunk = read.context("read", path).map_err(OpenError::Disk)?;
             if chunk.is_empty() {
-                return Ok(self.apply(&reader.finish().map_err(invalid)?.records)?);
+                return self.apply(reader.finish().map_err(invalid)?.records).await;
             }
             offset += chunk.len() as u64;
             for part in chunk.chunks(DECODED_BYTES) {
                 reader.push(part).map_err(invalid)?;
-                self.apply(&reader.take_records())?;
+                self.apply(reader.take_records()).await?;
             }
         }
         Ok(())
     }
 
-    fn apply(&mut self, records: &[LogRecord]) -> Result<(), StateReplayError> {
-        records.iter().try_for_each(|record| self.replay.push(record))
+    async fn apply(&mut self, records: Vec<LogRecord>) -> Result<(), RereadError> {
+        for record in records {
+            let LogRecord::Append { entries, .. } = record else { continue };
+            for entry in entries {
+                if !self.replay.is_next(&entry) {
+                    continue;
+                }
+                self.store.prepare(self.replay.state_mut(), &entry).await.map_err(OpenError::Disk)?;
+                self.replay.push(&LogRecord::Append { hard_state: None, entries: vec![entry] })?;
+                match self
+                    .store
+                    .flush_offline(self.replay.state_mut(), self.store.limits().buffer_bytes)
+                    .await
+                {
+                    // The buffer stays in memory, so that the member can start and an operator can delete keys.
+                    Err(error) if error.is_no_room() => {
+                        tracing::warn!(%error, "failed to flush during WAL replay")
+                    }
+                    flushed => flushed.map_err(OpenError::Disk)?,
+                }
+            }
+        }
+        Ok(())
     }
 
     fn report_progress(&mut self) {

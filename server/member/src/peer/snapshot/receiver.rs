@@ -3,8 +3,8 @@
 //! ```text
 //!   first chunk ─▶ engine: admit it? ─no─▶ rejected, nothing stored
 //!                         │ yes
-//!   chunks ──────▶ received.snap.tmp and the decoder ─corrupt, too large, timed out─▶ removed
-//!                         │ complete, synced
+//!   chunks ──────▶ the decoder, and new value files ─corrupt, too large, timed out─▶ removed
+//!                         │ complete: index run and received.snap.tmp written, all synced
 //!                 engine: accept it? ─no─▶ removed
 //!                         │ yes
 //!                 log task: rename, sync the directory ─▶ then record the installation in the WAL
@@ -17,6 +17,7 @@
 
 use crate::clock::Clock;
 use crate::disk::snapshot_file::{SnapshotName, SnapshotTmp, SnapshotWriter};
+use crate::disk::value_store::{Import, StateError, ValueStore};
 use crate::disk::{Disk, DiskError};
 use crate::failure::MemberError;
 use crate::line_limit::LineLimit;
@@ -26,8 +27,7 @@ use detcd_engine::ids::MemberId;
 use detcd_engine::peer_message::{PeerBody, PeerMessage};
 use detcd_engine::probe;
 use detcd_engine::raft::SnapshotMeta;
-use detcd_engine::snapshot::Reader;
-use detcd_engine::snapshot::ReceivedSnapshot;
+use detcd_engine::snapshot::{Checkpoint, ReceivedSnapshot};
 use detcd_engine::time::Time;
 use std::path::PathBuf;
 use std::sync::{Arc, Weak};
@@ -39,6 +39,9 @@ pub(super) const SILENT_MS_MAX: u64 = 60_000;
 /// One of which no piece came for so long is replaced by any other that the engine admits: a sender that is alive sends
 /// again after 5 s.
 pub(super) const YIELDS_AFTER_MS: u64 = 10_000;
+
+/// The temporary name of the manifest.
+const RECEIVED: &str = "received";
 
 /// What the receiver asks the engine, through the main loop.
 #[derive(Debug)]
@@ -72,6 +75,7 @@ pub(crate) struct ReceiverConfig {
     pub(crate) clock: Arc<dyn Clock>,
     /// Where snapshots are.
     pub(crate) dir: PathBuf,
+    pub(crate) store: Arc<ValueStore>,
     /// The largest snapshot that is taken.
     pub(crate) bytes_max: u64,
     /// To the main loop.
@@ -101,8 +105,11 @@ struct Incoming {
     /// The sender's when it announced this.
     term: u64,
     meta: SnapshotMeta,
+    /// For the manifest.
     file: SnapshotWriter,
-    reader: Reader,
+    /// Dropping it leaves its files to be collected.
+    import: Import,
+    received_bytes: u64,
     /// When its last piece came.
     heard_at: Time,
     measured: Arriving,
@@ -216,8 +223,8 @@ impl Receiver {
         }
         let incoming = self.current.as_mut().expect("it arrives, or has just begun");
         incoming.heard_at = self.config.clock.now();
-        if chunk.offset != incoming.file.written() {
-            return Ok(incoming.file.written());
+        if chunk.offset != incoming.received_bytes {
+            return Ok(incoming.received_bytes);
         }
         let offset = chunk.offset + chunk.piece.len() as u64;
         let is_last = chunk.last;
@@ -244,12 +251,13 @@ impl Receiver {
     }
 
     async fn begin(&mut self, from: MemberId, term: u64, meta: SnapshotMeta) -> Result<(), DiskError> {
-        let file = SnapshotWriter::create(&self.config.disk, &self.config.dir, "received").await?;
+        let file = SnapshotWriter::create(&self.config.disk, &self.config.dir, RECEIVED).await?;
         tracing::info!(remote_snapshot_sender_id = %from, incoming_snapshot_index = meta.index, "receiving database snapshot");
         self.begun += 1;
         let (number, heard_at) = (self.begun, self.config.clock.now());
-        let (reader, measured) = (Reader::new(), self.config.metrics.receiving_snapshot(from));
-        self.current = Some(Incoming { number, from, term, meta, file, reader, heard_at, measured });
+        let (import, measured) = (self.config.store.import(), self.config.metrics.receiving_snapshot(from));
+        self.current =
+            Some(Incoming { number, from, term, meta, file, import, received_bytes: 0, heard_at, measured });
         Ok(())
     }
 
@@ -257,24 +265,28 @@ impl Receiver {
     async fn push(&mut self, chunk: SnapshotChunk) -> Result<Result<(), String>, DiskError> {
         let incoming = self.current.as_mut().expect("a piece is of a snapshot that arrives");
         let bytes_max = self.config.bytes_max;
-        if incoming.file.written() + chunk.piece.len() as u64 > bytes_max {
+        if incoming.received_bytes + chunk.piece.len() as u64 > bytes_max {
             return Ok(Err(format!("snapshot is larger than {bytes_max} bytes; see --quota-backend-bytes")));
         }
-        if let Err(error) = incoming.reader.push(&chunk.piece) {
-            return Ok(Err(error.to_string()));
+        match incoming.import.push(&chunk.piece).await {
+            Ok(()) => {}
+            Err(StateError::Disk(error)) => return Err(error),
+            Err(corrupt) => return Ok(Err(corrupt.to_string())),
         }
         incoming.measured.piece(chunk.piece.len());
-        incoming.file.push(chunk.piece.into()).await.map(Ok)
+        incoming.received_bytes += chunk.piece.len() as u64;
+        Ok(Ok(()))
     }
 
     /// All of it is here: the engine decides, and the log task names the file.
     async fn hand_over(&mut self, message: PeerMessage, length: u64) -> Result<(), Untaken> {
-        let Incoming { meta, file, reader, from, mut measured, .. } =
+        let Incoming { meta, file, import, from, mut measured, .. } =
             self.current.take().expect("it has just come whole");
-        let state = match reader.finish() {
+        let state = match import.finish().await {
             Ok((found, state)) if found == meta => Ok(state),
             Ok((found, _)) => Err(format!("snapshot was announced as {meta:?}, but contains {found:?}")),
-            Err(error) => Err(error.to_string()),
+            Err(StateError::Disk(error)) => return Err(error.into()),
+            Err(corrupt) => Err(corrupt.to_string()),
         };
         let state = match state {
             Ok(state) => Box::new(state),
@@ -283,7 +295,10 @@ impl Receiver {
                 return Err(reason.into());
             }
         };
-        let (file, name) = (file.complete().await?, SnapshotName::of(&meta));
+        // Its files must stay until the manifest has its name, whatever the engine does with the state meanwhile.
+        let _files = state.values().clone();
+        let file = file.manifest(Checkpoint { meta: meta.clone(), state: state.view() }).await?;
+        let name = SnapshotName::of(&meta);
         measured.saved();
         tracing::info!(
             remote_snapshot_sender_id = %from,
@@ -313,7 +328,8 @@ impl Receiver {
     async fn give_up(&mut self) -> Result<(), DiskError> {
         match self.current.take() {
             Some(incoming) => incoming.file.discard().await,
-            None => Ok(()),
+            // A disk that filled up during `hand_over` leaves the manifest's temporary file.
+            None => SnapshotWriter::remove(&*self.config.disk, &self.config.dir, RECEIVED).await,
         }
     }
 

@@ -82,6 +82,7 @@ fn receiver(
         disk: Arc::new(RealDisk::start(Arc::clone(&metrics.disk)).expect("a thread")),
         clock,
         dir: dir.to_owned(),
+        store: ValueStore::unused_by_test(),
         bytes_max: u64::MAX,
         questions,
         failed: mpsc::unbounded_channel().0,

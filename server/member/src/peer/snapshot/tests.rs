@@ -4,6 +4,7 @@ use super::receiver::{SILENT_MS_MAX, YIELDS_AFTER_MS};
 use super::*;
 use crate::clock::BoxFuture;
 use crate::clock::tests::{Hasty, in_time};
+use crate::disk::value_store::{Caching, ValueStore};
 use crate::metrics::Metrics;
 use crate::peer::PeerInbox;
 use detcd_engine::ids::{Incarnation, LeaseId};
@@ -108,7 +109,8 @@ async fn sent(fates: &[(usize, Fate)]) -> (bool, Received, usize) {
     let (outgoing, metrics) = (outgoing(), Metrics::new());
     let way = Arc::new(Way { fates: fates.to_vec(), ..Way::default() });
     let (transport, clock): (Arc<dyn Transport>, _) = (Arc::<Way>::clone(&way), Arc::new(way.clock.clone()));
-    let sending = send(outgoing, memory_member::CLUSTER, transport, clock, &metrics.peers);
+    let loader = ValueStore::unused_by_test().loader(outgoing.state.store().values(), Caching::Bypass);
+    let sending = send(outgoing, loader, memory_member::CLUSTER, transport, clock, &metrics.peers);
     let has_arrived = in_time(sending).await.expect("memory is whole");
     let text = TextEncoder::new().encode_to_string(&metrics.registry().gather()).expect("names of ours");
     let acknowledged =

@@ -1,0 +1,44 @@
+//! Extends a CRC-32C by bytes of which only the length and the CRC are known.
+//!
+//! A CRC is linear: crc(a ‖ b) = crc(a) · x^(8·|b|) + crc(b), modulo the polynomial. `crc32c::crc32c_combine` computes
+//! the same, but squares 32×32 matrices on every call, which is too slow for once per key.
+
+/// The Castagnoli polynomial. The most significant bit is the coefficient of x^0.
+const POLYNOMIAL: u32 = 0x82f6_3b78;
+
+/// x^(8·2^i) for each bit i of a length.
+const SHIFTS: [u32; 32] = {
+    let mut shifts = [1 << (31 - 8); 32];
+    let mut bit = 1;
+    while bit < 32 {
+        shifts[bit] = multiply(shifts[bit - 1], shifts[bit - 1]);
+        bit += 1;
+    }
+    shifts
+};
+
+const fn multiply(mut left: u32, mut right: u32) -> u32 {
+    let mut product = 0;
+    while left != 0 {
+        product ^= right * (left >> 31);
+        right = (right >> 1) ^ (POLYNOMIAL * (right & 1));
+        left <<= 1;
+    }
+    product
+}
+
+pub(super) fn append(crc: u32, appended_crc: u32, appended_bytes: u32) -> u32 {
+    let bits = (0..32).filter(|bit| appended_bytes >> bit & 1 == 1);
+    bits.fold(crc, |crc, bit| multiply(SHIFTS[bit], crc)) ^ appended_crc
+}
+
+#[cfg(test)]
+mod tests {
+    #[test]
+    fn matches_the_library() {
+        for length in [1, 2, 3, 255, 256, 4097, 1_572_864, u32::MAX] {
+            let expected = crc32c::crc32c_combine(0x1234_5678, 0x9abc_def0, length as usize);
+            assert_eq!(super::append(0x1234_5678, 0x9abc_def0, length), expected, "{length} bytes");
+        }
+    }
+}

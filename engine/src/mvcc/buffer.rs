@@ -1,0 +1,59 @@
+//! A write buffer: versions that are in the WAL but not yet in a value file and an index run.
+
+use super::record::{Position, RecordRef};
+use crate::cow_tree::{CowTree, Item};
+use std::cmp::Ordering;
+
+#[derive(Clone)]
+pub(crate) struct Buffered {
+    /// As it is in the index.
+    pub(crate) indexed: RecordRef,
+    /// `None` unless `indexed` is a stub.
+    pub(crate) loaded: Option<RecordRef>,
+}
+
+impl Item for Buffered {
+    type Key<'a> = Position;
+    type Separator = Position;
+    type Summary = ();
+
+    fn key(&self) -> Position {
+        self.indexed.position()
+    }
+    fn compare(&self, key: Position) -> Ordering {
+        self.key().cmp(&key)
+    }
+    fn separator(_left: &Buffered, right: &Buffered) -> Position {
+        right.key()
+    }
+    fn compare_separator(separator: &Position, key: Position) -> Ordering {
+        separator.cmp(&key)
+    }
+    fn summary(&self) {}
+}
+
+/// Cheap to clone.
+#[derive(Clone, Default)]
+pub(crate) struct Buffer {
+    versions: CowTree<Buffered>,
+    /// Saves a search for the older versions that most reads ask for.
+    first: Option<Position>,
+    pub(crate) size_bytes: u64,
+}
+
+impl Buffer {
+    pub(crate) fn push(&mut self, version: Buffered) {
+        self.size_bytes += version.indexed.size_bytes();
+        self.first.get_or_insert(version.key());
+        self.versions.insert(version);
+    }
+
+    pub(crate) fn loaded(&self, position: Position) -> Option<&RecordRef> {
+        self.first.filter(|first| *first <= position)?;
+        self.versions.get(position)?.loaded.as_ref()
+    }
+
+    pub(crate) fn iter_from(&self, position: Position) -> impl Iterator<Item = &Buffered> {
+        self.versions.iter_from(position)
+    }
+}

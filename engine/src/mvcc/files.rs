@@ -1,0 +1,122 @@
+//! The files of a paged store, as the engine sees them. The server reads and writes them.
+
+use super::buffer::Buffer;
+use std::ops::Range;
+use std::sync::{Arc, Weak};
+
+/// The number of a file. The server does not delete the file while a clone exists.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct FileId(Arc<u64>);
+
+impl FileId {
+    /// Only the first ID of a number, and its clones, pin the file.
+    pub fn new(number: u64) -> FileId {
+        FileId(Arc::new(number))
+    }
+
+    /// Unique within a data directory.
+    pub fn number(&self) -> u64 {
+        *self.0
+    }
+
+    /// Can be upgraded while the file is in use.
+    pub fn downgrade(&self) -> Weak<u64> {
+        Arc::downgrade(&self.0)
+    }
+}
+
+/// Values with consecutive addresses, from `offset` in a file up to the next extent's.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct Extent {
+    pub(crate) address: u64,
+    pub(crate) offset: u64,
+}
+
+/// An immutable file of values in address order.
+#[derive(Debug, PartialEq, Eq)]
+pub struct ValueFile {
+    pub(crate) id: FileId,
+    /// Never empty. A file has more than one only if dead values were removed from it.
+    pub(crate) extents: Vec<Extent>,
+    pub(crate) data_bytes: u64,
+}
+
+impl ValueFile {
+    /// The addresses from its first value to the end of its last.
+    pub(crate) fn span(&self) -> Range<u64> {
+        let last = self.extents[self.extents.len() - 1];
+        self.extents[0].address..last.address + (self.data_bytes - last.offset)
+    }
+
+    pub(crate) fn offset_of(&self, address: u64, value_bytes: u32) -> Option<u64> {
+        let next = self.extents.partition_point(|extent| extent.address <= address);
+        let extent = self.extents[next.checked_sub(1)?];
+        let end = self.extents.get(next).map_or(self.data_bytes, |next| next.offset);
+        let offset = extent.offset.checked_add(address - extent.address)?;
+        (offset.checked_add(value_bytes.into())? <= end).then_some(offset)
+    }
+}
+
+/// An immutable file of index entries.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct IndexRun {
+    pub(crate) id: FileId,
+    /// The `resident_bytes` of its entries.
+    pub(crate) weight_bytes: u64,
+}
+
+/// Everything of a paged store that changes only at checkpoints.
+#[derive(Clone, Default)]
+pub(crate) struct Files {
+    /// Shared by all states that descend from one snapshot. Addresses are meaningless outside a lineage.
+    pub(crate) lineage: Arc<()>,
+    /// Write buffers that are waiting to be flushed, oldest first.
+    pub(crate) sealed: Vec<Buffer>,
+    /// In address order, with disjoint spans.
+    pub(crate) values: Vec<Arc<ValueFile>>,
+    /// Together they hold every flushed version that is kept, and some that are compacted.
+    pub(crate) runs: Vec<IndexRun>,
+}
+
+/// Files that the server has written durably, and what they replace.
+#[derive(Clone, Debug)]
+pub struct FilesUpdate {
+    pub(crate) lineage: Arc<()>,
+    pub(crate) flushed_buffers: usize,
+    /// File numbers, sorted.
+    pub(crate) removed: Vec<u64>,
+    pub(crate) values: Vec<Arc<ValueFile>>,
+    pub(crate) run: Option<IndexRun>,
+}
+
+impl Files {
+    /// The index in `values` of the only file that can hold `address`.
+    pub(crate) fn file_index(&self, address: u64) -> Option<usize> {
+        self.values.partition_point(|file| file.extents[0].address <= address).checked_sub(1)
+    }
+
+    pub(crate) fn are_disjoint(&self) -> bool {
+        self.values.windows(2).all(|pair| pair[0].span().end <= pair[1].span().start)
+    }
+
+    /// An update for this lineage that changes nothing.
+    pub(crate) fn update(&self) -> FilesUpdate {
+        let lineage = Arc::clone(&self.lineage);
+        FilesUpdate { lineage, flushed_buffers: 0, removed: Vec::new(), values: Vec::new(), run: None }
+    }
+
+    pub(crate) fn apply(&mut self, update: FilesUpdate) {
+        if !Arc::ptr_eq(&self.lineage, &update.lineage) {
+            probe!("files_update_after_snapshot_install");
+            return;
+        }
+        let is_kept = |id: &FileId| update.removed.binary_search(&id.number()).is_err();
+        self.sealed.drain(..update.flushed_buffers);
+        self.values.retain(|file| is_kept(&file.id));
+        self.values.extend(update.values);
+        self.values.sort_by_key(|file| file.extents[0].address);
+        assert!(self.are_disjoint(), "value files overlap");
+        self.runs.retain(|run| is_kept(&run.id));
+        self.runs.extend(update.run);
+    }
+}

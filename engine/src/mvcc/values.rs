@@ -1,0 +1,214 @@
+//! Where a store's values are.
+//!
+//! A *resident* store keeps every value in its record. A *paged* store, which the server uses, indexes stubs instead.
+//! Each value gets the next *address* in an endless, member-local byte sequence. It stays in a write buffer until a
+//! checkpoint has written it to a value file. Addresses never change, so rewriting a file does not touch the index.
+//!
+//! The engine does no I/O. Code that needs a value asks `prefix`, and reports what is `Missing`; the server reads it and
+//! hands it back as `Provided`. This can change when a command runs, but never its result.
+
+use super::buffer::{Buffer, Buffered};
+use super::files::{Files, FilesUpdate};
+use super::record::{Position, RecordRef};
+use bytes::Bytes;
+use std::collections::BTreeMap;
+use std::fmt;
+use std::sync::Arc;
+
+/// A value up to this size takes no more memory than a stub's address and checksums.
+const INLINE_BYTES_MAX: usize = 28;
+
+/// The values of one view. Cheap to clone. It keeps the view's files on disk, but not its index in memory.
+#[derive(Clone, Default)]
+pub struct Values {
+    /// `None` for a resident store.
+    pub(crate) files: Option<Arc<Files>>,
+    pub(crate) active: Buffer,
+    pub(crate) next_address: u64,
+    provided: Option<Arc<Provided>>,
+}
+
+/// Where a value is on disk.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+#[non_exhaustive]
+pub struct Location {
+    /// The number of a value file.
+    pub file: u64,
+    /// In that file.
+    pub offset: u64,
+}
+
+/// Values, or their first bytes, that were loaded for a command or a read.
+#[derive(Clone, Default)]
+pub struct Provided {
+    prefixes: BTreeMap<Position, Bytes>,
+    size_bytes: usize,
+}
+
+impl Provided {
+    fn insert(&mut self, position: Position, prefix: Bytes) {
+        if self.prefixes.get(&position).is_none_or(|known| known.len() < prefix.len()) {
+            self.size_bytes += prefix.len();
+            self.prefixes.insert(position, prefix);
+        }
+    }
+}
+
+/// A stub, and how many bytes of its value are needed.
+pub(crate) type Need = (RecordRef, usize);
+
+/// Values that must be loaded before a command or a read can run.
+#[derive(Debug)]
+pub struct Missing {
+    values: Values,
+    /// From `done` on, stubs.
+    records: Vec<RecordRef>,
+    lengths: Vec<usize>,
+    done: usize,
+    provided: Provided,
+}
+
+impl Missing {
+    /// Where to find them.
+    pub fn values(&self) -> &Values {
+        &self.values
+    }
+
+    /// The memory that they will take.
+    pub fn size_bytes(&self) -> usize {
+        self.lengths.iter().sum()
+    }
+
+    /// The remaining records. The caller loads the first few, and calls again until there are none.
+    pub fn pending(&mut self) -> &mut [RecordRef] {
+        while let Some(record) = self.records.get_mut(self.done).filter(|record| record.is_loaded()) {
+            let prefix = Bytes::copy_from_slice(&record.value()[..self.lengths[self.done]]);
+            self.provided.insert(record.position(), prefix);
+            *record = record.without_value();
+            self.done += 1;
+        }
+        &mut self.records[self.done..]
+    }
+
+    /// Panics if any record is pending.
+    pub fn finish(mut self) -> Provided {
+        assert!(self.pending().is_empty(), "not all missing values were loaded");
+        self.provided
+    }
+}
+
+impl Values {
+    pub(crate) fn paged(files: Files, next_address: u64) -> Values {
+        Values { files: Some(Arc::new(files)), next_address, ..Values::default() }
+    }
+
+    pub(crate) fn is_paged(&self) -> bool {
+        self.files.is_some()
+    }
+
+    /// The record to put in the index, which takes the next address if it is a stub.
+    pub(crate) fn indexed(&mut self, record: &RecordRef) -> RecordRef {
+        if !self.is_paged() || record.value().len() <= tunable!(InlineValueBytes, INLINE_BYTES_MAX) {
+            return record.clone();
+        }
+        let stub = record.to_stub(self.next_address);
+        self.next_address += record.value().len() as u64;
+        stub
+    }
+
+    /// Adds a new version to the write buffer.
+    pub(crate) fn buffer(&mut self, indexed: &RecordRef, loaded: &RecordRef) {
+        if self.is_paged() {
+            let loaded = (!indexed.is_loaded()).then(|| loaded.clone());
+            self.active.push(Buffered { indexed: indexed.clone(), loaded });
+        }
+    }
+
+    fn sealed(&self) -> &[Buffer] {
+        self.files.as_ref().map_or(&[], |files| &files.sealed)
+    }
+
+    /// The loaded form of a stub whose value is in a write buffer.
+    pub fn buffered(&self, stub: &RecordRef) -> Option<&RecordRef> {
+        let position = stub.position();
+        self.active
+            .loaded(position)
+            .or_else(|| self.sealed().iter().find_map(|buffer| buffer.loaded(position)))
+    }
+
+    /// `None` if no file of this view holds the stub's value.
+    pub fn locate(&self, stub: &RecordRef) -> Option<Location> {
+        let (files, external) = (self.files.as_ref()?, stub.external()?);
+        let file = &files.values[files.file_index(external.address)?];
+        Some(Location {
+            file: file.id.number(),
+            offset: file.offset_of(external.address, external.value_bytes)?,
+        })
+    }
+
+    /// The numbers of this view's index runs.
+    pub fn run_numbers(&self) -> impl Iterator<Item = u64> {
+        self.files.iter().flat_map(|files| &files.runs).map(|run| run.id.number())
+    }
+
+    /// The first `bytes_max` bytes of a record's value, if they are in memory.
+    pub(crate) fn prefix<'a>(&'a self, record: &'a RecordRef, bytes_max: usize) -> Option<&'a [u8]> {
+        let length = bytes_max.min(record.value_bytes());
+        let known = match Some(record).filter(|record| record.is_loaded()).or_else(|| self.buffered(record)) {
+            Some(loaded) => loaded.value(),
+            None if length == 0 => &[],
+            None => self.provided.as_ref()?.prefixes.get(&record.position())?,
+        };
+        known.get(..length)
+    }
+
+    /// `None` if there are no needs.
+    pub(crate) fn missing(&self, needs: Vec<Need>) -> Option<Missing> {
+        let needs =
+            needs.into_iter().map(|(record, bytes_max)| (bytes_max.min(record.value_bytes()), record));
+        let (lengths, records): (Vec<_>, Vec<_>) = needs.unzip();
+        let provided = Provided::default();
+        (!records.is_empty()).then(|| Missing { values: self.clone(), records, lengths, done: 0, provided })
+    }
+
+    pub(crate) fn provide(&mut self, more: Provided) {
+        let provided = Arc::make_mut(self.provided.get_or_insert_default());
+        more.prefixes.into_iter().for_each(|(position, prefix)| provided.insert(position, prefix));
+    }
+
+    /// Drops the provided values if they exceed `bytes_max`.
+    pub(crate) fn trim_provided(&mut self, bytes_max: usize) {
+        self.provided.take_if(|provided| provided.size_bytes > bytes_max);
+    }
+
+    /// Starts a new write buffer. The current one is flushed by the next checkpoint.
+    pub(crate) fn seal(&mut self) {
+        if let Some(files) = self.files.as_mut().filter(|_| self.active.size_bytes > 0) {
+            Arc::make_mut(files).sealed.push(std::mem::take(&mut self.active));
+        }
+    }
+
+    pub(crate) fn update(&mut self, update: FilesUpdate) {
+        if let Some(files) = &mut self.files {
+            Arc::make_mut(files).apply(update);
+        }
+    }
+
+    /// The size of all write buffers.
+    pub(crate) fn buffered_bytes(&self) -> u64 {
+        self.active.size_bytes + self.sealed().iter().map(|buffer| buffer.size_bytes).sum::<u64>()
+    }
+}
+
+impl fmt::Debug for Values {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "Values(up to address {})", self.next_address)
+    }
+}
+
+/// Values are the clients' secrets.
+impl fmt::Debug for Provided {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "Provided({} values)", self.prefixes.len())
+    }
+}

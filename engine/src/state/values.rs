@@ -1,0 +1,90 @@
+//! The values that commands read, and the files of a paged state. Nothing here changes the replicated state.
+
+use super::{State, StateView};
+use crate::command::{Command, Proposal};
+use crate::mvcc::{FilesUpdate, Missing, Need, Provided, Values};
+use crate::txn;
+
+/// Values for later commands of an entry are loaded along with the next command's, up to these limits.
+const READ_AHEAD_VALUES: usize = 256;
+const READ_AHEAD_BYTES: usize = 4 * 1024 * 1024;
+
+impl State {
+    /// False if the command can be applied without loading a value, also after other commands.
+    pub(crate) fn may_miss_values(&self, command: &Command) -> bool {
+        let view = self.mvcc.current();
+        match command {
+            Command::Put(put) => txn::missing_for_put(view, put).is_some(),
+            Command::Txn(txn) => view.values.is_paged() && txn::may_miss_values(view, txn),
+            _ => false,
+        }
+    }
+
+    /// `None` if the first command can be applied now.
+    pub(crate) fn missing_values(&self, proposals: &[Proposal]) -> Option<Missing> {
+        let (first, later) = proposals.split_first()?;
+        let mut needs = Some(self.needs(first)).filter(|needs| !needs.is_empty())?;
+        let size_bytes = |needs: &[Need]| needs.iter().map(|(stub, _)| stub.value_bytes()).sum::<usize>();
+        for proposal in later.iter().take(READ_AHEAD_VALUES) {
+            if needs.len() >= READ_AHEAD_VALUES || size_bytes(&needs) >= READ_AHEAD_BYTES {
+                break;
+            }
+            needs.extend(self.needs(proposal));
+        }
+        self.values().missing(needs)
+    }
+
+    fn needs(&self, proposal: &Proposal) -> Vec<Need> {
+        let Proposal { caller, command, .. } = proposal;
+        if !self.may_miss_values(command) || self.authorize(caller, command).is_err() {
+            return Vec::new();
+        }
+        match command {
+            Command::Put(put) => txn::missing_for_put(self.mvcc.current(), put).into_iter().collect(),
+            Command::Txn(txn) => txn::missing_for_write(self.mvcc.current(), txn),
+            _ => Vec::new(),
+        }
+    }
+
+    /// Bounds the memory of provided values. Called between commands.
+    pub(crate) fn trim_provided(&mut self) {
+        self.mvcc.values_mut().trim_provided(2 * READ_AHEAD_BYTES);
+    }
+
+    #[doc(hidden)]
+    pub fn values(&self) -> &Values {
+        self.mvcc.current().values()
+    }
+
+    #[doc(hidden)]
+    pub fn provide(&mut self, provided: Provided) {
+        self.mvcc.values_mut().provide(provided);
+    }
+
+    #[doc(hidden)]
+    pub fn forget_provided(&mut self) {
+        self.mvcc.values_mut().trim_provided(0);
+    }
+
+    /// Seals the write buffer if it holds at least `bytes_min`, and returns whether it did.
+    #[doc(hidden)]
+    pub fn seal_buffer(&mut self, bytes_min: u64) -> bool {
+        let is_due = self.values().active.size_bytes >= bytes_min;
+        if is_due {
+            self.mvcc.values_mut().seal();
+        }
+        is_due
+    }
+
+    #[doc(hidden)]
+    pub fn update_files(&mut self, update: FilesUpdate) {
+        self.mvcc.values_mut().update(update);
+    }
+}
+
+impl StateView {
+    #[doc(hidden)]
+    pub fn update_files(&mut self, update: FilesUpdate) {
+        self.mvcc.values.update(update);
+    }
+}

@@ -1,0 +1,180 @@
+//! Decides which files to rewrite after compactions, so that disk use follows the size of the state.
+//!
+//! All decisions are made on the view of a checkpoint. What is compacted there is compacted in every later state, so
+//! the results are valid for all of them. Older views and manifests keep the old files.
+
+use super::chunk_bytes;
+use super::run::RunWriter;
+use crate::mvcc::{FileId, Files, FilesUpdate, KeptVersions, RecordRef, Recount, ValueFile, Values};
+use crate::state::{MemoryDamage, StateView};
+use std::ops::Range;
+use std::sync::Arc;
+
+/// Files beyond those that the data needs, before small ones are merged.
+const SMALL_FILES_MAX: u64 = 32;
+/// The most versions that one cleanup moves, which bounds its memory. The next cleanup continues.
+const MOVED_VERSIONS_MAX: u64 = 2_000_000;
+
+fn files_of(state: &StateView) -> Option<&Arc<Files>> {
+    let files = state.mvcc.values.files.as_ref()?;
+    assert_eq!(state.mvcc.values.buffered_bytes(), 0, "files are rewritten from a flushed state");
+    Some(files)
+}
+
+fn has_too_many(count: usize, needed: u64) -> bool {
+    count as u64 > needed + tunable!(SmallFilesMax, SMALL_FILES_MAX)
+}
+
+/// One run that replaces all runs of a state. Runs are replaced together, because a tombstone must outlive the
+/// versions that it hides.
+pub struct NewIndex {
+    state: StateView,
+    versions: KeptVersions,
+    writer: RunWriter,
+    recount: Recount,
+}
+
+impl NewIndex {
+    /// Whether a third of the entries on disk are compacted, or there are so many runs that a restart would be slower.
+    pub fn is_due(state: &StateView, file_bytes: u64) -> bool {
+        let Some(files) = files_of(state) else { return false };
+        let weight_bytes: u64 = files.runs.iter().map(|run| run.weight_bytes).sum();
+        let kept_bytes = state.kept.resident_bytes();
+        weight_bytes > kept_bytes + kept_bytes / 2 + file_bytes
+            || has_too_many(files.runs.len(), 8 * kept_bytes / file_bytes)
+    }
+
+    /// Of a paged state without write buffers.
+    pub fn begin(state: StateView) -> NewIndex {
+        assert!(files_of(&state).is_some(), "a resident store has no index runs");
+        let versions = state.mvcc.kept_versions();
+        NewIndex { state, versions, writer: RunWriter::default(), recount: Recount::default() }
+    }
+
+    /// The next bytes of the run; `None` when only `finish` is left.
+    pub fn next_chunk(&mut self) -> Option<Vec<u8>> {
+        let records = self.versions.next_versions(chunk_bytes())?;
+        records.iter().for_each(|record| self.recount.add(record));
+        Some(self.writer.push(&records))
+    }
+
+    /// The last bytes of the run, and the update to apply once it is durable.
+    ///
+    /// # Errors
+    /// The index has changed in memory, and must not replace the one on disk.
+    pub fn finish(self, id: FileId) -> Result<(Vec<u8>, FilesUpdate), MemoryDamage> {
+        self.state.damage(&self.recount).map_or(Ok(()), Err)?;
+        let files = files_of(&self.state).expect("checked by `begin`");
+        let mut removed: Vec<u64> = files.runs.iter().map(|run| run.id.number()).collect();
+        removed.sort_unstable();
+        let (bytes, run) = self.writer.finish(id);
+        Ok((bytes, FilesUpdate { removed, run: Some(run), ..files.update() }))
+    }
+}
+
+#[derive(Clone, Copy, Default)]
+struct Usage {
+    kept_bytes: u64,
+    versions: u64,
+}
+
+/// Adjacent value files, and the values to copy from them into one file.
+pub struct Rewrite {
+    /// Where to read the values.
+    pub values: Values,
+    /// The stubs, in address order.
+    pub stubs: Vec<RecordRef>,
+    update: FilesUpdate,
+}
+
+impl Rewrite {
+    /// The update to apply once these files are durable.
+    pub fn finish(self, values: Vec<ValueFile>) -> FilesUpdate {
+        FilesUpdate { values: values.into_iter().map(Arc::new).collect(), ..self.update }
+    }
+}
+
+/// Finds the value files to rewrite in two passes over the index: one measures, and one collects the stubs.
+pub struct Cleanup {
+    state: StateView,
+    files: Arc<Files>,
+    file_bytes: u64,
+    versions: KeptVersions,
+    usage: Vec<Usage>,
+    /// Indexes into `files.values`, each with its stubs. `None` during the first pass.
+    groups: Option<Vec<(Range<usize>, Vec<RecordRef>)>>,
+}
+
+impl Cleanup {
+    /// `None` unless a third of the value bytes on disk are compacted, or there are many small files.
+    pub fn begin(state: StateView, file_bytes: u64) -> Option<Cleanup> {
+        let files = Arc::clone(files_of(&state)?);
+        let data_bytes: u64 = files.values.iter().map(|file| file.data_bytes).sum();
+        let kept_bytes = state.kept.external_bytes;
+        let is_due = data_bytes > kept_bytes + kept_bytes / 2 + file_bytes
+            || has_too_many(files.values.len(), 8 * data_bytes / file_bytes);
+        let (versions, usage) = (state.mvcc.kept_versions(), vec![Usage::default(); files.values.len()]);
+        is_due.then_some(Cleanup { state, files, file_bytes, versions, usage, groups: None })
+    }
+
+    /// Does a few milliseconds of work. Returns the rewrites once they are known.
+    pub fn step(&mut self) -> Option<Vec<Rewrite>> {
+        let Some(records) = self.versions.next_versions(4 * chunk_bytes()) else {
+            if let Some(groups) = self.groups.take() {
+                return Some(groups.into_iter().map(|(group, stubs)| self.rewrite(group, stubs)).collect());
+            }
+            self.groups = Some(self.choose().into_iter().map(|group| (group, Vec::new())).collect());
+            self.versions = self.state.mvcc.kept_versions();
+            return None;
+        };
+        for record in records {
+            let Some(external) = record.external() else { continue };
+            let Some(file) = self.files.file_index(external.address) else { continue };
+            let Some(groups) = &mut self.groups else {
+                self.usage[file].kept_bytes += u64::from(external.value_bytes);
+                self.usage[file].versions += 1;
+                continue;
+            };
+            let at = groups.partition_point(|(group, _)| group.end <= file);
+            if let Some((_, stubs)) = groups.get_mut(at).filter(|(group, _)| group.contains(&file)) {
+                stubs.push(record);
+            }
+        }
+        None
+    }
+
+    /// Groups of adjacent files that are sparse or small. A sparse file frees at least half as much as is copied.
+    fn choose(&self) -> Vec<Range<usize>> {
+        let is_sparse =
+            |file: usize| 3 * self.usage[file].kept_bytes < 2 * self.files.values[file].data_bytes;
+        let mut groups: Vec<Range<usize>> = Vec::new();
+        let (mut group_bytes, mut moved_versions) = (0, 0);
+        for (file, Usage { kept_bytes, versions }) in self.usage.iter().copied().enumerate() {
+            let is_wanted = is_sparse(file) || kept_bytes < self.file_bytes / 4;
+            if !is_wanted || (versions > 0 && moved_versions >= MOVED_VERSIONS_MAX) {
+                continue;
+            }
+            moved_versions += versions;
+            // A file without kept values is not grouped with others, so that it is freed even on a full disk.
+            let fits = (group_bytes == 0) == (kept_bytes == 0) && group_bytes + kept_bytes <= self.file_bytes;
+            match groups.last_mut().filter(|group| group.end == file && fits) {
+                Some(group) => (group.end, group_bytes) = (file + 1, group_bytes + kept_bytes),
+                None => {
+                    groups.push(file..file + 1);
+                    group_bytes = kept_bytes;
+                }
+            }
+        }
+        groups.retain(|group| group.len() > 1 || is_sparse(group.start));
+        groups
+    }
+
+    fn rewrite(&self, group: Range<usize>, mut stubs: Vec<RecordRef>) -> Rewrite {
+        probe!("value_files_merged", group.len() >= 2 && !stubs.is_empty());
+        stubs.sort_by_cached_key(|stub| stub.external().map(|external| external.address));
+        let mut removed: Vec<u64> = self.files.values[group].iter().map(|file| file.id.number()).collect();
+        removed.sort_unstable();
+        let values = self.state.mvcc.values.clone();
+        Rewrite { values, stubs, update: FilesUpdate { removed, ..self.files.update() } }
+    }
+}

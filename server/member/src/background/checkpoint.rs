@@ -1,0 +1,79 @@
+//! A checkpoint: flush the write buffers, write the manifest, and then rewrite the files that compactions made sparse.
+
+use crate::disk::snapshot_file::{SnapshotName, SnapshotTmp, SnapshotWriter};
+use crate::disk::value_store::{ValueStore, WriteError};
+use crate::disk::{Disk, DiskError};
+use crate::readers::{Readers, answering};
+use detcd_engine::probe;
+use detcd_engine::snapshot::Checkpoint;
+use detcd_engine::state::StateView;
+use detcd_engine::storage::{Cleanup, FilesUpdate, NewIndex, Rewrite};
+use std::io;
+use std::path::Path;
+use std::sync::Arc;
+
+/// The temporary name of this member's own manifests.
+pub(super) const CHECKPOINT: &str = "checkpoint";
+
+/// Writes the manifest of a flushed state, and gives it its name.
+pub(crate) async fn write_manifest(
+    disk: &Arc<dyn Disk>,
+    dir: &Path,
+    checkpoint: Checkpoint,
+) -> Result<(), DiskError> {
+    let name = SnapshotName::of(&checkpoint.meta);
+    let file: SnapshotTmp = SnapshotWriter::create(disk, dir, CHECKPOINT).await?.manifest(checkpoint).await?;
+    file.name(name).await.map(drop)
+}
+
+/// Whether `clean_up` has anything to do for a flushed state.
+pub(crate) fn is_cleanup_due(store: &ValueStore, state: &StateView) -> bool {
+    let file_bytes = store.limits().buffer_bytes;
+    NewIndex::is_due(state, file_bytes) || Cleanup::begin(state.clone(), file_bytes).is_some()
+}
+
+/// Rewrites files of a flushed state, and passes on each update as soon as it is durable.
+pub(super) async fn clean_up(
+    store: &Arc<ValueStore>,
+    readers: &dyn Readers,
+    state: StateView,
+    rewrites_index: bool,
+    mut publish: impl FnMut(FilesUpdate),
+) -> Result<(), WriteError> {
+    let file_bytes = store.limits().buffer_bytes;
+    let mut rewrites = match Cleanup::begin(state.clone(), file_bytes) {
+        Some(cleanup) => plan(cleanup, readers).await,
+        None => Vec::new(),
+    };
+    // Files without kept values go first, because dropping them takes no space.
+    rewrites.sort_by_key(|rewrite| !rewrite.stubs.is_empty());
+    for rewrite in rewrites {
+        match store.rewrite(rewrite).await {
+            Ok(update) => publish(update),
+            // The other files can still be freed.
+            Err(error) if error.cause.kind() == io::ErrorKind::InvalidData => {
+                tracing::error!(%error, "failed to rewrite a value file");
+            }
+            Err(error) => return Err(error.into()),
+        }
+    }
+    if rewrites_index || NewIndex::is_due(&state, file_bytes) {
+        probe!("index_rewritten");
+        publish(store.write_index(state).await?);
+    }
+    Ok(())
+}
+
+/// Scans the index on the reader threads, a step at a time.
+async fn plan(mut cleanup: Cleanup, readers: &dyn Readers) -> Vec<Rewrite> {
+    loop {
+        let (job, done) = answering(move || (cleanup.step(), cleanup));
+        readers.run(job);
+        match done.await {
+            Ok((None, rest)) => cleanup = rest,
+            Ok((Some(rewrites), _)) => return rewrites,
+            // The member is stopping.
+            Err(_) => return Vec::new(),
+        }
+    }
+}

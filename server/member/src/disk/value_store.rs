@@ -1,0 +1,159 @@
+//! The directory `member/values`: value files and index runs, and the cache in front of them (docs/storage.md).
+//!
+//! Files are immutable, and count only while a manifest names them. They are synced, with their directory, before that
+//! manifest is written. `collect` deletes a file once no manifest names it and no view uses it.
+
+mod collect;
+mod load;
+mod read;
+mod verify;
+mod write;
+
+pub(crate) use load::{Caching, Loader};
+pub(crate) use read::{Import, StateError};
+pub(crate) use write::WriteError;
+
+use super::{Context, Disk, DiskError};
+use detcd_engine::mvcc::RecordRef;
+use detcd_engine::storage::{FileId, Limits};
+use quick_cache::Weighter;
+use quick_cache::unsync::Cache;
+use std::collections::BTreeMap;
+use std::fmt;
+use std::path::{Path, PathBuf};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
+
+/// Sizes the cache's table.
+const TYPICAL_RECORD_BYTES: u64 = 4096;
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Kind {
+    Values,
+    Run,
+}
+
+impl Kind {
+    fn extension(self) -> &'static str {
+        match self {
+            Kind::Values => "val",
+            Kind::Run => "idx",
+        }
+    }
+
+    fn parse(name: &str) -> Option<(u64, Kind)> {
+        let (digits, extension) = name.split_once('.').filter(|(digits, _)| digits.len() == 16)?;
+        let kind = [Kind::Values, Kind::Run].into_iter().find(|kind| kind.extension() == extension)?;
+        Some((u64::from_str_radix(digits, 16).ok()?, kind))
+    }
+}
+
+struct Dir(PathBuf);
+
+impl Dir {
+    fn beside(snap_dir: &Path) -> Dir {
+        Dir(snap_dir.with_file_name("values"))
+    }
+
+    fn path(&self, number: u64, kind: Kind) -> PathBuf {
+        self.0.join(format!("{number:016x}.{}", kind.extension()))
+    }
+}
+
+#[derive(Clone, Copy)]
+struct BySize;
+
+impl Weighter<(i64, u32), RecordRef> for BySize {
+    fn weight(&self, _position: &(i64, u32), record: &RecordRef) -> u64 {
+        record.size_bytes()
+    }
+}
+
+/// The files that exist or are being written.
+#[derive(Default)]
+struct Registry {
+    next_number: u64,
+    files: BTreeMap<u64, (Kind, Weak<u64>)>,
+}
+
+/// One member's value files and index runs.
+pub(crate) struct ValueStore {
+    disk: Arc<dyn Disk>,
+    dir: Dir,
+    snap_dir: PathBuf,
+    limits: Limits,
+    registry: Mutex<Registry>,
+    /// By position, which identifies a version on every member and across snapshots.
+    cache: Mutex<Cache<(i64, u32), RecordRef, BySize>>,
+}
+
+fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+impl ValueStore {
+    /// Does no I/O. Only reads are allowed before `open`.
+    pub(crate) fn new(disk: &Arc<dyn Disk>, snap_dir: &Path, limits: Limits) -> Arc<ValueStore> {
+        let items = usize::try_from(limits.cache_bytes / TYPICAL_RECORD_BYTES).unwrap_or(usize::MAX);
+        Arc::new(ValueStore {
+            disk: Arc::clone(disk),
+            dir: Dir::beside(snap_dir),
+            snap_dir: snap_dir.to_owned(),
+            limits,
+            registry: Mutex::default(),
+            cache: Mutex::new(Cache::with_weighter(items, limits.cache_bytes, BySize)),
+        })
+    }
+
+    /// Creates the directory if it is missing, and lists its files.
+    pub(crate) async fn open(
+        disk: &Arc<dyn Disk>,
+        snap_dir: &Path,
+        limits: Limits,
+    ) -> Result<Arc<ValueStore>, DiskError> {
+        let store = ValueStore::new(disk, snap_dir, limits);
+        let (dir, parent) = (&store.dir.0, snap_dir.parent().unwrap_or(snap_dir));
+        disk.create_dir(dir).await.context("create", dir)?;
+        disk.sync_dir(parent).await.context("sync", parent)?;
+        let names = disk.list(dir).await.context("list", dir)?;
+        let files = names.iter().filter_map(|name| Kind::parse(name));
+        let files: BTreeMap<_, _> = files.map(|(number, kind)| (number, (kind, Weak::new()))).collect();
+        let next_number = files.last_key_value().map_or(1, |(last, _)| last.saturating_add(1));
+        *lock(&store.registry) = Registry { next_number, files };
+        Ok(store)
+    }
+
+    pub(crate) fn limits(&self) -> Limits {
+        self.limits
+    }
+
+    /// The ID of a file that is about to be created.
+    fn allocate(&self, kind: Kind) -> FileId {
+        let mut registry = lock(&self.registry);
+        let id = FileId::new(registry.next_number);
+        registry.next_number += 1;
+        registry.files.insert(id.number(), (kind, id.downgrade()));
+        id
+    }
+
+    /// The ID of a file that a manifest names. Only one state at a time is read from manifests.
+    fn pin(&self, number: u64, kind: Kind) -> FileId {
+        let id = FileId::new(number);
+        lock(&self.registry).files.insert(number, (kind, id.downgrade()));
+        id
+    }
+}
+
+impl fmt::Debug for ValueStore {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("ValueStore").field("dir", &self.dir.0).finish_non_exhaustive()
+    }
+}
+
+#[cfg(test)]
+impl ValueStore {
+    /// For tests whose states have no files.
+    pub(crate) fn unused_by_test() -> Arc<ValueStore> {
+        let disk = super::testing::power::Machine::with(&BTreeMap::new()).boot();
+        ValueStore::new(&disk, Path::new("/snap"), Limits::of_budget(0))
+    }
+}

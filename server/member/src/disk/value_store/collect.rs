@@ -1,0 +1,66 @@
+//! Deletes the files that no view uses and no manifest names.
+
+use super::{ValueStore, lock};
+use crate::disk::{Context, DiskError};
+use detcd_engine::probe;
+use detcd_engine::storage::{FileList, named_files};
+use std::collections::BTreeSet;
+use std::io;
+use std::path::Path;
+
+/// The header and the file list are at the start of a manifest, and usually within this.
+const PREFIX_BYTES: usize = 64 * 1024;
+
+impl ValueStore {
+    /// The numbers of the files that no view uses. They never come into use again.
+    pub(crate) fn unused(&self) -> Vec<u64> {
+        let registry = lock(&self.registry);
+        let unused = registry.files.iter().filter(|(_, (_, pin))| pin.strong_count() == 0);
+        unused.map(|(number, _)| *number).collect()
+    }
+
+    /// Deletes those of `unused` that no manifest names, and returns the others. `unused` must be determined first: a
+    /// file is in use until the manifest that names it has its name.
+    ///
+    /// Deletes nothing and returns `None` if a manifest is corrupt, because an operator may want to salvage its files.
+    pub(crate) async fn collect(&self, unused: &[u64]) -> Result<Option<Vec<u64>>, DiskError> {
+        if unused.is_empty() {
+            return Ok(Some(Vec::new()));
+        }
+        let mut named = BTreeSet::new();
+        let names = self.disk.list(&self.snap_dir).await.context("list", &self.snap_dir)?;
+        for name in names.iter().filter(|name| name.ends_with(".snap")) {
+            let Some(files) = self.named_by(&self.snap_dir.join(name)).await? else { return Ok(None) };
+            named.extend(files.values.iter().map(|(number, _)| *number).chain(files.runs));
+        }
+        let (kept, obsolete): (Vec<u64>, Vec<u64>) = unused.iter().partition(|number| named.contains(number));
+        if !obsolete.is_empty() {
+            // Otherwise a crash could bring back a removed manifest without its files.
+            self.disk.sync_dir(&self.snap_dir).await.context("sync", &self.snap_dir)?;
+        }
+        for number in obsolete {
+            let Some((kind, _)) = lock(&self.registry).files.remove(&number) else { continue };
+            let path = self.dir.path(number, kind);
+            probe!("obsolete_file_deleted");
+            self.disk.remove(&path).await.context("remove", &path)?;
+        }
+        Ok(Some(kept))
+    }
+
+    /// `None` if the manifest is corrupt.
+    async fn named_by(&self, path: &Path) -> Result<Option<FileList>, DiskError> {
+        let file = match self.disk.open(path).await {
+            // A checkpoint has removed it since the directory was listed.
+            Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(Some(FileList::default())),
+            opened => opened.context("open", path)?,
+        };
+        let mut length = PREFIX_BYTES;
+        loop {
+            let prefix = file.read_at(0, length).await.context("read", path)?;
+            match named_files(&prefix) {
+                Ok(None) if prefix.len() == length => length *= 4,
+                found => return Ok(found.ok().flatten()),
+            }
+        }
+    }
+}

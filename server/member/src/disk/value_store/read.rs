@@ -1,0 +1,247 @@
+//! Builds a paged state from a manifest and its files, or by importing a snapshot that holds its values.
+
+use super::load::read_values;
+use super::write::{ValueWriter, WriteError};
+use super::{Dir, Kind, ValueStore};
+use crate::disk::{Context, Disk, DiskError, File};
+use detcd_engine::probe;
+use detcd_engine::raft::SnapshotMeta;
+use detcd_engine::snapshot::{self, Reader, SnapshotError, Writer, meta_of};
+use detcd_engine::state::State;
+use detcd_engine::storage::{FileId, FileList, IndexRun, RunReader, ValueFile};
+use std::io;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use tokio::task::yield_now;
+
+const READ_BYTES: usize = 1024 * 1024;
+/// A conversion logs its progress after each multiple of this.
+const PROGRESS_BYTES: u64 = 512 * 1024 * 1024;
+/// 16 bytes for each value of the largest file, with room to spare.
+const FOOTER_BYTES_MAX: u64 = 1 << 28;
+
+/// Why a state could not be built.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum StateError {
+    #[error(transparent)]
+    Disk(#[from] DiskError),
+    /// `path` is `None` if the snapshot or manifest itself is at fault.
+    #[error("{cause}")]
+    Corrupt { path: Option<PathBuf>, cause: SnapshotError },
+}
+
+impl From<SnapshotError> for StateError {
+    fn from(cause: SnapshotError) -> StateError {
+        StateError::Corrupt { path: None, cause }
+    }
+}
+
+impl From<WriteError> for StateError {
+    fn from(error: WriteError) -> StateError {
+        match error {
+            WriteError::Disk(error) => error.into(),
+            WriteError::Memory(damage) => SnapshotError { at: 0, problem: damage.to_string() }.into(),
+        }
+    }
+}
+
+fn corrupt(path: &Path, at: u64, problem: impl ToString) -> StateError {
+    StateError::Corrupt {
+        path: Some(path.to_owned()),
+        cause: SnapshotError { at, problem: problem.to_string() },
+    }
+}
+
+/// A snapshot that is being decoded, with its values going to new files.
+#[derive(Debug)]
+pub(crate) struct Import {
+    store: Arc<ValueStore>,
+    reader: Reader,
+    values: ValueWriter,
+}
+
+impl Import {
+    /// Takes the snapshot's next bytes.
+    pub(crate) async fn push(&mut self, bytes: &[u8]) -> Result<(), StateError> {
+        self.reader.push(bytes)?;
+        let (stubs, values) = self.reader.take_values();
+        Ok(self.values.append(&stubs, values).await?)
+    }
+
+    /// The verified state. Its files are durable, and it has no manifest yet.
+    pub(crate) async fn finish(self) -> Result<(SnapshotMeta, State), StateError> {
+        let (meta, mut state) = self.reader.finish_paged(self.values.finish().await?, Vec::new())?;
+        if state.store().state_bytes() > 0 {
+            state.update_files(self.store.write_index(state.view()).await?);
+        }
+        Ok((meta, state))
+    }
+}
+
+impl ValueStore {
+    /// Starts to import a snapshot from a peer.
+    pub(crate) fn import(self: &Arc<Self>) -> Import {
+        Import { store: Arc::clone(self), reader: Reader::paged(false), values: ValueWriter::new(self) }
+    }
+
+    /// The paged form of a resident state.
+    pub(crate) async fn import_state(self: &Arc<Self>, state: &State) -> Result<State, DiskError> {
+        let (mut writer, mut import) = (Writer::new(meta_of(state), state.view()), self.import());
+        let imported = async {
+            while let Some(piece) = writer.next_piece() {
+                import.push(&piece).await?;
+            }
+            import.finish().await
+        };
+        match imported.await {
+            Ok((_, state)) => Ok(state),
+            Err(StateError::Disk(error)) => Err(error),
+            Err(corrupt) => panic!("memory corruption detected while writing the first state: {corrupt}"),
+        }
+    }
+
+    /// Reads the state of a manifest with all its values.
+    pub(crate) async fn read_resident(
+        disk: &dyn Disk,
+        snap_dir: &Path,
+        manifest: &Path,
+    ) -> Result<(SnapshotMeta, State), StateError> {
+        let dir = Dir::beside(snap_dir);
+        let (file, mut reader) = (disk.open(manifest).await.context("open", manifest)?, Reader::paged(true));
+        let length = file.length().await.context("measure", manifest)?;
+        for offset in (0..length).step_by(READ_BYTES) {
+            reader.push(&file.read_at(offset, READ_BYTES).await.context("read", manifest)?)?;
+        }
+        let files = reader.files().cloned().unwrap_or_default();
+        let (meta, state) = FileReader { disk, dir: &dir, pin: &|number, _| FileId::new(number) }
+            .read(reader, &files)
+            .await?;
+        let (mut writer, mut reader) = (Writer::new(meta, state.view()), Reader::new());
+        loop {
+            let stubs = writer.upcoming().iter_mut().filter(|record| !record.is_loaded());
+            read_values(disk, &dir, state.values(), stubs.collect(), |_| {}).await?;
+            match writer.next_piece() {
+                Some(piece) => reader.push(&piece)?,
+                None => return Ok(reader.finish()?),
+            }
+        }
+    }
+
+    /// Reads a `.snap` file of either kind. Also returns whether it was a snapshot of directory format 1, which is
+    /// imported and left as it is.
+    pub(crate) async fn read_state(
+        self: &Arc<Self>,
+        path: &Path,
+    ) -> Result<(SnapshotMeta, State, bool), StateError> {
+        let file = self.disk.open(path).await.context("open", path)?;
+        let mut import = Import { reader: Reader::paged(true), ..self.import() };
+        let (mut offset, mut converted_bytes) = (0, None);
+        loop {
+            let chunk = file.read_at(offset, READ_BYTES).await.context("read", path)?;
+            if chunk.is_empty() {
+                break;
+            }
+            if offset == 0 && chunk.starts_with(&snapshot::MAGIC) {
+                converted_bytes = Some(self.begin_conversion(path, &*file).await?);
+            }
+            import.push(&chunk).await?;
+            offset += chunk.len() as u64;
+            if let Some(total_bytes) = converted_bytes.filter(|_| offset % PROGRESS_BYTES == 0) {
+                tracing::info!(done_bytes = offset, total_bytes, "converting the snapshot");
+            }
+            yield_now().await;
+        }
+        let (meta, state) = match import.reader.files().cloned() {
+            Some(files) => {
+                let pin = |number, kind| self.pin(number, kind);
+                FileReader { disk: &*self.disk, dir: &self.dir, pin: &pin }
+                    .read(import.reader, &files)
+                    .await?
+            }
+            None => import.finish().await?,
+        };
+        Ok((meta, state, converted_bytes.is_some()))
+    }
+
+    /// Checks the free space, and returns the snapshot's length.
+    async fn begin_conversion(&self, path: &Path, file: &dyn File) -> Result<u64, DiskError> {
+        probe!("snapshot_converted");
+        let length = file.length().await.context("measure", path)?;
+        let needed_bytes = length + length / 4;
+        let free_bytes = self.disk.free_bytes(&self.dir.0).await.context("measure", &self.dir.0)?;
+        if let Some(free_bytes) = free_bytes.filter(|free_bytes| *free_bytes < needed_bytes) {
+            let problem = format!(
+                "directory format 2 needs {needed_bytes} bytes of free space, but {free_bytes} are available; free \
+                 some space, or start the previous release, which can still read this directory"
+            );
+            let cause = io::Error::new(io::ErrorKind::StorageFull, problem);
+            return Err(DiskError { operation: "convert", path: path.to_owned(), cause });
+        }
+        tracing::info!(file = %path.display(), bytes = length, "converting the snapshot to directory format 2");
+        Ok(length)
+    }
+}
+
+/// Reads the files that a manifest names.
+struct FileReader<'a> {
+    disk: &'a dyn Disk,
+    dir: &'a Dir,
+    pin: &'a (dyn Fn(u64, Kind) -> FileId + Sync),
+}
+
+impl FileReader<'_> {
+    async fn read(&self, mut reader: Reader, files: &FileList) -> Result<(SnapshotMeta, State), StateError> {
+        let (mut values, mut runs) = (Vec::new(), Vec::new());
+        for (number, data_bytes) in &files.values {
+            values.push(self.read_footer(*number, *data_bytes).await?);
+        }
+        for number in &files.runs {
+            runs.push(self.read_run(*number, &mut reader).await?);
+        }
+        Ok(reader.finish_paged(values, runs)?)
+    }
+
+    async fn open_named(&self, path: &Path) -> Result<Arc<dyn File>, StateError> {
+        match self.disk.open(path).await {
+            Err(error) if error.kind() == io::ErrorKind::NotFound => {
+                Err(corrupt(path, 0, "the file is missing"))
+            }
+            opened => Ok(opened.context("open", path)?),
+        }
+    }
+
+    async fn read_footer(&self, number: u64, data_bytes: u64) -> Result<ValueFile, StateError> {
+        let path = self.dir.path(number, Kind::Values);
+        let file = self.open_named(&path).await?;
+        let length = file.length().await.context("measure", &path)?;
+        let Some(footer_bytes) = length.checked_sub(data_bytes).filter(|bytes| *bytes <= FOOTER_BYTES_MAX)
+        else {
+            return Err(corrupt(
+                &path,
+                length,
+                format!("expected {data_bytes} bytes of values and a footer"),
+            ));
+        };
+        let footer = file.read_at(data_bytes, footer_bytes as usize).await.context("read", &path)?;
+        ValueFile::decode((self.pin)(number, Kind::Values), data_bytes, footer.into())
+            .map_err(|problem| corrupt(&path, data_bytes, problem))
+    }
+
+    async fn read_run(&self, number: u64, reader: &mut Reader) -> Result<IndexRun, StateError> {
+        let path = self.dir.path(number, Kind::Run);
+        let file = self.open_named(&path).await?;
+        let in_file = |cause| StateError::Corrupt { path: Some(path.clone()), cause };
+        let (mut run, mut offset) = (RunReader::new((self.pin)(number, Kind::Run)), 0);
+        let mut next = file.read_at(0, READ_BYTES);
+        loop {
+            let chunk = next.await.context("read", &path)?;
+            if chunk.is_empty() {
+                return run.finish().map_err(in_file);
+            }
+            offset += chunk.len() as u64;
+            // The disk reads the next chunk while this one is decoded.
+            next = file.read_at(offset, READ_BYTES);
+            reader.add_entries(run.push(&chunk).map_err(in_file)?);
+        }
+    }
+}

@@ -1,0 +1,181 @@
+//! Writes value files and index runs. Each function returns once its files and their names are durable.
+
+use super::{Caching, Kind, ValueStore};
+use crate::disk::{Context, DiskError, File};
+use detcd_engine::mvcc::RecordRef;
+use detcd_engine::probe;
+use detcd_engine::state::{MemoryDamage, State, StateView};
+use detcd_engine::storage::{
+    FileId, FilesUpdate, Flush, NewIndex, Rewrite, RunWriter, ValueFile, ValueFileWriter,
+};
+use std::path::PathBuf;
+use std::sync::Arc;
+use tokio::task::yield_now;
+
+/// Why files were not written. Those that were begun are left to `collect`.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum WriteError {
+    #[error(transparent)]
+    Disk(#[from] DiskError),
+    #[error(transparent)]
+    Memory(#[from] MemoryDamage),
+}
+
+/// A file that is written from start to end.
+#[derive(Debug)]
+struct Appender {
+    id: FileId,
+    path: PathBuf,
+    file: Arc<dyn File>,
+    length: u64,
+}
+
+impl Appender {
+    async fn create(store: &ValueStore, kind: Kind) -> Result<Appender, DiskError> {
+        let id = store.allocate(kind);
+        let path = store.dir.path(id.number(), kind);
+        let file = store.disk.create(&path).await.context("create", &path)?;
+        Ok(Appender { id, path, file, length: 0 })
+    }
+
+    async fn append(&mut self, bytes: Vec<u8>) -> Result<(), DiskError> {
+        let offset = self.length;
+        self.length += bytes.len() as u64;
+        self.file.write_at(offset, bytes).await.context("write", &self.path)
+    }
+
+    async fn finish(mut self, last_bytes: Vec<u8>) -> Result<(), DiskError> {
+        self.append(last_bytes).await?;
+        self.file.sync_data().await.context("sync", &self.path)
+    }
+}
+
+/// Writes values in address order, and starts a new file whenever one is full.
+#[derive(Debug)]
+pub(super) struct ValueWriter {
+    store: Arc<ValueStore>,
+    current: Option<(Appender, ValueFileWriter)>,
+    finished: Vec<ValueFile>,
+}
+
+impl ValueWriter {
+    pub(super) fn new(store: &Arc<ValueStore>) -> ValueWriter {
+        ValueWriter { store: Arc::clone(store), current: None, finished: Vec::new() }
+    }
+
+    /// `values` are those of the stubs among `records`, back to back.
+    pub(super) async fn append(&mut self, records: &[RecordRef], values: Vec<u8>) -> Result<(), DiskError> {
+        if values.is_empty() {
+            return Ok(());
+        }
+        // Twice the limit, because a buffer exceeds it by its last entry.
+        if self.current.as_ref().is_some_and(|(file, _)| file.length >= 2 * self.store.limits.buffer_bytes) {
+            self.finish_file().await?;
+        }
+        let (file, layout) = match &mut self.current {
+            Some(current) => current,
+            none => {
+                let file = Appender::create(&self.store, Kind::Values).await?;
+                let layout = ValueFileWriter::new(file.id.clone());
+                none.insert((file, layout))
+            }
+        };
+        records.iter().filter(|record| !record.is_loaded()).for_each(|stub| layout.push(stub));
+        file.append(values).await?;
+        assert_eq!(file.length, layout.data_bytes(), "the values are those of the stubs");
+        Ok(())
+    }
+
+    async fn finish_file(&mut self) -> Result<(), DiskError> {
+        if let Some((file, layout)) = self.current.take() {
+            let (footer, finished) = layout.finish();
+            file.finish(footer).await?;
+            self.finished.push(finished);
+        }
+        Ok(())
+    }
+
+    /// The caller syncs the directory.
+    pub(super) async fn finish(mut self) -> Result<Vec<ValueFile>, DiskError> {
+        self.finish_file().await?;
+        Ok(self.finished)
+    }
+}
+
+impl ValueStore {
+    async fn sync_names(&self) -> Result<(), DiskError> {
+        self.disk.sync_dir(&self.dir.0).await.context("sync", &self.dir.0)
+    }
+
+    /// Writes the sealed buffers of a state. `None` if it has none.
+    pub(crate) async fn flush(
+        self: &Arc<Self>,
+        state: &StateView,
+    ) -> Result<Option<FilesUpdate>, WriteError> {
+        let Some(mut flush) = Flush::begin(state) else { return Ok(None) };
+        let (mut run_file, mut run) = (Appender::create(self, Kind::Run).await?, RunWriter::default());
+        let mut values = ValueWriter::new(self);
+        while let Some(chunk) = flush.next_chunk()? {
+            values.append(&chunk.records, chunk.values).await?;
+            run_file.append(run.push(&chunk.records)).await?;
+            yield_now().await;
+        }
+        let (last_bytes, run) = run.finish(run_file.id.clone());
+        run_file.finish(last_bytes).await?;
+        let values = values.finish().await?;
+        self.sync_names().await?;
+        probe!("write_buffer_flushed");
+        Ok(Some(flush.finish(values, run)))
+    }
+
+    /// Flushes the write buffer of a state that no engine owns, if it holds at least `bytes_min`.
+    pub(crate) async fn flush_offline(
+        self: &Arc<Self>,
+        state: &mut State,
+        bytes_min: u64,
+    ) -> Result<(), DiskError> {
+        if !state.seal_buffer(bytes_min) {
+            return Ok(());
+        }
+        match self.flush(&state.view()).await {
+            Ok(update) => update.into_iter().for_each(|update| state.update_files(update)),
+            Err(WriteError::Disk(error)) => return Err(error),
+            Err(WriteError::Memory(damage)) => panic!("{damage}"),
+        }
+        Ok(())
+    }
+
+    /// Writes the whole index of a flushed state as one run.
+    pub(crate) async fn write_index(&self, state: StateView) -> Result<FilesUpdate, WriteError> {
+        let (mut file, mut index) = (Appender::create(self, Kind::Run).await?, NewIndex::begin(state));
+        while let Some(chunk) = index.next_chunk() {
+            file.append(chunk).await?;
+            yield_now().await;
+        }
+        let (last_bytes, update) = index.finish(file.id.clone())?;
+        file.finish(last_bytes).await?;
+        self.sync_names().await?;
+        Ok(update)
+    }
+
+    /// Copies the kept values of some files to a new one.
+    pub(crate) async fn rewrite(self: &Arc<Self>, rewrite: Rewrite) -> Result<FilesUpdate, DiskError> {
+        let (loader, mut values) = (self.loader(&rewrite.values, Caching::Bypass), ValueWriter::new(self));
+        for stubs in rewrite.stubs.chunks(1024) {
+            let mut done = 0;
+            while done < stubs.len() {
+                let mut loaded = stubs[done..].to_vec();
+                let count = loader.load_window(&mut loaded).await?;
+                let bytes = loaded[..count].iter().map(RecordRef::value).collect::<Vec<_>>().concat();
+                values.append(&stubs[done..done + count], bytes).await?;
+                done += count;
+            }
+        }
+        let values = values.finish().await?;
+        if !values.is_empty() {
+            probe!("value_file_rewritten");
+            self.sync_names().await?;
+        }
+        Ok(rewrite.finish(values))
+    }
+}
