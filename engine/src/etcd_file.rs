@@ -16,12 +16,15 @@ mod small_buckets;
 #[cfg(test)]
 mod tests;
 mod users;
+mod value_pass;
 
 pub use export::Export;
 pub use file_hash::FileHash;
 pub use hash_kv::{HashKv, KvHash};
 pub use import::{Contents, ImportError};
 pub use log::EtcdLog;
+#[doc(hidden)]
+pub use value_pass::ValuePass;
 
 /// Of a bucket: key and value.
 type Entry = (Vec<u8>, Vec<u8>);

@@ -22,7 +22,7 @@ pub use run::{RunReader, RunWriter};
 pub use value_file::ValueFileWriter;
 
 /// The bytes of a chunk that is encoded or copied at once.
-fn chunk_bytes() -> u64 {
+pub(crate) fn chunk_bytes() -> u64 {
     tunable!(StorageChunkBytes, 256 * 1024)
 }
 
@@ -38,6 +38,8 @@ pub struct Limits {
     pub cache_bytes: u64,
     /// The most that one request may load at once. Streamed responses are not limited.
     pub request_bytes: u64,
+    /// The log that a leader may keep for a follower that is receiving a snapshot, if that is more than usual.
+    pub catch_up_bytes: u64,
 }
 
 impl Limits {
@@ -45,16 +47,17 @@ impl Limits {
     pub fn of_budget(memory_bytes: u64) -> Limits {
         const MIB: u64 = 1024 * 1024;
         Limits {
-            buffer_bytes: tunable!(WriteBufferBytes, (memory_bytes / 64).clamp(MIB, 16 * MIB)),
+            buffer_bytes: tunable!(WriteBufferBytes, (memory_bytes / 64).clamp(1024, 16 * MIB)),
             index_bytes: memory_bytes / 2,
             cache_bytes: tunable!(ValueCacheBytes, (memory_bytes / 8).min(128 * MIB)),
             request_bytes: (memory_bytes / 4).min(2048 * MIB),
+            catch_up_bytes: memory_bytes / 4,
         }
     }
 }
 
 impl Default for Limits {
     fn default() -> Limits {
-        Limits::of_budget(u64::MAX)
+        Limits { catch_up_bytes: 0, ..Limits::of_budget(u64::MAX) }
     }
 }

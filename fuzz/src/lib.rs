@@ -24,6 +24,7 @@ pub mod peer_frame;
 pub mod range_parse;
 pub mod reference;
 pub mod snapshot_decode;
+pub mod storage_decode;
 pub mod txn_parse;
 pub mod wal_recover;
 pub mod watch_stream;
@@ -38,7 +39,7 @@ pub const AS_IT_IS: u8 = b'=';
 pub type Target = (&'static str, fn(&[u8]));
 
 /// All of them.
-pub const TARGETS: [Target; 16] = [
+pub const TARGETS: [Target; 19] = [
     ("txn_parse", txn_parse::run),
     ("range_parse", range_parse::run),
     ("watch_stream", watch_stream::run),
@@ -47,6 +48,9 @@ pub const TARGETS: [Target; 16] = [
     ("command_decode", command_decode::run),
     ("wal_recover", wal_recover::run),
     ("snapshot_decode", snapshot_decode::run),
+    ("manifest_decode", storage_decode::manifest),
+    ("index_run_decode", storage_decode::index_run),
+    ("value_footer_decode", storage_decode::value_footer),
     ("backup_read", backup_read::run),
     ("peer_frame", peer_frame::run),
     ("engine_step", engine_step::run),

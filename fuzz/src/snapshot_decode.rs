@@ -12,6 +12,7 @@ use detcd_engine::raft::SnapshotMeta;
 use detcd_engine::request::{
     LeaseGrantRequest, LeaseId, PutLease, PutRequest, PutValue, RangeRequest, Request, Response,
 };
+use detcd_engine::snapshot::MAGIC;
 use detcd_engine::state::State;
 use std::sync::OnceLock;
 
@@ -36,14 +37,14 @@ pub fn run(input: &[u8]) {
     for _ in 0..=draw.below(3) {
         change(&mut sections, &mut draw);
     }
-    let mut found = read_snapshot(&assemble(&sections));
+    let mut found = read_snapshot(&assemble(&MAGIC, &sections));
     if let Err(error) = &found
         && let Some(hash) = computed_hash(&error.problem)
     {
         let end = sections.last_mut().expect("the last section at least");
         let at = end.1.len() - 16;
         end.1[at..].copy_from_slice(&hash.to_le_bytes());
-        found = read_snapshot(&assemble(&sections));
+        found = read_snapshot(&assemble(&MAGIC, &sections));
     }
     if let Ok((meta, state)) = found {
         live_with(meta, state);
@@ -61,7 +62,7 @@ fn own_sections() -> Vec<(u8, Vec<u8>)> {
     own.clone()
 }
 
-fn take_apart(bytes: &[u8]) -> Vec<(u8, Vec<u8>)> {
+pub(crate) fn take_apart(bytes: &[u8]) -> Vec<(u8, Vec<u8>)> {
     let mut sections = Vec::new();
     let mut rest = &bytes[PREAMBLE_BYTES..];
     while let [kind, a, b, c, d, after @ ..] = rest {
@@ -72,8 +73,8 @@ fn take_apart(bytes: &[u8]) -> Vec<(u8, Vec<u8>)> {
     sections
 }
 
-fn assemble(sections: &[(u8, Vec<u8>)]) -> Vec<u8> {
-    let mut bytes = b"DETCDSNP\x01\0\0\0".to_vec();
+pub(crate) fn assemble(magic: &[u8], sections: &[(u8, Vec<u8>)]) -> Vec<u8> {
+    let mut bytes = [magic, &1_u32.to_le_bytes()].concat();
     let mut checksum = 0;
     for (kind, payload) in sections {
         let head = [&[*kind][..], &(payload.len() as u32).to_le_bytes()].concat();
@@ -83,7 +84,7 @@ fn assemble(sections: &[(u8, Vec<u8>)]) -> Vec<u8> {
     bytes
 }
 
-fn change(sections: &mut [(u8, Vec<u8>)], draw: &mut Draw<'_>) {
+pub(crate) fn change(sections: &mut [(u8, Vec<u8>)], draw: &mut Draw<'_>) {
     let which = draw.below(sections.len());
     let payload = &mut sections[which].1;
     let at = draw.below(payload.len().max(1));

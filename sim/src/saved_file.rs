@@ -3,6 +3,8 @@
 use crate::check::Promise;
 use detcd_engine::bbolt::Reader;
 use detcd_engine::etcd_file::Contents;
+use detcd_engine::storage::FlushChunk;
+use std::fmt::Debug;
 
 /// Behind the pages.
 const CHECKSUM_BYTES: usize = 32;
@@ -27,10 +29,27 @@ impl SavedFile {
     /// # Errors
     /// It is no file that can be restored.
     pub fn contents(&self) -> Result<Contents, String> {
-        let (pages, _) = self.parts();
-        let refused = |why: String| Promise::Backups.broken(format!("the file cannot be read: {why}"));
-        let mut reader =
-            Reader::open(pages, pages.len() as u64).map_err(|error| refused(format!("{error:?}")))?;
-        Contents::read(&mut reader).map_err(|error| refused(format!("{error:?}")))
+        Contents::read(&mut self.reader()?).map_err(unreadable)
     }
+
+    /// The index and then the values, in two passes like `detcd restore`.
+    pub(crate) fn paged_contents(&self) -> Result<(Contents, Vec<FlushChunk>), String> {
+        let (contents, mut values) =
+            (Contents::read_paged(&mut self.reader()?).map_err(unreadable)?, Vec::new());
+        let collect = |chunk| {
+            values.push(chunk);
+            Ok(())
+        };
+        contents.value_pass().expect("it is paged").read(&mut self.reader()?, collect).map_err(unreadable)?;
+        Ok((contents, values))
+    }
+
+    fn reader(&self) -> Result<Reader<&[u8]>, String> {
+        let (pages, _) = self.parts();
+        Reader::open(pages, pages.len() as u64).map_err(unreadable)
+    }
+}
+
+fn unreadable(error: impl Debug) -> String {
+    Promise::Backups.broken(format!("the file cannot be read: {error:?}"))
 }

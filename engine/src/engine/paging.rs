@@ -12,6 +12,7 @@ const BUFFERS_MAX: u64 = 8;
 impl Engine {
     pub fn set_limits(&mut self, limits: Limits) {
         self.limits = limits;
+        self.raft.allow_catch_up(usize::try_from(limits.catch_up_bytes).unwrap_or(usize::MAX));
     }
 
     /// The values that apply is waiting for. Call it after `take_effects`, and answer with `provide_values`.

@@ -7,6 +7,7 @@ use super::key_bucket;
 use super::protobuf::{self, AlarmMember};
 use super::small_buckets::alarm_number;
 use super::users::ReadUsers;
+use super::value_pass::{FilePager, ValuePass};
 use crate::bbolt::{Bucket, ReadError, Reader, Source};
 use crate::ids::{LeaseId, MemberId};
 use crate::lease::{Lease, Lessor};
@@ -48,6 +49,8 @@ pub struct Contents {
     applied_index: u64,
     /// How many were in the cluster that it is from.
     members: usize,
+    /// `None` if `versions` hold their values.
+    pager: Option<FilePager>,
 }
 
 impl Contents {
@@ -56,6 +59,28 @@ impl Contents {
     /// # Errors
     /// A page is damaged, or something in the file is not etcd's, or newer than what is known here.
     pub fn read<S: Source>(file: &mut Reader<S>) -> Result<Contents, ImportError<S::Error>> {
+        Contents::read_with(file, None)
+    }
+
+    /// Like `read`, but leaves the values in the file. The state needs value files, written from `value_pass`.
+    ///
+    /// # Errors
+    /// As `read`.
+    #[doc(hidden)]
+    pub fn read_paged<S: Source>(file: &mut Reader<S>) -> Result<Contents, ImportError<S::Error>> {
+        Contents::read_with(file, Some(FilePager::default()))
+    }
+
+    /// `None` unless this is the result of `read_paged`.
+    #[doc(hidden)]
+    pub fn value_pass(&self) -> Option<ValuePass> {
+        self.pager.as_ref().map(FilePager::second_pass)
+    }
+
+    fn read_with<S: Source>(
+        file: &mut Reader<S>,
+        pager: Option<FilePager>,
+    ) -> Result<Contents, ImportError<S::Error>> {
         let buckets = file.buckets()?;
         if !buckets.iter().any(|(name, _)| name == key_bucket::NAME) {
             return Err(ImportError::Content("not an etcd database: bucket \"key\" is missing".to_owned()));
@@ -70,6 +95,7 @@ impl Contents {
             storage_version: None,
             applied_index: 0,
             members: 0,
+            pager,
         };
         // The schema first: what follows may be of one that is not known here.
         for (name, bucket) in buckets.iter().filter(|(name, _)| name == b"meta") {
@@ -110,9 +136,17 @@ impl Contents {
         let version = key_bucket::decode(key, value)?;
         self.revision = version.mod_revision();
         // etcd notes a revision that it has moved on to without a change, as one of no key.
-        if !version.key().is_empty() {
-            self.versions.push(version);
+        if version.key().is_empty() {
+            return Ok(());
         }
+        self.versions.push(match &mut self.pager {
+            Some(file_pager) => {
+                let indexed = file_pager.page(&version);
+                file_pager.pager.take_values();
+                indexed
+            }
+            None => version,
+        });
         Ok(())
     }
 
@@ -224,8 +258,11 @@ impl Contents {
     /// # Errors
     /// No run of requests could have made such a state.
     pub fn into_state(self, cluster: &InitialCluster) -> Result<State, String> {
-        let Contents { versions, mut leases, alarms, users, revision, compacted, .. } = self;
-        let Rebuilt { store: mvcc, leased } = rebuild(revision, compacted, versions, Forgotten::LeftOut)?;
+        let Contents { versions, mut leases, alarms, users, revision, compacted, pager, .. } = self;
+        let Rebuilt { store: mut mvcc, leased } = rebuild(revision, compacted, versions, Forgotten::LeftOut)?;
+        if let Some(FilePager { pager, .. }) = pager {
+            *mvcc.values_mut() = pager.finish(Vec::new(), Vec::new(), None)?;
+        }
         leases.sort_unstable_by_key(|lease| lease.id);
         // etcd does not number its grants.
         let grants = leases.len() as u64;

@@ -72,6 +72,7 @@ pub struct Driver {
     heartbeat_interval_ms: u64,
     election_ticks: usize,
     log_bytes_max: usize,
+    catch_up_bytes: usize,
     pinned: Pinned,
     next_tick_at: Time,
     /// In order of id.

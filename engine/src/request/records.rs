@@ -6,6 +6,15 @@ impl RangeResponse {
     fn valued_records(&mut self) -> &mut [RecordRef] {
         if self.keys_only { &mut [] } else { &mut self.kvs }
     }
+
+    fn drop_unused_values(&mut self) {
+        if self.keys_only {
+            self.kvs
+                .iter_mut()
+                .filter(|record| !record.is_loaded())
+                .for_each(|stub| *stub = stub.without_value());
+        }
+    }
 }
 
 impl Response {
@@ -21,6 +30,26 @@ impl Response {
             _ => {}
         }
         stubs
+    }
+
+    /// Gives the stubs of keys-only ranges an empty value, so that a caller may use every record like any other.
+    #[doc(hidden)]
+    pub fn drop_unused_values(&mut self) {
+        match self {
+            Response::Range(range) => range.drop_unused_values(),
+            Response::Txn(txn) => drop_in_txn(txn),
+            _ => {}
+        }
+    }
+}
+
+fn drop_in_txn(txn: &mut TxnResponse) {
+    for op in &mut txn.responses {
+        match op {
+            TxnOpResponse::Range { response, .. } => response.drop_unused_values(),
+            TxnOpResponse::Txn(nested) => drop_in_txn(nested),
+            TxnOpResponse::Put { .. } | TxnOpResponse::DeleteRange { .. } => {}
+        }
     }
 }
 

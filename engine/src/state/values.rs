@@ -2,8 +2,9 @@
 
 use super::{State, StateView};
 use crate::command::{Command, Proposal};
-use crate::mvcc::{FilesUpdate, Missing, Need, Provided, Values};
+use crate::mvcc::{FilesUpdate, Missing, Need, Provided, ValueFile, Values};
 use crate::txn;
+use std::sync::Arc;
 
 /// Values for later commands of an entry are loaded along with the next command's, up to these limits.
 const READ_AHEAD_VALUES: usize = 256;
@@ -79,6 +80,23 @@ impl State {
     #[doc(hidden)]
     pub fn update_files(&mut self, update: FilesUpdate) {
         self.mvcc.values_mut().update(update);
+    }
+
+    /// Adds the files of a state that `Contents::read_paged` built. Panics unless they hold all its values.
+    #[doc(hidden)]
+    pub fn add_value_files(&mut self, files: Vec<ValueFile>) {
+        let Values { files: Some(current), next_address, .. } = self.values() else {
+            panic!("the state is resident")
+        };
+        assert_eq!(
+            files.iter().map(|file| file.data_bytes).sum::<u64>(),
+            *next_address,
+            "values are missing"
+        );
+        self.update_files(FilesUpdate {
+            values: files.into_iter().map(Arc::new).collect(),
+            ..current.update()
+        });
     }
 }
 

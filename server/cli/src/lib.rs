@@ -1,6 +1,7 @@
 //! The commands of the `detcd` binary.
 
 mod check_config;
+mod convert;
 mod ctl;
 mod migrate;
 mod proxy;
@@ -21,6 +22,7 @@ pub fn main() -> ExitCode {
     let mut arguments = std::env::args().skip(1).peekable();
     match arguments.peek().map(String::as_str) {
         Some("restore") => restore::run(arguments.skip(1), seed()),
+        Some("convert") => convert::run(arguments.skip(1)),
         Some("migrate") => migrate::run(arguments.skip(1)),
         Some("verify") => migrate::run_verify(arguments.skip(1)),
         _ => server::run(arguments),

@@ -7,7 +7,7 @@ use detcd_flags::{FirstMembers, Settings};
 use detcd_frontend::peers;
 use detcd_member::config::{InitialClusterState, JoinError, ServerConfig, has_started};
 use detcd_member::disk::wal::SEGMENT_BYTES;
-use detcd_member::member::{self, Deps, Member, MemberConfig};
+use detcd_member::member::{Deps, Member, MemberConfig, Options};
 use detcd_member::url::Url;
 use detcd_net::dial::DialPeers;
 use detcd_net::listen::Bound;
@@ -27,6 +27,7 @@ const RETRY: Duration = Duration::from_secs(1);
 /// Starts the member in a new directory. `seed` as in `member::start`.
 pub(crate) async fn first_start(
     settings: &Settings,
+    options: Options,
     deps: Deps,
     dialer: &DialPeers,
     listeners: &[Bound],
@@ -53,10 +54,10 @@ pub(crate) async fn first_start(
             () = peers::serve_bootstrap(listeners, dialer.tls()) => unreachable!("it serves until it is dropped"),
         };
         if is_founder {
-            return Ok(member::start(begin((cluster, me)), deps, seed).await?);
+            return Ok(options.start(begin((cluster, me)), deps, seed).await?);
         }
     }
-    Ok(member::join(begin(running_cluster(config, dialer).await?), deps, seed).await?)
+    Ok(options.join(begin(running_cluster(config, dialer).await?), deps, seed).await?)
 }
 
 /// The peer URLs of the others.

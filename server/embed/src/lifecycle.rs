@@ -9,7 +9,6 @@ use detcd_member::member::{Member, MemberError};
 use detcd_member::metrics::Metrics;
 use detcd_member::peer::grpc::PeerService;
 use detcd_member::scrub;
-use detcd_net::resources;
 use std::error::Error;
 use std::fs::File;
 use std::io::{self, Read};
@@ -48,7 +47,6 @@ impl Launch {
     pub fn new(settings: Settings) -> io::Result<Launch> {
         start_line::log(&settings);
         settings.notices.iter().for_each(notices::log);
-        resources::check_memory_limit(settings.server.quota_bytes);
         let metrics = Metrics::new();
         let disk = Arc::new(startup::disk(&settings.server, &metrics)?);
         Ok(Launch { settings, metrics, disk })

@@ -58,8 +58,5 @@ pub(crate) fn log(notice: &Notice) {
         Notice::NoLocalAddress => {
             warn!("unable to set a member local address due to lack of suitable local addresses");
         }
-        Notice::LargeQuota(bytes) => {
-            warn!(quota_size_bytes = bytes, "quota exceeds suggested maximum of 8 GiB");
-        }
     }
 }

@@ -13,20 +13,20 @@ use detcd_member::config::ServerConfig;
 use detcd_member::disk::real::RealDisk;
 use detcd_member::disk::wal::SEGMENT_BYTES;
 use detcd_member::disk::{Disk, log_dir};
-use detcd_member::member::{self, Deps, Member, StartError};
+use detcd_member::member::{Deps, Member, Options, StartError};
 use detcd_member::metrics::Metrics;
 use detcd_member::peer::grpc::GrpcTransport;
 use detcd_member::wire;
 use detcd_net::dial::DialPeers;
 use detcd_net::listen::Bound;
-use detcd_net::peer_urls;
 use detcd_net::tls::Tls;
+use detcd_net::{peer_urls, resources};
 use detcd_telemetry::audit_log::AuditLog;
 use std::error::Error;
 use std::hash::{BuildHasher, Hasher, RandomState};
 use std::io;
 use std::sync::Arc;
-use tracing::warn;
+use tracing::{info, warn};
 
 pub(crate) fn disk(config: &ServerConfig, metrics: &Metrics) -> io::Result<RealDisk> {
     let disk = RealDisk::start(Arc::clone(&metrics.disk))?.with_log_dir(config.wal_dir.clone());
@@ -80,6 +80,20 @@ pub(crate) async fn start(
     Ok((member, dialer))
 }
 
+fn member_options(settings: &Settings) -> Options {
+    let (budget_bytes, available_bytes) = (settings.memory_budget_bytes, resources::available_memory_bytes());
+    if budget_bytes.zip(available_bytes).is_some_and(|(budget, available)| budget > available) {
+        warn!(
+            budget_bytes,
+            available_bytes, "--memory-budget-bytes exceeds the cgroup limit or the host's memory"
+        );
+    }
+    let mut options = Options::default();
+    options.memory_budget_bytes = budget_bytes.or(available_bytes);
+    info!(budget_bytes = options.memory_budget_bytes, "set the memory budget");
+    options
+}
+
 /// The bootstrap flags apply only if the data directory is empty.
 async fn restart_or_bootstrap(
     settings: &Settings,
@@ -88,16 +102,17 @@ async fn restart_or_bootstrap(
     peer_listeners: &[Bound],
 ) -> Result<Member, Box<dyn Error>> {
     let (engine, data_dir) = (settings.server.engine(), settings.server.data_dir.clone());
+    let options = member_options(settings);
     let started = match settings.is_survivor {
-        false => member::restart(engine, data_dir, SEGMENT_BYTES, deps.clone(), seed()).await,
-        true => member::survive(engine, data_dir, SEGMENT_BYTES, deps.clone(), seed()).await,
+        false => options.restart(engine, data_dir, SEGMENT_BYTES, deps.clone(), seed()).await,
+        true => options.survive(engine, data_dir, SEGMENT_BYTES, deps.clone(), seed()).await,
     };
     match started {
         Err(StartError::NotBegun { dir }) => {
             if settings.is_survivor {
                 warn!(data_dir = %dir.display(), "--force-new-cluster is ignored: the data directory is empty");
             }
-            first_start(settings, deps, dialer, peer_listeners, seed()).await
+            first_start(settings, options, deps, dialer, peer_listeners, seed()).await
         }
         restarted => {
             let restarted = restarted?;

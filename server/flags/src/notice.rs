@@ -21,8 +21,6 @@ pub enum Notice {
     ProgressIntervalRaised,
     /// Members are to be called from an address that is advertised, and none is.
     NoLocalAddress,
-    /// A quota larger than etcd recommends.
-    LargeQuota(u64),
     /// Certificates of a side, of which no URL uses TLS.
     UnusedCertificate(&'static str),
 }
@@ -79,9 +77,6 @@ impl fmt::Display for Notice {
                 "SetMemberLocalAddr: --initial-advertise-peer-urls has no usable IP address; the system \
                  chooses the source address for peer connections",
             ),
-            Notice::LargeQuota(bytes) => {
-                write!(f, "the quota of {bytes} bytes exceeds etcd's suggested maximum of 8 GiB")
-            }
         }
     }
 }

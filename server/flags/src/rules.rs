@@ -11,6 +11,8 @@ use std::net::IpAddr;
 
 /// etcd refuses longer elections.
 const ELECTION_TIMEOUT_MS_MAX: u64 = 50_000;
+/// A smaller budget is more likely a mistaken unit than a real limit.
+const MEMORY_BUDGET_BYTES_MIN: i128 = 64 * 1024 * 1024;
 /// etcd's phases.
 const V2_DEPRECATION: [&str; 4] = ["write-only", "write-only-skip-check", "write-only-drop-data", "gone"];
 
@@ -22,6 +24,9 @@ pub(super) fn check(reading: &mut Reading<'_>, server: &ServerConfig) {
     tls(reading);
     feature_gates(reading);
     let values = reading.values;
+    if (1..MEMORY_BUDGET_BYTES_MIN).contains(&values.number("memory-budget-bytes")) {
+        reading.misread("memory-budget-bytes", "0, or at least 67108864 bytes (64 MiB)");
+    }
     let is_from_file = values.flags.values().any(|given| matches!(given.origin, Origin::File { .. }));
     if values.flags.contains_key("listen-client-urls")
         && !values.flags.contains_key("advertise-client-urls")

@@ -24,8 +24,6 @@ use std::time::Duration;
 
 /// etcd's quota where none is given.
 pub(crate) const QUOTA_BYTES_DEFAULT: u64 = 2 * 1024 * 1024 * 1024;
-/// etcd warns above this.
-const QUOTA_BYTES_LARGE: u64 = 8 * 1024 * 1024 * 1024;
 
 const PROGRESS_INTERVAL: &str = "watch-progress-notify-interval";
 /// etcd takes this for anything less.
@@ -73,6 +71,8 @@ pub struct Settings {
     pub slow_turn_after: Duration,
     /// `--force-new-cluster`.
     pub is_survivor: bool,
+    /// `--memory-budget-bytes`; `None` for the host's limit.
+    pub memory_budget_bytes: Option<u64>,
     /// `--strict-bootstrap`.
     pub is_strict_bootstrap: bool,
     /// All gates of `--feature-gates`.
@@ -123,7 +123,7 @@ pub(super) fn settings(values: &Values) -> Result<Settings, Refusal> {
     let interval_ms = |flag| duration::parse_ms(values.text(flag)).unwrap_or(0);
     let (local_address, without) = local_address(&gates, &server.initial_advertise_peer_urls);
     notices.extend(without);
-    notices.extend(odd_values(values, &server));
+    notices.extend(odd_values(values));
     if !reading.problems.is_empty() {
         return Err(Refusal { notices, ..Refusal::new(reading.problems) });
     }
@@ -150,6 +150,9 @@ pub(super) fn settings(values: &Values) -> Result<Settings, Refusal> {
         has_extensive_metrics: values.text("metrics") == "extensive",
         slow_call_after: Duration::from_millis(interval_ms("warning-unary-request-duration")),
         slow_turn_after: Duration::from_millis(interval_ms("warning-apply-duration")),
+        memory_budget_bytes: u64::try_from(values.number("memory-budget-bytes"))
+            .ok()
+            .filter(|bytes| *bytes > 0),
         is_strict_bootstrap: values.boolean("strict-bootstrap"),
         is_survivor: values.boolean("force-new-cluster"),
         gates,
@@ -323,14 +326,10 @@ impl Reading<'_> {
 }
 
 /// What is told of values that are no mistake.
-fn odd_values(values: &Values, server: &ServerConfig) -> Vec<Notice> {
-    let quota = server.quota_bytes;
-    let is_large = quota > QUOTA_BYTES_LARGE && quota != u64::MAX;
+fn odd_values(values: &Values) -> Option<Notice> {
     let progress_ms = duration::parse_ms(values.text(PROGRESS_INTERVAL)).unwrap_or_default();
     let is_raised = (1..PROGRESS_INTERVAL_MS_MIN).contains(&progress_ms);
-    let notices =
-        [is_large.then_some(Notice::LargeQuota(quota)), is_raised.then_some(Notice::ProgressIntervalRaised)];
-    notices.into_iter().flatten().collect()
+    is_raised.then_some(Notice::ProgressIntervalRaised)
 }
 
 /// Where the gate is on, the first that is an address by which other machines could know this one, or that there is none.

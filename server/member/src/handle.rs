@@ -121,10 +121,12 @@ impl MemberHandle {
         request: Request,
         require_leader: bool,
     ) -> Result<Reply, RequestError> {
-        match self.ask_by(proof, request, require_leader).await {
-            Answer::Done(reply) => reply,
-            Answer::Read(read) => self.evaluate(read).await.map(|(reply, _)| reply),
-        }
+        let mut reply = match self.ask_by(proof, request, require_leader).await {
+            Answer::Done(reply) => reply?,
+            Answer::Read(read) => self.evaluate(read).await?.0,
+        };
+        reply.response.drop_unused_values();
+        Ok(reply)
     }
 
     /// Evaluates a read that looks at few keys; `None` where it looks at more.
@@ -397,7 +399,13 @@ impl WatchStream {
             && let QueuedEvents::Lazy { events: lazy, .. } = events
         {
             // A clone, so that this function can be cancelled and called again.
-            *events = QueuedEvents::Ready(lazy.clone().await?);
+            let loaded = tokio::select! {
+                biased;
+                loaded = lazy.clone() => loaded?,
+                // The disk of a member that has ended may never respond.
+                () = self.watches.closed() => return None,
+            };
+            *events = QueuedEvents::Ready(loaded);
         }
         let (response, bytes) = self.front.take()?;
         self.taken(&response, bytes);

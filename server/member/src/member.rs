@@ -10,6 +10,7 @@ use crate::compaction_hashes::CompactionHashes;
 use crate::disk::Disk;
 use crate::disk::at_rest::FilesAtRest;
 use crate::disk::data_dir::DataDir;
+use crate::disk::value_store::ValueChunks;
 use crate::election_log::ElectionLog;
 pub use crate::failure::MemberError;
 use crate::handle::MemberHandle;
@@ -165,7 +166,21 @@ pub async fn found(
     disk: Arc<dyn Disk>,
     seed: u64,
 ) -> Result<(), StartError> {
-    open::found(&Opening::with(config, state, Limits::default()), &disk, seed).await
+    open::found(&Opening::with(config, state, Limits::default()), None, &disk, seed).await
+}
+
+/// Like [`found`], for a state that `Contents::read_paged` built.
+///
+/// # Errors
+/// As `found`, and the first error among `values`.
+#[doc(hidden)]
+pub async fn found_paged(
+    config: MemberConfig,
+    (state, values): (State, ValueChunks<'_>),
+    disk: Arc<dyn Disk>,
+    seed: u64,
+) -> Result<(), StartError> {
+    open::found(&Opening::with(config, state, Limits::default()), Some(values), &disk, seed).await
 }
 
 /// Settings for starting a member, besides those in `MemberConfig`. The functions of this module use the defaults.

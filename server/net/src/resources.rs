@@ -54,18 +54,16 @@ impl ConnectionLimits {
     }
 }
 
-/// The state is held in memory, so under a lower limit the kernel kills the member before it raises NOSPACE.
-pub fn check_memory_limit(quota_bytes: u64) {
-    let groups = std::fs::read_to_string("/proc/self/cgroup").unwrap_or_default();
-    if let Some(memory_limit_bytes) = memory_limit_bytes(&groups, Path::new("/sys/fs/cgroup"))
-        && memory_limit_bytes <= quota_bytes
-    {
-        warn!(
-            memory_limit_bytes,
-            quota_bytes,
-            "the cgroup memory limit does not cover the quota; raise it or lower --quota-backend-bytes"
-        );
-    }
+/// The lower of the cgroup's memory limit and the host's memory.
+pub fn available_memory_bytes() -> Option<u64> {
+    let read = |path| std::fs::read_to_string(path).unwrap_or_default();
+    let limit_bytes = memory_limit_bytes(&read("/proc/self/cgroup"), Path::new("/sys/fs/cgroup"));
+    limit_bytes.into_iter().chain(host_memory_bytes(&read("/proc/meminfo"))).min()
+}
+
+fn host_memory_bytes(meminfo: &str) -> Option<u64> {
+    let total = meminfo.lines().find_map(|line| line.strip_prefix("MemTotal:")?.strip_suffix("kB"))?;
+    total.trim().parse::<u64>().ok()?.checked_mul(1024)
 }
 
 /// The lowest limit of the process's cgroup and its ancestors, in cgroup v2 or v1.
@@ -83,6 +81,12 @@ fn memory_limit_bytes(groups: &str, mount: &Path) -> Option<u64> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn the_host_memory_is_read_in_kibibytes() {
+        assert_eq!(host_memory_bytes("MemTotal:       2048 kB\nMemFree: 1 kB\n"), Some(2 << 20));
+        assert_eq!(host_memory_bytes(""), None);
+    }
 
     #[test]
     fn the_lowest_memory_limit_of_the_hierarchy_applies() {

@@ -16,6 +16,8 @@ write() {
   ctl put "$1/key" first
   ctl put "$1/key" second
   ctl put "$1/deleted" value
+  # Long enough for a value file.
+  ctl put "$1/long" "$(printf '%0100d' 7)"
   ctl compact "$(ctl get a -w fields | awk '/"Revision"/ { print $3 - 1 }')"
   ctl del "$1/d" --prefix
   printf '\0\377\n' | ctl put "$1/binary"

@@ -13,6 +13,7 @@ mod real;
 pub(crate) mod recovery;
 mod snapshots;
 mod stopping;
+mod storage;
 mod upgrade;
 mod wal;
 

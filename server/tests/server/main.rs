@@ -31,6 +31,7 @@ mod proxies;
 mod releases;
 mod restore;
 mod snapshots;
+mod storage;
 mod traces;
 mod users;
 mod wal_dir;

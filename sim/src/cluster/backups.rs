@@ -34,14 +34,14 @@ impl Restoration {
         disk: Arc<dyn Disk>,
         seed: u64,
     ) -> Result<(), StartError> {
-        let state = self.file.contents().and_then(|mut contents| {
+        let read = self.file.paged_contents().and_then(|(mut contents, values)| {
             if self.bump > 0 {
                 contents.bump(self.bump)?;
             }
-            contents.into_state(&config.initial_cluster)
+            Ok((contents.into_state(&config.initial_cluster)?, values))
         });
-        let state = state.unwrap_or_else(|why| panic!("{}", Promise::Backups.broken(why)));
-        match member::found(config, state, disk, seed).await {
+        let (state, values) = read.unwrap_or_else(|why| panic!("{}", Promise::Backups.broken(why)));
+        match member::found_paged(config, (state, &mut values.into_iter().map(Ok)), disk, seed).await {
             Err(StartError::IsBegun { .. }) => Ok(()),
             other => other,
         }

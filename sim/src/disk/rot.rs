@@ -23,6 +23,8 @@ pub enum DamagedFile {
     Snapshot,
     /// The description of the data directory.
     Meta,
+    /// An index run.
+    Index,
 }
 
 /// How it is damaged.
@@ -81,11 +83,12 @@ impl SimFilesystem {
             DamagedFile::Log => is_log(path) && path.extension().is_some_and(|end| end == "wal"),
             DamagedFile::Snapshot => is_snapshot(path) && path.extension().is_some_and(|end| end == "snap"),
             DamagedFile::Meta => path.ends_with("member/meta"),
+            DamagedFile::Index => path.extension().is_some_and(|end| end == "idx"),
         });
         // Names of segments and snapshots are numbers of a fixed length.
         found.sort();
         let newest = found.len().checked_sub(1)?;
-        if file != DamagedFile::Log {
+        if !matches!(file, DamagedFile::Log | DamagedFile::Index) {
             found.drain(..newest);
         }
         let ranges: Vec<usize> = (0..found.len())

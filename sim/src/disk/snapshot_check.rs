@@ -5,7 +5,7 @@ use super::faults::is_snapshot;
 use super::{Machine, State};
 use crate::check::Promise;
 use detcd_engine::snapshot::Reader;
-use detcd_engine::storage::{FileId, RunReader, ValueFile};
+use detcd_engine::storage::{FileId, RunReader, ValueFile, named_files};
 use std::error::Error;
 use std::path::Path;
 
@@ -23,6 +23,21 @@ impl Machine {
             let how = format!("{} of {} is not: {error}", to.display(), self.lock().name);
             panic!("{}", Promise::SnapshotReadable.broken(how));
         }
+    }
+}
+
+impl Machine {
+    /// The value files and index runs that no manifest in this directory names. Empty if a manifest is corrupt.
+    pub(crate) fn unnamed_files(&self, snap_dir: &Path) -> Vec<String> {
+        let mut unnamed = self.names(&snap_dir.with_file_name("values"));
+        for name in self.names(snap_dir).iter().filter(|name| name.ends_with(".snap")) {
+            let manifest = self.lock().contents(&snap_dir.join(name)).unwrap_or_default();
+            let Ok(Some(files)) = named_files(&manifest) else { return Vec::new() };
+            for number in files.values.iter().map(|(number, _)| *number).chain(files.runs) {
+                unnamed.retain(|name| !name.starts_with(&format!("{number:016x}.")));
+            }
+        }
+        unnamed
     }
 }
 

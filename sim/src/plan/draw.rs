@@ -87,6 +87,7 @@ impl Targets {
                 file: stream.pick(&[
                     DamagedFile::Log,
                     DamagedFile::Log,
+                    DamagedFile::Index,
                     DamagedFile::Snapshot,
                     DamagedFile::Meta,
                 ]),

@@ -33,7 +33,12 @@ impl Run {
         let names = self.cluster.machine(place).names(Path::new(SNAPSHOTS));
         // An unfinished one stays until another comes: its sender may go on.
         let snapshots = names.iter().filter(|name| name.ends_with(".snap")).count();
+        let mut unnamed = self.cluster.machine(place).unnamed_files(Path::new(SNAPSHOTS));
+        if names.iter().any(|name| name.ends_with(".tmp")) {
+            unnamed.clear();
+        }
         let held = [
+            (!unnamed.is_empty(), format!("the obsolete files {unnamed:?}")),
             (measured.requests_pending > 0, format!("{} requests", measured.requests_pending)),
             (measured.watch_streams > 0, format!("{} watch streams", measured.watch_streams)),
             (measured.watchers > 0, format!("{} watchers", measured.watchers)),

@@ -3,8 +3,8 @@
 //! A snapshot of 1 GB is under way for ten seconds or more, and puts go on. If the log were cut meanwhile as always,
 //! the follower would find the entries after its snapshot gone when it arrives, need the next one, and so on for as
 //! long as puts outrun the bound. So these entries stay until the follower has come as near as the log reaches back
-//! anyway. A follower that does not come in [`CATCH_UP_FACTOR`] times the bound is given up: its next snapshot is
-//! cheaper than what would have to be kept for it.
+//! anyway. The leader gives up on a follower when the log exceeds both [`CATCH_UP_FACTOR`] times the bound and the
+//! share of the memory budget that `allow_catch_up` sets.
 
 use super::Driver;
 use crate::ids::MemberId;
@@ -32,19 +32,25 @@ impl Pinned {
 }
 
 impl Driver {
+    /// Lets the log grow to this size for a follower that is receiving a snapshot. Large states take long to send.
+    pub(crate) fn allow_catch_up(&mut self, bytes: usize) {
+        self.catch_up_bytes = bytes;
+    }
+
     /// Only what is applied and persisted may leave the log in memory.
     pub(super) fn truncate(&mut self) {
         let applied = self.raw.raft.raft_log.applied;
         if !self.is_leader() {
             self.pinned.0.clear();
         }
+        let pinned_bytes_max = self.log_bytes_max.saturating_mul(CATCH_UP_FACTOR).max(self.catch_up_bytes);
         loop {
             let needed = self.pinned.0.keys().map(|member| (self.has(*member), *member)).min();
             let index_max = needed.map_or(applied, |(has, _)| applied.min(has));
             let log = self.raw.mut_store();
             log.truncate(self.log_bytes_max, index_max);
             match needed {
-                Some((_, farthest)) if log.bytes() > self.log_bytes_max.saturating_mul(CATCH_UP_FACTOR) => {
+                Some((_, farthest)) if log.bytes() > pinned_bytes_max => {
                     probe!("follower_given_up");
                     self.pinned.give_up(farthest);
                 }

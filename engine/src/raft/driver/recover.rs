@@ -45,6 +45,7 @@ impl Driver {
             heartbeat_interval_ms: config.heartbeat_interval_ms,
             election_ticks: config.election_ticks(),
             log_bytes_max: config.log_bytes_max,
+            catch_up_bytes: 0,
             pinned: Pinned::default(),
             next_tick_at: now.plus_ms(config.heartbeat_interval_ms),
             in_flight: VecDeque::new(),

@@ -3,16 +3,20 @@
 use crate::status_line;
 use aws_lc_rs::digest::{Context, SHA256};
 use detcd_engine::bbolt::{ReadError, Reader, Source};
-use detcd_engine::etcd_file::{Contents, ImportError};
+use detcd_engine::etcd_file::{Contents, ImportError, ValuePass};
+use detcd_engine::storage::FlushChunk;
 use indicatif::ProgressBar;
 use std::fs::File;
 use std::io;
 use std::os::unix::fs::FileExt;
 use std::path::Path;
+use std::sync::mpsc;
 use std::thread;
 
 /// How much is read at once for the checksum.
 const READ_BYTES: usize = 1024 * 1024;
+/// Between the thread that reads values and the one that writes them.
+const QUEUED_CHUNKS: usize = 16;
 /// Length of the checksum, behind the pages.
 const CHECKSUM_BYTES: u64 = 32;
 /// Every size of a page is a multiple of it: what is left over tells whether there is a checksum, as for etcd's tools.
@@ -26,6 +30,42 @@ const REWRITTEN: &str = "if `etcdutl hashkv` was run on the file, it invalidated
 
 /// Reads a file whole. Errors name it, and where it is damaged the page, and what to do.
 pub fn read(path: &Path, skips_hash_check: bool) -> Result<Contents, String> {
+    read_with(path, skips_hash_check, Contents::read)
+}
+
+/// Like `read`, but leaves the values in the file, for `stream_values`.
+pub fn read_paged(path: &Path, skips_hash_check: bool) -> Result<Contents, String> {
+    read_with(path, skips_hash_check, Contents::read_paged)
+}
+
+/// Reads the values of a file on another thread. A failure is the last item.
+pub(super) fn stream_values(
+    path: &Path,
+    pass: ValuePass,
+) -> impl Iterator<Item = io::Result<FlushChunk>> + use<> {
+    let ((sender, chunks), path) = (mpsc::sync_channel(QUEUED_CHUNKS), path.to_owned());
+    thread::spawn(move || {
+        let read = || {
+            let (file, length) = open_file(&path).map_err(|error| error.to_string())?;
+            let length = pages_length(length, true)?;
+            let pages = Pages { file, progress: status_line::bytes("copying values", length) };
+            let mut reader = Reader::open(pages, length).map_err(|error| told(error.into()))?;
+            pass.read(&mut reader, |chunk| sender.send(Ok(chunk)).map_err(|error| error.to_string()))
+                .map_err(told)
+        };
+        if let Err(problem) = read() {
+            // If the receiver is gone, it has its own error to report.
+            _ = sender.send(Err(io::Error::other(format!("{}: {problem}", path.display()))));
+        }
+    });
+    chunks.into_iter()
+}
+
+fn read_with(
+    path: &Path,
+    skips_hash_check: bool,
+    decode: fn(&mut Reader<Pages>) -> Result<Contents, ImportError<io::Error>>,
+) -> Result<Contents, String> {
     let named = |problem: String| format!("{}: {problem}", path.display());
     let (file, length) = open_file(path).map_err(|error| named(error.to_string()))?;
     let pages_length = pages_length(length, skips_hash_check).map_err(named)?;
@@ -34,7 +74,7 @@ pub fn read(path: &Path, skips_hash_check: bool) -> Result<Contents, String> {
         let checking = (!skips_hash_check).then(|| scope.spawn(|| check(&file, pages_length)));
         let contents = Reader::open(Pages::of(pages, pages_length), pages_length)
             .map_err(ImportError::from)
-            .and_then(|mut reader| Contents::read(&mut reader));
+            .and_then(|mut reader| decode(&mut reader));
         (checking.map_or(Ok(()), |checking| checking.join().expect("it does not panic")), contents)
     });
     // A wrong checksum says more than what is wrong with some page because of it.

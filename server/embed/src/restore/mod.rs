@@ -10,6 +10,7 @@ mod take_over;
 
 use crate::status_line;
 use detcd_engine::config::Config;
+use detcd_engine::etcd_file::ValuePass;
 use detcd_engine::ids::MemberId;
 use detcd_engine::membership::InitialCluster;
 use detcd_engine::state::State;
@@ -53,7 +54,10 @@ pub fn restore(arguments: Arguments, seed: u64) -> Result<String, String> {
             dir.display()
         ));
     }
-    let mut contents = file::read(&path, skips_hash_check)?;
+    // The entries of a WAL are checked against the values.
+    let read = if log_beside(&path).is_some() { file::read } else { file::read_paged };
+    let mut contents = read(&path, skips_hash_check)?;
+    let value_pass = contents.value_pass();
     let (applied_index, dropped) = (contents.applied_index(), contents.dropped().to_vec());
     let in_file = |problem: String| format!("{}: {problem}; nothing was written", path.display());
     if bump_revision > 0 {
@@ -74,8 +78,11 @@ pub fn restore(arguments: Arguments, seed: u64) -> Result<String, String> {
     let mut told: String = added.collect();
     let runtime = tokio::runtime::Builder::new_current_thread().build().map_err(|error| error.to_string())?;
     let status = status_line::message();
-    status.set_message(format!("writing {}", dir.display()));
-    runtime.block_on(found(&server, (initial_cluster, me), state, seed))?;
+    let values = value_pass.map(|pass| (path.as_path(), pass));
+    if values.is_none() {
+        status.set_message(format!("writing {}", dir.display()));
+    }
+    runtime.block_on(found(&server, (initial_cluster, me), (state, values), seed))?;
     standby::mark(&dir).map_err(|error| format!("{}: {error}", dir.display()))?;
     drop(status);
     told += &format!(
@@ -87,19 +94,25 @@ pub fn restore(arguments: Arguments, seed: u64) -> Result<String, String> {
     Ok(told)
 }
 
-/// Makes the directory of a member that begins with a state.
+/// Creates a member's directory from a state, and from the file that holds its values if the state does not.
 async fn found(
     server: &ServerConfig,
     (initial_cluster, me): (InitialCluster, MemberId),
-    state: State,
+    (state, values): (State, Option<(&Path, ValuePass)>),
     seed: u64,
 ) -> Result<(), String> {
     let engine = Config { member: me, cluster: initial_cluster.id, ..server.engine() };
     let data_dir = server.data_dir.clone();
     let config = MemberConfig { engine, data_dir, initial_cluster, wal_segment_bytes: SEGMENT_BYTES };
     let disk = RealDisk::start(Metrics::new().disk).map_err(|error| error.to_string())?;
-    let disk = disk.with_log_dir(server.wal_dir.clone());
-    member::found(config, state, Arc::new(disk), seed).await.map_err(|error| error.to_string())
+    let disk = Arc::new(disk.with_log_dir(server.wal_dir.clone()));
+    let founded = match values {
+        Some((path, pass)) => {
+            member::found_paged(config, (state, &mut file::stream_values(path, pass)), disk, seed).await
+        }
+        None => member::found(config, state, disk, seed).await,
+    };
+    founded.map_err(|error| error.to_string())
 }
 
 /// Whether the file has all that an etcd's log has, if it is that etcd's `member/snap/db` and still lies beside the log.

@@ -99,7 +99,7 @@ async fn convert(from: &Path, moving: &Path, server: &ServerConfig, seed: u64) -
     if wal.is_unused() {
         standby::mark(&server.data_dir).map_err(at(&server.data_dir))?;
     }
-    found(server, (cluster, me), state, seed).await
+    found(server, (cluster, me), (state, None), seed).await
 }
 
 fn find_wal(member: &Path, is_resumed: bool, flag: Option<&Path>) -> Result<PathBuf, String> {

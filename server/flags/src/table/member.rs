@@ -2,7 +2,7 @@
 
 use super::{Flag, Form, means_nothing, number, works};
 
-const NO_BBOLT: &str = "detcd does not use bbolt; the state is in memory, with a WAL and snapshots on disk";
+const NO_BBOLT: &str = "detcd does not use bbolt; it has its own storage engine";
 const SEGMENTS: &str = "detcd retains two snapshots and the WAL after them";
 const PEER_STREAMS: &str = "peer streams have their own timeouts";
 const PINGS: &str = "client pings are cheap and are not rate-limited";
@@ -63,6 +63,13 @@ pub(super) const FLAGS: &[Flag] = &[
         "0",
         "Space quota in bytes, above which writes are rejected; 0 means 2 GiB, and a negative value \
          disables the quota",
+    ),
+    works(
+        "memory-budget-bytes",
+        number("bytes"),
+        "0",
+        "Memory available to this member, at least 64 MiB; sizes the caches and limits the key index. 0 means the \
+         cgroup limit or the host's memory",
     ),
     means_nothing(
         "backend-bbolt-freelist-type",

@@ -84,6 +84,7 @@ fn a_value_that_cannot_be_read_says_what_was_expected() {
         ("--max-request-bytes=1.5", "--max-request-bytes: expected a number of bytes above 0"),
         ("--max-txn-ops=0", "--max-txn-ops: expected a number of operations above 0"),
         ("--snapshot-count=-1", "--snapshot-count: expected"),
+        ("--memory-budget-bytes=512", "--memory-budget-bytes: expected 0, or at least 67108864 bytes"),
         ("--quota-backend-bytes=2GB", "--quota-backend-bytes: expected a number of bytes"),
         ("--quota-backend-bytes=9223372036854775808", "--quota-backend-bytes: expected"),
         ("--max-concurrent-streams=4294967296", "expected a number of streams from 0 to 4294967295"),

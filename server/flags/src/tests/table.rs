@@ -47,7 +47,7 @@ const ETCD: &str = "
 ";
 
 #[test]
-fn the_names_are_etcds_and_six_of_ours() {
+fn the_names_are_etcds_and_our_own() {
     let etcd: BTreeSet<&str> = ETCD.split_whitespace().collect();
     let ours: BTreeSet<&str> = flags().map(|flag| flag.name).collect();
     assert_eq!(flags().count(), ours.len(), "a name is there twice");
@@ -60,6 +60,7 @@ fn the_names_are_etcds_and_six_of_ours() {
             &"check-config",
             &"console",
             &"learner-serves-reads",
+            &"memory-budget-bytes",
             &"print-config",
             &"strict-bootstrap"
         ]

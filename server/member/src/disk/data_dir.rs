@@ -204,6 +204,11 @@ impl DataDir {
         Ok(meta)
     }
 
+    /// Lets earlier releases open the directory. It must hold no manifest.
+    pub(super) async fn mark_format_1(&self, meta: &Meta) -> Result<(), DataDirError> {
+        Ok(replace(&*self.disk, &self.dir.join("member"), "meta", format_as(meta, 1)).await?)
+    }
+
     /// Makes the directories of a first start, under a temporary name; answers where its log and its snapshot go.
     pub async fn begin_first_start(&self) -> Result<(PathBuf, PathBuf), DataDirError> {
         let tmp = self.dir.join("member.tmp");

@@ -24,6 +24,8 @@
 
 pub mod at_rest;
 pub mod data_dir;
+#[doc(hidden)]
+pub mod downgrade;
 mod held_dir;
 pub mod log_dir;
 pub mod real;

@@ -10,7 +10,8 @@ mod verify;
 mod write;
 
 pub(crate) use load::{Caching, Loader};
-pub(crate) use read::{Import, StateError};
+
+pub(crate) use read::{Import, StateError, ValueChunks};
 pub(crate) use write::WriteError;
 
 use super::{Context, Disk, DiskError};
@@ -120,6 +121,13 @@ impl ValueStore {
         let next_number = files.last_key_value().map_or(1, |(last, _)| last.saturating_add(1));
         *lock(&store.registry) = Registry { next_number, files };
         Ok(store)
+    }
+
+    /// Removes the directory, which no manifest may refer to.
+    pub(crate) async fn remove_all(disk: &dyn Disk, snap_dir: &Path) -> Result<(), DiskError> {
+        let (Dir(dir), parent) = (Dir::beside(snap_dir), snap_dir.parent().unwrap_or(snap_dir));
+        disk.remove(&dir).await.context("remove", &dir)?;
+        disk.sync_dir(parent).await.context("sync", parent)
     }
 
     pub(crate) fn limits(&self) -> Limits {

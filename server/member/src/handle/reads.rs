@@ -6,6 +6,7 @@ use crate::disk::value_store::{Caching, Loader};
 use detcd_engine::effects::{Read, ReadQuery};
 use detcd_engine::request::{Reply, RequestError};
 use detcd_engine::storage::Values;
+use std::io;
 
 /// Larger responses bypass the cache.
 const CACHED_BYTES_MAX: u64 = 4 * 1024 * 1024;
@@ -13,7 +14,12 @@ const CACHED_BYTES_MAX: u64 = 4 * 1024 * 1024;
 /// Logs a failed load, and returns the client's error.
 pub(crate) fn load_failed(error: DiskError) -> RequestError {
     tracing::error!(%error, "failed to read a value for a client");
-    RequestError::Corrupt
+    // After an I/O error, clients should retry, perhaps on another member.
+    if error.cause.kind() == io::ErrorKind::InvalidData {
+        RequestError::Corrupt
+    } else {
+        RequestError::Timeout
+    }
 }
 
 impl MemberHandle {

@@ -10,7 +10,7 @@ use crate::clock::Clock;
 use crate::disk::data_dir::{DataDir, DataDirError, Meta};
 use crate::disk::snapshot_file::{self, ReadError, SnapshotName};
 use crate::disk::upgrade::upgrade;
-use crate::disk::value_store::ValueStore;
+use crate::disk::value_store::{ValueChunks, ValueStore};
 use crate::disk::wal::{self, OpenError, Opened, RereadError, Wal, WalConfig};
 use crate::disk::{Disk, DiskError, NEXT_STEP_OF_A_LOSS};
 use crate::failure::NEXT_STEP_OF_REMOVED;
@@ -213,7 +213,7 @@ async fn lock(opening: &Opening, disk: &Arc<dyn Disk>, seed: u64) -> Result<(Dat
             data_dir.sync_name().await?;
             meta
         }
-        (None, Some(first)) => first_start(opening, first, disk, &data_dir, seed).await?,
+        (None, Some(first)) => first_start(opening, (first, None), disk, &data_dir, seed).await?,
         (None, None) => return Err(StartError::NotBegun { dir: dir.clone() }),
     };
     data_dir.prove_writable().await?;
@@ -294,10 +294,15 @@ fn wal_config(opening: &Opening, dir: PathBuf, meta: &Meta) -> WalConfig {
 }
 
 /// Makes the directory of a member that has not started yet.
-pub(super) async fn found(opening: &Opening, disk: &Arc<dyn Disk>, seed: u64) -> Result<(), StartError> {
+pub(super) async fn found(
+    opening: &Opening,
+    values: Option<ValueChunks<'_>>,
+    disk: &Arc<dyn Disk>,
+    seed: u64,
+) -> Result<(), StartError> {
     let data_dir = DataDir::lock(disk, &opening.data_dir).await?;
     let made = match (data_dir.read_meta().await?, &opening.first) {
-        (None, Some(first)) => first_start(opening, first, disk, &data_dir, seed).await.map(|_| ()),
+        (None, Some(first)) => first_start(opening, (first, values), disk, &data_dir, seed).await.map(|_| ()),
         _ => Err(StartError::IsBegun { dir: opening.data_dir.clone() }),
     };
     data_dir.release().await;
@@ -307,7 +312,7 @@ pub(super) async fn found(opening: &Opening, disk: &Arc<dyn Disk>, seed: u64) ->
 /// The first state as a snapshot, and a log that begins there.
 async fn first_start(
     opening: &Opening,
-    first: &State,
+    (first, values): (&State, Option<ValueChunks<'_>>),
     disk: &Arc<dyn Disk>,
     data_dir: &DataDir,
     seed: u64,
@@ -317,7 +322,11 @@ async fn first_start(
     let begun = Meta { cluster, member, incarnation: Incarnation(seed.max(1)), boot: 0 };
     let (wal_dir, snap_dir) = data_dir.begin_first_start().await?;
     let meta = meta_of(first);
-    let state = ValueStore::open(disk, &snap_dir, opening.limits).await?.import_state(first).await?;
+    let store = ValueStore::open(disk, &snap_dir, opening.limits).await?;
+    let state = match values {
+        Some(values) => store.import_paged(first.clone(), values).await?,
+        None => store.import_state(first).await?,
+    };
     write_manifest(disk, &snap_dir, Checkpoint { meta: meta.clone(), state: state.view() }).await?;
     let mut wal = Wal::create(disk, wal_config(opening, wal_dir, &begun)).await?;
     let hard_state = HardState { term: meta.term, vote: MemberId(0), commit: meta.index };

@@ -1,5 +1,7 @@
 //! Snapshots of nobody that a member believes, on its peer port: nothing of them is stored, nor adopted by a start.
 
+use crate::disk::{files, real_disk};
+use detcd::disk::snapshot_file;
 use detcd::pb;
 use detcd::peer::pb::peer_client::PeerClient;
 use detcd::peer::pb::{Frame, InspectResponse, SnapshotAck, SnapshotChunk};
@@ -7,7 +9,7 @@ use detcd_engine::frame;
 use detcd_engine::ids::{ClusterId, Incarnation, MemberId};
 use detcd_engine::peer_message::{PeerBody, PeerMessage};
 use detcd_engine::raft::{RaftMessage, RaftMessageKind, SnapshotMeta};
-use detcd_engine::snapshot::Reader;
+use detcd_engine::snapshot::Writer;
 use detcd_testkit::{Cluster, Process, channel, eventually, put};
 use std::time::Instant;
 use tonic::Code;
@@ -66,7 +68,7 @@ async fn of_an_earlier_cluster(cluster: &mut Cluster) -> (SnapshotMeta, Vec<u8>)
     let leader = cluster.leader().await;
     let mut kv = cluster.members[leader].kv();
     kv.put(put("honest", "planted")).await.unwrap();
-    let newest = eventually("a snapshot of some length", || {
+    eventually("a snapshot of some length", || {
         let mut kv = kv.clone();
         let dir = cluster.members[leader].data_dir.join("member/snap");
         async move {
@@ -75,20 +77,17 @@ async fn of_an_earlier_cluster(cluster: &mut Cluster) -> (SnapshotMeta, Vec<u8>)
                 let revision = answer.header.unwrap().revision;
                 kv.compact(pb::CompactionRequest { revision, physical: false }).await.unwrap();
             }
-            let mut names: Vec<_> =
-                std::fs::read_dir(&dir).unwrap().map(|entry| entry.unwrap().path()).collect();
-            names.retain(|name| name.extension().is_some_and(|extension| extension == "snap"));
-            names.sort();
-            (names.len() > 1).then(|| names.pop().unwrap())
+            (files(&dir, ".snap").len() > 1).then_some(())
         }
     })
     .await;
-    let bytes = std::fs::read(newest).unwrap();
-    let mut reader = Reader::new();
-    reader.push(&bytes).unwrap();
-    let (meta, _) = reader.finish().unwrap();
-    for member in &mut cluster.members {
-        member.kill();
+    cluster.members.iter_mut().for_each(Process::kill);
+    let (disk, dir) = (real_disk(), cluster.members[leader].data_dir.join("member/snap"));
+    let newest = snapshot_file::list(&*disk, &dir).await.unwrap().pop().unwrap();
+    let (meta, state) = snapshot_file::read(&*disk, &dir, newest).await.unwrap();
+    let mut writer = Writer::new(meta.clone(), state.view());
+    let bytes = std::iter::from_fn(|| writer.next_piece()).flatten().collect();
+    for member in &cluster.members {
         std::fs::remove_dir_all(&member.data_dir).unwrap();
     }
     cluster.start_all();

@@ -162,7 +162,7 @@ fn look_at(path: &Path) -> Result<FileStatus, String> {
 async fn hash(call: Call) -> Result<(), Failure> {
     let received = call.given.plain.len();
     let path = path(&call, Failure::error(format!("accepts 1 arg(s), received {received}")))?;
-    let contents = file::read(&path, true).map_err(Failure::error)?;
+    let contents = file::read_paged(&path, true).map_err(Failure::error)?;
     // Who its members are says nothing of its keys.
     let nobody = InitialCluster { members: BTreeMap::new(), id: ClusterId(0) };
     let state = contents.into_state(&nobody).map_err(Failure::error)?;

@@ -8,7 +8,7 @@ use detcd_engine::probe;
 use detcd_engine::raft::SnapshotMeta;
 use detcd_engine::snapshot::{self, Reader, SnapshotError, Writer, meta_of};
 use detcd_engine::state::State;
-use detcd_engine::storage::{FileId, FileList, IndexRun, RunReader, ValueFile};
+use detcd_engine::storage::{FileId, FileList, FlushChunk, IndexRun, RunReader, ValueFile};
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -19,6 +19,9 @@ const READ_BYTES: usize = 1024 * 1024;
 const PROGRESS_BYTES: u64 = 512 * 1024 * 1024;
 /// 16 bytes for each value of the largest file, with room to spare.
 const FOOTER_BYTES_MAX: u64 = 1 << 28;
+
+/// The values of a restored state, from `ValuePass`.
+pub(crate) type ValueChunks<'a> = &'a mut (dyn Iterator<Item = io::Result<FlushChunk>> + Send);
 
 /// Why a state could not be built.
 #[derive(Debug, thiserror::Error)]
@@ -49,6 +52,14 @@ fn corrupt(path: &Path, at: u64, problem: impl ToString) -> StateError {
     StateError::Corrupt {
         path: Some(path.to_owned()),
         cause: SnapshotError { at, problem: problem.to_string() },
+    }
+}
+
+/// For a first state, which this process has verified.
+fn disk_error(error: StateError) -> DiskError {
+    match error {
+        StateError::Disk(error) => error,
+        corrupt => panic!("memory corruption detected while writing the first state: {corrupt}"),
     }
 }
 
@@ -93,11 +104,23 @@ impl ValueStore {
             }
             import.finish().await
         };
-        match imported.await {
-            Ok((_, state)) => Ok(state),
-            Err(StateError::Disk(error)) => Err(error),
-            Err(corrupt) => panic!("memory corruption detected while writing the first state: {corrupt}"),
+        imported.await.map(|(_, state)| state).map_err(disk_error)
+    }
+
+    /// Writes the files of a state that `Contents::read_paged` built.
+    pub(crate) async fn import_paged(
+        self: &Arc<Self>,
+        mut state: State,
+        chunks: ValueChunks<'_>,
+    ) -> Result<State, DiskError> {
+        let mut values = ValueWriter::new(self);
+        for chunk in chunks {
+            let chunk = chunk.context("copy values to", &self.dir.0)?;
+            values.append(&chunk.records, chunk.values).await?;
         }
+        state.add_value_files(values.finish().await?);
+        state.update_files(self.write_index(state.view()).await.map_err(|error| disk_error(error.into()))?);
+        Ok(state)
     }
 
     /// Reads the state of a manifest with all its values.

@@ -1,0 +1,151 @@
+//! The storage engine as operators see it: the memory budget, disk use, corruption, backups and `detcd convert`.
+
+use crate::disk::files;
+use crate::restore::{backup, hash, restore};
+use detcd::pb;
+use detcd_testkit::{Cluster, Process, detcd, eventually, local_range, output, put};
+use std::fs;
+use std::os::unix::fs::FileExt;
+use std::process::Output;
+use tonic::Code;
+
+/// Write buffers of 1 MiB, a cache of 8 MiB, and an index of at most 32 MiB.
+const BUDGET: &str = "--memory-budget-bytes=67108864";
+const MIB: u64 = 1024 * 1024;
+const VALUE_BYTES: usize = 128 * 1024;
+
+fn value(number: u8) -> Vec<u8> {
+    (0..VALUE_BYTES).map(|at| number.wrapping_add((at / 251) as u8)).collect()
+}
+
+/// A member with `count` values, most of them in value files.
+async fn filled(count: u8) -> Cluster {
+    let cluster = Cluster::alone(&[BUDGET]).await;
+    for number in 0..count {
+        cluster.members[0].kv().put(put(format!("key/{number:03}"), value(number))).await.unwrap();
+    }
+    let dir = cluster.members[0].data_dir.join("member/snap");
+    eventually("a checkpoint", || async { (files(&dir, ".snap").len() >= 2).then_some(()) }).await;
+    cluster
+}
+
+async fn assert_filled(member: &Process, count: u8) {
+    let mut kv = member.kv().max_decoding_message_size(usize::MAX);
+    let found = kv.range(local_range("key/")).await.unwrap().into_inner().kvs;
+    assert!(found.iter().map(|kv| kv.value().to_vec()).eq((0..count).map(value)), "{} keys", found.len());
+}
+
+fn stored_bytes(member: &Process) -> u64 {
+    let entries = fs::read_dir(member.data_dir.join("member/values")).unwrap();
+    entries.filter_map(|entry| Some(entry.ok()?.metadata().ok()?.len())).sum()
+}
+
+async fn restart(member: &mut Process) {
+    member.kill();
+    member.start();
+    member.ready().await;
+}
+
+fn convert(member: &Process) -> Output {
+    output(detcd().args(["convert", "--to-format=1", "--data-dir"]).arg(&member.data_dir))
+}
+
+#[tokio::test]
+async fn disk_use_falls_after_a_delete_and_a_compaction() {
+    let mut cluster = filled(200).await;
+    let member = &mut cluster.members[0];
+    restart(member).await;
+    // The response is larger than the budget allows to load at once.
+    assert_filled(member, 200).await;
+    assert!(stored_bytes(member) > 20 * MIB);
+    let delete = pb::DeleteRangeRequest { key: "key/016".into(), range_end: "l".into(), prev_kv: false };
+    let revision = member.kv().delete_range(delete).await.unwrap().into_inner().header.unwrap().revision;
+    member.kv().compact(pb::CompactionRequest { revision, physical: true }).await.unwrap();
+    eventually("less than twice the live data", || async { (stored_bytes(member) < 4 * MIB).then_some(()) })
+        .await;
+    restart(member).await;
+    assert_filled(member, 16).await;
+}
+
+#[tokio::test]
+async fn an_index_above_the_budget_raises_nospace_and_logs_the_cause() {
+    let cluster = Cluster::alone(&[BUDGET]).await;
+    let (member, mut written) = (&cluster.members[0], 0);
+    let error = loop {
+        match member.kv().put(put(vec![written; MIB as usize], "")).await {
+            Ok(_) => written += 1,
+            Err(error) => break error,
+        }
+        assert!(written < 40, "the index grows without a limit");
+    };
+    assert_eq!(
+        (error.code(), error.message()),
+        (Code::ResourceExhausted, "etcdserver: mvcc: database space exceeded")
+    );
+    assert!(written >= 31, "only {written} MiB were accepted");
+    member.has_logged("raise --memory-budget-bytes").await;
+}
+
+#[tokio::test]
+async fn a_corrupt_value_is_reported_and_never_served() {
+    let mut cluster = filled(32).await;
+    let member = &mut cluster.members[0];
+    member.kill();
+    let dir = member.data_dir.join("member/values");
+    let name = files(&dir, ".val").remove(0);
+    fs::File::options().write(true).open(dir.join(&name)).unwrap().write_all_at(b"\xff", 10).unwrap();
+    member.add_flag("--corrupt-check-time=100ms");
+    member.start();
+    member.ready().await;
+    member.has_logged("a value file failed the corruption check").await;
+    assert!(
+        member.log().contains(&format!(
+            "{name}: the value of revision 2 at offset 0 is corrupt; replace this member"
+        ))
+    );
+    // A large response has begun when the corruption is found, so its stream is reset.
+    for (prefix, code) in [("key/000", Code::DataLoss), ("key/00", Code::Internal)] {
+        assert_eq!(member.kv().range(local_range(prefix)).await.unwrap_err().code(), code);
+    }
+    let intact = member.kv().range(local_range("key/001")).await.unwrap().into_inner();
+    assert!(intact.kvs[0].value() == value(1));
+    // Overwriting the key repairs it.
+    member.kv().put(put("key/000", value(0))).await.unwrap();
+    assert_filled(member, 32).await;
+}
+
+#[tokio::test]
+async fn a_backup_of_value_files_restores_to_the_same_state() {
+    let cluster = filled(40).await;
+    let (dir, mut restored) = (tempfile::tempdir().unwrap(), Cluster::of(1, &[BUDGET]));
+    let file = dir.path().join("backup.db");
+    fs::write(&file, backup(&cluster.members[0]).await).unwrap();
+    let member = &mut restored.members[0];
+    assert!(restore(&file, member, &[]).status.success());
+    member.start();
+    member.ready().await;
+    assert_filled(member, 40).await;
+    assert_eq!(hash(member, 0).await, hash(&cluster.members[0], 0).await);
+}
+
+#[tokio::test]
+async fn convert_writes_format_1_and_the_next_start_converts_back() {
+    let mut cluster = filled(32).await;
+    let member = &mut cluster.members[0];
+    let refused = convert(member);
+    assert_eq!(refused.status.code(), Some(1));
+    assert!(String::from_utf8(refused.stderr).unwrap().contains("is locked by another process"));
+    member.kill();
+    let meta = member.data_dir.join("member/meta");
+    for _ in 0..2 {
+        let converted = convert(member);
+        assert!(converted.status.success(), "{converted:?}");
+        assert!(fs::read_to_string(&meta).unwrap().contains("format 1\n"));
+        assert!(!member.data_dir.join("member/values").exists());
+    }
+    member.start();
+    member.ready().await;
+    assert_filled(member, 32).await;
+    assert!(fs::read_to_string(&meta).unwrap().contains("format 2\n"));
+    assert!(member.log().contains("converting the snapshot to directory format 2"));
+}
