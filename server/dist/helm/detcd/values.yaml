@@ -45,8 +45,7 @@ persistence:
   # Write latency depends on this disk. Empty selects the default StorageClass.
   storageClass: ""
 
-# All data, including its history since the last compaction, is in memory. A member that exceeds a memory limit is
-# killed.
+# Keys are in memory and values on disk; see docs/tuning.md. A memory limit becomes the member's memory budget.
 resources:
   requests:
     cpu: 250m
