@@ -58,6 +58,7 @@ impl Limits {
 
 impl Default for Limits {
     fn default() -> Limits {
-        Limits { catch_up_bytes: 0, ..Limits::of_budget(u64::MAX) }
+        let unlimited = Limits::of_budget(u64::MAX);
+        Limits { catch_up_bytes: 0, ..unlimited }
     }
 }

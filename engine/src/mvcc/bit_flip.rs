@@ -4,8 +4,8 @@ use super::record::RecordRef;
 use super::store::Store;
 
 impl Store {
-    /// Flips a bit in a superseded value, or in its stub, without updating the store's hash. Returns whether there was such a value. The
-    /// store must not have been compacted.
+    /// Flips a bit in a superseded value, or in its stub, without updating the store's hash. Returns whether there was
+    /// such a value. The store must not have been compacted.
     pub(crate) fn flip_bit(&mut self, at_per_million: u32) -> bool {
         let superseded =
             self.history_from(2).filter_map(|next| self.get_at(next.key(), next.mod_revision() - 1));
@@ -27,6 +27,7 @@ impl Store {
         };
         self.current.index.replace_older(&corrupt);
         self.current.history.replace(&corrupt);
+        self.current.values.active.replace(&corrupt);
         true
     }
 }

@@ -39,10 +39,13 @@ pub(crate) struct Buffer {
     /// Saves a search for the older versions that most reads ask for.
     first: Option<Position>,
     pub(crate) size_bytes: u64,
+    /// The sum of the versions' hashes, which a flush checks.
+    pub(crate) hash: u128,
 }
 
 impl Buffer {
-    pub(crate) fn push(&mut self, version: Buffered) {
+    pub(crate) fn push(&mut self, version: Buffered, hash: u128) {
+        self.hash = self.hash.wrapping_add(hash);
         self.size_bytes += version.indexed.size_bytes();
         self.first.get_or_insert(version.key());
         self.versions.insert(version);
@@ -51,6 +54,12 @@ impl Buffer {
     pub(crate) fn loaded(&self, position: Position) -> Option<&RecordRef> {
         self.first.filter(|first| *first <= position)?;
         self.versions.get(position)?.loaded.as_ref()
+    }
+
+    /// Replaces the index entry at the same position, if there is one.
+    #[cfg(feature = "simulation")]
+    pub(super) fn replace(&mut self, record: &RecordRef) {
+        self.versions.modify(record.position(), |version| version.indexed = record.clone());
     }
 
     pub(crate) fn iter_from(&self, position: Position) -> impl Iterator<Item = &Buffered> {

@@ -11,6 +11,10 @@ use crate::ids::LeaseId;
 
 /// A store that counts to here is refused: none ever does, and additions below cannot overflow.
 const REVISION_LIMIT: i64 = 1 << 62;
+/// The records that `fetch` loads at once.
+const FETCHED_RECORDS: usize = 64;
+/// No version has revision 0.
+const NOT_IN_HISTORY: (u64, u64) = (0, 0);
 
 /// What to make of versions that a store compacted where it is would have forgotten.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -61,40 +65,54 @@ pub(crate) fn rebuild(
     let mut rebuilt = Rebuilt { store: Store::new(), leased: Vec::new() };
     rebuilt.store.current.revision = revision;
     rebuilt.store.current.compacted = compacted;
-    let (mut index, mut changes) = (IndexBuilder::default(), Vec::new());
-    let mut records = by_key(records).into_iter();
-    // Of one key, oldest first; and the first of the next.
-    let (mut versions, mut next) = (Vec::new(), records.next());
-    while let Some(first) = next {
-        versions.push(first);
-        next = records.next();
-        while let Some(version) = next.take_if(|next| next.key() == versions[0].key()) {
-            versions.push(version);
-            next = records.next();
+    let (mut slots, mut index, mut versions) = (by_key(records), IndexBuilder::default(), Vec::new());
+    let (mut start, mut fetched) = (0, 0);
+    while start < slots.len() {
+        if start >= fetched {
+            fetched = slots.len().min(start + FETCHED_RECORDS);
+            fetch(&slots[start..fetched]);
         }
-        if forgotten == Forgotten::LeftOut {
-            leave_out_forgotten(&mut versions, compacted);
-        }
-        if !versions.is_empty() {
-            rebuilt.add_key(&versions, &mut changes)?;
+        let count = slots[start..].iter().take_while(|slot| slot.has_key_of(&slots[start])).count();
+        let of_key = &mut slots[start..start + count];
+        start += count;
+        let left_out = if forgotten == Forgotten::LeftOut { count_forgotten(of_key, compacted) } else { 0 };
+        of_key.iter_mut().for_each(|slot| slot.order = NOT_IN_HISTORY);
+        if left_out < count {
+            versions.extend(of_key[left_out..].iter().map(|slot| slot.change.record.clone()));
+            rebuilt.add_key(&versions, &mut of_key[left_out..])?;
             index.push(&mut versions);
         }
     }
     rebuilt.store.current.index = index.finish();
-    // Positions are beside the changes: a look at each would be a wait for memory.
-    changes.sort_unstable_by_key(|(position, _)| *position);
-    check_order(&changes, revision, compacted)?;
-    rebuilt.store.current.history = History::from_ordered(changes.into_iter().map(|(_, change)| change));
+    slots.retain(|slot| slot.order != NOT_IN_HISTORY);
+    slots.sort_unstable_by_key(|slot| slot.order);
+    check_order(&slots, revision, compacted)?;
+    rebuilt.store.current.history = History::from_ordered(slots.into_iter().map(|slot| slot.change));
     Ok(rebuilt)
 }
 
+/// A version with a sort key beside it, because each access to a record is a cache miss. One array of these is sorted
+/// first by key and then by position, which keeps the memory of a restart close to that of the running member.
+struct Slot {
+    /// A part of the key, and later the position.
+    order: (u64, u64),
+    change: Change,
+}
+
+impl Slot {
+    fn has_key_of(&self, other: &Slot) -> bool {
+        self.order == other.order && self.change.record.key() == other.change.record.key()
+    }
+}
+
+/// Brings records into the CPU's cache. These loads are independent, so their misses overlap.
+fn fetch(slots: &[Slot]) {
+    std::hint::black_box(slots.iter().filter(|slot| slot.change.record.is_loaded()).count());
+}
+
 impl Rebuilt {
-    /// Looks at all versions of a key, and counts them in.
-    fn add_key(
-        &mut self,
-        versions: &[RecordRef],
-        changes: &mut Vec<((i64, u32), Change)>,
-    ) -> Result<(), String> {
+    /// Validates and counts all versions of a key, and prepares their slots for the history.
+    fn add_key(&mut self, versions: &[RecordRef], slots: &mut [Slot]) -> Result<(), String> {
         let store = &mut self.store;
         let (revision, compacted) = (store.revision(), store.compacted_revision());
         let mut before: Option<&RecordRef> = None;
@@ -110,8 +128,8 @@ impl Rebuilt {
                 }
             }
             if record.mod_revision() >= compacted {
-                changes
-                    .push((record.position(), Change { record: record.clone(), previous: before.cloned() }));
+                slots[at].order = (record.mod_revision().cast_unsigned(), record.sub().into());
+                slots[at].change.previous = before.cloned();
             }
             before = Some(record);
         }
@@ -119,42 +137,40 @@ impl Rebuilt {
     }
 }
 
-/// Of a key's versions the oldest go.
-fn leave_out_forgotten(versions: &mut Vec<RecordRef>, compacted: i64) {
+/// How many of a key's oldest versions the compaction hides.
+fn count_forgotten(of_key: &[Slot], compacted: i64) -> usize {
     let is_forgotten = |at: usize| {
-        let next = versions.get(at + 1).map(RecordRef::mod_revision);
-        !is_kept(&versions[at], next, compacted)
+        let next = of_key.get(at + 1).map(|next| next.change.record.mod_revision());
+        !is_kept(&of_key[at].change.record, next, compacted)
     };
-    let forgotten = (0..versions.len()).take_while(|at| is_forgotten(*at)).count();
-    versions.drain(..forgotten);
+    (0..of_key.len()).take_while(|at| is_forgotten(*at)).count()
 }
 
-/// Versions in the order of their keys, and those of a key in that of their revisions.
+/// Sorts versions by key, and those of one key by position.
 ///
-/// Most keys differ within a few bytes behind what all have in common. Those bytes are sorted, beside each other in memory,
-/// and keys are looked up only where they are equal: each look at a key is a wait for memory.
-fn by_key(records: Vec<RecordRef>) -> Vec<RecordRef> {
+/// Most keys differ within 16 bytes of their common prefix, so whole keys are compared only where those are equal.
+fn by_key(records: Vec<RecordRef>) -> Vec<Slot> {
     fn order(record: &RecordRef) -> (&[u8], (i64, u32)) {
         (record.key(), record.position())
     }
-    if records.is_sorted_by_key(order) {
-        return records;
-    }
-    let common = common_prefix_bytes(&records);
-    let head = |record: &RecordRef| {
+    let (is_sorted, common) = (records.is_sorted_by_key(order), common_prefix_bytes(&records));
+    let slot = |record: RecordRef| {
         let mut head = [0; 16];
         let rest = &record.key()[common..];
         let length = rest.len().min(head.len());
         head[..length].copy_from_slice(&rest[..length]);
-        u128::from_be_bytes(head)
+        let head = u128::from_be_bytes(head);
+        Slot { order: ((head >> 64) as u64, head as u64), change: Change { record, previous: None } }
     };
-    let mut heads: Vec<(u128, usize)> = records.iter().map(head).zip(0..).collect();
-    heads.sort_unstable();
-    for alike in heads.chunk_by_mut(|left, right| left.0 == right.0).filter(|alike| alike.len() > 1) {
-        alike.sort_unstable_by(|left, right| order(&records[left.1]).cmp(&order(&records[right.1])));
+    let mut slots: Vec<Slot> = records.into_iter().map(slot).collect();
+    if !is_sorted {
+        slots.sort_unstable_by_key(|slot| slot.order);
+        for alike in slots.chunk_by_mut(|left, right| left.order == right.order) {
+            alike
+                .sort_unstable_by(|left, right| order(&left.change.record).cmp(&order(&right.change.record)));
+        }
     }
-    let mut records: Vec<Option<RecordRef>> = records.into_iter().map(Some).collect();
-    heads.into_iter().map(|(_, at)| records[at].take().expect("each is taken once")).collect()
+    slots
 }
 
 /// How many bytes all keys begin with.
@@ -206,11 +222,13 @@ fn check(
 /// I2: every revision after the compacted one has its changes, numbered from 0 without a gap. Of those of the compacted
 /// revision itself some may be missing, or all: a revision that was moved on without a change is compacted at once, and
 /// old releases of etcd forget the tombstones of that revision.
-fn check_order(changes: &[((i64, u32), Change)], revision: i64, compacted: i64) -> Result<(), String> {
+fn check_order(history: &[Slot], revision: i64, compacted: i64) -> Result<(), String> {
     let mut expected = ((compacted + 1).max(2), 0);
-    for (found, _) in changes.iter().filter(|((main, _), _)| *main > compacted) {
+    for found in
+        history.iter().map(|slot| slot.change.record.position()).filter(|(main, _)| *main > compacted)
+    {
         let next_revision = (expected.0 + 1, 0);
-        let ok = *found == expected || (expected.1 > 0 && *found == next_revision);
+        let ok = found == expected || (expected.1 > 0 && found == next_revision);
         if !ok {
             return Err(format!(
                 "found change {}.{}, expected {}.{}",

@@ -117,10 +117,10 @@ impl Values {
     }
 
     /// Adds a new version to the write buffer.
-    pub(crate) fn buffer(&mut self, indexed: &RecordRef, loaded: &RecordRef) {
+    pub(crate) fn buffer(&mut self, indexed: &RecordRef, loaded: &RecordRef, hash: u128) {
         if self.is_paged() {
             let loaded = (!indexed.is_loaded()).then(|| loaded.clone());
-            self.active.push(Buffered { indexed: indexed.clone(), loaded });
+            self.active.push(Buffered { indexed: indexed.clone(), loaded }, hash);
         }
     }
 

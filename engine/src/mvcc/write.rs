@@ -169,7 +169,8 @@ impl Write<'_> {
             "a change stands at its place in the transaction"
         );
         let store = &mut *self.store;
-        store.kept.add(Total::of(&record));
+        let total = Total::of(&record);
+        store.kept.add(total);
         if !record.is_tombstone() {
             store.live_bytes += record.size_bytes();
         }
@@ -177,7 +178,7 @@ impl Write<'_> {
             store.live_bytes -= previous.size_bytes();
         }
         store.current.revision = record.mod_revision();
-        store.current.values.buffer(&record, &loaded);
+        store.current.values.buffer(&record, &loaded, total.hash);
         store.current.history.push(Change { record, previous });
         self.changes.push(loaded);
     }

@@ -10,6 +10,8 @@ pub struct Flush {
     files: Arc<Files>,
     revision: i64,
     next: Position,
+    /// The sum of the hashes of the versions before `next`.
+    hash: u128,
 }
 
 /// The next versions of a flush, or of an import.
@@ -27,31 +29,45 @@ impl Flush {
     pub fn begin(state: &StateView) -> Option<Flush> {
         let files = state.mvcc.values.files.clone().filter(|files| !files.sealed.is_empty())?;
         probe!("several_buffers_flushed", files.sealed.len() >= 2);
-        Some(Flush { files, revision: state.mvcc.revision(), next: (0, 0) })
+        Some(Flush { files, revision: state.mvcc.revision(), next: (0, 0), hash: 0 })
     }
 
     /// `None` after the last.
     ///
     /// # Errors
-    /// A version has changed in memory. It must not reach a file, because the WAL that holds it would be removed.
+    /// A version has changed in memory. No manifest may name the files, because the WAL that holds it would be removed.
     pub fn next_chunk(&mut self) -> Result<Option<FlushChunk>, MemoryDamage> {
         let (mut chunk, mut size_bytes, from) = (FlushChunk::default(), 0, self.next);
         for version in self.files.sealed.iter().flat_map(|buffer| buffer.iter_from(from)) {
             if size_bytes >= chunk_bytes() {
                 break;
             }
+            let hash = version.indexed.hash();
             if let Some(loaded) = &version.loaded {
-                let (expected, found) = (version.indexed.hash(), loaded.hash());
-                if expected != found || version.indexed.key() != loaded.key() {
-                    return Err(MemoryDamage { revision: self.revision, expected, found });
-                }
+                // A stub's hash does not cover its own copy of the key.
+                self.check(hash, if version.indexed.key() == loaded.key() { loaded.hash() } else { !hash })?;
                 chunk.values.extend_from_slice(loaded.value());
             }
+            self.hash = self.hash.wrapping_add(hash);
             size_bytes += version.indexed.size_bytes();
             chunk.records.push(version.indexed.clone());
             self.next = (version.indexed.mod_revision(), version.indexed.sub() + 1);
         }
+        if size_bytes == 0 {
+            self.check(
+                self.files.sealed.iter().fold(0, |sum, buffer| buffer.hash.wrapping_add(sum)),
+                self.hash,
+            )?;
+        }
         Ok((size_bytes > 0).then_some(chunk))
+    }
+
+    fn check(&self, expected: u128, found: u128) -> Result<(), MemoryDamage> {
+        if expected == found {
+            Ok(())
+        } else {
+            Err(MemoryDamage { revision: self.revision, expected, found })
+        }
     }
 
     /// The update to apply once these files are durable.

@@ -263,34 +263,37 @@ fn command(random: &mut Random, revision: i64) -> Command {
 
 #[test]
 fn a_paged_state_behaves_like_a_resident_one() {
-    let seeds = std::env::var("SEED").map_or(0..150, |seed| seed.parse().map(|seed| seed..seed + 1).unwrap());
-    for seed in seeds {
-        println!("replay: SEED={seed} cargo test -p detcd-engine a_paged_state");
-        let (mut random, mut disk, mut resident) = (Random::new(seed), Disk::default(), first_state(1).1);
-        let mut paged = disk.import(&resident);
-        for _ in 0..300 {
-            let command = command(&mut random, resident.mvcc.revision());
-            assert_eq!(disk.apply(&mut paged, &command), disk.apply(&mut resident, &command), "{command:?}");
-            assert_eq!(paged.hash(), resident.hash(), "{command:?}");
-            let reads = vec![TxnOp::Range(read(&mut random))];
-            let query =
-                ReadQuery::Txn(Txn { compares: compares(&mut random), success: reads, failure: Vec::new() });
-            assert_eq!(disk.evaluate(&paged, query.clone()), disk.evaluate(&resident, query));
-            paged.mvcc.compact_slice(random.below(4) as usize);
-            match random.below(40) {
-                0..8 => disk.flush(&mut paged),
-                8..12 => {
-                    disk.flush(&mut paged);
-                    disk.clean_up(&mut paged);
-                    paged = disk.restart(&paged);
-                }
-                12 => paged = disk.import(&resident),
-                13 => drop(paged.seal_buffer(0)),
-                _ => {}
-            }
-        }
-        assert!(disk.exports(&paged) == disk.exports(&resident));
+    for seed in 0..150 {
+        let outcome = std::panic::catch_unwind(|| compare_states(seed));
+        assert!(outcome.is_ok(), "seed {seed} failed; replay: cargo test -p detcd-engine a_paged_state");
     }
+}
+
+fn compare_states(seed: u64) {
+    let (mut random, mut disk, mut resident) = (Random::new(seed), Disk::default(), first_state(1).1);
+    let mut paged = disk.import(&resident);
+    for _ in 0..300 {
+        let command = command(&mut random, resident.mvcc.revision());
+        assert_eq!(disk.apply(&mut paged, &command), disk.apply(&mut resident, &command), "{command:?}");
+        assert_eq!(paged.hash(), resident.hash(), "{command:?}");
+        let reads = vec![TxnOp::Range(read(&mut random))];
+        let query =
+            ReadQuery::Txn(Txn { compares: compares(&mut random), success: reads, failure: Vec::new() });
+        assert_eq!(disk.evaluate(&paged, query.clone()), disk.evaluate(&resident, query));
+        paged.mvcc.compact_slice(random.below(4) as usize);
+        match random.below(40) {
+            0..8 => disk.flush(&mut paged),
+            8..12 => {
+                disk.flush(&mut paged);
+                disk.clean_up(&mut paged);
+                paged = disk.restart(&paged);
+            }
+            12 => paged = disk.import(&resident),
+            13 => drop(paged.seal_buffer(0)),
+            _ => {}
+        }
+    }
+    assert!(disk.exports(&paged) == disk.exports(&resident));
 }
 
 #[test]

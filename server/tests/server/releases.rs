@@ -80,7 +80,7 @@ async fn opens(release: &str, name: &str, size: usize) {
 
 #[tokio::test]
 async fn one_member_of_each_release_opens() {
-    for release in ["b3f1ceb", "1cb1e23"] {
+    for release in ["b3f1ceb", "1cb1e23", "format-2"] {
         opens(release, "stopped", 1).await;
         opens(release, "killed", 1).await;
     }
@@ -93,6 +93,7 @@ async fn three_members_of_each_release_open_and_agree() {
         eventually("the fixtures' ports", || async { TcpListener::bind("127.0.0.1:10400").ok() }).await;
     opens("b3f1ceb", "three", 3).await;
     opens("1cb1e23", "three", 3).await;
+    opens("format-2", "three", 3).await;
 }
 
 /// If this fails, a layout changed. Give it a new version and record a new fixture.

@@ -46,7 +46,7 @@ const ENGINE: &[Layer] = &[
     ("effects", "time ids release membership mvcc request txn state raft peer_message snapshot watch"),
     (
         "engine",
-        "simulation time random ids codec release config membership request lease command txn state raft peer_message snapshot wal watch input effects",
+        "simulation time random ids codec release config membership mvcc request lease command txn state raft peer_message snapshot storage wal watch input effects",
     ),
     ("survivor", "ids release codec membership state engine"),
     (
@@ -82,12 +82,12 @@ const SERVER: &[Layer] = &[
     ),
     ("scrub", "clock disk failure background readers handle"),
     ("log_in", "readers callers handle"),
-    ("wire", "url pb metrics encoded_events"),
+    ("wire", "url pb metrics disk encoded_events"),
     ("recipes", "handle wire"),
-    ("grpc", "clock metrics pb readers replies encoded_events callers handle log_in wire recipes"),
+    ("grpc", "clock metrics disk pb readers replies encoded_events callers handle log_in wire recipes"),
     (
         "main_loop",
-        "clock line_limit compaction_hashes compaction_log membership_log election_log release_log metrics failure peer log_task background replies encoded_events callers handle",
+        "clock line_limit compaction_hashes compaction_log membership_log election_log release_log metrics readers disk failure peer log_task background replies encoded_events callers handle",
     ),
     ("config", "url"),
     (

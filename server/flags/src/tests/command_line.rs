@@ -84,7 +84,6 @@ fn a_value_that_cannot_be_read_says_what_was_expected() {
         ("--max-request-bytes=1.5", "--max-request-bytes: expected a number of bytes above 0"),
         ("--max-txn-ops=0", "--max-txn-ops: expected a number of operations above 0"),
         ("--snapshot-count=-1", "--snapshot-count: expected"),
-        ("--memory-budget-bytes=512", "--memory-budget-bytes: expected 0, or at least 67108864 bytes"),
         ("--quota-backend-bytes=2GB", "--quota-backend-bytes: expected a number of bytes"),
         ("--quota-backend-bytes=9223372036854775808", "--quota-backend-bytes: expected"),
         ("--max-concurrent-streams=4294967296", "expected a number of streams from 0 to 4294967295"),
@@ -196,7 +195,15 @@ fn auto_compaction_and_quota() {
     assert_eq!(quota("0"), (settings::QUOTA_BYTES_DEFAULT, 0));
     assert_eq!(quota("-1"), (u64::MAX, 0));
     assert_eq!(quota("8589934592"), (8_589_934_592, 0));
-    assert_eq!(quota("8589934593"), (8_589_934_593, 1));
+    assert_eq!(quota("8589934593"), (8_589_934_593, 0));
+}
+
+#[test]
+fn a_memory_budget_is_automatic_or_at_least_64_mib() {
+    let budget = |flag| run(&[flag], &[]).unwrap().memory_budget_bytes;
+    assert_eq!(budget("--memory-budget-bytes=0"), None);
+    assert_eq!(budget("--memory-budget-bytes=67108864"), Some(64 << 20));
+    refused(&["--memory-budget-bytes=67108863"], 1, "expected 0, or at least 67108864 bytes");
 }
 
 #[test]

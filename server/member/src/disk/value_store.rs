@@ -1,7 +1,7 @@
 //! The directory `member/values`: value files and index runs, and the cache in front of them (docs/storage.md).
 //!
-//! Files are immutable, and count only while a manifest names them. They are synced, with their directory, before that
-//! manifest is written. `collect` deletes a file once no manifest names it and no view uses it.
+//! Files are immutable, and count only while a manifest names them. I23: they are synced, with their directory, before
+//! that manifest is written. `collect` deletes a file once no manifest names it and no view uses it.
 
 mod collect;
 mod load;

@@ -128,7 +128,7 @@ pub(super) struct Recovery {
     pub(super) replayed: Option<Replayed>,
     pub(super) wal: Wal,
     pub(super) store: Arc<ValueStore>,
-    /// To finish a conversion, or a cleanup that was interrupted.
+    /// To finish a conversion or an interrupted cleanup, or to name the files that the replay wrote.
     pub(super) checkpoints_wanted: u8,
 }
 
@@ -158,7 +158,7 @@ pub(super) async fn open(
             }
             whole => whole?,
         };
-    let checkpoints_wanted = if is_converted { 2 } else { u8::from(is_cleanup_due(&store, &state.view())) };
+    let (needs_cleanup, runs) = (is_cleanup_due(&store, &state.view()), state.values().run_numbers().count());
     let Opened { mut wal, replay } = opened;
     let rejected = |error| replay_error(error, dir, data_dir.wal(), name.path(&snap));
     let replay = StateReplay::new(replay, &snapshot, state, meta.member, opening.engine.release);
@@ -169,6 +169,8 @@ pub(super) async fn open(
         RereadError::Replay(error) => rejected(error),
     })?;
     let (mut recovered, replayed) = replay.finish().map_err(rejected)?;
+    let has_flushed = recovered.state.values().run_numbers().count() > runs;
+    let checkpoints_wanted = if is_converted { 2 } else { u8::from(needs_cleanup || has_flushed) };
     for damaged in damaged {
         let file = damaged.path(&snap);
         probe!("damaged_snapshot_set_aside");

@@ -168,6 +168,7 @@ async fn read_window(
         let bytes = bytes.map_err(failed)?;
         for (location, stub) in &mut stubs[span.stubs.clone()] {
             let start = (location.offset - span.start.offset) as usize;
+            // I22
             let loaded =
                 bytes.get(start..start + stub.value_bytes()).and_then(|value| stub.with_value(value));
             **stub = loaded.ok_or_else(|| failed(corruption(stub, *location)))?;
