@@ -1,6 +1,6 @@
 //! The replicated state as bytes, written in pieces from a view and read back in pieces.
 //!
-//! The bytes are a function of the logical state alone: two members at the same index write the same file, however
+//! `Writer::new` writes a function of the logical state alone: two members at the same index write the same file, however
 //! far the physical work of a compaction has come on each. The layout (docs/data-format.md) is a magic number, a
 //! format version, and sections, each with a checksum chained to the section before; the last one carries the state
 //! hash, which the reader compares with the hash of what it built. A file that ends early is not a snapshot.

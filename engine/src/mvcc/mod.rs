@@ -24,6 +24,7 @@
 #[cfg(feature = "simulation")]
 mod bit_flip;
 mod buffer;
+mod by_address;
 mod by_revision;
 mod files;
 mod hash;
@@ -44,6 +45,7 @@ mod values;
 mod view;
 mod write;
 
+pub(crate) use by_address::ByAddress;
 pub use by_revision::ByRevision;
 pub(crate) use files::{Extent, Files};
 #[doc(hidden)]

@@ -5,7 +5,7 @@ use super::{FileList, MAGIC, MANIFEST_MAGIC, section, section_bytes};
 use crate::auth::AuthWriter;
 use crate::codec::Encode;
 use crate::ids::LeaseId;
-use crate::mvcc::{RecordHeader, RecordRef, Recount};
+use crate::mvcc::{ByAddress, RecordHeader, RecordRef, Recount};
 use crate::raft::SnapshotMeta;
 use crate::release::put_release;
 use crate::state::{MemoryDamage, StateView, put_alarms, put_members, put_removed};
@@ -13,6 +13,8 @@ use crate::state::{MemoryDamage, StateView, put_alarms, put_members, put_removed
 /// A section may grow so large before it ends between two versions of one key: the next section has to skip that key's
 /// older versions again.
 const SECTION_BYTES_WITHIN_KEY: usize = 16 * 1024 * 1024;
+/// A section of records in address order. Each takes one read, and one round trip to a peer.
+const SEQUENTIAL_SECTION_BYTES: usize = 256 * 1024;
 /// A record's header and its two lengths.
 const RECORD_FIELDS_BYTES: usize = 44;
 
@@ -22,6 +24,8 @@ pub struct Writer {
     state: StateView,
     meta: SnapshotMeta,
     is_manifest: bool,
+    /// `None` if the records are written in key order.
+    by_address: Option<ByAddress>,
     next: Next,
     /// The records of the next section, once they are chosen.
     upcoming: Vec<RecordRef>,
@@ -56,6 +60,7 @@ impl Writer {
             state,
             meta,
             is_manifest: false,
+            by_address: None,
             next: Next::Header,
             upcoming: Vec::new(),
             auth,
@@ -74,11 +79,27 @@ impl Writer {
         Writer { is_manifest: true, ..Writer::new(meta, state) }
     }
 
+    /// A writer whose records follow this member's value files, so that their values can be read sequentially. Every
+    /// release reads records in any order. The bytes are the same each time for one member, but not between members.
+    #[doc(hidden)]
+    pub fn sequential(meta: SnapshotMeta, state: StateView) -> Writer {
+        Writer { by_address: Some(ByAddress::new(&state.mvcc)), ..Writer::new(meta, state) }
+    }
+
+    /// Does a bounded part of the work that the first `upcoming` would otherwise do. Returns false once none is left.
+    #[doc(hidden)]
+    pub fn prepare(&mut self) -> bool {
+        self.by_address.as_mut().is_some_and(ByAddress::scan_step)
+    }
+
     /// The records of the next section of records. For a paged state, load them before each `next_piece`.
     #[doc(hidden)]
     pub fn upcoming(&mut self) -> &mut [RecordRef] {
         if self.upcoming.is_empty() && !self.is_manifest {
-            self.choose_records();
+            match &mut self.by_address {
+                Some(records) => self.upcoming = sequential_section(records),
+                None => self.choose_records(),
+            }
         }
         &mut self.upcoming
     }
@@ -197,7 +218,7 @@ impl Writer {
             if payload_bytes >= if is_new_key { section_bytes() } else { SECTION_BYTES_WITHIN_KEY } {
                 break;
             }
-            payload_bytes += RECORD_FIELDS_BYTES + record.key().len() + record.value_bytes();
+            payload_bytes += encoded_bytes(record);
             self.upcoming.push(record.clone());
         }
         if let Some(last) = self.upcoming.last() {
@@ -229,4 +250,19 @@ impl Writer {
         put_section(&mut out, &mut self.crc, kind, payload);
         out
     }
+}
+
+fn encoded_bytes(record: &RecordRef) -> usize {
+    RECORD_FIELDS_BYTES + record.key().len() + record.value_bytes()
+}
+
+fn sequential_section(records: &mut ByAddress) -> Vec<RecordRef> {
+    let (mut section, mut payload_bytes) = (Vec::new(), 0);
+    while payload_bytes < tunable!(SnapshotSectionBytes, SEQUENTIAL_SECTION_BYTES)
+        && let Some(record) = records.next()
+    {
+        payload_bytes += encoded_bytes(&record);
+        section.push(record);
+    }
+    section
 }

@@ -5,7 +5,7 @@ use crate::mvcc::Missing;
 use crate::raft::LogEntry;
 use crate::state::State;
 
-/// An entry that cannot be decoded has none. Whoever applies it reports the error.
+/// An entry that cannot be decoded has none. The error is reported when it is applied.
 fn proposals(entry: &LogEntry) -> Vec<Proposal> {
     decode_entry(entry.data.clone()).unwrap_or_default()
 }

@@ -129,6 +129,20 @@ impl Disk {
         reader.finish_paged(values.collect(), runs).unwrap().1
     }
 
+    /// The state of a peer that has received `Writer::sequential`'s snapshot.
+    fn transfer(&self, state: &State) -> State {
+        let (mut writer, mut reader) = (Writer::sequential(meta_of(state), state.view()), Reader::new());
+        let mut addresses = Vec::new();
+        loop {
+            addresses.extend(writer.upcoming().iter().filter_map(|stub| Some(stub.external()?.address)));
+            self.load(state.values(), writer.upcoming());
+            let Some(piece) = writer.next_piece() else { break };
+            reader.push(&piece).unwrap();
+        }
+        assert!(addresses.is_sorted(), "values were read out of order: {addresses:?}");
+        reader.finish().unwrap().1
+    }
+
     fn evaluate(&self, state: &State, query: ReadQuery) -> Result<Response, RequestError> {
         let id = RequestId { member: MemberId(1), boot: 1, counter: 1 };
         let mut read = Read { id, view: state.mvcc.view(), query, term: 1 };
@@ -294,6 +308,7 @@ fn compare_states(seed: u64) {
         }
     }
     assert!(disk.exports(&paged) == disk.exports(&resident));
+    assert_eq!(disk.transfer(&paged).hash(), resident.hash());
 }
 
 #[test]

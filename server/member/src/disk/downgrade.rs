@@ -107,7 +107,7 @@ async fn replace_manifest(
         return Err(DowngradeError::NoSpace { path, needed_bytes, free_bytes });
     }
     let (loader, mut writer) =
-        (store.loader(state.values(), Caching::Bypass), Writer::new(meta, state.view()));
+        (store.loader(state.values(), Caching::Bypass), Writer::sequential(meta, state.view()));
     let mut snapshot = SnapshotWriter::create(disk, snap, CONVERSION).await?;
     while let Some(piece) = loader.next_piece(&mut writer).await? {
         snapshot.push(piece).await?;

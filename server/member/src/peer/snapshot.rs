@@ -14,6 +14,7 @@ use detcd_engine::frame;
 use detcd_engine::ids::{ClusterId, MemberId};
 use detcd_engine::probe;
 use detcd_engine::snapshot::{OutgoingSnapshot, Writer};
+use futures_util::future::join;
 use std::sync::Arc;
 
 /// How long a piece may take: longer than any sync of its few bytes.
@@ -56,7 +57,10 @@ pub(crate) async fn send(
         };
         let piece_bytes = chunk.piece.len();
         let expected = chunk.offset + piece_bytes as u64;
-        match answer(&*transport, &*clock, to, chunk).await {
+        let read_ahead = pieces.loader.load_upcoming(&mut pieces.writer);
+        let (ack, loaded) = join(answer(&*transport, &*clock, to, chunk), read_ahead).await;
+        loaded?;
+        match ack {
             Some(SnapshotAck { refused: true, .. }) => return Ok(false),
             Some(SnapshotAck { offset, .. }) if offset == expected => {
                 attempts = 0;
@@ -106,7 +110,7 @@ struct Pieces {
 
 impl Pieces {
     async fn of(outgoing: &OutgoingSnapshot, loader: Loader) -> Result<Pieces, DiskError> {
-        let mut writer = Writer::new(outgoing.meta.clone(), outgoing.state.clone());
+        let mut writer = Writer::sequential(outgoing.meta.clone(), outgoing.state.clone());
         let current = loader.next_piece(&mut writer).await?;
         let next = loader.next_piece(&mut writer).await?;
         Ok(Pieces { writer, loader, offset: 0, current, next })

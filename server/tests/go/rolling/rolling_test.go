@@ -1,4 +1,4 @@
-// Package rolling upgrades and restarts three members one at a time, under load and with auth enabled.
+// Package rolling upgrades and restarts three members one at a time, then downgrades them, under load and with auth enabled.
 package rolling
 
 import (
@@ -88,26 +88,33 @@ func TestRollingUpgrade(t *testing.T) {
 			}
 		})
 	}
-	roll := func() {
+	roll := func(program string, converts bool) {
 		for i, member := range members {
 			for target := count.Load() + 300; count.Load() < target; time.Sleep(10 * time.Millisecond) {
 				must(0, ctx.Err())
 			}
 			must(0, member.Process.Signal(syscall.SIGTERM))
 			must(0, member.Wait())
-			members[i] = start(t, *to, dir, i)
+			if converts {
+				convert := exec.Command(*to, "convert", "--to-format=1", fmt.Sprintf("--data-dir=%s/m%d", dir, i))
+				if output, err := convert.CombinedOutput(); err != nil {
+					t.Fatalf("detcd convert: %v: %s", err, output)
+				}
+			}
+			members[i] = start(t, program, dir, i)
 			connect(t, clientURL(i))
 		}
 		t.Logf("%d writes acknowledged so far, %d failed in this round", count.Load(), failed.Swap(0))
 	}
-	roll()
+	roll(*to, false)
 
 	// Each watch is tied to one member and must survive its restart.
 	var watches []clientv3.WatchChan
 	for i := range 36 {
 		watches = append(watches, connect(t, clientURL(i%size)).Watch(ctx, "end", clientv3.WithRev(1)))
 	}
-	roll()
+	roll(*to, false)
+	roll(*from, true)
 	done.Store(true)
 	writers.Wait()
 	revision := must(connect(t, clientURL(0)).Put(ctx, "end", "")).Header.Revision

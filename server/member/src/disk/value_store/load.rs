@@ -13,6 +13,7 @@ use futures_util::future::join_all;
 use std::io;
 use std::ops::Range;
 use std::sync::Arc;
+use tokio::task::yield_now;
 
 /// Values this close in a file are read together.
 const GAP_BYTES_MAX: u64 = 4096;
@@ -116,9 +117,17 @@ impl Loader {
         read_values(&*self.store.disk, &self.store.dir, &self.values, records, cache).await
     }
 
-    /// The next bytes of a snapshot of this loader's view.
+    /// Loads the values of the next section of a snapshot of this loader's view.
+    pub(crate) async fn load_upcoming(&self, writer: &mut Writer) -> Result<(), DiskError> {
+        while writer.prepare() {
+            yield_now().await;
+        }
+        self.load(writer.upcoming().iter_mut().collect()).await
+    }
+
+    /// The next bytes of that snapshot.
     pub(crate) async fn next_piece(&self, writer: &mut Writer) -> Result<Option<Vec<u8>>, DiskError> {
-        self.load(writer.upcoming().iter_mut().collect()).await?;
+        self.load_upcoming(writer).await?;
         Ok(writer.next_piece())
     }
 }

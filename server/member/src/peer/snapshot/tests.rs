@@ -81,10 +81,10 @@ fn outgoing() -> OutgoingSnapshot {
     let (meta, state) = first_state(1);
     let mut member = MemoryMember::new(memory_member::config(1), &meta, &state);
     member.start(7, Time::ZERO);
-    for second in 0..10_u8 {
+    for second in 0..6_u8 {
         let now = Time::from_ms(u64::from(second) * 1000);
         member.step(now, Input::Wake);
-        let value = PutValue::Set(vec![b'v'; 70_000].into());
+        let value = PutValue::Set(vec![b'v'; 270_000].into());
         let put =
             PutRequest { key: vec![second].into(), value, lease: PutLease::Set(LeaseId(0)), prev_kv: false };
         member.ask(now, false, Request::Put(put));
