@@ -1,6 +1,7 @@
 //! A running member: recovers the engine, starts the tasks and shuts them down in order.
 
 mod open;
+mod options;
 mod survivor;
 
 use crate::background::{Background, Maintenance};
@@ -36,6 +37,7 @@ use detcd_engine::storage::Limits;
 use detcd_engine::watch::EventBatch;
 pub use open::StartError;
 use open::{Opening, Recovery};
+pub use options::Options;
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -181,61 +183,6 @@ pub async fn found_paged(
     seed: u64,
 ) -> Result<(), StartError> {
     open::found(&Opening::with(config, state, Limits::default()), Some(values), &disk, seed).await
-}
-
-/// Settings for starting a member, besides those in `MemberConfig`. The functions of this module use the defaults.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-#[non_exhaustive]
-pub struct Options {
-    /// `--memory-budget-bytes`; `None` for no limit.
-    pub memory_budget_bytes: Option<u64>,
-}
-
-impl Options {
-    fn limits(self) -> Limits {
-        self.memory_budget_bytes.map_or_else(Limits::default, Limits::of_budget)
-    }
-
-    /// Like [`start`].
-    pub async fn start(self, config: MemberConfig, deps: Deps, seed: u64) -> Result<Member, StartError> {
-        let first = State::first(&config.initial_cluster);
-        open_and_start(Opening::with(config, first, self.limits()), deps, seed).await
-    }
-
-    /// Like [`join`].
-    pub async fn join(self, config: MemberConfig, deps: Deps, seed: u64) -> Result<Member, StartError> {
-        let first = State::joining(&config.initial_cluster);
-        open_and_start(Opening::with(config, first, self.limits()), deps, seed).await
-    }
-
-    /// Like [`restart`].
-    pub async fn restart(
-        self,
-        engine: Config,
-        data_dir: PathBuf,
-        wal_segment_bytes: u64,
-        deps: Deps,
-        seed: u64,
-    ) -> Result<Member, StartError> {
-        let limits = self.limits();
-        let opening =
-            Opening { engine, data_dir, wal_segment_bytes, first: None, is_survivor: false, limits };
-        open_and_start(opening, deps, seed).await
-    }
-
-    /// Like [`survive`].
-    pub async fn survive(
-        self,
-        engine: Config,
-        data_dir: PathBuf,
-        wal_segment_bytes: u64,
-        deps: Deps,
-        seed: u64,
-    ) -> Result<Member, StartError> {
-        let limits = self.limits();
-        let opening = Opening { engine, data_dir, wal_segment_bytes, first: None, is_survivor: true, limits };
-        open_and_start(opening, deps, seed).await
-    }
 }
 
 #[expect(

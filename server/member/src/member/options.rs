@@ -1,0 +1,63 @@
+//! The ways to start a member with settings that `MemberConfig` does not have.
+
+use super::open::Opening;
+use super::{Deps, Member, MemberConfig, StartError, open_and_start};
+use detcd_engine::config::Config;
+use detcd_engine::state::State;
+use detcd_engine::storage::Limits;
+use std::path::PathBuf;
+
+/// Settings for starting a member, besides those in `MemberConfig`. The free functions use the defaults.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Options {
+    /// `--memory-budget-bytes`; `None` for no limit.
+    pub memory_budget_bytes: Option<u64>,
+}
+
+impl Options {
+    fn limits(self) -> Limits {
+        self.memory_budget_bytes.map_or_else(Limits::default, Limits::of_budget)
+    }
+
+    /// Like [`start`](super::start).
+    pub async fn start(self, config: MemberConfig, deps: Deps, seed: u64) -> Result<Member, StartError> {
+        let first = State::first(&config.initial_cluster);
+        open_and_start(Opening::with(config, first, self.limits()), deps, seed).await
+    }
+
+    /// Like [`join`](super::join).
+    pub async fn join(self, config: MemberConfig, deps: Deps, seed: u64) -> Result<Member, StartError> {
+        let first = State::joining(&config.initial_cluster);
+        open_and_start(Opening::with(config, first, self.limits()), deps, seed).await
+    }
+
+    /// Like [`restart`](super::restart).
+    pub async fn restart(
+        self,
+        engine: Config,
+        data_dir: PathBuf,
+        wal_segment_bytes: u64,
+        deps: Deps,
+        seed: u64,
+    ) -> Result<Member, StartError> {
+        let limits = self.limits();
+        let opening =
+            Opening { engine, data_dir, wal_segment_bytes, first: None, is_survivor: false, limits };
+        open_and_start(opening, deps, seed).await
+    }
+
+    /// Like [`survive`](super::survive).
+    pub async fn survive(
+        self,
+        engine: Config,
+        data_dir: PathBuf,
+        wal_segment_bytes: u64,
+        deps: Deps,
+        seed: u64,
+    ) -> Result<Member, StartError> {
+        let limits = self.limits();
+        let opening = Opening { engine, data_dir, wal_segment_bytes, first: None, is_survivor: true, limits };
+        open_and_start(opening, deps, seed).await
+    }
+}
