@@ -44,6 +44,13 @@ impl<T: Item> CowTree<T> {
         modify_in(root, key, change).map(|(result, _, _)| result)
     }
 
+    /// Like `modify` for each of `keys`, but visits each node once. Panics unless the keys ascend and all exist.
+    pub(crate) fn modify_each(&mut self, keys: &[T::Key<'_>], mut change: impl FnMut(&mut T)) {
+        if !keys.is_empty() {
+            modify_each_in(self.root.as_mut().expect("the keys exist"), keys, &mut change);
+        }
+    }
+
     /// Takes the item of `key` out.
     pub(crate) fn remove(&mut self, key: T::Key<'_>) -> Option<T> {
         // Looked for first: a key that is not there must not copy a path.
@@ -69,7 +76,11 @@ fn insert_into<T: Item>(node: &mut Arc<Node<T>>, item: T, added: T::Summary, las
     match Arc::make_mut(node) {
         Node::Leaf(items) => insert_into_leaf(items, item, last),
         Node::Inner(inner) => {
-            let at = inner.child_of(item.key());
+            let is_appended = |separator: &T::Separator| T::compare_separator(separator, item.key()).is_le();
+            let at = match last && inner.separators.last().is_none_or(is_appended) {
+                true => inner.separators.len(),
+                false => inner.child_of(item.key()),
+            };
             let last = last && at + 1 == inner.children.len();
             let inserted = insert_into(&mut inner.children[at], item, added, last);
             inner.summaries[at].add(added);
@@ -90,7 +101,12 @@ fn insert_into<T: Item>(node: &mut Arc<Node<T>>, item: T, added: T::Summary, las
 }
 
 fn insert_into_leaf<T: Item>(items: &mut Vec<T>, item: T, last: bool) -> Inserted<T> {
-    let at = match items.binary_search_by(|other| other.compare(item.key())) {
+    // The history and the write buffer only append.
+    let found = match last && items.last().is_none_or(|other| other.compare(item.key()).is_lt()) {
+        true => Err(items.len()),
+        false => items.binary_search_by(|other| other.compare(item.key())),
+    };
+    let at = match found {
         Ok(at) => return Inserted::Replaced(std::mem::replace(&mut items[at], item)),
         Err(at) => at,
     };
@@ -106,6 +122,7 @@ fn insert_into_leaf<T: Item>(items: &mut Vec<T>, item: T, last: bool) -> Inserte
             Some(at) if at > 0 => insert_at(&mut right, at, item, leaf_max()),
             _ => insert_at(items, at, item, leaf_max()),
         }
+        items.shrink_to(leaf_max() * 3 / 4);
         right
     };
     let separator = T::separator(items.last().expect("the left half has items"), &right[0]);
@@ -168,6 +185,46 @@ fn modify_in<T: Item, R>(
             Some(changed)
         }
     }
+}
+
+/// Returns what the changed items added to the sums before and after.
+fn modify_each_in<T: Item>(
+    node: &mut Arc<Node<T>>,
+    mut keys: &[T::Key<'_>],
+    change: &mut impl FnMut(&mut T),
+) -> (T::Summary, T::Summary) {
+    let (mut before, mut after) = <(T::Summary, T::Summary)>::default();
+    match Arc::make_mut(node) {
+        Node::Leaf(items) => {
+            let mut at = 0;
+            for key in keys {
+                if items[at].compare(*key).is_ne() {
+                    at += items[at..].binary_search_by(|item| item.compare(*key)).expect("the keys exist");
+                }
+                before.add(items[at].summary());
+                change(&mut items[at]);
+                assert!(items[at].compare(*key).is_eq(), "a change in place must keep the key");
+                after.add(items[at].summary());
+                at += 1;
+            }
+        }
+        Node::Inner(inner) => {
+            while let Some(first) = keys.first() {
+                let at = inner.child_of(*first);
+                let count = inner.separators.get(at).map_or(keys.len(), |end| {
+                    keys.partition_point(|key| T::compare_separator(end, *key).is_gt())
+                });
+                let (of_child, rest) = keys.split_at(count.max(1));
+                let (old, new) = modify_each_in(&mut inner.children[at], of_child, change);
+                inner.summaries[at].add(new);
+                inner.summaries[at].subtract(old);
+                before.add(old);
+                after.add(new);
+                keys = rest;
+            }
+        }
+    }
+    (before, after)
 }
 
 /// Removes an item that is known to be there; also returns what it added to the sums. May leave `node` empty or

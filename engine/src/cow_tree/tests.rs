@@ -115,6 +115,16 @@ fn edit_at_random(seed: u64, bound: i64, edits: usize, removals_in_ten: u64) {
         if random.below(10) < removals_in_ten {
             let removed = tree.remove(key).map(|entry| entry.weight);
             assert_eq!(removed, model.remove(&key), "seed {seed} edit {edit}: remove {key}");
+        } else if random.below(50) == 0 {
+            let some = model.range_mut(key..).take(100).step_by(1 + random.below(5) as usize);
+            let (keys, weights): (Vec<i64>, Vec<&mut u64>) = some.unzip();
+            weights.into_iter().for_each(|old| *old = weight);
+            let mut visited = Vec::new();
+            tree.modify_each(&keys, |entry| {
+                entry.weight = weight;
+                visited.push(entry.key);
+            });
+            assert_eq!(visited, keys, "seed {seed} edit {edit}");
         } else if random.below(4) == 0 {
             let changed = tree.modify(key, |entry| std::mem::replace(&mut entry.weight, weight));
             let expected = model.get_mut(&key).map(|old| std::mem::replace(old, weight));

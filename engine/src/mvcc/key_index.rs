@@ -77,6 +77,15 @@ impl Versions {
         self.newest.key()
     }
 
+    /// Adds the newest version, and returns the one before.
+    fn push(&mut self, record: RecordRef) -> RecordRef {
+        let previous = std::mem::replace(&mut self.newest, record);
+        let (before, after) = (previous.position(), self.newest.position());
+        assert!(before < after, "version {after:?} of a key comes after {before:?}");
+        self.older.insert(Older(previous.clone()));
+        previous
+    }
+
     /// The key as it is now, where it is there.
     pub(crate) fn live(&self) -> Option<&RecordRef> {
         Some(&self.newest).filter(|newest| !newest.is_tombstone())
@@ -178,17 +187,20 @@ impl KeyIndex {
     ) -> (RecordRef, Option<RecordRef>) {
         let pushed = self.tree.modify(key, |versions| {
             let record = make(Some(&versions.newest));
-            let previous = std::mem::replace(&mut versions.newest, record.clone());
-            let (before, after) = (previous.position(), record.position());
-            assert!(before < after, "version {after:?} of a key comes after {before:?}");
-            versions.older.insert(Older(previous.clone()));
-            (record, Some(previous))
+            (record.clone(), Some(versions.push(record)))
         });
         pushed.unwrap_or_else(|| {
             let record = make(None);
             self.tree.insert(Versions { newest: record.clone(), older: CowTree::default() });
             (record, None)
         })
+    }
+
+    /// Adds the next of `records` to each of `keys`, which ascend and exist. Returns the versions before.
+    pub(crate) fn push_each(&mut self, keys: &[&[u8]], records: &[RecordRef]) -> Vec<RecordRef> {
+        let mut previous = Vec::with_capacity(keys.len());
+        self.tree.modify_each(keys, |versions| previous.push(versions.push(records[previous.len()].clone())));
+        previous
     }
 
     /// Replaces the superseded version that has the same key and position.

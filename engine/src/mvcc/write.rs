@@ -127,18 +127,20 @@ impl Write<'_> {
             let is_empty = (deleted.len() as u64) < keys_max || live.next().is_none();
             (deleted, is_empty)
         };
-        deleted.iter().for_each(|live| self.delete_live(live.key()));
+        self.delete_live(&deleted.iter().map(RecordRef::key).collect::<Vec<_>>());
         (deleted, is_empty)
     }
 
-    /// Deletes a key that exists.
-    pub(crate) fn delete_live(&mut self, key: &[u8]) {
-        let (mod_revision, sub) = self.next_position();
-        let tombstone = |_: Option<&RecordRef>| RecordRef::tombstone(mod_revision, sub, key);
-        let (record, previous) = self.store.current.index.push(key, tombstone);
-        let was_live = previous.as_ref().is_some_and(|previous| !previous.is_tombstone());
-        assert!(was_live, "deleted key {} does not exist", key.escape_ascii());
-        self.changed(record.clone(), record, previous);
+    /// Deletes keys that ascend and exist.
+    pub(crate) fn delete_live(&mut self, keys: &[&[u8]]) {
+        let (mod_revision, first_sub) = self.next_position();
+        let tombstone = |(key, sub): (&&[u8], u32)| RecordRef::tombstone(mod_revision, sub, key);
+        let tombstones: Vec<RecordRef> = keys.iter().zip(first_sub..).map(tombstone).collect();
+        let deleted = self.store.current.index.push_each(keys, &tombstones);
+        for (record, previous) in tombstones.into_iter().zip(deleted) {
+            assert!(!previous.is_tombstone(), "deleted key {} does not exist", record.key().escape_ascii());
+            self.changed(record.clone(), record, Some(previous));
+        }
     }
 
     /// Nothing else may read or change the store until `Store::resume_write`.

@@ -143,15 +143,16 @@ impl State {
             None => (self.leases.end(id)?, Bytes::new()),
         };
         let mut write = self.mvcc.resume_write(progress.write.take());
-        for key in keys.iter_from(&start) {
-            if *keys_left == 0 {
-                progress.write = Some(write.suspend());
-                progress.revoke = Some((keys.clone(), key.clone()));
-                return Ok(false);
-            }
-            *keys_left -= 1;
-            // I9: this asserts that the key exists.
-            write.delete_live(key);
+        let mut rest = keys.iter_from(&start);
+        let slice = rest.by_ref().take(usize::try_from(*keys_left).unwrap_or(usize::MAX));
+        let slice: Vec<&[u8]> = slice.map(AsRef::as_ref).collect();
+        *keys_left -= slice.len() as u64;
+        // I9: this asserts that the keys exist.
+        write.delete_live(&slice);
+        if let Some(next) = rest.next() {
+            progress.write = Some(write.suspend());
+            progress.revoke = Some((keys.clone(), next.clone()));
+            return Ok(false);
         }
         probe!("lease_with_keys_ended", keys.len() >= 2);
         progress.effect.add(write.finish());
