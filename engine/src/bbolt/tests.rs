@@ -100,6 +100,17 @@ fn what_is_written_is_read() {
 }
 
 #[test]
+fn a_file_is_little_larger_than_its_values_whatever_their_size() {
+    for value_bytes in [300, 1400, 2100, 4096, 6200, 8200, 40_000] {
+        let entries = numbered(200, value_bytes);
+        let file = file(&[("b", entries.clone())]);
+        let limit_bytes = 200 * (value_bytes + 20) * 8 / 7 + 8 * PAGE_BYTES;
+        assert!(file.len() <= limit_bytes, "values of {value_bytes} bytes took {} bytes", file.len());
+        assert_eq!(read(&file), Ok(vec![("b".to_owned(), entries)]));
+    }
+}
+
+#[test]
 fn a_small_bucket_within_a_page_is_read() {
     let mut file = file(&[("b", vec![(b"k".to_vec(), b"v".to_vec())])]);
     let root = 3 * PAGE_BYTES;

@@ -153,9 +153,14 @@ impl Filling {
         }
     }
 
-    /// Whether another element has room; one always does, over as many pages as it takes.
+    /// Whether another element goes into this page. A leaf grows by overflow pages until at most an eighth of it is
+    /// unused: values just above a page, or half a page, would otherwise double the size of the file.
     fn has_room(&self, content_bytes: usize) -> bool {
-        self.elements.is_empty() || self.bytes + ELEMENT_BYTES + content_bytes <= PAGE_BYTES
+        let allocated_bytes = self.bytes.next_multiple_of(PAGE_BYTES);
+        let free_bytes = allocated_bytes - self.bytes;
+        self.elements.is_empty()
+            || ELEMENT_BYTES + content_bytes <= free_bytes
+            || (self.kind == kind::LEAF && free_bytes > allocated_bytes / 8)
     }
 
     fn add(&mut self, element: Element, key: &[u8]) {
@@ -184,7 +189,7 @@ impl Filling {
     }
 
     fn put(&self, out: &mut Vec<u8>, page: u64, overflow: u32) {
-        let count = u16::try_from(self.elements.len()).expect("a page has room for 255 elements");
+        let count = u16::try_from(self.elements.len()).expect("a leaf stops growing at 32 KiB");
         put_header(out, Header { page, kind: self.kind, count, overflow });
         let length = |bytes: usize| u32::try_from(bytes).expect("an entry is below 4 GiB");
         for (at, element) in self.elements.iter().enumerate() {
