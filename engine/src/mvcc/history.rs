@@ -92,7 +92,7 @@ impl Change {
 
     /// The version that is forgotten because of this change once a compaction reaches `revision`. A tombstone
     /// before is not: its own change sees to it.
-    fn superseded(&self) -> Option<&RecordRef> {
+    pub(super) fn superseded(&self) -> Option<&RecordRef> {
         self.previous.as_ref().filter(|previous| !previous.is_tombstone())
     }
 }

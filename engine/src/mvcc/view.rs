@@ -7,7 +7,7 @@ use super::hash::is_kept;
 use super::history::History;
 use super::key_index::{KeyIndex, Versions};
 use super::range_request::{RangeRequest, RangeResponse, RevisionError};
-use super::record::RecordRef;
+use super::record::{Position, RecordRef};
 use super::values::{Need, Provided, Values};
 use crate::key_range::KeyRange;
 use bytes::Bytes;
@@ -150,6 +150,14 @@ impl View {
     /// The changes of main revision `revision` and later, in order; those before the compacted revision are gone.
     pub fn history_from(&self, revision: i64) -> impl Iterator<Item = &RecordRef> + use<'_> {
         self.history.iter_from((revision.max(self.compacted), 0)).map(|change| &change.record)
+    }
+
+    /// The position of each change from `position` on, with the live version that it superseded.
+    pub(crate) fn superseded_from(
+        &self,
+        position: Position,
+    ) -> impl Iterator<Item = (Position, Option<&RecordRef>)> + use<'_> {
+        self.history.iter_from(position).map(|change| (change.record.position(), change.superseded()))
     }
 
     /// How many changes were made after main revision `revision`; those before the compacted revision are gone.

@@ -12,6 +12,7 @@ use super::view::{LaterRange, View, end_of};
 use crate::cow_tree::Summary;
 use crate::ids::LeaseId;
 use crate::key_range::KeyRange;
+use std::hint::black_box;
 
 /// A transaction: all of its changes are one main revision.
 #[derive(Debug)]
@@ -134,9 +135,12 @@ impl Write<'_> {
     /// Deletes keys that ascend and exist.
     pub(crate) fn delete_live(&mut self, keys: &[&[u8]]) {
         let (mod_revision, first_sub) = self.next_position();
+        // Each key and each record is a cache miss. Independent loads ahead of their use overlap them.
+        black_box(keys.iter().filter(|key| key.last() == Some(&0)).count());
         let tombstone = |(key, sub): (&&[u8], u32)| RecordRef::tombstone(mod_revision, sub, key);
         let tombstones: Vec<RecordRef> = keys.iter().zip(first_sub..).map(tombstone).collect();
         let deleted = self.store.current.index.push_each(keys, &tombstones);
+        black_box(deleted.iter().filter(|record| record.is_loaded()).count());
         for (record, previous) in tombstones.into_iter().zip(deleted) {
             assert!(!previous.is_tombstone(), "deleted key {} does not exist", record.key().escape_ascii());
             self.changed(record.clone(), record, Some(previous));

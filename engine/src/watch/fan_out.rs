@@ -9,6 +9,9 @@ use super::response::{Event, EventBatch, RESPONSE_BYTES};
 use crate::mvcc::{RecordRef, Store};
 use std::collections::BTreeMap;
 
+/// A batch with at least one in this many changes of its window is dense.
+const DENSE_FACTOR: usize = 8;
+
 /// One response: events `first..end` of a batch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Part {
@@ -20,6 +23,8 @@ pub(super) struct Part {
     pub(super) fragment: bool,
     /// The same revision began in the part before: once begun, it must be sent whole.
     pub(super) continues: bool,
+    /// As `WatchResponse::size_bytes`.
+    pub(super) bytes: usize,
 }
 
 /// A batch of the window and where it is cut.
@@ -56,10 +61,10 @@ impl<'a> FanOut<'a> {
         batches: &mut Vec<EventBatch>,
     ) -> (usize, &[Part]) {
         if !self.cuts[usize::from(prev_kv)].contains_key(positions) {
-            let events = positions.iter().map(|at| self.event(*at, prev_kv)).collect();
-            let batch = EventBatch { events };
-            let whole = cut(&batch.events, self.fragment_bytes, false);
-            let fragmented = cut(&batch.events, self.fragment_bytes, true);
+            let batch = EventBatch { events: self.events(positions, prev_kv) };
+            let sizes: Vec<usize> = batch.events.iter().map(Event::size_bytes).collect();
+            let whole = cut(&batch.events, &sizes, self.fragment_bytes, false);
+            let fragmented = cut(&batch.events, &sizes, self.fragment_bytes, true);
             batches.push(batch);
             let made = Cut { batch: batches.len() - 1, whole, fragmented };
             self.cuts[usize::from(prev_kv)].insert(positions.to_vec(), made);
@@ -68,20 +73,37 @@ impl<'a> FanOut<'a> {
         (found.batch, if fragment { &found.fragmented } else { &found.whole })
     }
 
-    /// The change at a position, and the key as the revision before left it. A creation has none before it, even
-    /// where its own revision deleted the key first.
-    fn event(&self, position: u32, prev_kv: bool) -> Event {
-        let record = RecordRef::clone(&self.window[position as usize]);
+    fn events(&self, positions: &[u32], prev_kv: bool) -> Vec<Event> {
+        let records = positions.iter().map(|at| &self.window[*at as usize]);
+        // Reading the history is many times faster than looking up each key, unless most of it is skipped.
+        let is_dense = prev_kv && positions.len() * DENSE_FACTOR >= self.window.len();
+        let mut history = is_dense.then(|| self.store.current().superseded_from(self.window[0].position()));
+        let event = |record: &RecordRef| {
+            let known = history.as_mut().and_then(|history| history.find(|(at, _)| *at >= record.position()));
+            let superseded =
+                known.and_then(|(at, superseded)| superseded.filter(|_| at == record.position()));
+            self.event(record.clone(), prev_kv, superseded)
+        };
+        records.map(event).collect()
+    }
+
+    /// A change, and the key as the revision before left it. A creation has none before it, even where its own
+    /// revision deleted the key first. `superseded` is the key's version before this one, if that is at hand.
+    fn event(&self, record: RecordRef, prev_kv: bool, superseded: Option<&RecordRef>) -> Event {
         let before = record.mod_revision() - 1;
         let is_creation = record.create_revision() == record.mod_revision();
         let is_known = prev_kv && !is_creation && before >= self.store.compacted_revision();
-        let prev = if is_known { self.store.get_at(record.key(), before) } else { None };
+        let prev = match superseded {
+            _ if !is_known => None,
+            Some(superseded) if superseded.mod_revision() <= before => Some(superseded.clone()),
+            _ => self.store.get_at(record.key(), before),
+        };
         Event { record, prev }
     }
 }
 
 /// Cuts events into responses: between revisions where the next would not fit, and inside one only if `fragment`.
-fn cut(events: &[Event], fragment_bytes: usize, fragment: bool) -> Vec<Part> {
+fn cut(events: &[Event], sizes: &[usize], fragment_bytes: usize, fragment: bool) -> Vec<Part> {
     let mut parts = Vec::new();
     let mut first = 0;
     let mut bytes = RESPONSE_BYTES;
@@ -90,22 +112,35 @@ fn cut(events: &[Event], fragment_bytes: usize, fragment: bool) -> Vec<Part> {
     let mut at = 0;
     while at < events.len() {
         let run = events[at..].iter().take_while(|event| event.record.mod_revision() == revision(at)).count();
-        let run_bytes: usize = events[at..at + run].iter().map(Event::size_bytes).sum();
+        let run_bytes: usize = sizes[at..at + run].iter().sum();
         if at > first && bytes + run_bytes > fragment_bytes {
-            parts.push(Part { first, end: at, revision: revision(first), fragment: false, continues });
+            parts.push(Part { first, end: at, revision: revision(first), fragment: false, continues, bytes });
             (first, bytes, continues) = (at, RESPONSE_BYTES, false);
         }
-        for (next, event) in (at..).zip(&events[at..at + run]) {
-            let event_bytes = event.size_bytes();
+        for (next, event_bytes) in (at..).zip(&sizes[at..at + run]) {
             if fragment && next > first && bytes + event_bytes > fragment_bytes {
-                parts.push(Part { first, end: next, revision: revision(first), fragment: true, continues });
+                parts.push(Part {
+                    first,
+                    end: next,
+                    revision: revision(first),
+                    fragment: true,
+                    continues,
+                    bytes,
+                });
                 (first, bytes, continues) = (next, RESPONSE_BYTES, true);
             }
             bytes += event_bytes;
         }
         at += run;
     }
-    parts.push(Part { first, end: events.len(), revision: revision(first), fragment: false, continues });
+    parts.push(Part {
+        first,
+        end: events.len(),
+        revision: revision(first),
+        fragment: false,
+        continues,
+        bytes,
+    });
     check_parts(&parts, events, fragment);
     parts
 }

@@ -210,7 +210,7 @@ impl Hub {
                 let (id, revision) = (watcher.id, store.revision());
                 let events = EventRange { batch, first: part.first, end: part.end };
                 let response = WatchResponse::Events { id, revision, events, fragment: part.fragment };
-                stream.outstanding_bytes += response.size_bytes(&self.ready.batches);
+                stream.outstanding_bytes += part.bytes;
                 self.ready.responses.push((watcher.stream, response));
                 watcher.progress.iter_mut().for_each(|clock| clock.sent_event = true);
             }
