@@ -18,6 +18,9 @@ fn leases_per_command() -> usize {
     tunable!(CommandLeases, 10_000)
 }
 
+/// Expiries that are in the log at once. A write waits for those before it, some tens of milliseconds.
+const ENDING_LEASES_MAX: usize = 2048;
+
 /// Keepalives that wait until a recorded remaining time is cleared through the log.
 pub(super) type WaitingForClear = BTreeMap<LeaseId, Vec<Asker>>;
 
@@ -171,9 +174,14 @@ impl Engine {
         }
     }
 
+    /// The timers pause while the most expiries that are allowed wait to be applied.
+    pub(super) fn do_lease_timers_run(&self) -> bool {
+        self.leadership.committed_in_term && self.deadlines.ending() < ENDING_LEASES_MAX
+    }
+
     /// Ends what is due and notes what is left, by commands like any other.
     pub(super) fn run_lease_timers(&mut self) {
-        if !self.leadership.committed_in_term {
+        if !self.do_lease_timers_run() {
             return;
         }
         let due = self.take_due_leases();
@@ -192,7 +200,8 @@ impl Engine {
     /// A lease is not due while an authorized keepalive for it waits here, however long apply takes.
     fn take_due_leases(&mut self) -> Vec<Grant> {
         let mut waiting: Option<Vec<(LeaseId, &Caller)>> = None;
-        self.deadlines.take_due_unless(self.now, leases_per_command(), |id| {
+        let max = leases_per_command().min(ENDING_LEASES_MAX - self.deadlines.ending());
+        self.deadlines.take_due_unless(self.now, max, |id| {
             let waiting = waiting.get_or_insert_with(|| {
                 let mut waiting: Vec<_> = self.reads.keepalives().collect();
                 waiting.sort_by_key(|(lease, _)| *lease);

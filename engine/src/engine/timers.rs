@@ -61,7 +61,7 @@ impl Engine {
             self.backlog.next_at(),
             self.pending.next_at(),
             self.watches.next_at(),
-            self.leadership.committed_in_term.then(|| self.deadlines.next_at()).flatten(),
+            self.do_lease_timers_run().then(|| self.deadlines.next_at()).flatten(),
             self.auto_compaction.next_at(),
             self.next_read_retry_at(),
             self.leadership.transfer_until,

@@ -108,6 +108,11 @@ impl Deadlines {
         assert!(before.is_none(), "lease {} granted while it has the deadline {before:?}", id.0);
     }
 
+    /// The number of leases whose end is proposed and not applied.
+    pub(crate) fn ending(&self) -> usize {
+        self.leases.len() - self.ends.len()
+    }
+
     /// A keepalive went through: leadership is confirmed and nothing is recorded any more. False where that comes
     /// too late (the lease is gone or expiring): the client is told TTL 0.
     pub fn renewed(&mut self, id: LeaseId, ttl_secs: i64, now: Time) -> bool {

@@ -62,6 +62,24 @@ fn count() -> Request {
 }
 
 #[test]
+fn leases_that_expire_together_are_proposed_a_few_at_a_time() {
+    let mut cluster = cluster();
+    cluster.node(1).boot.gathers = true;
+    (100..5100).for_each(|id| cluster.ask(1, false, grant(LeaseId(id), 5)));
+    cluster.node(1).boot.gathers = false;
+    cluster.handle(1);
+    cluster.run().unwrap();
+    let now = cluster.engine(1).now.plus_ms(6000);
+    let mut engine = cluster.node(1).member.engine.take().unwrap();
+    for _ in 0..5 {
+        engine.step(now, Input::Wake);
+        engine.take_effects();
+    }
+    assert_eq!(engine.deadlines.ending(), 2048, "nothing was persisted, so nothing was applied");
+    assert!(engine.next_timer() > now, "the engine must not spin");
+}
+
+#[test]
 fn a_large_delete_is_invisible_until_it_is_published_as_one_revision() {
     let nested = txn(vec![TxnOp::Txn(txn(vec![TxnOp::DeleteRange(delete_all())]))]);
     for request in [Request::DeleteRange(delete_all()), Request::LeaseRevoke(LARGE), Request::Txn(nested)] {
