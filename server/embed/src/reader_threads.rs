@@ -1,22 +1,30 @@
 //! The thread pool for long reads. It is small, which bounds its memory, and runs at a lower priority than the
 //! client threads and the main loop, which keep serving other requests.
 
+use detcd_member::clock::BoxFuture;
 use detcd_member::readers::{Job, Readers};
 use std::io;
 use std::sync::atomic::{AtomicUsize, Ordering};
-use std::sync::{Arc, Mutex, mpsc};
+use std::sync::{Arc, Mutex, OnceLock, mpsc};
 use std::thread;
+use tokio::runtime::{Builder, Runtime};
+use tokio::task::JoinHandle;
 use tracing::warn;
 
 /// Added to the niceness of the process: a thread that always has work gets about a third of the time of one of ours
 /// that has work too.
 const NICENESS: i32 = 5;
 
+/// A checkpoint and a snapshot transfer can run at the same time.
+const BACKGROUND_THREADS: usize = 2;
+
 /// See the module.
 #[derive(Debug)]
 pub(crate) struct ReaderThreads {
     jobs: mpsc::Sender<Job>,
     waiting: Arc<AtomicUsize>,
+    /// For `spawn`, which starts it. It has normal priority, because writes can wait for a checkpoint.
+    runtime: OnceLock<Option<Runtime>>,
 }
 
 impl ReaderThreads {
@@ -44,7 +52,7 @@ impl ReaderThreads {
                 }
             })?;
         }
-        Ok(ReaderThreads { jobs, waiting })
+        Ok(ReaderThreads { jobs, waiting, runtime: OnceLock::new() })
     }
 }
 
@@ -58,5 +66,27 @@ impl Readers for ReaderThreads {
 
     fn waiting(&self) -> usize {
         self.waiting.load(Ordering::Relaxed)
+    }
+
+    fn spawn(&self, task: BoxFuture<'static, ()>) -> JoinHandle<()> {
+        let start = || {
+            let mut builder = Builder::new_multi_thread();
+            let started =
+                builder.worker_threads(BACKGROUND_THREADS).thread_name("background").enable_all().build();
+            started.inspect_err(|error| warn!(%error, "failed to start the background threads")).ok()
+        };
+        match self.runtime.get_or_init(start) {
+            Some(runtime) => runtime.spawn(task),
+            None => tokio::spawn(task),
+        }
+    }
+}
+
+impl Drop for ReaderThreads {
+    fn drop(&mut self) {
+        // A plain drop blocks, which an async caller must not.
+        if let Some(runtime) = self.runtime.take().flatten() {
+            runtime.shutdown_background();
+        }
     }
 }

@@ -159,7 +159,7 @@ const PEER_METHODS: Methods = &[
 pub struct Services {
     methods: Methods,
     /// Answers the direct methods.
-    direct: Option<Service>,
+    direct: Option<Arc<Service>>,
     others: Others,
     message_bytes_max: usize,
     /// Of each service's methods, in the order of `methods`.
@@ -228,7 +228,7 @@ impl Services {
         Services {
             methods: CLIENT_METHODS,
             standby: None,
-            direct: Some(service),
+            direct: Some(Arc::new(service)),
             others: Others::Here(routes.routes().prepare()),
             message_bytes_max: request_bytes_max + OVERHEAD_BYTES,
             metrics: counted_methods(CLIENT_METHODS, metrics),
@@ -317,6 +317,11 @@ impl Services {
         }
     }
 
+    /// The handler of `path`, if that is `LeaseKeepAlive` and this is a member.
+    pub(crate) fn keepalive_handler(&self, path: &str) -> Option<&Arc<Service>> {
+        self.direct.as_ref().filter(|_| path == "/etcdserverpb.Lease/LeaseKeepAlive")
+    }
+
     /// Answers a direct method: a message for a message.
     pub async fn answer(
         &self,
@@ -357,7 +362,7 @@ fn counted_methods(methods: Methods, metrics: &Arc<CallMetrics>) -> Vec<Vec<Arc<
     methods.iter().map(of_service).collect()
 }
 
-fn decoded<M: Message + Default>(message: Bytes) -> Result<M, Status> {
+pub(crate) fn decoded<M: Message + Default>(message: Bytes) -> Result<M, Status> {
     M::decode(message).map_err(|error| match error.to_string() {
         // prost allows 100 levels, two per transaction, and its error lists them all.
         text if text.ends_with("recursion limit reached") && text.contains("RequestOp") => {

@@ -6,6 +6,7 @@
 
 use crate::acceptor::Port;
 use crate::connection::{self, Pings, Unread};
+use detcd_member::admission;
 use detcd_member::clock::{Clock, RealClock};
 use detcd_member::line_limit::LineLimit;
 use detcd_net::listen::{Acceptor, Listener, stopped};
@@ -173,7 +174,7 @@ async fn serve_connections(
             connection = connections.recv() => match connection.map(|(dealt, slot)| (dealt.socket(), slot)) {
                 Some((Ok((socket, remote, port)), slot)) => {
                     let served = port.serve(socket, remote, all_unread.share(UNREAD_BYTES_MAX), stopped(stop.clone()));
-                    serving.spawn(served.map(|()| drop(slot)));
+                    serving.spawn(admission::connection(served).map(|()| drop(slot)));
                 }
                 Some((Err(error), _)) => warn!(%error, "failed to register a connection with its worker"),
                 None => break,

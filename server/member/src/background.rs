@@ -219,7 +219,7 @@ impl Background {
 
     pub(crate) fn spawn(&mut self, work: impl Future<Output = ()> + Send + 'static) {
         self.tasks.retain(|task| !task.is_finished());
-        self.tasks.push(tokio::spawn(work));
+        self.tasks.push(self.readers.spawn(Box::pin(work)));
     }
 }
 

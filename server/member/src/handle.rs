@@ -7,6 +7,7 @@ mod reads;
 
 pub(crate) use reads::load_failed;
 
+use crate::admission::{Admission, write_bytes};
 use crate::audit::{self, Audited};
 use crate::background::StorageEvent;
 use crate::callers::{Callers, Proof};
@@ -37,6 +38,7 @@ use tokio::sync::{mpsc, oneshot, watch};
 pub struct MemberHandle {
     pub(crate) cluster: ClusterId,
     pub(crate) me: MemberId,
+    pub(crate) admission: Arc<Admission>,
     pub(crate) requests: mpsc::Sender<RequestCall>,
     pub(crate) watches: mpsc::UnboundedSender<(StreamId, WatchCall)>,
     pub(crate) inputs: mpsc::UnboundedSender<Input>,
@@ -247,9 +249,19 @@ impl MemberHandle {
             },
         };
         let audited = self.callers.audit().and_then(|audit| Audited::new(audit, &caller, &request));
+        let (kind, began) = (Kind::of(&request), Stopwatch::start());
+        let permit = match write_bytes(&request) {
+            Some(bytes) => match self.admission.admit(&caller, bytes).await {
+                Ok(permit) => Some(permit),
+                Err(timeout) => {
+                    self.metrics.requests.decided(kind, false, began.elapsed());
+                    return Answer::Done(Err(timeout));
+                }
+            },
+            None => None,
+        };
         // Dropped in reverse order: the client's end is closed before the main loop is told to look.
         let mut waiting = AbandonGuard { abandoned: &self.abandoned, is_answered: false };
-        let (kind, began) = (Kind::of(&request), Stopwatch::start());
         let (client, answer) = oneshot::channel();
         let call = RequestCall { request, require_leader, caller, client };
         let answer = match self.requests.send(call).await {
@@ -258,6 +270,9 @@ impl MemberHandle {
         };
         waiting.is_answered = true;
         let is_ok = matches!(&answer, Answer::Done(Ok(_)) | Answer::Read(_));
+        if let Some(permit) = permit.filter(|_| is_ok) {
+            permit.applied();
+        }
         self.metrics.requests.decided(kind, is_ok, began.elapsed());
         if let Some(audited) = audited {
             audited.decided(if let Answer::Done(Err(refusal)) = &answer { Some(refusal) } else { None });
@@ -285,6 +300,11 @@ impl MemberHandle {
         };
         stream.call(WatchCall::Open { require_leader, responses: sender });
         stream
+    }
+
+    /// Returns when the member has stopped.
+    pub(crate) async fn stopped(&self) {
+        self.watches.closed().await;
     }
 
     /// How many long reads wait for a thread.

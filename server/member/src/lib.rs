@@ -2,6 +2,8 @@
 //!
 //! The simulator compiles these sources too, so time, disk and network come in through traits.
 
+#[doc(hidden)]
+pub mod admission;
 pub mod audit;
 mod background;
 pub mod callers;

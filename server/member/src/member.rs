@@ -4,6 +4,7 @@ mod open;
 mod options;
 mod survivor;
 
+use crate::admission::Admission;
 use crate::background::{Background, Maintenance};
 use crate::callers::{Callers, Proof};
 use crate::clock::Clock;
@@ -194,6 +195,7 @@ async fn open_and_start(opening: Opening, deps: Deps, seed: u64) -> Result<Membe
         open::open(&opening, &deps.disk, &*deps.clock, seed).await?;
     let (me, cluster, boot) = (engine_config.member, engine_config.cluster, engine_config.boot);
     let election_timeout_ms = engine_config.election_timeout_ms;
+    let admission = Arc::new(Admission::new(Arc::clone(&deps.clock), engine_config.request_timeout_ms));
     let (quota_bytes, incarnation) = (engine_config.quota_bytes, engine_config.incarnation);
     let mut engine = match replayed {
         Some(replayed) => {
@@ -246,6 +248,7 @@ async fn open_and_start(opening: Opening, deps: Deps, seed: u64) -> Result<Membe
         inputs: inputs.clone(),
         inspections,
         clock: Arc::clone(&deps.clock),
+        readers: Arc::clone(&deps.readers),
         receiver: Arc::new(tokio::sync::Mutex::new(receiver)),
         refusals: Arc::default(),
         metrics: Arc::clone(&deps.metrics.peers),
@@ -339,6 +342,7 @@ async fn open_and_start(opening: Opening, deps: Deps, seed: u64) -> Result<Membe
     let handle = MemberHandle {
         cluster,
         me,
+        admission,
         requests,
         watches,
         inputs: inputs.clone(),

@@ -1,7 +1,9 @@
 //! The reader threads, which evaluate long reads. On a client's thread these would delay all its other clients.
 
 use std::fmt;
+use std::pin::Pin;
 use tokio::sync::oneshot;
+use tokio::task::JoinHandle;
 
 /// Evaluates one read and sends the answer.
 pub type Job = Box<dyn FnOnce() + Send>;
@@ -19,6 +21,12 @@ pub trait Readers: Send + Sync + fmt::Debug {
 
     /// How many jobs wait to be started.
     fn waiting(&self) -> usize;
+
+    /// Starts a task that can use much CPU time, such as a checkpoint, where it does not delay the main loop.
+    #[doc(hidden)]
+    fn spawn(&self, task: Pin<Box<dyn Future<Output = ()> + Send>>) -> JoinHandle<()> {
+        tokio::spawn(task)
+    }
 }
 
 /// A job that does this work, unless whoever waits for it has left before it begins; and where they wait.

@@ -69,16 +69,17 @@ const SERVER: &[Layer] = &[
     ("release_log", ""),
     ("disk", "clock metrics"),
     ("failure", "disk"),
-    ("peer", "clock line_limit metrics disk failure"),
+    ("peer", "clock line_limit metrics readers disk failure"),
     ("log_task", "clock metrics disk failure peer"),
     ("background", "clock metrics readers disk failure peer log_task"),
     ("replies", ""),
     ("encoded_events", ""),
     ("audit", ""),
+    ("admission", "clock"),
     ("callers", "clock readers audit"),
     (
         "handle",
-        "clock compaction_hashes metrics disk background replies readers encoded_events audit callers",
+        "clock compaction_hashes metrics disk background replies readers encoded_events audit admission callers",
     ),
     ("scrub", "clock disk failure background readers handle"),
     ("log_in", "readers callers handle"),
@@ -92,7 +93,7 @@ const SERVER: &[Layer] = &[
     ("config", "url"),
     (
         "member",
-        "clock line_limit compaction_hashes membership_log election_log release_log metrics disk failure peer log_task background replies readers callers handle main_loop",
+        "clock line_limit compaction_hashes membership_log election_log release_log metrics disk failure peer log_task background replies readers admission callers handle main_loop",
     ),
 ];
 

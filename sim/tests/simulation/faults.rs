@@ -15,7 +15,10 @@ use std::path::Path;
 use std::time::Duration;
 
 /// Three members that have been up for five seconds.
-fn in_cluster<F: Future<Output = ()> + 'static>(swarm: Swarm, test: impl FnOnce(Cluster) -> F + 'static) {
+pub(crate) fn in_cluster<F: Future<Output = ()> + 'static>(
+    swarm: Swarm,
+    test: impl FnOnce(Cluster) -> F + 'static,
+) {
     let mut runtime = madsim::runtime::Runtime::with_seed_and_config(1, madsim::Config::default());
     runtime.set_time_limit(Duration::from_secs(120));
     runtime.block_on(async move {
@@ -29,7 +32,7 @@ fn in_cluster<F: Future<Output = ()> + 'static>(swarm: Swarm, test: impl FnOnce(
     });
 }
 
-fn quiet() -> Swarm {
+pub(crate) fn quiet() -> Swarm {
     Case::standard(1, 1000).swarm
 }
 

@@ -3,6 +3,8 @@
 #[cfg(madsim)]
 mod bad_input;
 #[cfg(madsim)]
+mod fairness;
+#[cfg(madsim)]
 mod faults;
 mod guard;
 #[cfg(madsim)]

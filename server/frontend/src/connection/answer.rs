@@ -38,7 +38,7 @@ pub(super) fn refuse(respond: &mut SendResponse<Bytes>, refusal: &Refusal) {
     _ = respond.send_response(response, true);
 }
 
-fn head(http: StatusCode, encoding: Encoding) -> Response<()> {
+pub(super) fn head(http: StatusCode, encoding: Encoding) -> Response<()> {
     let mut response = Response::new(());
     *response.status_mut() = http;
     response.headers_mut().insert(CONTENT_TYPE, GRPC);

@@ -7,6 +7,7 @@ use super::Answers;
 use super::answer::{self, Answer};
 use super::head::{self, Encoding, Head};
 use super::http2_debug;
+use super::keepalive;
 use super::messages::{Messages, Rules};
 use super::unread::Unread;
 use crate::http::Site;
@@ -15,10 +16,11 @@ use bytes::Bytes;
 use detcd_telemetry::metrics::Call;
 use h2::RecvStream;
 use h2::server::SendResponse;
+use http::StatusCode;
 use http_body::Frame;
 use std::future::{Future, poll_fn};
 use std::pin::{Pin, pin};
-use std::sync::{Arc, Mutex, MutexGuard};
+use std::sync::{Arc, Mutex};
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
 use tokio::time::{Instant, Sleep};
@@ -123,7 +125,7 @@ struct Routed {
     encoding: Encoding,
 }
 
-/// A call of a tonic service. What comes for it is taken out of HTTP/2 whether or not the service reads.
+/// A call with a streamed request body. Its data is taken out of HTTP/2 whether or not the service reads it.
 async fn route(
     Routed { services, call, encoding }: Routed,
     head: Head,
@@ -133,13 +135,20 @@ async fn route(
     mut respond: SendResponse<Bytes>,
 ) {
     let messages = Arc::new(Mutex::new(messages));
-    let mut request = http::Request::new(Body::new(RequestBody { messages: Arc::clone(&messages) }));
-    *request.method_mut() = parts.method;
-    *request.uri_mut() = parts.uri;
-    *request.headers_mut() = head.metadata.into_headers();
-    let begin_turn = |cx: &mut Context<'_>| lock(&messages).begin_turn(cx);
-    let work = services.route(request, Arc::clone(&call));
-    let answered = deadline.bound(&mut respond, pin!(async { Ok(work.await) }), begin_turn).await;
+    let begin_turn = |cx: &mut Context<'_>| Messages::lock(&messages).begin_turn(cx);
+    let work = async {
+        if let Some(service) = services.keepalive_handler(&head.path) {
+            let body =
+                keepalive::respond(service, &head.metadata, Arc::clone(&messages), Arc::clone(&call)).await?;
+            return Ok(answer::head(StatusCode::OK, Encoding::Identity).map(|()| body));
+        }
+        let mut request = http::Request::new(Body::new(RequestBody { messages: Arc::clone(&messages) }));
+        *request.method_mut() = parts.method;
+        *request.uri_mut() = parts.uri;
+        *request.headers_mut() = head.metadata.into_headers();
+        Ok(services.route(request, Arc::clone(&call)).await)
+    };
+    let answered = deadline.bound(&mut respond, pin!(work), begin_turn).await;
     match answered {
         None => {}
         Some(Err(status)) => {
@@ -261,10 +270,6 @@ impl http_body::Body for RequestBody {
     type Error = Status;
 
     fn poll_frame(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Result<Frame<Bytes>, Status>>> {
-        lock(&self.messages).poll_framed(cx).map_ok(Frame::data)
+        Messages::lock(&self.messages).poll_framed(cx).map_ok(Frame::data)
     }
-}
-
-fn lock(messages: &Mutex<Messages>) -> MutexGuard<'_, Messages> {
-    messages.lock().expect("no panic while it is held")
 }

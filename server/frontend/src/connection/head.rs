@@ -170,10 +170,9 @@ fn encoding(value: Option<&HeaderValue>) -> Result<Encoding, Status> {
 
 fn metadata(headers: &HeaderMap) -> MetadataMap {
     let mut read = HeaderMap::new();
-    for name in METADATA_READ {
-        if let Some(value) = headers.get(name) {
-            read.insert(name, HeaderValue::from_bytes(value.as_bytes()).expect("it was one"));
-        }
+    // Comparing the few names of a request is cheaper than a lookup, which parses and hashes the name.
+    for (name, value) in headers.iter().filter(|(name, _)| METADATA_READ.contains(&name.as_str())) {
+        read.entry(name).or_insert_with(|| HeaderValue::from_bytes(value.as_bytes()).expect("it was one"));
     }
     MetadataMap::from_headers(read)
 }

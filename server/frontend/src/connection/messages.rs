@@ -11,6 +11,7 @@ use super::unread::Unread;
 use bytes::{BufMut, Bytes, BytesMut};
 use detcd_codec::frame::PREFIX_BYTES;
 use h2::RecvStream;
+use std::sync::{Mutex, MutexGuard};
 use std::task::{Context, Poll, Waker};
 use tonic::Status;
 
@@ -136,7 +137,12 @@ impl Messages {
         self.poll_framed(cx).map_ok(|framed| framed.slice(PREFIX_BYTES..))
     }
 
-    fn held_bytes(&self) -> usize {
+    /// For a call whose service reads them while the connection adds to them.
+    pub(super) fn lock(shared: &Mutex<Messages>) -> MutexGuard<'_, Messages> {
+        shared.lock().expect("no panic while it is held")
+    }
+
+    pub(super) fn held_bytes(&self) -> usize {
         self.piece.len() + self.copied.len()
     }
 

@@ -16,6 +16,7 @@ mod call;
 mod gzip;
 mod head;
 mod http2_debug;
+mod keepalive;
 mod limits;
 mod messages;
 mod paced;
@@ -30,9 +31,9 @@ use crate::http::Site;
 use crate::services::Services;
 use bytes::Bytes;
 use detcd_telemetry::audit_log;
-use futures_util::StreamExt;
 use futures_util::future::Either;
 use futures_util::stream::FuturesUnordered;
+use futures_util::{FutureExt, StreamExt};
 use http::HeaderValue;
 use limits::{
     CANCELLED_UNSEEN_MAX, CONNECTION_WINDOW_BYTES, ENDED_STREAMS_KEPT, ENDED_STREAMS_KEPT_MAX,
@@ -104,12 +105,10 @@ async fn drive(
         while let Poll::Ready(accepted) = connection.poll_accept(cx) {
             let Some(Ok((request, respond))) = accepted else { return Poll::Ready(()) };
             let method = answers.audited.as_ref().map_or(String::new(), |_| request.uri().path().to_owned());
-            let call = call::serve(answers.clone(), request, respond, unread.clone());
+            // Boxed first, because each wrapper would copy its kilobytes.
+            let call = Box::pin(call::serve(answers.clone(), request, respond, unread.clone()));
             let call = audit_log::audited(answers.audited.as_ref(), &method, call);
-            calls.push(Either::Right(async {
-                call.await;
-                Ended::Call
-            }));
+            calls.push(Either::Right(call.map(|()| Ended::Call)));
             calls_open += 1;
         }
         while let Poll::Ready(Some(ended)) = calls.poll_next_unpin(cx) {

@@ -11,6 +11,7 @@ use futures_util::{StreamExt, stream};
 use std::pin::Pin;
 use std::sync::Arc;
 use tokio_stream::Stream;
+use tonic::metadata::MetadataMap;
 use tonic::{Request, Response, Status, Streaming};
 
 /// Renewals of one stream that are with the engine at once. Clients send those of all their leases in one burst, tens
@@ -18,10 +19,39 @@ use tonic::{Request, Response, Status, Streaming};
 /// requests stays small.
 const IN_FLIGHT_MAX: usize = 256;
 
+/// The responses to a stream of renewals, in order. An error is the last.
+pub type KeepAliveStream = Pin<Box<dyn Stream<Item = Result<pb::LeaseKeepAliveResponse, Status>> + Send>>;
+
+impl Service {
+    /// `LeaseKeepAlive`, for a server that calls it without tonic.
+    #[doc(hidden)]
+    pub fn keep_alives(
+        self: Arc<Service>,
+        metadata: &MetadataMap,
+        requests: impl Stream<Item = Result<pb::LeaseKeepAliveRequest, Status>> + Send + 'static,
+    ) -> Result<KeepAliveStream, Status> {
+        let metadata = self.call_metadata(metadata)?;
+        let leader_watch = metadata.require_leader.then(|| self.member.open_watch(true));
+        let service = Arc::clone(&self);
+        let renewals = requests.map(move |request| {
+            let (service, metadata) = (Arc::clone(&service), metadata.clone());
+            // Boxed, because `buffered` copies its futures.
+            Box::pin(async move { keep_alive(&service, metadata, LeaseId(request?.id)).await })
+        });
+        let open =
+            KeepAlives { service: self, leader_watch, responses: Box::pin(renewals.buffered(IN_FLIGHT_MAX)) };
+        Ok(Box::pin(stream::unfold(Some(Box::new(open)), |open| async move {
+            let mut open = open?;
+            let item = open.next().await?;
+            let rest = item.is_ok().then_some(open);
+            Some((item, rest))
+        })))
+    }
+}
+
 #[tonic::async_trait]
 impl pb::lease_server::Lease for Service {
-    type LeaseKeepAliveStream =
-        Pin<Box<dyn Stream<Item = Result<pb::LeaseKeepAliveResponse, Status>> + Send>>;
+    type LeaseKeepAliveStream = KeepAliveStream;
 
     async fn lease_grant(
         &self,
@@ -47,23 +77,8 @@ impl pb::lease_server::Lease for Service {
         &self,
         request: Request<Streaming<pb::LeaseKeepAliveRequest>>,
     ) -> Result<Response<Self::LeaseKeepAliveStream>, Status> {
-        let metadata = self.call_metadata(request.metadata())?;
-        let (service, renewing) = (Arc::new(self.clone()), metadata.clone());
-        let renewed = request.into_inner().map(move |asked| {
-            let service = Arc::clone(&service);
-            let metadata = renewing.clone();
-            async move { keep_alive(&service, metadata, LeaseId(asked?.id)).await }
-        });
-        let open = KeepAlives {
-            member_watch: self.member.open_watch(metadata.require_leader),
-            answers: Box::pin(renewed.buffered(IN_FLIGHT_MAX)),
-            ended: false,
-        };
-        Ok(Response::new(Box::pin(stream::unfold(open, |mut open| async move {
-            let item = open.next().await?;
-            open.ended = item.is_err();
-            Some((item, open))
-        }))))
+        let metadata = request.metadata().clone();
+        Arc::new(self.clone()).keep_alives(&metadata, request.into_inner()).map(Response::new)
     }
 
     async fn lease_time_to_live(
@@ -86,26 +101,22 @@ impl pb::lease_server::Lease for Service {
     }
 }
 
-/// One stream of keepalives, answered in the order they come.
+/// One stream of keepalives.
 struct KeepAlives {
-    /// A watch stream without watches: the member ends it when it stops and, for a caller that asked for that, when
-    /// there has been no leader for too long; which is when a keepalive stream ends too.
-    member_watch: WatchStream,
-    /// An answer to each renewal, then what ended the client's side. Dropped, it gives up those in flight.
-    answers: Pin<Box<dyn Stream<Item = Result<pb::LeaseKeepAliveResponse, Status>> + Send>>,
-    ended: bool,
+    service: Arc<Service>,
+    /// With `hasleader`: a watch stream without watchers, which the member ends after too long without a leader.
+    leader_watch: Option<WatchStream>,
+    /// Dropping it abandons the renewals in flight.
+    responses: KeepAliveStream,
 }
 
 impl KeepAlives {
-    /// The next response; `None` once the client has no more to ask. An error is the last.
+    /// `None` once the client has no more requests.
     async fn next(&mut self) -> Option<Result<pb::LeaseKeepAliveResponse, Status>> {
-        if self.ended {
-            return None;
-        }
         tokio::select! {
             biased;
-            answer = self.answers.next() => answer,
-            refusal = ended_by_member(&mut self.member_watch) => Some(Err(status(refusal))),
+            response = self.responses.next() => response,
+            error = ended_by_member(&self.service, &mut self.leader_watch) => Some(Err(status(error))),
         }
     }
 }
@@ -124,7 +135,11 @@ async fn keep_alive(
 }
 
 /// Returns when the member gives the stream up.
-async fn ended_by_member(watch: &mut WatchStream) -> RequestError {
+async fn ended_by_member(service: &Service, leader_watch: &mut Option<WatchStream>) -> RequestError {
+    let Some(watch) = leader_watch else {
+        service.member.stopped().await;
+        return RequestError::Stopped;
+    };
     loop {
         match watch.recv().await {
             Some(WatchResponse::NoLeader) => return RequestError::NoLeader,

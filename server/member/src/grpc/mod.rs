@@ -16,6 +16,8 @@ mod maintenance;
 mod watch;
 
 pub use backup::Backup;
+#[doc(hidden)]
+pub use lease::KeepAliveStream;
 
 use crate::handle::MemberHandle;
 use crate::pb;

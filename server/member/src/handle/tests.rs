@@ -30,6 +30,7 @@ fn member(status: Status) -> (MemberHandle, MainLoop) {
     let handle = MemberHandle {
         cluster: ClusterId(0xc),
         me: MemberId(1),
+        admission: Arc::new(Admission::new(Arc::new(clock.clone()), 7000)),
         requests,
         watches,
         inputs: mpsc::unbounded_channel().0,

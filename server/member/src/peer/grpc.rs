@@ -3,6 +3,7 @@
 
 mod fallback;
 mod link;
+mod repeated_acks;
 mod sending;
 
 use super::addresses::STRANGERS_MAX;
@@ -18,6 +19,7 @@ use detcd_engine::ids::MemberId;
 use detcd_engine::membership::Member;
 use detcd_engine::peer_message::PeerMessage;
 use link::Link;
+use repeated_acks::RepeatedAcks;
 use sending::{PeerStream, tell_stranger};
 use std::collections::BTreeMap;
 use std::fmt;
@@ -92,6 +94,7 @@ struct Outgoing {
     queue: mpsc::Sender<PeerMessage>,
     link: Arc<Link>,
     label: String,
+    acks: RepeatedAcks,
     task: JoinHandle<()>,
     /// Connects when first used, and again after a failure.
     bulk: Option<PeerClient<Channel>>,
@@ -124,7 +127,15 @@ impl GrpcTransport {
             metrics: Arc::clone(&self.metrics),
             messages,
         };
-        Outgoing { urls, queue, link, label: id.to_string(), task: tokio::spawn(stream.run()), bulk }
+        Outgoing {
+            urls,
+            queue,
+            link,
+            label: id.to_string(),
+            acks: RepeatedAcks::default(),
+            task: tokio::spawn(stream.run()),
+            bulk,
+        }
     }
 
     fn send_to_stranger(&self, peers: &mut Peers, message: PeerMessage) {
@@ -173,8 +184,12 @@ impl Transport for GrpcTransport {
     }
 
     fn send(&self, message: PeerMessage) {
-        self.metrics.sending(&message);
         let mut peers = self.peers();
+        let peer = peers.others.get_mut(&message.to);
+        if peer.is_some_and(|peer| peer.acks.is_redundant(&message, self.clock.now())) {
+            return;
+        }
+        self.metrics.sending(&message);
         match peers.others.get(&message.to) {
             Some(peer) => {
                 let inbox = peers.inbox.as_ref().filter(|_| !peer.link.is_up());

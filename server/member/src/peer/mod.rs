@@ -12,6 +12,7 @@ pub(crate) use addresses::Addresses;
 use crate::clock::{BoxFuture, Clock};
 use crate::line_limit::LineLimit;
 use crate::metrics::PeerMetrics;
+use crate::readers::Readers;
 use bytes::Bytes;
 use detcd_engine::frame::{self, FrameError};
 use detcd_engine::ids::{ClusterId, Incarnation, MemberId};
@@ -29,7 +30,7 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, oneshot};
 /// Of messages that wait for the main loop, all members' together. A member that sends as fast as it can has 4 MiB of
 /// appends on their way; what does not fit is dropped, as where the main loop is behind.
 pub(crate) const WAITING_BYTES_MAX: usize = 64 * 1024 * 1024;
-/// Of pieces of snapshots that wait for their turn: a leader sends one of 64 KiB or of one large value at a time.
+/// Of pieces of snapshots that wait for their turn: a leader sends one of 256 KiB or of one large value at a time.
 pub(crate) const WAITING_PIECES_BYTES_MAX: usize = 64 * 1024 * 1024;
 
 /// The way to the other members.
@@ -62,6 +63,7 @@ pub struct PeerInbox {
     pub(crate) inputs: mpsc::UnboundedSender<Input>,
     pub(crate) inspections: mpsc::Sender<oneshot::Sender<Inspection>>,
     pub(crate) clock: Arc<dyn Clock>,
+    pub(crate) readers: Arc<dyn Readers>,
     pub(crate) receiver: Arc<tokio::sync::Mutex<Receiver>>,
     pub(crate) refusals: Arc<LineLimit>,
     pub(crate) metrics: Arc<PeerMetrics>,
@@ -143,7 +145,9 @@ impl PeerInbox {
             return refusal;
         };
         let (receiver, clock) = (Arc::clone(&self.receiver), Arc::clone(&self.clock));
-        let taking = tokio::spawn(async move {
+        let (acknowledge, acknowledged) = oneshot::channel();
+        // The last chunk builds the index, which can take seconds.
+        self.readers.spawn(Box::pin(async move {
             let mut held = receiver.lock().await;
             let before = held.arriving();
             let ack = held.take(message, chunk).await;
@@ -152,10 +156,10 @@ impl PeerInbox {
             if let Some(number) = begun {
                 tokio::spawn(give_up_when_idle(Arc::downgrade(&receiver), clock, number));
             }
-            ack
-        });
+            _ = acknowledge.send(ack);
+        }));
         // It ends early only with the whole process.
-        taking.await.unwrap_or(refusal)
+        acknowledged.await.unwrap_or(refusal)
     }
 
     /// The member's term, applied index and state hash; `None` when it stops.

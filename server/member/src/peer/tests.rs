@@ -50,6 +50,7 @@ pub(super) fn inbox(me: u64, members: &[Member]) -> (PeerInbox, Arrived) {
         inputs: told,
         inspections: mpsc::channel(1).0,
         clock,
+        readers: Arc::new(crate::readers::OnTheSpot),
         receiver: Arc::new(tokio::sync::Mutex::new(receiver)),
         refusals: Arc::default(),
         metrics: Arc::clone(&metrics.peers),

@@ -219,11 +219,11 @@ impl Wal {
             return Ok(());
         }
         let end = offset + bytes.len() as u64;
-        // Both are in flight before the first is awaited: one round to the disk thread.
+        // Operations complete in order, so awaiting the sync first wakes this task only once.
         let written = self.file.write_at(offset, bytes);
-        let synced = self.file.sync_data();
+        let synced = self.file.sync_data().await;
         written.await.context("write", &self.path)?;
-        synced.await.context("sync", &self.path)?;
+        synced.context("sync", &self.path)?;
         (self.durable_bytes, self.is_closed) = (end, false);
         Ok(())
     }

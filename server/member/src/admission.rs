@@ -1,0 +1,174 @@
+//! Admits writes fairly by bytes: across users, and across the connections of each user.
+//!
+//! The log is first in, first out, so a write waits for all that was admitted before it. The [`Window`] keeps that
+//! backlog short, and the writes beyond it wait in a [`FairQueue`], where a small one can pass a bulk load. Reads,
+//! keepalives and all other requests are not queued here.
+
+mod queue;
+#[cfg(test)]
+mod tests;
+mod window;
+
+use crate::clock::Clock;
+use detcd_engine::key_range::KeyRange;
+use detcd_engine::request::{
+    Caller, CompareOperand, PutRequest, PutValue, Request, RequestError, Txn, TxnOp,
+};
+use detcd_engine::time::Time;
+use detcd_engine::txn::is_read_only;
+use queue::{FairQueue, Flow, Ticket};
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, Mutex, MutexGuard};
+use tokio::sync::oneshot;
+use window::Window;
+
+/// What an operation counts for besides its keys and value.
+const OPERATION_BYTES: u64 = 64;
+
+tokio::task_local! {
+    static CONNECTION: u64;
+}
+
+/// Runs the future that serves one client connection. Writes from outside such a future count as one connection.
+#[doc(hidden)]
+pub fn connection<F: Future>(serve: F) -> impl Future<Output = F::Output> {
+    static LAST: AtomicU64 = AtomicU64::new(0);
+    CONNECTION.scope(LAST.fetch_add(1, Ordering::Relaxed) + 1, serve)
+}
+
+#[derive(Debug)]
+pub(crate) struct Admission {
+    state: Mutex<State>,
+    clock: Arc<dyn Clock>,
+    timeout_ms: u64,
+}
+
+#[derive(Debug, Default)]
+struct State {
+    window: Window,
+    queue: FairQueue<oneshot::Sender<()>>,
+}
+
+/// A write's place in the queue, and then in the window. Dropping it gives that up.
+#[derive(Debug)]
+pub(crate) struct Permit<'a> {
+    admission: &'a Admission,
+    bytes: u64,
+    /// `None` if it never waited.
+    ticket: Option<Ticket>,
+    admitted_at: Time,
+    /// No other write was in flight when it was admitted.
+    is_alone: bool,
+    is_applied: bool,
+}
+
+impl Admission {
+    /// A write waits for at most `timeout_ms`.
+    pub(crate) fn new(clock: Arc<dyn Clock>, timeout_ms: u64) -> Admission {
+        Admission { state: Mutex::default(), clock, timeout_ms }
+    }
+
+    fn state(&self) -> MutexGuard<'_, State> {
+        self.state.lock().expect("no panic while it is held")
+    }
+
+    /// Waits until a write of this size may go to the main loop.
+    pub(crate) async fn admit(&self, caller: &Caller, bytes: u64) -> Result<Permit<'_>, RequestError> {
+        let (mut permit, admitted) = self.enter(caller, bytes);
+        if let Some(admitted) = admitted {
+            tokio::select! {
+                biased;
+                _ = admitted => permit.admitted_at = self.clock.now(),
+                () = self.clock.sleep_until(permit.admitted_at.plus_ms(self.timeout_ms)) => {
+                    return Err(RequestError::Timeout);
+                }
+            }
+        }
+        Ok(permit)
+    }
+
+    fn enter(&self, caller: &Caller, bytes: u64) -> (Permit<'_>, Option<oneshot::Receiver<()>>) {
+        let admitted_at = self.clock.now();
+        let mut state = self.state();
+        let is_alone = state.window.is_empty();
+        let (ticket, admitted) = if state.queue.is_empty() && state.window.try_take(bytes) {
+            (None, None)
+        } else {
+            let user = if let Caller::User(identity) = caller { Some(identity.name.clone()) } else { None };
+            let flow = Flow { user, connection: CONNECTION.try_with(|number| *number).unwrap_or(0) };
+            let (admit, admitted) = oneshot::channel();
+            let ticket = state.queue.push(flow, bytes, admit);
+            state.admit_waiting();
+            (Some(ticket), Some(admitted))
+        };
+        (Permit { admission: self, bytes, ticket, admitted_at, is_alone, is_applied: false }, admitted)
+    }
+}
+
+impl State {
+    fn admit_waiting(&mut self) {
+        while let Some(admit) = self.queue.pop_if(|bytes| self.window.try_take(bytes)) {
+            // If the receiver is gone, its permit is about to return the bytes.
+            _ = admit.send(());
+        }
+    }
+}
+
+impl Permit<'_> {
+    /// The write went through the log, so its latency is a sample for the window.
+    pub(crate) fn applied(mut self) {
+        self.is_applied = true;
+    }
+}
+
+impl Drop for Permit<'_> {
+    fn drop(&mut self) {
+        let latency_ms = self.admission.clock.now().ms_since(self.admitted_at);
+        let mut state = self.admission.state();
+        if self.is_applied {
+            let is_limiting = !state.queue.is_empty();
+            state.window.observe(self.bytes, latency_ms, self.is_alone, is_limiting);
+        }
+        if self.ticket.and_then(|ticket| state.queue.remove(ticket)).is_none() {
+            state.window.release(self.bytes);
+        }
+        state.admit_waiting();
+    }
+}
+
+/// About the size in the log of a request that writes keys; `None` for other requests.
+pub(crate) fn write_bytes(request: &Request) -> Option<u64> {
+    match request {
+        Request::Put(put) => Some(put_bytes(put)),
+        Request::DeleteRange(delete) => Some(range_bytes(&delete.range)),
+        Request::Txn(txn) if !is_read_only(txn) => Some(txn_bytes(txn)),
+        _ => None,
+    }
+}
+
+fn put_bytes(put: &PutRequest) -> u64 {
+    let value_bytes = if let PutValue::Set(value) = &put.value { value.len() } else { 0 };
+    OPERATION_BYTES + (put.key.len() + value_bytes) as u64
+}
+
+fn range_bytes(range: &KeyRange) -> u64 {
+    let key_bytes = match range {
+        KeyRange::One(key) | KeyRange::From(key) => key.len(),
+        KeyRange::Span { start, end } => start.len() + end.len(),
+    };
+    OPERATION_BYTES + key_bytes as u64
+}
+
+fn txn_bytes(txn: &Txn) -> u64 {
+    let compares = txn.compares.iter().map(|compare| match &compare.operand {
+        CompareOperand::Value(value) => range_bytes(&compare.range) + value.len() as u64,
+        _ => range_bytes(&compare.range),
+    });
+    let operations = txn.success.iter().chain(&txn.failure).map(|operation| match operation {
+        TxnOp::Put(put) => put_bytes(put),
+        TxnOp::Range(read) => range_bytes(&read.range),
+        TxnOp::DeleteRange(delete) => range_bytes(&delete.range),
+        TxnOp::Txn(nested) => txn_bytes(nested),
+    });
+    OPERATION_BYTES + compares.chain(operations).sum::<u64>()
+}
