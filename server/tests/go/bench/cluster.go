@@ -1,0 +1,107 @@
+package main
+
+import (
+	"context"
+	"fmt"
+	"os"
+	"os/exec"
+	"slices"
+	"strconv"
+	"strings"
+	"syscall"
+	"time"
+
+	clientv3 "go.etcd.io/etcd/client/v3"
+	"go.uber.org/zap"
+)
+
+type server struct{ name, path string }
+
+// cluster is a new cluster on loopback.
+type cluster struct {
+	dir     string
+	members []*exec.Cmd
+	clients []*clientv3.Client
+	// endpoints has the leader first.
+	endpoints []string
+}
+
+func loopback(offset int) string { return fmt.Sprintf("http://127.0.0.1:%d", *firstPort+offset) }
+
+// start returns once every member serves.
+func (s server) start(size int) *cluster {
+	c := &cluster{dir: must(os.MkdirTemp(*dataDir, "bench"))}
+	var peers []string
+	for i := range size {
+		peers = append(peers, fmt.Sprintf("m%d=%s", i, loopback(3+i)))
+	}
+	for i := range size {
+		client, peer := loopback(i), loopback(3+i)
+		urls := []string{"--listen-client-urls", client, "--advertise-client-urls", client,
+			"--listen-peer-urls", peer, "--initial-advertise-peer-urls", peer}
+		if s.name == "etcd" {
+			urls = []string{"--client-url", client, "--peer-url", peer}
+		}
+		member := exec.Command(s.path, append(urls, fmt.Sprintf("--name=m%d", i), fmt.Sprintf("--data-dir=%s/m%d", c.dir, i),
+			"--initial-cluster="+strings.Join(peers, ","), "--quota-backend-bytes=8589934592", "--log-level=error")...)
+		member.Stderr, member.SysProcAttr = os.Stderr, &syscall.SysProcAttr{Pdeathsig: syscall.SIGKILL}
+		check(member.Start())
+		c.members = append(c.members, member)
+	}
+	ctx, cancel := context.WithTimeout(context.Background(), time.Minute)
+	defer cancel()
+	for i := range size {
+		client := c.connect(loopback(i))
+		must(client.Get(ctx, "ready"))
+		position := len(c.endpoints)
+		if status := must(client.Status(ctx, loopback(i))); status.Leader == status.Header.MemberId {
+			position = 0
+		}
+		c.endpoints = slices.Insert(c.endpoints, position, loopback(i))
+	}
+	return c
+}
+
+// connect opens a connection that lasts until the cluster stops.
+func (c *cluster) connect(endpoint string) *clientv3.Client {
+	client := must(clientv3.New(clientv3.Config{Endpoints: []string{endpoint}, Logger: zap.NewNop()}))
+	c.clients = append(c.clients, client)
+	return client
+}
+
+func (c *cluster) stop() {
+	for _, client := range c.clients {
+		_ = client.Close()
+	}
+	for _, member := range c.members {
+		_ = member.Process.Kill()
+		_ = member.Wait()
+	}
+	check(os.RemoveAll(c.dir))
+}
+
+// sum adds up the numbers that pick selects from a file of each member in /proc.
+func (c *cluster) sum(file string, pick func(text string) []string) (total float64) {
+	for _, member := range c.members {
+		for _, number := range pick(string(must(os.ReadFile(fmt.Sprintf("/proc/%d/%s", member.Process.Pid, file))))) {
+			total += must(strconv.ParseFloat(number, 64))
+		}
+	}
+	return total
+}
+
+// cpuMicrosPer returns the members' user and system time during work, divided by count.
+func (c *cluster) cpuMicrosPer(count int, work func()) float64 {
+	const tickMicros = 10_000
+	ticks := func(stat string) []string { return strings.Fields(stat[strings.LastIndex(stat, ")")+1:])[11:13] }
+	before := c.sum("stat", ticks)
+	work()
+	return (c.sum("stat", ticks) - before) * tickMicros / float64(count)
+}
+
+func (c *cluster) anonymousBytes() float64 {
+	return 1024 * c.sum("status", func(status string) []string {
+		_, rest, _ := strings.Cut(status, "RssAnon:")
+		return strings.Fields(rest)[:1]
+	})
+}

@@ -1,0 +1,67 @@
+// bench compares the CPU time and fairness of detcd with etcd's, and checks that detcd's costs grow no faster than
+// the work. It prints Markdown tables. docs/performance.md describes the method.
+package main
+
+import (
+	"flag"
+	"fmt"
+	"os"
+	"regexp"
+	"slices"
+	"strings"
+)
+
+var (
+	detcdPath = flag.String("detcd", "", "release build of detcd (required)")
+	etcdPath  = flag.String("etcd", "", "program built from ../peer; without it, there are no ratios")
+	loadPath  = flag.String("benchmark", "benchmark", "etcd's load generator, go.etcd.io/etcd/v3/tools/benchmark")
+	dataDir   = flag.String("dir", ".", "parent of the temporary data directories; must be on a disk")
+	rounds    = flag.Int("rounds", 3, "interleaved rounds of the CPU workloads; the table has their medians")
+	only      = flag.String("only", "", "regular expression that selects workloads by name")
+	chartPath = flag.String("chart", "", "file for an SVG chart of the CPU ratios")
+	firstPort = flag.Int("port", 23790, "first of six free loopback ports")
+)
+
+func main() {
+	flag.Parse()
+	filter, err := regexp.Compile(*only)
+	if *detcdPath == "" || flag.NArg() != 0 || *rounds < 1 || err != nil {
+		fmt.Fprintln(os.Stderr, "bench: -detcd is required, -rounds must be positive, and -only must be a regular expression")
+		flag.Usage()
+		os.Exit(2)
+	}
+	servers := []server{{"detcd", *detcdPath}}
+	if *etcdPath != "" {
+		servers = append(servers, server{"etcd", *etcdPath})
+	}
+	compareCPU(servers, filter)
+	compareFairness(servers, filter)
+	measureScaling(servers[0], filter)
+}
+
+func must[T any](value T, err error) T {
+	check(err)
+	return value
+}
+
+func check(err error) {
+	if err != nil {
+		panic(err)
+	}
+}
+
+func progress(format string, arguments ...any) {
+	fmt.Fprintf(os.Stderr, format+"\n", arguments...)
+}
+
+func quantile(samples []float64, fraction float64) float64 {
+	return slices.Sorted(slices.Values(samples))[int(fraction*float64(len(samples)-1)+0.5)]
+}
+
+// printTable prints nothing if there are no rows.
+func printTable(header []string, rows []string) {
+	if len(rows) > 0 {
+		fmt.Printf("| %s |\n| ---%s |\n", strings.Join(header, " | "), strings.Repeat(" | ---:", len(header)-1))
+		fmt.Printf("| %s |\n\n", strings.Join(rows, " |\n| "))
+	}
+}
