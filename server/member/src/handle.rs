@@ -30,7 +30,7 @@ use detcd_engine::watch::{DRAINED_BYTES_DUE, WatchCreate, WatchInput, WatchRespo
 use futures_util::FutureExt;
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 use tokio::sync::{mpsc, oneshot, watch};
 
 /// What a gRPC service holds of the member: cheap to clone.
@@ -293,6 +293,7 @@ impl MemberHandle {
             responses,
             front: None,
             drained_bytes: 0,
+            creates: AtomicUsize::new(0),
             metrics,
             callers,
             proof,
@@ -374,6 +375,8 @@ pub(crate) enum WatchCall {
     Open { require_leader: bool, responses: mpsc::UnboundedSender<SizedResponse> },
     /// It asks for a watcher.
     Create(Result<Caller, RequestError>, WatchCreate),
+    /// It was dropped, after asking for this many watchers.
+    Close { watchers: usize },
     /// Anything else.
     Input(WatchInput),
 }
@@ -389,6 +392,7 @@ pub struct WatchStream {
     front: Option<SizedResponse>,
     /// Taken, and not yet told to the engine.
     drained_bytes: usize,
+    creates: AtomicUsize,
     metrics: Arc<RequestMetrics>,
     callers: Arc<Callers>,
     /// On whose behalf watchers are asked for: looked up for each.
@@ -401,6 +405,7 @@ impl WatchStream {
     pub fn send(&self, input: WatchInput) {
         self.call(match input {
             WatchInput::Create(create) => {
+                self.creates.fetch_add(1, Ordering::Relaxed);
                 // Before the token is looked up: see `callers`.
                 let status = self.status.borrow().clone();
                 WatchCall::Create(self.callers.caller(&self.proof, &status), create)
@@ -467,7 +472,7 @@ impl WatchStream {
 
 impl Drop for WatchStream {
     fn drop(&mut self) {
-        self.send(WatchInput::Close);
+        self.call(WatchCall::Close { watchers: self.creates.load(Ordering::Relaxed) });
         self.responses.close();
         while let Some((response, _)) = self.front.take().or_else(|| self.responses.try_recv().ok()) {
             self.metrics.events_taken(event_count(&response), false);

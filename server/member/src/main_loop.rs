@@ -196,6 +196,7 @@ impl MainLoop {
                     self.engine.step(now, Input::WatchAs(stream, caller, create));
                     continue;
                 }
+                WatchCall::Close { .. } => WatchInput::Close,
                 WatchCall::Input(input) => input,
             };
             if input == WatchInput::Close {

@@ -166,6 +166,6 @@ async fn what_a_stream_takes_makes_room_and_its_end_is_told() {
     }
     assert_eq!(drained, [0, 2 * piece, 0, 2 * piece]);
     drop(stream);
-    assert!(matches!(main_loop.watches.try_recv(), Ok((_, WatchCall::Input(WatchInput::Close)))));
+    assert!(matches!(main_loop.watches.try_recv(), Ok((_, WatchCall::Close { .. }))));
     assert!(responses.is_closed());
 }

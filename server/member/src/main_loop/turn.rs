@@ -119,7 +119,15 @@ impl Inboxes {
         // All of them, and after the inputs: a checkpoint's files must not arrive later than its `CheckpointWritten`.
         turn.storage.extend(std::iter::from_fn(|| storage.try_recv().ok()));
         fill(&mut turn.peers, || peers.try_recv().ok());
-        fill(&mut turn.watches, || watches.try_recv().ok());
+        // A lost connection closes all its streams at once, and each of their watchers costs as much as an input.
+        let mut closed = 0;
+        fill(&mut turn.watches, || {
+            let call = (closed < TURN_INPUTS).then(|| watches.try_recv().ok())??;
+            if let (_, WatchCall::Close { watchers }) = call {
+                closed += watchers;
+            }
+            Some(call)
+        });
         fill(&mut turn.requests, || requests.try_recv().ok());
         fill(&mut turn.inspections, || inspections.try_recv().ok());
         fill(&mut turn.measurements, || measurements.try_recv().ok());
@@ -214,6 +222,19 @@ mod tests {
         assert!(inboxes.wait(&mut turn, &clock, LATER).await);
         assert_eq!((turn.inputs.len(), turn.watches.len(), turn.requests.len()), (1024, 1024, 1024));
         assert_eq!(clock.sleeps(), 0, "there was something to do each time");
+    }
+
+    #[tokio::test]
+    async fn streams_with_many_watchers_are_closed_over_several_turns() {
+        let ((mut inboxes, outside), mut turn) = (inboxes(), Turn::default());
+        for _ in 0..100 {
+            outside
+                .watches
+                .send((StreamId(1), WatchCall::Close { watchers: 600 }))
+                .expect("somebody listens");
+        }
+        assert!(inboxes.wait(&mut turn, &Hasty::default(), LATER).await);
+        assert_eq!(turn.watches.len(), 2);
     }
 
     #[tokio::test]
