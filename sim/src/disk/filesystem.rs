@@ -8,6 +8,7 @@ use crate::random::Stream;
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::path::{Component, Path, PathBuf};
+use std::sync::{Arc, Weak};
 
 /// A file or a directory, whatever its name.
 pub(super) type Inode = u64;
@@ -59,11 +60,14 @@ impl Directory {
 pub(super) struct SimFilesystem {
     nodes: BTreeMap<Inode, Node>,
     next: Inode,
+    /// As in POSIX, a removed file lasts until it is closed.
+    open_files: Vec<(Inode, Weak<()>)>,
 }
 
 impl SimFilesystem {
     pub(super) fn new() -> SimFilesystem {
-        SimFilesystem { nodes: BTreeMap::from([(ROOT, Node::Dir(Directory::default()))]), next: ROOT + 1 }
+        let nodes = BTreeMap::from([(ROOT, Node::Dir(Directory::default()))]);
+        SimFilesystem { nodes, next: ROOT + 1, open_files: Vec::new() }
     }
 
     pub(super) fn create_dir(&mut self, path: &Path) -> io::Result<()> {
@@ -92,6 +96,14 @@ impl SimFilesystem {
     pub(super) fn open(&mut self, path: &Path) -> io::Result<Inode> {
         let inode = self.find(path)?;
         self.file(inode).map(|_| inode)
+    }
+
+    /// The file is open until the result is dropped, or the power fails.
+    pub(super) fn keep_open(&mut self, inode: Inode) -> Arc<()> {
+        let open = Arc::new(());
+        self.open_files.retain(|(_, open)| open.strong_count() > 0);
+        self.open_files.push((inode, Arc::downgrade(&open)));
+        open
     }
 
     pub(super) fn rename(&mut self, from: &Path, to: &Path) -> io::Result<()> {
@@ -165,6 +177,7 @@ impl SimFilesystem {
 
     /// The machine goes down; what is found when it comes back is live and durable both.
     pub(super) fn lose_power(&mut self, stream: &mut Stream) {
+        self.open_files.clear();
         let survival = Survival::draw(stream);
         for node in self.nodes.values_mut() {
             match node {
@@ -182,9 +195,10 @@ impl SimFilesystem {
         self.forget_nameless();
     }
 
-    /// Drops what no directory names, nor would after a crash.
+    /// Drops what no directory names, nor would after a crash, unless it is open.
     fn forget_nameless(&mut self) {
-        let mut named = BTreeSet::from([ROOT]);
+        let open = self.open_files.iter().filter(|(_, open)| open.strong_count() > 0);
+        let mut named: BTreeSet<Inode> = open.map(|(inode, _)| *inode).chain([ROOT]).collect();
         for node in self.nodes.values() {
             let Node::Dir(dir) = node else { continue };
             named.extend(dir.live.values().chain(dir.durable.values()));

@@ -110,8 +110,9 @@ impl SimDisk {
         is_up
     }
 
-    fn file(&self, path: &Path, inode: Inode) -> Arc<dyn File> {
-        Arc::new(SimFile { disk: self.clone(), path: path.to_owned(), inode })
+    fn file(&self, path: &Path, inode: Inode, state: &mut State) -> Arc<dyn File> {
+        let _open = state.filesystem.keep_open(inode);
+        Arc::new(SimFile { disk: self.clone(), path: path.to_owned(), inode, _open })
     }
 }
 
@@ -149,11 +150,13 @@ impl Disk for SimDisk {
     }
 
     fn create(&self, path: &Path) -> BoxFuture<'static, io::Result<Arc<dyn File>>> {
-        self.now(Asked::create("create", path), |state| Ok(self.file(path, state.filesystem.create(path)?)))
+        self.now(Asked::create("create", path), |state| {
+            Ok(self.file(path, state.filesystem.create(path)?, state))
+        })
     }
 
     fn open(&self, path: &Path) -> BoxFuture<'static, io::Result<Arc<dyn File>>> {
-        self.now(Asked::read("open", path), |state| Ok(self.file(path, state.filesystem.open(path)?)))
+        self.now(Asked::read("open", path), |state| Ok(self.file(path, state.filesystem.open(path)?, state)))
     }
 
     fn rename(&self, from: &Path, to: &Path) -> BoxFuture<'static, io::Result<()>> {
@@ -190,6 +193,7 @@ struct SimFile {
     disk: SimDisk,
     path: PathBuf,
     inode: Inode,
+    _open: Arc<()>,
 }
 
 impl File for SimFile {

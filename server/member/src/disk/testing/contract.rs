@@ -113,12 +113,14 @@ async fn renames(disk: &dyn Disk, dir: &Path) {
 async fn removals(disk: &dyn Disk, dir: &Path) {
     disk.create_dir(&dir.join("full/deep")).await.unwrap();
     write(disk, &dir.join("full/deep/file"), b"x").await;
-    write(disk, &dir.join("file"), b"x").await;
+    let open = write(disk, &dir.join("file"), b"x").await;
     write(disk, &dir.join("other"), b"x").await;
     for name in ["full", "file", "file", "none"] {
         disk.remove(&dir.join(name)).await.unwrap();
     }
     assert_eq!(list(disk, dir).await, ["other"]);
+    disk.sync_dir(dir).await.unwrap();
+    assert_eq!(open.read_at(0, 10).await.unwrap(), b"x", "a removed file can be read until it is closed");
     let again = disk.create(&dir.join("file")).await.unwrap();
     assert_eq!(again.length().await.unwrap(), 0, "a new file under an old name is empty");
 }
