@@ -1,7 +1,7 @@
 //! Admits writes fairly by bytes: across users, and across the connections of each user.
 //!
-//! The log is first in, first out, so a write waits for all that was admitted before it. The [`Window`] keeps that
-//! backlog short, and the writes beyond it wait in a [`FairQueue`], where a small one can pass a bulk load. Reads,
+//! The log is first in, first out, so a write waits for all that was admitted before it. The `Window` keeps that
+//! backlog short, and the writes beyond it wait in a `FairQueue`, where a small one can pass a bulk load. Reads,
 //! keepalives and all other requests are not queued here.
 
 mod queue;
