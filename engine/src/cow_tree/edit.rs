@@ -194,8 +194,10 @@ fn modify_each_in<T: Item>(
     change: &mut impl FnMut(&mut T),
 ) -> (T::Summary, T::Summary) {
     let (mut before, mut after) = <(T::Summary, T::Summary)>::default();
-    // Reading the items overlaps the cache misses that cloning them would take one at a time.
-    std::hint::black_box(node.summary());
+    // Reading all items overlaps their cache misses. A single key needs only those of a binary search.
+    if keys.len() > 1 {
+        std::hint::black_box(node.summary());
+    }
     match Arc::make_mut(node) {
         Node::Leaf(items) => {
             let mut at = 0;
