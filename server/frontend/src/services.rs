@@ -18,6 +18,7 @@ use detcd_member::pb::v3electionpb::election_server::ElectionServer;
 use detcd_member::pb::v3lockpb::lock_server::LockServer;
 use detcd_member::pb::watch_server::WatchServer;
 use detcd_member::peer::grpc::{FRAME_BYTES_MAX, PeerService};
+use detcd_member::peer::pb::control_server::ControlServer;
 use detcd_member::peer::pb::fallback_server::FallbackServer;
 use detcd_member::peer::pb::peer_server::PeerServer;
 use detcd_member::wire::EncodedTxn;
@@ -151,6 +152,7 @@ const CLIENT_METHODS: Methods = &[
 /// What other members may call.
 const PEER_METHODS: Methods = &[
     ("detcd.peer.Peer", &[("Messages", Streaming), ("Snapshot", Unary), ("Inspect", Unary)]),
+    ("detcd.peer.Control", &[("Open", Streaming)]),
     ("detcd.peer.Fallback", &[("Subscribe", ServerStream)]),
 ];
 
@@ -250,6 +252,7 @@ impl Services {
     /// For other members.
     pub fn of_peers(service: PeerService) -> Services {
         let mut routes = Routes::builder();
+        routes.add_service(ControlServer::new(service.clone()).max_decoding_message_size(usize::MAX));
         routes.add_service(FallbackServer::new(service.clone()));
         routes.add_service(PeerServer::new(service).max_decoding_message_size(usize::MAX));
         Services {

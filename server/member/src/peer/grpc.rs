@@ -1,6 +1,6 @@
-//! The gRPC peer transport. Each peer gets one frame stream, and a separate connection for snapshot chunks so that a
-//! heartbeat never waits behind a snapshot.
+//! The gRPC peer transport. Each peer gets three connections: for the log, for control messages and for snapshot chunks.
 
+mod control;
 mod fallback;
 mod link;
 mod repeated_acks;
@@ -10,10 +10,11 @@ use super::addresses::STRANGERS_MAX;
 use super::pb::peer_client::PeerClient;
 use super::pb::peer_server::Peer;
 use super::pb::{Done, Frame, InspectRequest, InspectResponse, SnapshotAck, SnapshotChunk};
-use super::streams::Streams;
+use super::streams::{Place, Streams};
 use super::{Inspection, PeerInbox, Transport};
 use crate::clock::{BoxFuture, Clock};
 use crate::metrics::PeerMetrics;
+use control::Router;
 use detcd_engine::frame::FrameError;
 use detcd_engine::ids::MemberId;
 use detcd_engine::membership::Member;
@@ -95,6 +96,7 @@ struct Outgoing {
     link: Arc<Link>,
     label: String,
     acks: RepeatedAcks,
+    control: Router,
     task: JoinHandle<()>,
     /// Connects when first used, and again after a failure.
     bulk: Option<PeerClient<Channel>>,
@@ -116,7 +118,9 @@ impl GrpcTransport {
         let bulk = urls.first().and_then(|url| self.dialer.dial_lazily(url)).map(PeerClient::new);
         self.metrics.knows(inbox.me, id);
         let link = Arc::new(Link::new(inbox.me, id, &urls));
+        let (router, control) = control::channel();
         let stream = PeerStream {
+            control,
             link: Arc::clone(&link),
             member: id,
             label: id.to_string(),
@@ -133,6 +137,7 @@ impl GrpcTransport {
             link,
             label: id.to_string(),
             acks: RepeatedAcks::default(),
+            control: router,
             task: tokio::spawn(stream.run()),
             bulk,
         }
@@ -190,11 +195,13 @@ impl Transport for GrpcTransport {
             return;
         }
         self.metrics.sending(&message);
-        match peers.others.get(&message.to) {
+        let Peers { inbox, others, .. } = &mut *peers;
+        match others.get_mut(&message.to) {
             Some(peer) => {
-                let inbox = peers.inbox.as_ref().filter(|_| !peer.link.is_up());
+                let inbox = inbox.as_ref().filter(|_| !peer.link.is_up());
                 let fallback = inbox.and_then(|inbox| inbox.addresses.subscription(message.to));
-                if fallback.as_ref().unwrap_or(&peer.queue).try_send(message).is_err() {
+                let queue = peer.control.route(&message).or(fallback.as_ref()).unwrap_or(&peer.queue);
+                if queue.try_send(message).is_err() {
                     // Full, or the member is being detached: lost, as any message may be.
                     self.metrics.not_sent(&peer.label);
                 }
@@ -228,21 +235,17 @@ fn endpoint(url: &str) -> Option<Endpoint> {
 pub struct PeerService {
     inbox: PeerInbox,
     streams: Streams,
+    control_streams: Streams,
 }
 
 impl PeerService {
     /// Puts what arrives into this inbox.
     pub fn new(inbox: PeerInbox) -> PeerService {
-        let streams = Streams::new(Arc::clone(&inbox.addresses));
-        PeerService { inbox, streams }
+        let [streams, control_streams] = [(); 2].map(|()| Streams::new(Arc::clone(&inbox.addresses)));
+        PeerService { inbox, streams, control_streams }
     }
-}
 
-#[tonic::async_trait]
-impl Peer for PeerService {
-    async fn messages(&self, request: Request<Streaming<Frame>>) -> Result<Response<Done>, Status> {
-        let mut frames = request.into_inner();
-        let mut place = self.streams.enter();
+    async fn receive(&self, mut frames: Streaming<Frame>, mut place: Place) -> Result<Done, Status> {
         loop {
             // The other side has no reason to end this, and a server that stops waits for its calls.
             let frame = tokio::select! {
@@ -259,10 +262,17 @@ impl Peer for PeerService {
                     }
                 },
             };
-            let Some(Frame { frame, urls }) = frame else { return Ok(Response::new(Done {})) };
+            let Some(Frame { frame, urls }) = frame else { return Ok(Done {}) };
             let refused = |reason: FrameError| Status::failed_precondition(reason.to_string());
             place.named(self.inbox.deliver_from(frame, urls).map_err(refused)?);
         }
+    }
+}
+
+#[tonic::async_trait]
+impl Peer for PeerService {
+    async fn messages(&self, request: Request<Streaming<Frame>>) -> Result<Response<Done>, Status> {
+        self.receive(request.into_inner(), self.streams.enter()).await.map(Response::new)
     }
 
     async fn snapshot(&self, request: Request<SnapshotChunk>) -> Result<Response<SnapshotAck>, Status> {

@@ -1,5 +1,6 @@
 //! The sending side of frame streams. The first message of a stream carries the sender's own address.
 
+use super::control::Lane;
 use super::link::{Link, cause};
 use super::{Dial, fallback};
 use crate::clock::Clock;
@@ -19,7 +20,7 @@ use tonic::Request;
 use tonic::transport::Channel;
 
 /// Frames handed to the connection and not yet taken by it.
-const FRAMES_IN_FLIGHT: usize = 64;
+pub(super) const FRAMES_IN_FLIGHT: usize = 64;
 /// For the last frames to a member that left to be read.
 const LAST_FRAMES_MS: u64 = 1000;
 /// Between two attempts to connect to a member: at first, and at most.
@@ -39,6 +40,7 @@ pub(super) struct PeerStream {
     pub(super) dialer: Arc<dyn Dial>,
     pub(super) metrics: Arc<PeerMetrics>,
     pub(super) messages: mpsc::Receiver<PeerMessage>,
+    pub(super) control: Lane,
 }
 
 impl PeerStream {
@@ -52,7 +54,7 @@ impl PeerStream {
             let error = match self.dialer.try_dial(&url).await {
                 Ok(channel) => {
                     backoff_ms = BACKOFF_MS.0;
-                    self.stream_to(channel).await
+                    self.stream_to(channel, &url).await
                 }
                 Err(error) => format!("failed to dial {url}: {error}"),
             };
@@ -73,12 +75,13 @@ impl PeerStream {
     }
 
     /// Sends until the stream breaks or the member has left. Returns the cause.
-    async fn stream_to(&mut self, channel: Channel) -> String {
+    async fn stream_to(&mut self, channel: Channel, url: &str) -> String {
         let receiving = fallback::receive(channel.clone(), &self.inbox, &self.link);
         let mut client = PeerClient::new(channel);
         let (frames, taken) = mpsc::channel(FRAMES_IN_FLIGHT);
         let mut call = pin!(client.messages(Request::new(ReceiverStream::new(taken))));
         let (messages, metrics, label, inbox) = (&mut self.messages, &self.metrics, &self.label, &self.inbox);
+        let control = self.control.run(&*self.dialer, url, inbox, |bytes| metrics.sent(label, bytes));
         metrics.connected(inbox.me, self.member);
         let forward = async move {
             let mut urls = inbox.addresses.own();
@@ -96,6 +99,7 @@ impl PeerStream {
             biased;
             ended = &mut call => ended.map(drop),
             ended = receiving => ended,
+            never = control => match never {},
             () = forward => {
                 // The other side ends the call once it has read all.
                 tokio::select! {
@@ -105,6 +109,7 @@ impl PeerStream {
                 }
             }
         };
+        self.control.close();
         self.metrics.disconnected(self.inbox.me, self.member);
         ended.map_or_else(|status| cause(&status), |()| "the peer closed the stream".to_owned())
     }

@@ -245,3 +245,36 @@ async fn few_strangers_are_dialed_at_a_time_and_each_of_them_once() {
     drop(first);
     assert_eq!(attempts_to_answer(vec![40, 41]).await.len(), 1, "in the place of the one that has ended");
 }
+
+/// Accepts the log's stream and never reads it.
+struct Stalled;
+
+#[tonic::async_trait]
+impl Peer for Stalled {
+    async fn messages(&self, _unread: Request<Streaming<Frame>>) -> Result<Response<Done>, Status> {
+        std::future::pending().await
+    }
+
+    async fn snapshot(&self, _: Request<SnapshotChunk>) -> Result<Response<SnapshotAck>, Status> {
+        Err(Status::unimplemented(""))
+    }
+
+    async fn inspect(&self, _: Request<InspectRequest>) -> Result<Response<InspectResponse>, Status> {
+        Err(Status::unimplemented(""))
+    }
+}
+
+#[tokio::test]
+async fn control_messages_arrive_while_the_log_is_stalled() {
+    let (inbox, mut arrived) = inbox(2, &[member(1, &[DEAD])]);
+    let incoming = TcpIncoming::bind("127.0.0.1:0".parse().expect("an address")).expect("a port");
+    let url = format!("http://{}", incoming.local_addr().expect("it is bound"));
+    let control = crate::peer::pb::control_server::ControlServer::new(PeerService::new(inbox));
+    let server = Server::builder().add_service(PeerServer::new(Stalled)).add_service(control);
+    tokio::spawn(server.serve_with_incoming(incoming));
+    let (transport, _told) = transport();
+    transport.set_members(&[member(1, &[DEAD]), member(2, &[&url])]);
+    let body = PeerBody::Forward(vec![vec![0; 8 << 20].into()]);
+    transport.send(PeerMessage { body, ..message(1, 2, 0) });
+    reaches(&transport, &mut arrived).await;
+}

@@ -1,0 +1,158 @@
+//! A second connection to each peer, so that heartbeats, votes, read indexes and keepalives do not wait behind log entries.
+//!
+//! It is an optimization: while it is not open, these messages travel with the log. Raft tolerates the reordering.
+
+use super::sending::FRAMES_IN_FLIGHT;
+use super::{Dial, PeerService, QUEUE_MESSAGES};
+use crate::peer::PeerInbox;
+use crate::peer::pb::control_client::ControlClient;
+use crate::peer::pb::control_server::Control;
+use crate::peer::pb::{Done, Frame};
+use detcd_engine::frame;
+use detcd_engine::peer_message::{PeerBody, PeerMessage};
+use detcd_engine::raft::RaftMessageKind;
+use futures_util::stream::{self, BoxStream, StreamExt};
+use std::convert::Infallible;
+use std::future::pending;
+use std::mem::take;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use tokio::sync::mpsc;
+use tokio_stream::wrappers::ReceiverStream;
+use tonic::transport::Channel;
+use tonic::{Code, Request, Response, Status, Streaming};
+
+const RETRY_MS: u64 = 1000;
+
+/// Decides which messages to one peer use the connection.
+#[derive(Debug)]
+pub(super) struct Router {
+    queue: mpsc::Sender<PeerMessage>,
+    is_open: Arc<AtomicBool>,
+    /// The commit index in the last append.
+    commit: u64,
+}
+
+/// Sends them.
+pub(super) struct Lane {
+    messages: mpsc::Receiver<PeerMessage>,
+    is_open: Arc<AtomicBool>,
+}
+
+pub(super) fn channel() -> (Router, Lane) {
+    let ((queue, messages), is_open) = (mpsc::channel(QUEUE_MESSAGES), Arc::default());
+    (Router { queue, is_open: Arc::clone(&is_open), commit: 0 }, Lane { messages, is_open })
+}
+
+impl Router {
+    /// `None` if the message travels with the log. Call it for every message.
+    pub(super) fn route(&mut self, message: &PeerMessage) -> Option<&mpsc::Sender<PeerMessage>> {
+        let is_control = match &message.body {
+            PeerBody::Raft(raft) => match raft.kind {
+                RaftMessageKind::Append => {
+                    self.commit = raft.commit;
+                    false
+                }
+                // Raft answers each heartbeat response with another append. A follower that lags the quorum therefore gets
+                // its heartbeats behind the log, which paces the appends to what its link carries.
+                RaftMessageKind::Heartbeat => raft.commit >= self.commit,
+                kind => kind == RaftMessageKind::HeartbeatResponse || kind.is_of_an_election(),
+            },
+            PeerBody::ReadIndex { .. }
+            | PeerBody::ReadIndexReply { .. }
+            | PeerBody::LeaseRequest { .. }
+            | PeerBody::LeaseResponse { .. } => true,
+            _ => false,
+        };
+        (is_control && self.is_open.load(Ordering::Relaxed)).then_some(&self.queue)
+    }
+}
+
+impl Lane {
+    /// Keeps the connection open. Call `close` after dropping the future.
+    pub(super) async fn run(
+        &mut self,
+        dialer: &dyn Dial,
+        url: &str,
+        inbox: &PeerInbox,
+        sent: impl Fn(usize),
+    ) -> Infallible {
+        loop {
+            if let Some(channel) = dialer.dial(url).await
+                && let Err(status) = self.send(channel, inbox, &sent).await
+                && status.code() == Code::Unimplemented
+            {
+                // An older release. Upgrading it restarts the log's connection, and this with it.
+                return pending().await;
+            }
+            self.close();
+            inbox.clock.sleep_until(inbox.clock.now().plus_ms(RETRY_MS)).await;
+        }
+    }
+
+    pub(super) fn close(&mut self) {
+        self.is_open.store(false, Ordering::Relaxed);
+        while self.messages.try_recv().is_ok() {}
+    }
+
+    async fn send(&mut self, channel: Channel, inbox: &PeerInbox, sent: impl Fn(usize)) -> Result<(), Status> {
+        let (frames, taken) = mpsc::channel(FRAMES_IN_FLIGHT);
+        let mut client = ControlClient::new(channel);
+        let mut responses = client.open(Request::new(ReceiverStream::new(taken))).await?.into_inner();
+        self.is_open.store(true, Ordering::Relaxed);
+        let forward = async {
+            let mut urls = inbox.addresses.own();
+            while let Some(message) = self.messages.recv().await {
+                let frame = frame::encode(&message, inbox.cluster());
+                sent(frame.len());
+                if frames.send(Frame { frame: frame.into(), urls: take(&mut urls) }).await.is_err() {
+                    return;
+                }
+            }
+        };
+        tokio::select! {
+            biased;
+            ended = responses.message() => ended.map(drop),
+            () = forward => Ok(()),
+        }
+    }
+}
+
+#[tonic::async_trait]
+impl Control for PeerService {
+    type OpenStream = BoxStream<'static, Result<Done, Status>>;
+
+    async fn open(&self, request: Request<Streaming<Frame>>) -> Result<Response<Self::OpenStream>, Status> {
+        let (service, place) = (self.clone(), self.control_streams.enter());
+        let receive = async move { service.receive(request.into_inner(), place).await };
+        Ok(Response::new(stream::once(receive).boxed()))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::peer::tests::message;
+    use RaftMessageKind::{Append, AppendResponse, Heartbeat, HeartbeatResponse, Vote};
+    use detcd_engine::raft::RaftMessage;
+
+    #[test]
+    fn heartbeats_pass_the_log_unless_the_follower_lags() {
+        let (mut router, mut lane) = channel();
+        lane.is_open.store(true, Ordering::Relaxed);
+        for (kind, commit, is_control) in [
+            (Append, 7, false),
+            (Heartbeat, 6, false),
+            (Heartbeat, 7, true),
+            (AppendResponse, 7, false),
+            (HeartbeatResponse, 0, true),
+            (Vote, 0, true),
+        ] {
+            let body = PeerBody::Raft(RaftMessage { kind, commit, ..RaftMessage::default() });
+            let found = router.route(&PeerMessage { body, ..message(1, 2, 0) });
+            assert_eq!(found.is_some(), is_control, "{kind:?} with commit index {commit}");
+        }
+        lane.close();
+        assert!(router.route(&message(1, 2, 0)).is_none());
+    }
+}
