@@ -5,6 +5,7 @@ mod convert;
 mod ctl;
 mod migrate;
 mod proxy;
+mod remote;
 mod restore;
 mod server;
 mod signals;

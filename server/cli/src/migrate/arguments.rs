@@ -1,10 +1,8 @@
 //! The command lines of `detcd migrate` and `detcd verify`.
 
+use crate::remote::settings::{ClusterSettings, cluster_settings};
 use crate::subcommand::{is_set, option, switch};
 use clap::{ArgMatches, Command};
-use detcd_flags::{KeyPair, TlsSettings};
-use detcd_member::url::Url;
-use std::path::PathBuf;
 
 const MIGRATE_ABOUT: &str = "\
 Replay the source's revisions on a target that was restored from its backup, and follow it until Ctrl-C or SIGTERM.
@@ -70,14 +68,6 @@ pub(super) struct Arguments {
     pub(super) waits: bool,
 }
 
-/// How to reach a cluster. It can hold a password: it is never shown.
-pub(super) struct ClusterSettings {
-    pub(super) urls: Vec<Url>,
-    /// Name and password.
-    pub(super) user: Option<(String, String)>,
-    pub(super) tls: TlsSettings,
-}
-
 /// Validates the arguments of [`command`] for the same `mode`. `variable` reads the environment.
 pub(super) fn validate(
     mode: Mode,
@@ -97,39 +87,10 @@ pub(super) fn validate(
     Ok(Arguments { from, to, mode, waits: is_set(matches, "wait") })
 }
 
-/// `side` is `from` or `to`.
-fn cluster_settings(
-    matches: &ArgMatches,
-    side: &str,
-    default_user: Option<String>,
-) -> Result<ClusterSettings, String> {
-    let value = |suffix: &str| matches.get_one::<String>(&format!("{side}{suffix}")).cloned();
-    let urls = value("").expect("the flag is required");
-    let urls = urls.split(',').map(Url::parse).collect::<Result<Vec<Url>, _>>();
-    let urls = urls.map_err(|problem| format!("--{side}: {problem}"))?;
-    let user = value("-user").or(default_user).map(|user| {
-        let parts = user.split_once(':').map(|(name, password)| (name.to_owned(), password.to_owned()));
-        // Not a clap value parser, whose error would echo what may be a password.
-        parts.ok_or_else(|| format!("--{side}-user: expected NAME:PASSWORD"))
-    });
-    let [ca, certificate, key] = ["-cacert", "-cert", "-key"].map(|suffix| value(suffix).map(PathBuf::from));
-    let client_certificate = match (certificate, key) {
-        (Some(certificate), Some(key)) => Some(KeyPair { certificate, key }),
-        (None, None) => None,
-        _ => return Err(format!("--{side}-cert and --{side}-key must be used together")),
-    };
-    let tls = TlsSettings {
-        client_certificate,
-        trusts_system: ca.is_none(),
-        trusted_ca: ca,
-        ..TlsSettings::default()
-    };
-    Ok(ClusterSettings { urls, user: user.transpose()?, tls })
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
+    use std::path::PathBuf;
 
     fn given(line: &str) -> Result<Arguments, String> {
         let variable = |name: &str| (name == "DETCD_TO_USER").then(|| "root:pass:word".to_owned());

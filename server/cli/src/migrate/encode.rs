@@ -4,9 +4,9 @@
 //! key, and `ignore_value` becomes the value. A transaction may also write a key twice in only two ways, which this reproduces:
 //! a delete without an end may precede a put, and a put may precede a delete if they are in different nested transactions.
 
-use super::cluster::{Cluster, ZERO, successor};
-use super::error::Error;
-use super::feed::Change;
+use crate::remote::cluster::{Cluster, ZERO, successor};
+use crate::remote::error::Error;
+use crate::remote::feed::Change;
 use bytes::Bytes;
 use detcd_member::pb::request_op::Request;
 use detcd_member::pb::{DeleteRangeRequest, PutRequest, RequestOp, TxnRequest};

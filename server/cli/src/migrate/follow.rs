@@ -1,13 +1,13 @@
 //! Follows the source over one pair of connections, and finishes with the cutover check.
 
-use super::cluster::Cluster;
-use super::error::{self, At, Error, TARGET};
-use super::feed::Feed;
 use super::leases::Leases;
-use super::progress::Progress;
 use super::renewal;
 use super::replay::Replay;
 use super::verify::{Verdict, Verifier};
+use crate::remote::cluster::Cluster;
+use crate::remote::error::{self, At, Error, TARGET};
+use crate::remote::feed::Feed;
+use crate::remote::progress::Progress;
 use detcd_frontend::lease_schedule::LeaseSchedule;
 use detcd_member::pb::CompactionRequest;
 use std::future::pending;

@@ -3,9 +3,9 @@
 //! A watch shows neither grants nor revocations, and an ID can be granted again with another TTL. A lease can be replaced only
 //! while it has no keys, so its TTL is looked up whenever a key may be its first.
 
-use super::cluster::Cluster;
-use super::error::{Error, TARGET};
-use super::feed::Revision;
+use crate::remote::cluster::Cluster;
+use crate::remote::error::{Error, TARGET};
+use crate::remote::feed::Revision;
 use detcd_member::pb::{LeaseGrantRequest, LeaseRevokeRequest};
 use std::collections::{BTreeMap, BTreeSet};
 use tokio::sync::mpsc;

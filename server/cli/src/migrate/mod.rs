@@ -5,25 +5,21 @@
 //! `verify` decides whether the target can replace the source. No state is kept between runs: the target's revision is the cursor.
 
 mod arguments;
-mod cluster;
 mod encode;
-mod error;
-mod feed;
 mod follow;
 mod leases;
 mod preflight;
-mod progress;
 mod renewal;
 mod replay;
 mod verify;
 
+use crate::remote::cluster::Endpoints;
+use crate::remote::error::{self, Error};
+use crate::remote::progress::Progress;
 use crate::signals::asked_to_stop;
 use crate::subcommand;
 use arguments::{Arguments, Mode};
-use cluster::Endpoints;
-use error::Error;
 use follow::Follower;
-use progress::Progress;
 use std::future::pending;
 use std::process::ExitCode;
 use std::sync::Arc;

@@ -1,10 +1,10 @@
 //! Read-only checks that come before the first write to the target.
 
-use super::cluster::{Cluster, Endpoints};
-use super::error::{Error, START_OVER};
-use super::feed;
-use super::progress::Progress;
 use super::verify::{self, Keys};
+use crate::remote::cluster::{Cluster, Endpoints};
+use crate::remote::error::{Error, START_OVER};
+use crate::remote::feed;
+use crate::remote::progress::Progress;
 use serde_json::Value;
 
 /// A cluster is always equal to itself. A restored one can have the same ID, but then it has its own raft log.

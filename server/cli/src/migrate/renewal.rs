@@ -2,8 +2,8 @@
 //!
 //! This has its own connection and continues while the replay waits or reconnects.
 
-use super::cluster::{Cluster, Endpoints};
-use super::error::{At, Error, TARGET};
+use crate::remote::cluster::{Cluster, Endpoints};
+use crate::remote::error::{At, Error, TARGET};
 use detcd_frontend::lease_schedule::{self, LeaseSchedule};
 use detcd_member::pb::LeaseKeepAliveRequest;
 use futures_util::{StreamExt, stream};

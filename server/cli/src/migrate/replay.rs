@@ -3,11 +3,11 @@
 //! Small revisions are sent concurrently, or each would wait for a sync. A member may reorder them, so each one compares
 //! against an effect of its predecessor; those that fail are sent again. Other revisions are sent alone, in minimal form.
 
-use super::cluster::Cluster;
 use super::encode;
-use super::error::{Error, TARGET};
-use super::feed::{Change, Revision};
 use super::leases::Leases;
+use crate::remote::cluster::Cluster;
+use crate::remote::error::{Error, TARGET};
+use crate::remote::feed::{Change, Revision};
 use bytes::Bytes;
 use detcd_member::pb::compare::{CompareResult, CompareTarget, TargetUnion};
 use detcd_member::pb::request_op::Request;

@@ -1,7 +1,7 @@
 //! A cluster's RBAC configuration, as far as the API exposes it.
 
-use super::super::cluster::Cluster;
-use super::super::error::{At, Error};
+use crate::remote::cluster::Cluster;
+use crate::remote::error::{At, Error};
 use bytes::Bytes;
 use detcd_engine::auth::ROOT;
 use detcd_engine::request::{Access, Permission};

@@ -1,8 +1,8 @@
 //! Compares the keys of two clusters, by `HashKV` if possible and otherwise page by page.
 
-use super::super::cluster::{Cluster, ZERO, successor};
-use super::super::error::{self, At, Error, START_OVER};
-use super::super::progress::Progress;
+use crate::remote::cluster::{Cluster, ZERO, successor};
+use crate::remote::error::{self, At, Error, START_OVER};
+use crate::remote::progress::Progress;
 use bytes::Bytes;
 use detcd_member::pb::{HashKvRequest, RangeRequest};
 use detcd_member::wire::KeyValue;

@@ -4,9 +4,9 @@ mod auth;
 mod keys;
 mod passwords;
 
-use super::cluster::{Cluster, ZERO};
-use super::error::{At, Error, START_OVER};
-use super::progress::Progress;
+use crate::remote::cluster::{Cluster, ZERO};
+use crate::remote::error::{At, Error, START_OVER};
+use crate::remote::progress::Progress;
 use auth::AuthState;
 use detcd_member::pb::{AlarmRequest, AlarmType};
 use std::collections::{BTreeMap, BTreeSet};

@@ -1,8 +1,8 @@
 //! Compares password hashes. Only a snapshot exposes them, so each cluster's is downloaded to an unnamed temporary file.
 
-use super::super::cluster::Cluster;
-use super::super::error::{At, Error};
-use super::super::progress::Progress;
+use crate::remote::cluster::Cluster;
+use crate::remote::error::{At, Error};
+use crate::remote::progress::Progress;
 use detcd_embed::restore::file;
 use detcd_member::pb::SnapshotRequest;
 use prost::Message;

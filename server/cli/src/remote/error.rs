@@ -4,19 +4,19 @@ use std::time::Duration;
 use tonic::{Code, Status};
 
 /// How messages name the two clusters.
-pub(super) const SOURCE: &str = "the source";
-pub(super) const TARGET: &str = "the target";
+pub(crate) const SOURCE: &str = "the source";
+pub(crate) const TARGET: &str = "the target";
 
-pub(super) const RETRY_DELAY: Duration = Duration::from_secs(1);
+pub(crate) const RETRY_DELAY: Duration = Duration::from_secs(1);
 /// A write without a response may still be applied until the server's request timeout, which is 5 s plus two election
 /// timeouts. This covers election timeouts of up to 5 s.
 const WRITE_SETTLE_DELAY: Duration = Duration::from_secs(15);
 
-pub(super) const START_OVER: &str =
+pub(crate) const START_OVER: &str =
     "restore the target from a new backup of the source, and let nothing else write to it";
 
 #[derive(Debug)]
-pub(super) enum Error {
+pub(crate) enum Error {
     /// No endpoint accepts a connection.
     Unreachable(String),
     /// Reconnect after the delay.
@@ -27,26 +27,26 @@ pub(super) enum Error {
 }
 
 impl Error {
-    pub(super) fn transient(text: String) -> Error {
+    pub(crate) fn transient(text: String) -> Error {
         Error::Transient(text, RETRY_DELAY)
     }
 
-    pub(super) fn stream_closed(cluster: &str) -> Error {
+    pub(crate) fn stream_closed(cluster: &str) -> Error {
         Error::transient(format!("{cluster} closed the stream"))
     }
 
-    pub(super) fn of(cluster: &str, status: &Status) -> Error {
+    pub(crate) fn of(cluster: &str, status: &Status) -> Error {
         classify(cluster, status, RETRY_DELAY)
     }
 
     /// For a request that must not be applied twice.
-    pub(super) fn of_write(cluster: &str, status: &Status) -> Error {
+    pub(crate) fn of_write(cluster: &str, status: &Status) -> Error {
         classify(cluster, status, WRITE_SETTLE_DELAY)
     }
 }
 
 /// Names the cluster in a call's error.
-pub(super) trait At<T> {
+pub(crate) trait At<T> {
     fn at(self, cluster: &str) -> Result<T, Error>;
 }
 
@@ -56,17 +56,17 @@ impl<T> At<T> for Result<tonic::Response<T>, Status> {
     }
 }
 
-pub(super) fn is_compacted(status: &Status) -> bool {
+pub(crate) fn is_compacted(status: &Status) -> bool {
     status.message().ends_with("required revision has been compacted")
 }
 
 /// A response was rejected for its size, by this client or by the server at gRPC's limit of 2 GiB.
-pub(super) fn is_oversized(status: &Status) -> bool {
+pub(crate) fn is_oversized(status: &Status) -> bool {
     matches!(status.code(), Code::OutOfRange | Code::ResourceExhausted) && status.message().contains("large")
 }
 
 /// Whether logging in again helps.
-pub(super) fn is_stale_token(message: &str) -> bool {
+pub(crate) fn is_stale_token(message: &str) -> bool {
     message.contains("revision of auth store is old") || message.contains("invalid auth token")
 }
 

@@ -15,28 +15,28 @@ const BATCH_BYTES: usize = 16 << 20;
 /// etcd takes quadratic time to fragment many small events.
 const RESPONSE_MAX_BYTES: usize = 256 << 20;
 
-pub(super) struct Revision {
-    pub(super) number: i64,
+pub(crate) struct Revision {
+    pub(crate) number: i64,
     /// In the order in which they were made. Never empty.
-    pub(super) changes: Vec<Change>,
+    pub(crate) changes: Vec<Change>,
 }
 
-pub(super) struct Change {
-    pub(super) is_delete: bool,
-    pub(super) kv: KeyValue,
+pub(crate) struct Change {
+    pub(crate) is_delete: bool,
+    pub(crate) kv: KeyValue,
 }
 
 impl Change {
-    pub(super) fn key(&self) -> &[u8] {
+    pub(crate) fn key(&self) -> &[u8] {
         self.kv.key()
     }
 
-    pub(super) fn bytes(&self) -> usize {
+    pub(crate) fn bytes(&self) -> usize {
         self.key().len() + self.kv.value().len()
     }
 }
 
-pub(super) struct Feed {
+pub(crate) struct Feed {
     source: Cluster,
     /// Opened on first use.
     responses: Option<Streaming<WatchResponse>>,
@@ -46,11 +46,11 @@ pub(super) struct Feed {
     is_fragment: bool,
     last: i64,
     /// The newest revision that the source has reported.
-    pub(super) newest: i64,
+    pub(crate) newest: i64,
 }
 
 impl Feed {
-    pub(super) fn after(source: Cluster, last: i64) -> Feed {
+    pub(crate) fn after(source: Cluster, last: i64) -> Feed {
         Feed {
             source,
             responses: None,
@@ -76,7 +76,7 @@ impl Feed {
     }
 
     /// Waits for a revision and returns it with those that have arrived behind it. Cancel safe.
-    pub(super) async fn next_batch(&mut self) -> Result<Vec<Revision>, Error> {
+    pub(crate) async fn next_batch(&mut self) -> Result<Vec<Revision>, Error> {
         while self.complete() == 0 {
             self.receive().await?;
         }
@@ -138,7 +138,7 @@ impl Feed {
     }
 }
 
-pub(super) fn compacted(revision: i64) -> Error {
+pub(crate) fn compacted(revision: i64) -> Error {
     Error::Fatal(format!(
         "the source has compacted up to revision {revision}, which the target has not reached; {START_OVER}"
     ))

@@ -1,7 +1,7 @@
 //! A connection to one member of a cluster, and the reads that several steps share.
 
-use super::arguments::ClusterSettings;
 use super::error::{self, At, Error};
+use super::settings::ClusterSettings;
 use bytes::Bytes;
 use detcd_frontend::standby;
 use detcd_member::pb::auth_client::AuthClient;
@@ -31,13 +31,13 @@ use tonic::transport::Channel;
 use tonic::{Request, Status};
 
 /// The least key. As a range end, it means "no end".
-pub(super) const ZERO: Bytes = Bytes::from_static(b"\0");
+pub(crate) const ZERO: Bytes = Bytes::from_static(b"\0");
 /// Per member, including the TLS handshake.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
 const CONCURRENT_READS: usize = 64;
 
 /// The members of a cluster and the credentials for them.
-pub(super) struct Endpoints {
+pub(crate) struct Endpoints {
     name: &'static str,
     settings: ClusterSettings,
     tls: Arc<Tls>,
@@ -45,13 +45,13 @@ pub(super) struct Endpoints {
 }
 
 impl Endpoints {
-    pub(super) fn new(name: &'static str, settings: ClusterSettings) -> Result<Endpoints, String> {
+    pub(crate) fn new(name: &'static str, settings: ClusterSettings) -> Result<Endpoints, String> {
         let tls = Arc::new(Tls::new(settings.tls.clone()).map_err(|error| format!("{name}: {error}"))?);
         Ok(Endpoints { name, settings, tls, attempts: AtomicUsize::new(0) })
     }
 
     /// Each call starts with the next URL, because a member can accept connections while it is cut off from its cluster.
-    pub(super) async fn connect(&self) -> Result<Cluster, Error> {
+    pub(crate) async fn connect(&self) -> Result<Cluster, Error> {
         let Endpoints { name, settings: ClusterSettings { urls, user, .. }, tls, attempts } = self;
         let mut urls = urls.clone();
         let first = attempts.fetch_add(1, Ordering::Relaxed) % urls.len();
@@ -68,7 +68,7 @@ impl Endpoints {
     }
 
     /// The body of a successful HTTP GET.
-    pub(super) async fn get(&self, url: &Url, path: &str) -> Option<Bytes> {
+    pub(crate) async fn get(&self, url: &Url, path: &str) -> Option<Bytes> {
         let get = async {
             let connection = dial::connect(url.clone(), Arc::clone(&self.tls), None, HTTP1).await.ok()?;
             fetch(connection, url, path, 64 << 20).await.ok()
@@ -78,7 +78,7 @@ impl Endpoints {
 }
 
 #[derive(Clone)]
-pub(super) struct Metadata {
+pub(crate) struct Metadata {
     token: Token,
     is_migration: bool,
 }
@@ -97,17 +97,17 @@ impl Interceptor for Metadata {
 type Calls = InterceptedService<Channel, Metadata>;
 
 #[derive(Clone)]
-pub(super) struct Cluster {
+pub(crate) struct Cluster {
     /// `error::SOURCE` or `error::TARGET`.
-    pub(super) name: &'static str,
-    pub(super) url: Url,
+    pub(crate) name: &'static str,
+    pub(crate) url: Url,
     channel: Channel,
     metadata: Metadata,
 }
 
 impl Cluster {
     /// The same connection, with calls that end a restored cluster's standby.
-    pub(super) fn ending_standby(&self) -> Cluster {
+    pub(crate) fn ending_standby(&self) -> Cluster {
         Cluster { metadata: Metadata { is_migration: false, ..self.metadata.clone() }, ..self.clone() }
     }
 
@@ -115,27 +115,27 @@ impl Cluster {
         Calls::new(self.channel.clone(), self.metadata.clone())
     }
 
-    pub(super) fn kv(&self) -> KvClient<Calls> {
+    pub(crate) fn kv(&self) -> KvClient<Calls> {
         KvClient::new(self.calls()).max_decoding_message_size(usize::MAX)
     }
 
-    pub(super) fn watch(&self) -> WatchClient<Calls> {
+    pub(crate) fn watch(&self) -> WatchClient<Calls> {
         WatchClient::new(self.calls())
     }
 
-    pub(super) fn lease(&self) -> LeaseClient<Calls> {
+    pub(crate) fn lease(&self) -> LeaseClient<Calls> {
         LeaseClient::new(self.calls()).max_decoding_message_size(usize::MAX)
     }
 
-    pub(super) fn auth(&self) -> AuthClient<Calls> {
+    pub(crate) fn auth(&self) -> AuthClient<Calls> {
         AuthClient::new(self.calls()).max_decoding_message_size(usize::MAX)
     }
 
-    pub(super) fn maintenance(&self) -> MaintenanceClient<Calls> {
+    pub(crate) fn maintenance(&self) -> MaintenanceClient<Calls> {
         MaintenanceClient::new(self.calls())
     }
 
-    pub(super) async fn status(&self) -> Result<StatusResponse, Error> {
+    pub(crate) async fn status(&self) -> Result<StatusResponse, Error> {
         self.maintenance().status(StatusRequest {}).await.at(self.name)
     }
 
@@ -151,21 +151,21 @@ impl Cluster {
     }
 
     /// The current revision. The read is linearizable, so later local reads at this member are at least as recent.
-    pub(super) async fn revision(&self) -> Result<i64, Error> {
+    pub(crate) async fn revision(&self) -> Result<i64, Error> {
         Ok(self.count_at(0, ZERO, Bytes::new()).await.at(self.name)?.header.unwrap_or_default().revision)
     }
 
-    pub(super) async fn count(&self, key: Bytes, range_end: Bytes) -> Result<i64, Error> {
+    pub(crate) async fn count(&self, key: Bytes, range_end: Bytes) -> Result<i64, Error> {
         Ok(self.count_at(0, key, range_end).await.at(self.name)?.count)
     }
 
-    pub(super) async fn get(&self, key: &[u8]) -> Result<Option<KeyValue>, Error> {
+    pub(crate) async fn get(&self, key: &[u8]) -> Result<Option<KeyValue>, Error> {
         let request = RangeRequest { key: Bytes::copy_from_slice(key), ..RangeRequest::default() };
         Ok(self.kv().range(request).await.at(self.name)?.kvs.pop())
     }
 
     /// The oldest revision from `low` on that is not compacted. Only `HashKV` reports it directly, and that reads all data.
-    pub(super) async fn oldest_revision(&self, mut low: i64) -> Result<i64, Error> {
+    pub(crate) async fn oldest_revision(&self, mut low: i64) -> Result<i64, Error> {
         let is_compacted = async |revision| match self.count_at(revision, ZERO, Bytes::new()).await {
             Err(status) if error::is_compacted(&status) => Ok(true),
             response => response.at(self.name).map(|_| false),
@@ -181,13 +181,13 @@ impl Cluster {
         Ok(high)
     }
 
-    pub(super) async fn lease_ids(&self) -> Result<BTreeSet<i64>, Error> {
+    pub(crate) async fn lease_ids(&self) -> Result<BTreeSet<i64>, Error> {
         let response = self.lease().lease_leases(LeaseLeasesRequest {}).await.at(self.name)?;
         Ok(response.leases.into_iter().map(|lease| lease.id).collect())
     }
 
     /// The granted TTL of each of these leases that exists.
-    pub(super) async fn granted_ttls(
+    pub(crate) async fn granted_ttls(
         &self,
         ids: impl IntoIterator<Item = i64>,
     ) -> Result<BTreeMap<i64, i64>, Error> {
@@ -200,7 +200,7 @@ impl Cluster {
         Ok(ttls)
     }
 
-    pub(super) async fn attached_keys(&self, id: i64) -> Result<Vec<Bytes>, Error> {
+    pub(crate) async fn attached_keys(&self, id: i64) -> Result<Vec<Bytes>, Error> {
         Ok(self
             .lease()
             .lease_time_to_live(LeaseTimeToLiveRequest { id, keys: true })
@@ -211,6 +211,6 @@ impl Cluster {
 }
 
 /// The least key above this one.
-pub(super) fn successor(key: &[u8]) -> Bytes {
+pub(crate) fn successor(key: &[u8]) -> Bytes {
     [key, b"\0"].concat().into()
 }

@@ -10,19 +10,19 @@ const LOG_INTERVAL: Duration = Duration::from_secs(10);
 
 /// Clones share one status line.
 #[derive(Clone)]
-pub(super) struct Progress {
+pub(crate) struct Progress {
     line: ProgressBar,
     is_terminal: bool,
     printed_at: Instant,
 }
 
 impl Progress {
-    pub(super) fn new() -> Progress {
+    pub(crate) fn new() -> Progress {
         let line = status_line::message();
         Progress { is_terminal: !line.is_hidden(), line, printed_at: Instant::now() }
     }
 
-    pub(super) fn update(&mut self, text: impl FnOnce() -> String) {
+    pub(crate) fn update(&mut self, text: impl FnOnce() -> String) {
         if self.printed_at.elapsed() >= if self.is_terminal { TERMINAL_INTERVAL } else { LOG_INTERVAL } {
             if self.is_terminal {
                 self.line.set_message(text())
@@ -34,7 +34,7 @@ impl Progress {
     }
 
     /// Prints a permanent line.
-    pub(super) fn say(&self, text: &str) {
+    pub(crate) fn say(&self, text: &str) {
         // A closed terminal must not stop a migration.
         _ = self.line.suspend(|| writeln!(stderr(), "{text}"));
     }
