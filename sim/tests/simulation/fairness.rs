@@ -2,11 +2,12 @@
 
 use crate::faults::{in_cluster, quiet};
 use detcd_engine::ids::LeaseId;
-use detcd_engine::request::{PutLease, PutRequest, PutValue, Request};
+use detcd_engine::request::{AuthChange, AuthRequest, PutLease, PutRequest, PutValue, Request};
 use detcd_sim::random::Seed;
 use futures_util::future::join_all;
 use madsim::time::{Instant, sleep};
 use server_sim::admission::connection;
+use server_sim::callers::Proof;
 use server_sim::handle::MemberHandle;
 use std::time::Duration;
 
@@ -44,6 +45,38 @@ fn small_and_large_writes_of_other_connections_pass_a_bulk_load() {
                 "seed {seed}: the writes came at positions {small} and {large} of a load that took {:?}; replay: cargo \
                  test -p detcd-sim pass_a_bulk_load",
                 started.elapsed()
+            );
+        });
+    }
+}
+
+#[test]
+fn a_user_does_not_gain_by_opening_more_connections() {
+    for place in 0..3 {
+        in_cluster(quiet(), move |cluster| async move {
+            let member = cluster.handle(place).expect("it is up");
+            let add = |name: &str| {
+                let (name, role) = (name.to_owned(), "root".to_owned());
+                [
+                    AuthChange::UserAdd { name: name.clone(), password: None },
+                    AuthChange::UserGrantRole { user: name, role },
+                ]
+            };
+            for change in [add("root"), add("bulk")].into_iter().flatten().chain([AuthChange::Enable]) {
+                member.request(Request::Auth(AuthRequest::Change(change)), false).await.expect("it is valid");
+            }
+            let [root, bulk] =
+                ["root", "bulk"].map(|name| member.on_behalf_of(Proof::Certificate(name.to_owned())));
+            let first = put(&root, 1).await;
+            let load = join_all((0..BULK_WRITES).map(|_| connection(put(&bulk, BULK_BYTES))));
+            let late = connection(async {
+                sleep(Duration::from_millis(1)).await;
+                put(&root, 2 * BULK_BYTES).await - first
+            });
+            let (_, position) = tokio::join!(load, late);
+            assert!(
+                position < 30,
+                "member {place}: position {position}; replay: cargo test -p detcd-sim more_connections"
             );
         });
     }
