@@ -3,6 +3,7 @@
 //! etcd's database is a bbolt file with one bucket for each part of the state: `key_bucket` has every version of every key,
 //! `users` the three auth buckets, and `small_buckets` the rest except leases. `export` and `import` convert between a state
 //! and such a file. `hash_kv` hashes the versions and `file_hash` all buckets. `log` reads etcd's WAL.
+//! `metadata` and `rewrite` roll a file forward, for point-in-time restore.
 
 mod crc;
 mod export;
@@ -11,7 +12,9 @@ mod hash_kv;
 mod import;
 mod key_bucket;
 mod log;
+mod metadata;
 mod protobuf;
+mod rewrite;
 mod small_buckets;
 #[cfg(test)]
 mod tests;
@@ -23,6 +26,10 @@ pub use file_hash::FileHash;
 pub use hash_kv::{HashKv, KvHash};
 pub use import::{Contents, ImportError};
 pub use log::EtcdLog;
+#[doc(hidden)]
+pub use metadata::{BucketKey, Metadata};
+#[doc(hidden)]
+pub use rewrite::Rewrite;
 #[doc(hidden)]
 pub use value_pass::ValuePass;
 

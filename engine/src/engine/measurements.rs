@@ -80,6 +80,11 @@ pub struct Measurements {
 }
 
 impl Engine {
+    #[doc(hidden)]
+    pub fn lagging_watchers(&self, limit: usize) -> Vec<crate::watch::LaggingWatcher> {
+        self.watches.lagging_watchers(limit)
+    }
+
     /// What the member has done and what it holds. Takes time for each watch stream.
     pub fn measurements(&self) -> Measurements {
         Measurements {

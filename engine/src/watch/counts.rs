@@ -1,6 +1,25 @@
 //! How many streams and watchers there are, for whoever watches over a member.
 
 use super::hub::Hub;
+use super::watcher::Position;
+use crate::ids::{StreamId, WatchId};
+use crate::key_range::KeyRange;
+
+/// A watcher that has not been sent the newest revision.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct LaggingWatcher {
+    /// Its stream.
+    pub stream: StreamId,
+    /// Its ID within the stream.
+    pub id: WatchId,
+    /// The keys that it watches.
+    pub range: KeyRange,
+    /// Includes revisions that change none of those keys.
+    pub revisions_behind: u64,
+    /// Its stream is full.
+    pub is_blocked: bool,
+}
 
 impl Hub {
     /// How many streams there are.
@@ -17,6 +36,24 @@ impl Hub {
     pub fn slow_watcher_count(&self) -> u64 {
         let blocked: usize = self.streams.values().map(|stream| stream.blocked.len()).sum();
         (self.catching_up.len() + blocked) as u64
+    }
+
+    /// The `limit` watchers that are furthest behind, in that order.
+    pub(crate) fn lagging_watchers(&self, limit: usize) -> Vec<LaggingWatcher> {
+        let blocked = self.streams.values().flat_map(|stream| &stream.blocked);
+        let slots = blocked.chain(self.catching_up.iter().take(limit).map(|(_, slot)| slot));
+        let mut watchers: Vec<_> = slots
+            .map(|slot| self.watchers[slot.0 as usize].as_ref().expect("a lagging slot is taken"))
+            .collect();
+        watchers.sort_by_key(|watcher| watcher.next_revision);
+        let lagging = watchers.into_iter().take(limit).map(|watcher| LaggingWatcher {
+            stream: watcher.stream,
+            id: watcher.id,
+            range: watcher.range.clone(),
+            revisions_behind: (self.revision + 1 - watcher.next_revision).max(0).unsigned_abs(),
+            is_blocked: watcher.position == Position::Blocked,
+        });
+        lagging.collect()
     }
 
     /// How many of the published revisions were not looked at yet for the watcher that is furthest behind. Takes time for each

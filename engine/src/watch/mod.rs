@@ -28,6 +28,8 @@ mod streams;
 mod tests;
 mod watcher;
 
+#[doc(hidden)]
+pub use counts::LaggingWatcher;
 pub use hub::Hub;
 pub use input::{WatchCreate, WatchInput};
 pub use response::{

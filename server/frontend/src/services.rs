@@ -7,10 +7,12 @@ use crate::forward::Forward;
 use crate::standby::Standby;
 use bytes::Bytes;
 use detcd_codec::frame::Framed;
+use detcd_member::activity::CLIENT_ADDRESS;
 use detcd_member::grpc::Service;
 use detcd_member::pb;
 use detcd_member::pb::auth_server::AuthServer;
 use detcd_member::pb::cluster_server::ClusterServer;
+use detcd_member::pb::detcdpb::operations_server::OperationsServer;
 use detcd_member::pb::kv_server::KvServer;
 use detcd_member::pb::lease_server::LeaseServer;
 use detcd_member::pb::maintenance_server::MaintenanceServer;
@@ -64,8 +66,21 @@ use Method::{ServerStream, Streaming, Unary};
 /// Full names of services, each with its methods.
 type Methods = &'static [(&'static str, &'static [(&'static str, Method)])];
 
+/// What a proxy forwards: all but detcd's own service, which is about one member and would escape a proxy's namespace.
+const PROXY_METHODS: Methods = CLIENT_METHODS.split_at(1).1;
+
 /// What clients may call.
 const CLIENT_METHODS: Methods = &[
+    (
+        "detcdpb.Operations",
+        &[
+            ("Usage", Unary),
+            ("Top", ServerStream),
+            ("History", Unary),
+            ("List", Unary),
+            ("Sample", Streaming),
+        ],
+    ),
     (
         "etcdserverpb.KV",
         &[
@@ -224,6 +239,7 @@ impl Services {
             .add_service(AuthServer::new(service.clone()).max_decoding_message_size(usize::MAX))
             .add_service(LockServer::new(service.clone()).max_decoding_message_size(usize::MAX))
             .add_service(ElectionServer::new(service.clone()).max_decoding_message_size(usize::MAX))
+            .add_service(OperationsServer::new(service.clone()).max_decoding_message_size(usize::MAX))
             .add_service(health_service)
             .add_service(reflection().build_v1().expect("our own descriptors are well formed"))
             .add_service(reflection().build_v1alpha().expect("our own descriptors are well formed"));
@@ -240,12 +256,12 @@ impl Services {
     /// Those of the cluster that this process is a proxy of.
     pub fn of_cluster(cluster: Forward, message_bytes_max: usize, metrics: &Arc<CallMetrics>) -> Services {
         Services {
-            methods: CLIENT_METHODS,
+            methods: PROXY_METHODS,
             standby: None,
             direct: None,
             others: Others::Cluster(cluster),
             message_bytes_max,
-            metrics: counted_methods(CLIENT_METHODS, metrics),
+            metrics: counted_methods(PROXY_METHODS, metrics),
         }
     }
 
@@ -345,7 +361,15 @@ impl Services {
 
     /// Answers a call that is not direct, and counts what goes in and comes out.
     pub(crate) async fn route(&self, request: http::Request<Body>, call: Arc<Call>) -> http::Response<Body> {
-        let request = counted::request(request, &call);
+        let mut request = counted::request(request, &call);
+        if request.uri().path().ends_with(".Watch/Watch") {
+            let address = call
+                .remote()
+                .map(|remote| SocketAddr::new(remote.ip().to_canonical(), remote.port()).to_string());
+            request
+                .headers_mut()
+                .insert(CLIENT_ADDRESS, address.unwrap_or_default().parse().expect("an address is ASCII"));
+        }
         let response = match &self.others {
             Others::Here(routes) => {
                 let Ok(response) = tower::Service::call(&mut routes.clone(), request).await;

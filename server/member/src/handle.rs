@@ -26,7 +26,7 @@ use detcd_engine::membership::Member;
 use detcd_engine::request::{Caller, Reply, Request, RequestError};
 use detcd_engine::state::StateView;
 use detcd_engine::tunable;
-use detcd_engine::watch::{DRAINED_BYTES_DUE, WatchCreate, WatchInput, WatchResponse};
+use detcd_engine::watch::{DRAINED_BYTES_DUE, LaggingWatcher, WatchCreate, WatchInput, WatchResponse};
 use futures_util::FutureExt;
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -55,6 +55,7 @@ pub struct MemberHandle {
     pub(crate) clock: Arc<dyn Clock>,
     pub(crate) metrics: Metrics,
     pub(crate) measurements: mpsc::Sender<oneshot::Sender<(Measurements, QueueLengths)>>,
+    pub(crate) lag_queries: mpsc::Sender<LagQuery>,
     pub(crate) callers: Arc<Callers>,
     pub(crate) compaction_hashes: CompactionHashes,
     /// On whose behalf everything is asked.
@@ -73,6 +74,9 @@ pub struct QueueLengths {
     /// What the member's own tasks have done: writes of the log, snapshots.
     pub done: usize,
 }
+
+/// Asks the main loop for at most this many lagging watchers.
+pub(crate) type LagQuery = (usize, oneshot::Sender<Vec<LaggingWatcher>>);
 
 /// A request with the client that waits.
 #[derive(Debug)]
@@ -330,6 +334,12 @@ impl MemberHandle {
         answer.await.ok()
     }
 
+    pub(crate) async fn lagging_watchers(&self, limit: usize) -> Result<Vec<LaggingWatcher>, RequestError> {
+        let (asker, watchers) = oneshot::channel();
+        self.lag_queries.send((limit, asker)).await.map_err(|_| RequestError::Stopped)?;
+        watchers.await.map_err(|_| RequestError::Stopped)
+    }
+
     /// What is measured of the member as it works.
     pub fn metrics(&self) -> &Metrics {
         &self.metrics
@@ -401,6 +411,10 @@ pub struct WatchStream {
 }
 
 impl WatchStream {
+    pub(crate) fn id(&self) -> StreamId {
+        self.id
+    }
+
     /// Hands an input to the engine.
     pub fn send(&self, input: WatchInput) {
         self.call(match input {

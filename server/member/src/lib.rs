@@ -3,6 +3,8 @@
 //! The simulator compiles these sources too, so time, disk and network come in through traits.
 
 #[doc(hidden)]
+pub mod activity;
+#[doc(hidden)]
 pub mod admission;
 pub mod audit;
 mod background;
@@ -17,6 +19,7 @@ pub mod encoded_events;
 mod failure;
 pub mod grpc;
 pub mod handle;
+mod key_scan;
 pub mod line_limit;
 pub mod log_in;
 mod log_task;

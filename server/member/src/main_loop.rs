@@ -219,6 +219,9 @@ impl MainLoop {
             // As above.
             let _ = asker.send((self.engine.measurements(), queues));
         }
+        for (limit, asker) in turn.lag_queries.drain(..) {
+            let _ = asker.send(self.engine.lagging_watchers(limit));
+        }
         for asker in turn.views.drain(..) {
             let _ = asker.send(self.engine.state().view());
         }

@@ -215,6 +215,7 @@ async fn open_and_start(opening: Opening, deps: Deps, seed: u64) -> Result<Membe
     let (peer_messages, peer_queue) = mpsc::channel(PEER_MESSAGES_WAITING);
     let (inspections, inspection_queue) = mpsc::channel(INSPECTIONS_WAITING);
     let (measurements, measurement_queue) = mpsc::channel(INSPECTIONS_WAITING);
+    let (lag_queries, lag_queue) = mpsc::channel(INSPECTIONS_WAITING);
     let (views, view_queue) = mpsc::channel(INSPECTIONS_WAITING);
     let (watches, watch_queue) = mpsc::unbounded_channel();
     let (requests, request_queue) = mpsc::channel(REQUESTS_WAITING);
@@ -279,6 +280,7 @@ async fn open_and_start(opening: Opening, deps: Deps, seed: u64) -> Result<Membe
         watches: watch_queue,
         inspections: inspection_queue,
         measurements: measurement_queue,
+        lag_queries: lag_queue,
         views: view_queue,
         snapshots: question_queue,
         requests: request_queue,
@@ -356,6 +358,7 @@ async fn open_and_start(opening: Opening, deps: Deps, seed: u64) -> Result<Membe
         clock,
         metrics,
         measurements,
+        lag_queries,
         views,
         callers,
         compaction_hashes,

@@ -26,5 +26,12 @@ pub mod v3electionpb {
     tonic::include_proto!("v3electionpb");
 }
 
+/// Messages and service of package `detcdpb`, detcd's own. Not part of the stable Rust API.
+#[doc(hidden)]
+#[allow(missing_docs, unreachable_pub, clippy::all, clippy::too_many_lines)]
+pub mod detcdpb {
+    tonic::include_proto!("detcdpb");
+}
+
 /// The encoded `FileDescriptorSet` of all of them, for server reflection.
 pub const DESCRIPTORS: &[u8] = include_bytes!(concat!(env!("OUT_DIR"), "/etcdserverpb.descriptors"));

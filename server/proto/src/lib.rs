@@ -6,7 +6,8 @@ use protox::prost_reflect::prost_types::FileDescriptorSet;
 pub const DIR: &str = env!("CARGO_MANIFEST_DIR");
 
 /// The files to compile, relative to [`DIR`]. Their imports are compiled too.
-pub const FILES: [&str; 5] = [
+pub const FILES: [&str; 6] = [
+    "detcd/operations.proto",
     "detcd/peer.proto",
     "etcd/api/etcdserverpb/rpc.proto",
     "etcd/api/etcdserverpb/auth.proto",

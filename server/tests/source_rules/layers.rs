@@ -62,6 +62,8 @@ const SERVER: &[Layer] = &[
     ("pb", ""),
     ("metrics", "clock"),
     ("readers", ""),
+    ("key_scan", "pb readers"),
+    ("activity", "pb key_scan"),
     ("compaction_hashes", "readers"),
     ("compaction_log", "metrics"),
     ("membership_log", ""),
@@ -85,7 +87,10 @@ const SERVER: &[Layer] = &[
     ("log_in", "readers callers handle"),
     ("wire", "url pb metrics disk encoded_events"),
     ("recipes", "handle wire"),
-    ("grpc", "clock metrics disk pb readers replies encoded_events callers handle log_in wire recipes"),
+    (
+        "grpc",
+        "clock metrics disk pb readers key_scan activity replies encoded_events callers handle log_in wire recipes",
+    ),
     (
         "main_loop",
         "clock line_limit compaction_hashes compaction_log membership_log election_log release_log metrics readers disk failure peer log_task background replies encoded_events callers handle",

@@ -1,8 +1,7 @@
 //! HTTP access control: `--host-whitelist` and `--cors`.
 //!
 //! A web page can reach a member through a name that resolves to it (DNS rebinding, CVE-2018-5702). Without TLS,
-//! only the `Host` header reveals this. CORS headers tell the browser which origins may read a response; the
-//! browser enforces them.
+//! only the `Host` header reveals this. CORS headers tell the browser which origins may read a response.
 
 use super::reply;
 use bytes::Bytes;
@@ -21,9 +20,7 @@ const ALLOW_HEADERS: (HeaderName, HeaderValue) = (
 
 /// The refusal of a request without TLS under a name that is not on the list.
 pub(super) fn refuse_host(access: &Access, request: &Parts) -> Option<Response<Bytes>> {
-    let host = request.headers.get(HOST).and_then(|host| host.to_str().ok());
-    let host = host.or(request.uri.authority().map(|authority| authority.as_str())).unwrap_or_default();
-    let name = hostname(host);
+    let name = hostname(host(request));
     if allows(&access.hosts, name) {
         return None;
     }
@@ -39,12 +36,29 @@ pub(super) fn refuse_host(access: &Access, request: &Parts) -> Option<Response<B
     Some(reply::error(421, &text))
 }
 
-/// Browsers do not apply CORS to WebSockets, so the server must. Other clients send no `Origin`, or the server's own.
-pub(super) fn allows_web_socket(access: &Access, request: &Parts, is_tls: bool) -> bool {
-    let scheme = if is_tls { "https" } else { "http" };
-    let own = request.headers.get(HOST).and_then(|host| Some(format!("{scheme}://{}", host.to_str().ok()?)));
-    let is_allowed = |origin: &str| allows(&access.origins, origin) || own.as_deref() == Some(origin);
-    request.headers.get_all(ORIGIN).iter().all(|origin| origin.to_str().is_ok_and(is_allowed))
+/// Whether `--cors` allows a call. Browsers send WebSocket handshakes and simple POST requests without asking first, so
+/// the server must enforce it.
+pub(super) fn allows_origin(access: &Access, request: &Parts, is_tls: bool) -> bool {
+    let is_listed =
+        |origin: &HeaderValue| origin.to_str().is_ok_and(|origin| allows(&access.origins, origin));
+    allows(&access.origins, "*")
+        || request.headers.get_all(ORIGIN).iter().all(is_listed)
+        || is_same_origin(request, is_tls)
+}
+
+/// False if a browser sent the request for a page of another origin. Other clients send no `Origin`.
+pub(super) fn is_same_origin(request: &Parts, is_tls: bool) -> bool {
+    // The browser's own verdict also holds behind a proxy that rewrites `Host` or terminates TLS.
+    if let Some(site) = request.headers.get("sec-fetch-site") {
+        return site == "same-origin";
+    }
+    let own = format!("{}://{}", if is_tls { "https" } else { "http" }, host(request));
+    request.headers.get_all(ORIGIN).iter().all(|origin| *origin == own)
+}
+
+fn host(request: &Parts) -> &str {
+    let host = request.headers.get(HOST).and_then(|host| host.to_str().ok());
+    host.or(request.uri.authority().map(|authority| authority.as_str())).unwrap_or_default()
 }
 
 /// Tells a browser which pages may read the answer.

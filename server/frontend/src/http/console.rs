@@ -1,6 +1,6 @@
 //! Serves the web console at `/console/`.
 //!
-//! The console is static files. It gets its data from the JSON gateway, `/health` and `/metrics` like any other
+//! The console is static files. It gets its data from the JSON gateway (partly under `API`), `/health` and `/metrics` like any other
 //! client, so authentication and TLS apply and it grants no additional access. For the other members, it shows only
 //! data that their `/metrics` exposes, relayed by this member (`others`).
 
@@ -25,15 +25,25 @@ const FILES: &[(&str, &str, &str)] = &[
     ("alarms.js", SCRIPT, include_str!("console/alarms.js")),
     ("bytes.js", SCRIPT, include_str!("console/bytes.js")),
     ("chart.js", SCRIPT, include_str!("console/chart.js")),
+    ("diff.js", SCRIPT, include_str!("console/diff.js")),
+    ("edit.js", SCRIPT, include_str!("console/edit.js")),
     ("element.js", SCRIPT, include_str!("console/element.js")),
     ("key.js", SCRIPT, include_str!("console/key.js")),
     ("keys.js", SCRIPT, include_str!("console/keys.js")),
+    ("kubernetes-types.js", SCRIPT, include_str!("console/kubernetes-types.js")),
+    ("kubernetes.js", SCRIPT, include_str!("console/kubernetes.js")),
     ("leases.js", SCRIPT, include_str!("console/leases.js")),
+    ("load.js", SCRIPT, include_str!("console/load.js")),
     ("main.js", SCRIPT, include_str!("console/main.js")),
     ("member.js", SCRIPT, include_str!("console/member.js")),
     ("metrics.js", SCRIPT, include_str!("console/metrics.js")),
     ("overview.js", SCRIPT, include_str!("console/overview.js")),
     ("pulse.js", SCRIPT, include_str!("console/pulse.js")),
+    ("search.js", SCRIPT, include_str!("console/search.js")),
+    ("size.js", SCRIPT, include_str!("console/size.js")),
+    ("status.js", SCRIPT, include_str!("console/status.js")),
+    ("tree.js", SCRIPT, include_str!("console/tree.js")),
+    ("value.js", SCRIPT, include_str!("console/value.js")),
     ("watch.js", SCRIPT, include_str!("console/watch.js")),
 ];
 
@@ -50,6 +60,9 @@ const HEADERS: [(&str, &str); 4] = [
     // Another release of the member has other files by these names.
     ("cache-control", "no-cache"),
 ];
+
+/// Gateway calls that only the page itself may make, whatever `--cors` allows.
+pub(super) const API: &str = "/console/api/";
 
 /// Below the page: how the other members are.
 const MEMBERS: &str = "/console/members";

@@ -26,7 +26,7 @@ use detcd_member::handle::MemberHandle;
 use detcd_telemetry::metrics::{self, ServingMetrics};
 use http::HeaderValue;
 use http::request::Parts;
-use http::{Method, Response, StatusCode};
+use http::{Method, Response};
 use http_body_util::Full;
 use hyper::upgrade::Upgraded;
 use std::sync::Arc;
@@ -120,22 +120,32 @@ impl Http {
         {
             return refusal.map(whole);
         }
+        if let Some(gateway) = self.gateway.as_ref().filter(|_| self.console.is_some())
+            && request.uri.path().starts_with(console::API)
+        {
+            if request.method != Method::POST || !access::is_same_origin(request, is_tls) {
+                return reply::error(
+                    403,
+                    "the console's API accepts only POST requests from the console's own origin",
+                )
+                .map(whole);
+            }
+            return gateway.answer(request, body).await;
+        }
         let mut response = if request.method == Method::OPTIONS && self.paths == Paths::Clients {
             reply::text(200, "").map(whole)
         } else if let Some(gateway) = &self.gateway
             && ["/v3/", "/v3beta/"].iter().any(|beginning| request.uri.path().starts_with(beginning))
         {
+            if !access::allows_origin(&self.access, request, is_tls) {
+                return reply::error(403, "origin is not allowed; add it to --cors").map(whole);
+            }
             gateway.answer(request, body).await
         } else {
             // A body that nobody wants is read over, or ends the connection.
             drop(body);
             self.route(request).await.map(whole)
         };
-        if response.status() == StatusCode::SWITCHING_PROTOCOLS
-            && !access::allows_web_socket(&self.access, request, is_tls)
-        {
-            return reply::error(403, "WebSocket origin is not allowed; add it to --cors").map(whole);
-        }
         if self.paths == Paths::Clients {
             access::add_cors(&self.access, request, response.headers_mut());
         }

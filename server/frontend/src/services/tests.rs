@@ -38,7 +38,7 @@ fn listed(methods: Methods, prefix: &str) -> Listed {
 
 #[test]
 fn every_method_that_is_described_is_listed_as_what_it_is_and_no_other() {
-    let etcd = ["etcdserverpb.", "v3lockpb.", "v3electionpb."];
+    let etcd = ["etcdserverpb.", "v3lockpb.", "v3electionpb.", "detcdpb."];
     let etcd: Listed = etcd.iter().flat_map(|prefix| listed(CLIENT_METHODS, prefix)).collect();
     assert_eq!(etcd, described(pb::DESCRIPTORS));
     assert_eq!(listed(CLIENT_METHODS, "grpc.health."), described(tonic_health::pb::FILE_DESCRIPTOR_SET));
@@ -49,6 +49,11 @@ fn every_method_that_is_described_is_listed_as_what_it_is_and_no_other() {
         };
         assert_eq!(listed(CLIENT_METHODS, &format!("grpc.reflection.{version}.")), described(descriptors));
     }
+}
+
+#[test]
+fn a_proxy_forwards_all_but_the_operations_service() {
+    assert_eq!((listed(PROXY_METHODS, "detcdpb.").len(), PROXY_METHODS.len() + 1), (0, CLIENT_METHODS.len()));
 }
 
 #[test]

@@ -13,18 +13,21 @@ mod kv;
 mod lease;
 mod lock;
 mod maintenance;
+mod operations;
 mod watch;
 
 pub use backup::Backup;
 #[doc(hidden)]
 pub use lease::KeepAliveStream;
 
+use crate::activity::Activity;
 use crate::handle::MemberHandle;
 use crate::pb;
 use crate::recipes::Refusal;
 use crate::wire::{self, Headers};
 use call_metadata::CallMetadata;
 use detcd_engine::request::{Call, Caller, IsSomebody, MayAdminister, Reply, RequestError};
+use std::sync::Arc;
 use tonic::Status;
 use tonic::metadata::MetadataMap;
 
@@ -63,12 +66,13 @@ pub struct Service {
     member: MemberHandle,
     headers: Headers,
     config: ServiceConfig,
+    activity: Arc<Activity>,
 }
 
 /// The services of this member.
 pub fn service(member: MemberHandle, config: impl Into<ServiceConfig>) -> Service {
     let headers = Headers { cluster: member.cluster_id(), member: member.member_id() };
-    Service { member, headers, config: config.into() }
+    Service { member, headers, config: config.into(), activity: Arc::default() }
 }
 
 /// A recipe's refusal, as etcd sends it: its recipes are a client of its own, whose errors carry no code. Where the
@@ -83,6 +87,11 @@ fn refused(refusal: Refusal) -> Status {
 }
 
 impl Service {
+    #[doc(hidden)]
+    pub fn activity(&self) -> &Activity {
+        &self.activity
+    }
+
     /// The user whose credentials are in a call's metadata, for logs. `None` if auth is off or they are invalid.
     pub fn user_name(&self, metadata: &MetadataMap) -> Option<String> {
         let proof = call_metadata::read(metadata).ok()?.proof;

@@ -4,6 +4,7 @@
 //! event costs one wake-up. Watches continue if the client half-closes the stream.
 
 use super::Service;
+use crate::activity::{CLIENT_ADDRESS, WatchRegistration};
 use crate::encoded_events::EncodedEvents;
 use crate::handle::WatchStream;
 use crate::pb;
@@ -22,6 +23,7 @@ struct OpenStream {
     client: Streaming<pb::WatchRequest>,
     client_half_closed: bool,
     ended: bool,
+    _registration: WatchRegistration,
 }
 
 #[tonic::async_trait]
@@ -36,9 +38,14 @@ impl pb::watch_server::Watch for Service {
         // Its token is looked up for each watcher; one that this member has not heard of yet is waited for here.
         let member = self.member.on_behalf_of(metadata.proof);
         member.heard_of_caller().await;
+        let member = member.open_watch(metadata.require_leader);
+        let address = request.metadata().get(CLIENT_ADDRESS).and_then(|address| address.to_str().ok());
+        let client =
+            (address.unwrap_or_default().to_owned(), self.user_name(request.metadata()).unwrap_or_default());
         let open = OpenStream {
             service: self.clone(),
-            member: member.open_watch(metadata.require_leader),
+            _registration: self.activity.register_watch(member.id(), client),
+            member,
             client: request.into_inner(),
             client_half_closed: false,
             ended: false,

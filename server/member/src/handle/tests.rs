@@ -47,6 +47,7 @@ fn member(status: Status) -> (MemberHandle, MainLoop) {
         clock: Arc::new(clock.clone()),
         metrics: Metrics::new(),
         measurements,
+        lag_queries: mpsc::channel(1).0,
         proof: Proof::None,
     };
     (handle, MainLoop { requests: requested, watches: watched, status: told, clock, _views, _measurements })

@@ -2,7 +2,7 @@
 
 use crate::background::StorageEvent;
 use crate::clock::Clock;
-use crate::handle::{QueueLengths, RequestCall, WatchCall};
+use crate::handle::{LagQuery, QueueLengths, RequestCall, WatchCall};
 use crate::peer::snapshot::receiver::Question;
 use crate::peer::{Delivered, Inspection};
 use detcd_engine::engine::Measurements;
@@ -31,6 +31,7 @@ pub(crate) struct Inboxes {
     pub(crate) inspections: mpsc::Receiver<oneshot::Sender<Inspection>>,
     /// As inspections, for metrics.
     pub(crate) measurements: mpsc::Receiver<oneshot::Sender<(Measurements, QueueLengths)>>,
+    pub(crate) lag_queries: mpsc::Receiver<LagQuery>,
     /// As those.
     pub(crate) views: mpsc::Receiver<oneshot::Sender<StateView>>,
     /// The receiver of snapshots asks whether one may come, and whether it is taken.
@@ -52,6 +53,7 @@ pub(super) struct Turn {
     pub(super) requests: Vec<RequestCall>,
     pub(super) inspections: Vec<oneshot::Sender<Inspection>>,
     pub(super) measurements: Vec<oneshot::Sender<(Measurements, QueueLengths)>>,
+    pub(super) lag_queries: Vec<LagQuery>,
     pub(super) views: Vec<oneshot::Sender<StateView>>,
 }
 
@@ -67,6 +69,7 @@ impl Turn {
             requests,
             inspections: _,
             measurements: _,
+            lag_queries: _,
             views: _,
         } = self;
         inputs.len() + storage.len() + peers.len() + snapshots.len() + watches.len() + requests.len()
@@ -84,6 +87,7 @@ impl Inboxes {
             requests,
             inspections,
             measurements,
+            lag_queries,
             views,
             snapshots,
             stop,
@@ -103,6 +107,7 @@ impl Inboxes {
                 Some(call) = requests.recv() => turn.requests.push(call),
                 Some(asker) = inspections.recv() => turn.inspections.push(asker),
                 Some(asker) = measurements.recv() => turn.measurements.push(asker),
+                Some(query) = lag_queries.recv() => turn.lag_queries.push(query),
                 Some(asker) = views.recv() => turn.views.push(asker),
                 Some(question) = snapshots.recv() => turn.snapshots.push(question),
                 () = sleep => {}
@@ -131,6 +136,7 @@ impl Inboxes {
         fill(&mut turn.requests, || requests.try_recv().ok());
         fill(&mut turn.inspections, || inspections.try_recv().ok());
         fill(&mut turn.measurements, || measurements.try_recv().ok());
+        fill(&mut turn.lag_queries, || lag_queries.try_recv().ok());
         fill(&mut turn.views, || views.try_recv().ok());
         fill(&mut turn.snapshots, || snapshots.try_recv().ok());
         true
@@ -190,6 +196,7 @@ mod tests {
             (mpsc::unbounded_channel(), mpsc::unbounded_channel());
         let ((requests, request_queue), (stop, stopped)) = (mpsc::channel(10_000), oneshot::channel());
         let inboxes = Inboxes {
+            lag_queries: mpsc::channel(1).1,
             inputs: input_queue,
             storage: mpsc::unbounded_channel().1,
             peers: mpsc::channel(1).1,

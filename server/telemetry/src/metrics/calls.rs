@@ -6,6 +6,7 @@ use super::slow_request::Details;
 use crate::traces::{Span, Traces};
 use bytes::Bytes;
 use detcd_engine::time::Time;
+use detcd_member::activity::{Operation, Traffic};
 use detcd_member::grpc::Service;
 use detcd_member::line_limit::LineLimit;
 use detcd_member::metrics::Names;
@@ -76,6 +77,7 @@ pub struct MethodMetrics {
     kind: &'static str,
     /// As clients call it.
     path: String,
+    operation: Operation,
     started: IntCounter,
     handled: [IntCounter; CODES.len()],
     received: IntCounter,
@@ -162,6 +164,13 @@ impl CallMetrics {
             all: Arc::clone(self),
             kind: if kind == "unary" { "unary" } else { "stream" },
             path: format!("/{service}/{name}"),
+            operation: match name {
+                "Range" | "RangeStream" => Operation::Range,
+                "Put" => Operation::Put,
+                "DeleteRange" => Operation::Delete,
+                "Txn" => Operation::Txn,
+                _ => Operation::Other,
+            },
             started: self.started.with_label_values(&labels),
             handled: CODES.map(|code| self.handled.with_label_values(&[kind, service, name, code])),
             received: self.received.with_label_values(&labels),
@@ -208,22 +217,32 @@ impl MethodMetrics {
         self.started.inc();
         self.all.count_client(self.kind, told("client-api-version"));
         let traces = self.all.traces.as_ref();
+        let details = Details::new(metadata, remote);
+        // A watch can outlive its token.
+        if let Some(service) = self.all.users.get().filter(|_| self.path == "/etcdserverpb.Watch/Watch") {
+            details.user(service);
+        }
         Arc::new(Call {
             method: Arc::clone(self),
             began: Instant::now(),
             received_bytes: AtomicUsize::new(0),
             sent_bytes: AtomicUsize::new(0),
             has_ended: AtomicBool::new(false),
-            details: Details::new(metadata, remote),
+            details,
             span: traces.and_then(|traces| traces.begin(&self.path[1..], told("traceparent"))),
         })
     }
 }
 
 impl Call {
-    /// Keeps a unary call's message in case the call is slow.
+    /// `None` on a Unix socket.
+    pub fn remote(&self) -> Option<SocketAddr> {
+        self.details.remote
+    }
+
+    /// Keeps the request of a KV call, whose key is needed if the call is slow or sampled.
     pub fn keep_request(&self, message: impl FnOnce() -> Bytes) {
-        if self.method.kind == "unary" {
+        if self.method.operation != Operation::Other {
             self.details.request.get_or_init(message);
         }
     }
@@ -233,6 +252,9 @@ impl Call {
         self.method.received.inc();
         self.received_bytes.fetch_add(bytes, Ordering::Relaxed);
         self.method.all.received_bytes.inc_by(bytes as u64);
+        if self.method.kind != "unary" {
+            self.record(Some(self.method.operation), bytes, 0);
+        }
     }
 
     /// So many messages, of so many bytes together, were given to the client.
@@ -240,6 +262,22 @@ impl Call {
         self.method.sent.inc_by(messages);
         self.sent_bytes.fetch_add(bytes, Ordering::Relaxed);
         self.method.all.sent_bytes.inc_by(bytes as u64);
+        if self.method.kind != "unary" {
+            self.record(None, 0, bytes);
+        }
+    }
+
+    /// For `ctl top`.
+    fn record(&self, operation: Option<Operation>, received_bytes: usize, sent_bytes: usize) {
+        let Some(service) = self.method.all.users.get() else { return };
+        service.activity().record(received_bytes + sent_bytes, || Traffic {
+            address: self.details.remote,
+            user: self.details.user(service).unwrap_or_default(),
+            operation,
+            key: self.details.range(self.method.operation).map(|(key, _)| key),
+            received_bytes,
+            sent_bytes,
+        });
     }
 
     /// The call has ended. Only the first end counts.
@@ -256,15 +294,16 @@ impl Call {
             handling.observe(took.as_secs_f64());
         }
         if self.method.kind == "unary" {
-            self.log(took);
+            let [received, sent] =
+                [&self.received_bytes, &self.sent_bytes].map(|bytes| bytes.load(Ordering::Relaxed));
+            self.record(Some(self.method.operation), received, sent);
+            self.log(took, received, sent);
         }
     }
 
     /// Uses etcd's message and field names.
-    fn log(&self, took: Duration) {
-        let MethodMetrics { all, path, .. } = &*self.method;
-        let [received, sent] =
-            [&self.received_bytes, &self.sent_bytes].map(|bytes| bytes.load(Ordering::Relaxed));
+    fn log(&self, took: Duration, received: usize, sent: usize) {
+        let MethodMetrics { all, path, operation, .. } = &*self.method;
         if took <= all.slow_after {
             debug!("time spent" = ?took, "response type" = path, "request size" = received, "response size" = sent, "request stats");
             return;
@@ -273,7 +312,7 @@ impl Call {
         if let Some(left_out) = lines.due(Time::from_ms(since.elapsed().as_millis() as u64)) {
             let user = all.users.get().and_then(|service| self.details.user(service));
             warn!(
-                remote = self.details.remote(), user, "request content" = self.details.keys(path),
+                remote = self.details.remote.map(|remote| remote.to_string()), user, "request content" = self.details.keys(*operation),
                 "time spent" = ?took, "response type" = path, "request size" = received, "response size" = sent, left_out,
                 "request stats"
             );

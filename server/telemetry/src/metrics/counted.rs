@@ -39,8 +39,8 @@ impl Counted {
                 let bytes = messages.iter().sum();
                 self.call.sent(messages.len() as u64, bytes);
             } else {
-                messages.into_iter().for_each(|bytes| self.call.received(bytes));
                 self.call.keep_request(|| data.slice(PREFIX_BYTES.min(data.len())..));
+                messages.into_iter().for_each(|bytes| self.call.received(bytes));
             }
         } else if let Some(trailers) = frame.trailers_ref()
             && self.is_answer

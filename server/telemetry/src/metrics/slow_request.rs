@@ -1,7 +1,8 @@
-//! What a slow-request line says about the caller and the keys. A call only keeps references; decoding happens when the line
-//! is written. Values and credentials are never included.
+//! The caller and the keys of a call, for slow-request lines and `ctl top`. A call only keeps references, and decodes them
+//! on demand. Values and credentials are never included.
 
 use bytes::Bytes;
+use detcd_member::activity::Operation;
 use detcd_member::grpc::{CERTIFICATE_NAME, Service};
 use http::{HeaderMap, HeaderValue};
 use prost::encoding::{DecodeContext, WireType, decode_key, decode_varint, skip_field};
@@ -14,8 +15,12 @@ const KEY_MAX_BYTES: usize = 256;
 /// Bounds the recursion into nested transactions.
 const DEPTH_MAX: usize = 8;
 
+/// A key, and a range end if there is one.
+type Range<'a> = (&'a [u8], Option<&'a [u8]>);
+
 pub(super) struct Details {
-    remote: Option<SocketAddr>,
+    pub(super) remote: Option<SocketAddr>,
+    user: OnceLock<Option<String>>,
     credential: Option<(&'static str, HeaderValue)>,
     pub(super) request: OnceLock<Bytes>,
 }
@@ -31,28 +36,32 @@ impl Details {
     pub(super) fn new(metadata: &HeaderMap, remote: Option<SocketAddr>) -> Details {
         let mut names = ["token", "authorization", CERTIFICATE_NAME].into_iter();
         let credential = names.find_map(|name| Some((name, metadata.get(name)?.clone())));
-        Details { remote, credential, request: OnceLock::new() }
+        Details { remote, user: OnceLock::new(), credential, request: OnceLock::new() }
     }
 
-    pub(super) fn remote(&self) -> Option<String> {
-        self.remote.map(|remote| remote.to_string())
-    }
-
-    pub(super) fn user(&self, service: &Service) -> Option<String> {
-        let ((name, value), mut headers) = (self.credential.clone()?, HeaderMap::new());
-        headers.insert(name, value);
-        service.user_name(&MetadataMap::from_headers(headers))
+    pub(super) fn user(&self, service: &Service) -> Option<&str> {
+        let resolve = || {
+            let ((name, value), mut headers) = (self.credential.clone()?, HeaderMap::new());
+            headers.insert(name, value);
+            service.user_name(&MetadataMap::from_headers(headers))
+        };
+        self.user.get_or_init(resolve).as_deref()
     }
 
     /// The key range of a KV request; for a transaction, the first one in it.
-    pub(super) fn keys(&self, path: &str) -> Option<String> {
+    pub(super) fn range(&self, operation: Operation) -> Option<Range<'_>> {
         let request = self.request.get()?;
-        match path.strip_prefix("/etcdserverpb.KV/")? {
-            "Range" | "DeleteRange" => range(request, 1, Some(2)),
-            "Put" => range(request, 1, None),
-            "Txn" => txn_range(request, 0),
-            _ => None,
+        match operation {
+            Operation::Range | Operation::Delete => range(request, 1, Some(2)),
+            Operation::Put => range(request, 1, None),
+            Operation::Txn => txn_range(request, 0),
+            Operation::Other => None,
         }
+    }
+
+    /// `range`, as a log line shows it.
+    pub(super) fn keys(&self, operation: Operation) -> Option<String> {
+        self.range(operation).map(describe)
     }
 }
 
@@ -68,17 +77,20 @@ fn field(mut message: &[u8], number: u32) -> Option<&[u8]> {
     }
 }
 
-fn range(message: &[u8], key: u32, range_end: Option<u32>) -> Option<String> {
-    let quoted = |number| {
-        let key = field(message, number)?;
-        let (shown, rest) = key.split_at(key.len().min(KEY_MAX_BYTES));
-        Some(format!("\"{}\"{}", shown.escape_ascii(), if rest.is_empty() { "" } else { "..." }))
-    };
-    let end = range_end.and_then(quoted).map(|end| format!(" range_end:{end}"));
-    Some(format!("key:{}{}", quoted(key)?, end.unwrap_or_default()))
+fn range(message: &[u8], key: u32, range_end: Option<u32>) -> Option<Range<'_>> {
+    Some((field(message, key)?, range_end.and_then(|number| field(message, number))))
 }
 
-fn txn_range(txn: &[u8], depth: usize) -> Option<String> {
+fn describe((key, range_end): Range<'_>) -> String {
+    let quoted = |key: &[u8]| {
+        let (shown, rest) = key.split_at(key.len().min(KEY_MAX_BYTES));
+        format!("\"{}\"{}", shown.escape_ascii(), if rest.is_empty() { "" } else { "..." })
+    };
+    let end = range_end.map(|end| format!(" range_end:{}", quoted(end)));
+    format!("key:{}{}", quoted(key), end.unwrap_or_default())
+}
+
+fn txn_range(txn: &[u8], depth: usize) -> Option<Range<'_>> {
     if let Some(compare) = field(txn, 1) {
         return range(compare, 3, Some(64));
     }
@@ -110,7 +122,7 @@ mod tests {
             (pb::TxnRequest { compare: vec![compare], ..Default::default() }, r#"key:"c" range_end:"d""#),
         ] {
             let encoded = txn.encode_to_vec();
-            assert_eq!(txn_range(&encoded, 0).unwrap(), expected);
+            assert_eq!(describe(txn_range(&encoded, 0).unwrap()), expected);
             assert!((0..encoded.len()).all(|length| txn_range(&encoded[..length], 0).is_none()));
         }
     }

@@ -2,15 +2,21 @@
 //
 // The protocol reads a key as it was at a revision. So the version before one is what there was a revision earlier.
 
-import { ofBase64, shown, shownCut } from './bytes.js';
+import { ofBase64, shown } from './bytes.js';
+import { shownDiff } from './diff.js';
+import { editButtons } from './edit.js';
 import { element, find, hexId } from './element.js';
 import { MAY_BE_OLD, Refusal, ask, range } from './member.js';
+import { shownValue } from './value.js';
 
 /** Versions that are read at a time: each is a question. */
 const VERSIONS = 10;
 
 const place = find('#key');
 let open = null;
+
+/** Reads the open key again. The panel changes only if the key has. */
+export let reloadKey = async () => {};
 
 /** Opens a key, in base64, as it is at a revision, or now; none closes it. `close` is called when the reader is done with it. */
 export async function showKey(key, at, close) {
@@ -26,18 +32,39 @@ export async function showKey(key, at, close) {
   const facts = element('div', {});
   place.replaceChildren(element('div', { class: 'bar' }, title, done), facts);
   title.focus();
-  try {
-    const { kvs: [found] = [], mayBeOld } = await range({ key, revision: at ?? 0 });
+  let [shownState, reads] = [null, 0];
+  reloadKey = async () => {
     if (open !== wanted) return;
-    facts.replaceChildren(
-      ...(mayBeOld ? [element('p', { class: 'note' }, `This is ${MAY_BE_OLD}.`)] : []),
-      ...(found ? all(key, found, at) : [element('p', {}, 'Key not found.')]),
-    );
-  } catch (error) {
-    facts.replaceChildren(element('p', {}, `Read failed: ${error.message}.`));
-    // To be asked again, as after a log-in.
-    if (open === wanted) open = 'nothing yet';
-  }
+    const mine = (reads += 1);
+    try {
+      const { kvs: [found] = [], mayBeOld } = await range({ key, revision: at ?? 0 });
+      const missing = found ? null : await describeMissing(key);
+      const state = `${found?.mod_revision} ${mayBeOld}`;
+      if (mine !== reads || state === shownState) return;
+      shownState = state;
+      facts.replaceChildren(
+        ...(mayBeOld ? [element('p', { class: 'note' }, `This is ${MAY_BE_OLD}.`)] : []),
+        ...(found ? all(key, found, at) : [missing]),
+      );
+    } catch (error) {
+      if (mine !== reads) return;
+      shownState = null;
+      facts.replaceChildren(element('p', {}, `Read failed: ${error.message}.`));
+    }
+  };
+  await reloadKey();
+}
+
+/** Links to the last value of a deleted key, if the history still has it. */
+async function describeMissing(key) {
+  const request = { key, limit: 2, keys_only: true };
+  const history = await ask('console/api/history', request, AbortSignal.timeout(1_000)).catch(() => ({}));
+  const [deletion, last] = history.changes ?? [];
+  if (!last || deletion.version) return element('p', {}, 'Key not found.');
+  const address = new URLSearchParams(location.hash.split('?')[1]);
+  address.set('at', String(BigInt(deletion.mod_revision) - 1n));
+  const link = element('a', { href: `#keys?${address}` }, 'Show its last value');
+  return element('p', {}, `Key not found: it was deleted at revision ${deletion.mod_revision}. `, link);
 }
 
 /** The key as it was before a revision that this member has: no other one needs to be asked. */
@@ -56,8 +83,8 @@ function all(key, found, at) {
   more.addEventListener('click', async () => {
     more.disabled = true;
     const { earlier, why } = await before(key, oldest);
+    versions.append(...earlier.map((one, index) => listed(one, earlier[index - 1] ?? oldest)));
     oldest = earlier.at(-1) ?? oldest;
-    versions.append(...earlier.map(listed));
     end.textContent = why;
     more.disabled = false;
     more.hidden = why !== '';
@@ -65,7 +92,8 @@ function all(key, found, at) {
   if (version !== '1') more.click();
   return [
     ...(at ? [element('p', { class: 'note' }, `Value at revision ${at}.`)] : []),
-    element('div', { class: 'value' }, shownCut(ofBase64(value))),
+    shownValue(ofBase64(value)),
+    ...(at ? [] : [editButtons(found)]),
     element(
       'dl',
       {},
@@ -95,7 +123,9 @@ async function before(key, newer) {
   }
 }
 
-function listed({ mod_revision, value }) {
+function listed({ mod_revision, value }, newer) {
   const when = element('span', { class: 'note' }, `Revision ${mod_revision}`);
-  return element('li', {}, when, element('div', { class: 'value' }, shownCut(ofBase64(value))));
+  const diff = element('details', {}, element('summary', { class: 'note' }, `Changes in revision ${newer.mod_revision}`));
+  diff.addEventListener('toggle', () => diff.append(shownDiff(ofBase64(value), ofBase64(newer.value))), { once: true });
+  return element('li', {}, diff, when, shownValue(ofBase64(value)));
 }

@@ -2,8 +2,10 @@
 
 import { ofBase64, ofText, prefixRange, shown, successor, toBase64 } from './bytes.js';
 import { count, element, find, hexId, row } from './element.js';
-import { showKey } from './key.js';
-import { MAY_BE_OLD, range } from './member.js';
+import { reloadKey, showKey } from './key.js';
+import { MAY_BE_OLD, range, session } from './member.js';
+import { search } from './search.js';
+import { showTree } from './tree.js';
 
 const PAGE_KEYS = 100;
 
@@ -12,6 +14,7 @@ const [before, after] = [find('#page-before'), find('#page-after')];
 
 /** What is listed: null before the first time. */
 let prefix = null;
+let [contains, isTree] = ['', false];
 /** The last address that was followed. */
 let address = new URLSearchParams();
 /** The first key of each page up to this one. The protocol has no way back but to remember. */
@@ -20,12 +23,22 @@ let next = null;
 /** Pages may be asked for faster than they come: the last one counts. */
 let turn = 0;
 
-/** Follows the address: `prefix`, and `key` with `at`, the revision it is read at. */
+/** The address of the current view, with these parameters added or replaced. */
+function addressWith(changes = {}) {
+  const all = { view: isTree ? 'tree' : '', prefix, contains, ...changes };
+  return `#keys?${new URLSearchParams(Object.entries(all).filter(([, value]) => value !== ''))}`;
+}
+
+/** Follows the address: `view`, `prefix`, `contains`, and `key` with `at`, the revision it is read at. */
 export function show(followed) {
   address = followed;
-  const wanted = address.get('prefix') ?? '';
-  if (wanted !== prefix) {
-    form.elements.prefix.value = prefix = wanted;
+  const wanted = [address.get('prefix') ?? '', address.get('contains') ?? '', address.get('view') === 'tree'];
+  if (wanted.some((value, at) => value !== [prefix, contains, isTree][at])) {
+    [prefix, contains, isTree] = wanted;
+    [form.elements.prefix.value, form.elements.contains.value] = wanted;
+    [find('#list-view').hidden, find('#tree-view').hidden] = [isTree, !isTree];
+    [find('#as-list').href, find('#as-tree').href] = [addressWith({ view: '' }), addressWith({ view: 'tree', contains: '' })];
+    [find('#as-list').ariaCurrent, find('#as-tree').ariaCurrent] = isTree ? [null, 'true'] : ['true', null];
     first();
   }
   showKey(address.get('key'), address.get('at'), close);
@@ -34,12 +47,10 @@ export function show(followed) {
 
 /** After a log-in: what was refused may be allowed now. */
 export function refresh() {
-  if (prefix === null) return;
-  first();
-  showKey(address.get('key'), address.get('at'), close);
+  if (prefix !== null) first();
 }
 
-const links = () => Array.from(document.querySelectorAll('#key-list a'));
+const links = () => Array.from(document.querySelectorAll(isTree ? '#key-tree a' : '#key-list a'));
 const keyOf = (link) => new URLSearchParams(link.hash.split('?')[1]).get('key');
 
 function mark(link) {
@@ -49,23 +60,31 @@ function mark(link) {
 
 function first() {
   starts = [];
-  return list(prefixRange(ofText(prefix)).key);
+  if (isTree) reloadKey();
+  return isTree ? showTree(prefix) : list(prefixRange(ofText(prefix)).key);
 }
 
 async function list(start) {
   const mine = (turn += 1);
   const { range_end } = prefixRange(ofText(prefix));
-  const question = { key: toBase64(start), range_end: toBase64(range_end), limit: PAGE_KEYS, keys_only: true };
+  const question = { key: toBase64(start), range_end: toBase64(range_end), limit: PAGE_KEYS };
+  const progress = (left) => {
+    if (mine === turn) find('#page').textContent = `Searching; ${count(left)} keys left.`;
+    return mine === turn;
+  };
   try {
-    const { kvs = [], count: left = '0', more, mayBeOld } = await range(question);
+    const page = contains === '' ? range(question, 'console/api/list') : search(question, contains, progress);
+    const { kvs = [], count: left = '0', more, mayBeOld } = await page;
     if (mine !== turn) return;
+    reloadKey();
     starts.push(start);
     next = more ? successor(ofBase64(kvs.at(-1).key)) : null;
     find('#key-list tbody').replaceChildren(...kvs.map(listed));
     links().forEach(mark);
     const passed = (starts.length - 1) * PAGE_KEYS;
     const places = [passed + 1, passed + kvs.length, passed + Number(left)].map(count);
-    const found = kvs.length === 0 ? 'No keys with this prefix' : `${places[0]} to ${places[1]} of ${places[2]}`;
+    const [none, all] = contains === '' ? ['No keys with this prefix', places[2]] : ['No matches', more ? 'many matches' : places[1]];
+    const found = kvs.length === 0 ? none : `${places[0]} to ${places[1]} of ${all}`;
     find('#page').textContent = mayBeOld ? `${found}, ${MAY_BE_OLD}.` : `${found}${kvs.length === 0 ? '.' : ''}`;
   } catch (error) {
     if (mine !== turn) return;
@@ -80,24 +99,25 @@ async function list(start) {
 
 function listed({ key, version, mod_revision, lease = '0' }) {
   const bytes = ofBase64(key);
-  const link = element('a', { href: `#keys?${new URLSearchParams({ prefix, key })}` }, shown(bytes));
+  const link = element('a', { href: addressWith({ key }) }, shown(bytes));
   return row(link, Number(version), Number(mod_revision), lease === '0' ? '' : element('code', {}, hexId(lease)));
 }
 
 /** Closes the key that is open, and goes back to its place in the list. */
 function close(key) {
   const link = links().find((one) => keyOf(one) === key);
-  location.hash = `#keys?${new URLSearchParams({ prefix })}`;
+  location.hash = addressWith();
   (link ?? form.elements.prefix).focus();
 }
 
 form.addEventListener('submit', (event) => {
   event.preventDefault();
-  const wanted = form.elements.prefix.value;
+  const wanted = { prefix: form.elements.prefix.value, contains: form.elements.contains.value };
   // The same again is a wish to see it as it is now.
-  if (wanted === prefix) first();
-  else location.hash = `#keys?${new URLSearchParams({ prefix: wanted })}`;
+  if (wanted.prefix === prefix && wanted.contains === contains) first();
+  else location.hash = addressWith(wanted.contains === '' ? wanted : { ...wanted, view: '' });
 });
+session.addEventListener('keys-changed', () => (isTree || starts.length === 0 ? first() : list(starts.pop())));
 after.addEventListener('click', () => next && list(next));
 before.addEventListener('click', () => {
   if (starts.length < 2) return;

@@ -5,15 +5,17 @@
 import { find } from './element.js';
 import * as keys from './keys.js';
 import * as leases from './leases.js';
+import * as load from './load.js';
 import { isLoggedIn, logIn, logOut, session } from './member.js';
 import * as overview from './overview.js';
 import * as pulse from './pulse.js';
+import { hasLeader } from './status.js';
 import './watch.js';
 
 const sections = Array.from(document.querySelectorAll('[data-page]'));
 /** What a page does when it is opened or left, if it does anything. */
-const OPENED = { keys: keys.show, leases: leases.show };
-const LEFT = { leases: leases.hide };
+const OPENED = { keys: keys.show, leases: leases.show, load: load.show };
+const LEFT = { leases: leases.hide, load: load.hide };
 
 let page = null;
 
@@ -42,6 +44,8 @@ function showState(told) {
     return say('unreachable; retrying', false);
   }
   overview.show(told);
+  // A login needs a quorum. Without one, the dialog would only cover the explanation.
+  if (isLogInWanted && hasLeader(told)) askWho();
   if (told.status && told.members) {
     const self = told.members.find(({ ID }) => ID === told.status.header.member_id);
     find('#member-name').textContent = self?.name ?? '';
@@ -56,15 +60,20 @@ const form = dialog.querySelector('form');
 const button = find('#log-in-or-out');
 /** Whoever said not now is not asked again until the button is pressed. */
 let isDeclined = false;
+let isLogInWanted = false;
 
 function askWho() {
-  button.hidden = false;
-  button.textContent = 'Log in';
+  isLogInWanted = false;
   if (!dialog.open && !isDeclined) dialog.showModal();
 }
 
-session.addEventListener('log-in-wanted', askWho);
+session.addEventListener('log-in-wanted', () => {
+  button.hidden = false;
+  button.textContent = 'Log in';
+  isLogInWanted = true;
+});
 session.addEventListener('logged-in', () => {
+  isLogInWanted = false;
   button.hidden = false;
   button.textContent = 'Log out';
   keys.refresh();

@@ -16,7 +16,7 @@ export const MAY_BE_OLD = 'local data that may be stale: the other members are u
 
 let token = '';
 
-/** `log-in-wanted` when a call was refused for want of a good token, `logged-in` and `logged-out` when that has changed. */
+/** `log-in-wanted` when a call was refused for want of a good token, `logged-in` and `logged-out` when that has changed, and `keys-changed` after a write from this page. */
 export const session = new EventTarget();
 
 /** What a member says no to. That it does not answer at all is a TypeError of the browser's. */
@@ -32,7 +32,7 @@ export class Refusal extends Error {
 async function post(path, message, signal) {
   const [headers, shown] = [{ 'Content-Type': 'application/json' }, token];
   if (shown) headers.Authorization = shown;
-  const response = await fetch(new URL(`v3/${path}`, ROOT), { method: 'POST', headers, body: JSON.stringify(message), signal });
+  const response = await fetch(new URL(path.startsWith('console/') ? path : `v3/${path}`, ROOT), { method: 'POST', headers, body: JSON.stringify(message), signal });
   if (response.ok) return response;
   const refusal = new Refusal(await response.json().catch(() => ({ message: `status ${response.status}` })));
   // A call that began before a log-in says nothing about the token that came of it.
@@ -52,12 +52,12 @@ export async function ask(path, message = {}, signal = undefined) {
  * Keys as the cluster has them. Where it does not say, as without a quorum, as this member has them: then the answer is
  * `mayBeOld`.
  */
-export async function range(question) {
+export async function range(question, path = 'kv/range') {
   try {
-    return await ask('kv/range', question, AbortSignal.timeout(QUORUM_MS));
+    return await ask(path, question, AbortSignal.timeout(QUORUM_MS));
   } catch (error) {
     if (!error.isPassing && error.name !== 'TimeoutError') throw error;
-    return { ...(await ask('kv/range', { ...question, serializable: true })), mayBeOld: true };
+    return { ...(await ask(path, { ...question, serializable: true })), mayBeOld: true };
   }
 }
 

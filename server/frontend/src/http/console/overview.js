@@ -4,6 +4,8 @@ import { showAlarms } from './alarms.js';
 import { Chart, WINDOW_MS, binary } from './chart.js';
 import { count, element, find, hexId, row, showRows } from './element.js';
 import { quantile, rate, total } from './metrics.js';
+import { size } from './size.js';
+import { showStatus } from './status.js';
 
 /** Rates and quantiles are of this many readings together: of two alone they jump. */
 const READINGS = 4;
@@ -11,11 +13,6 @@ const READINGS = 4;
 const perSecond = (value) => (value < 10 && value % 1 !== 0 ? value.toFixed(1) : count(value));
 /** Two digits: buckets tell no more. */
 const milliseconds = (seconds) => `${Number((seconds * 1000).toPrecision(2))} ms`;
-
-function size(bytes) {
-  const power = Math.min(4, Math.floor(Math.log2(Math.max(bytes, 1)) / 10));
-  return `${(bytes / 1024 ** power).toFixed(power > 1 ? 1 : 0)} ${['bytes', 'KiB', 'MiB', 'GiB', 'TiB'][power]}`;
-}
 
 /** Each chart with what it shows, out of an older reading and the newest. */
 const CHARTS = [
@@ -54,6 +51,7 @@ export function show(pulse) {
       chart.draw(values);
     });
   }
+  showStatus(pulse);
   if (pulse.members) showMembers(pulse);
   if (pulse.alarms) showAlarms(find('#alarms'), pulse.alarms, pulse.members, pulse.status.header.revision);
 }

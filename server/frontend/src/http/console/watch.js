@@ -8,11 +8,11 @@ import { Refusal, follow, session } from './member.js';
 const ROWS = 200;
 /** Between two attempts to reach a member that is away. */
 const AGAIN_MS = 1_000;
-/** Readers of the screen are told no more often than this. */
-const TOLD_MS = 2_000;
 
 const form = find('#follow');
-const state = find('#watch-state');
+const state = find('#watch-state [role=status]');
+/** Outside the live region, so that a screen reader does not announce every event. */
+const counter = find('#watch-count');
 const rows = find('#events tbody');
 
 /** The watch that is on: it ends when this is aborted. */
@@ -20,7 +20,6 @@ let current = null;
 let seen = 0;
 /** Events that came since the page was last drawn. */
 let fresh = [];
-let toldAt = 0;
 
 form.addEventListener('submit', (event) => {
   event.preventDefault();
@@ -28,6 +27,7 @@ form.addEventListener('submit', (event) => {
   current = new AbortController();
   [seen, fresh] = [0, []];
   rows.replaceChildren();
+  counter.textContent = 'Events: 0.';
   find('#stop').disabled = false;
   watch(form.elements.prefix.value, current.signal);
 });
@@ -35,7 +35,7 @@ find('#stop').addEventListener('click', () => {
   current.abort();
   find('#stop').disabled = true;
   form.elements.prefix.focus();
-  state.textContent = `Stopped. Events: ${count(seen)}.`;
+  state.textContent = 'Stopped.';
 });
 
 /** Watches until it is stopped or refused. */
@@ -60,7 +60,7 @@ async function watch(prefix, signal) {
         if (events.length > 0) {
           // Nothing is missed and nothing comes twice: a response holds whole revisions. Its header may be far ahead of them.
           from = BigInt(events.at(-1).kv.mod_revision) + 1n;
-          take(events, name);
+          take(events);
         }
       }
     } catch (error) {
@@ -84,21 +84,20 @@ async function watch(prefix, signal) {
 
 function tell(text) {
   state.textContent = text;
-  toldAt = performance.now();
 }
 
 /** Events may come faster than a page can be drawn, and one that is not looked at is not: it is drawn once for all of them. */
-function take(events, name) {
+function take(events) {
   seen += events.length;
-  if (fresh.length === 0) requestAnimationFrame(() => draw(name));
+  if (fresh.length === 0) requestAnimationFrame(draw);
   fresh = fresh.concat(events).slice(-ROWS);
 }
 
-function draw(name) {
+function draw() {
   rows.prepend(...fresh.reverse().map(listed));
   fresh = [];
   while (rows.childElementCount > ROWS) rows.lastElementChild.remove();
-  if (performance.now() - toldAt > TOLD_MS) tell(`Watching ${name}. Events: ${count(seen)}.`);
+  counter.textContent = `Events: ${count(seen)}.`;
 }
 
 function listed({ type = 'PUT', kv }) {

@@ -65,6 +65,11 @@ pub(super) const BINDINGS: &[Binding] = &[
     of("/v3/election/leader", "v3electionpb.Election/Leader"),
     of("/v3/election/observe", "v3electionpb.Election/Observe"),
     of("/v3/election/resign", "v3electionpb.Election/Resign"),
+    of("/console/api/txn", "etcdserverpb.KV/Txn"),
+    of("/console/api/usage", "detcdpb.Operations/Usage"),
+    of("/console/api/top", "detcdpb.Operations/Top"),
+    of("/console/api/history", "detcdpb.Operations/History"),
+    of("/console/api/list", "detcdpb.Operations/List"),
 ];
 
 pub(super) fn find(path: &str) -> Option<&'static Binding> {

@@ -30,13 +30,13 @@ async fn messages(chunks: &[&str]) -> Result<Vec<String>, Status> {
 }
 
 #[test]
-fn every_method_has_a_path_but_for_streams_of_ranges() {
+fn every_method_has_a_path_except_two_streams() {
     let described = Described::of_all();
     let bound: Vec<&str> = BINDINGS.iter().map(|binding| binding.method).collect();
     bound.iter().for_each(|name| assert_eq!(described.method(name).name(), name.rsplit('/').next().unwrap()));
     let mut unbound = described.methods();
     unbound.retain(|name| !bound.contains(&name.as_str()));
-    assert_eq!(unbound, ["etcdserverpb.KV/RangeStream"]);
+    assert_eq!(unbound, ["detcdpb.Operations/Sample", "etcdserverpb.KV/RangeStream"]);
 }
 
 #[tokio::test]

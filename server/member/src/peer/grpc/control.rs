@@ -95,7 +95,12 @@ impl Lane {
         while self.messages.try_recv().is_ok() {}
     }
 
-    async fn send(&mut self, channel: Channel, inbox: &PeerInbox, sent: impl Fn(usize)) -> Result<(), Status> {
+    async fn send(
+        &mut self,
+        channel: Channel,
+        inbox: &PeerInbox,
+        sent: impl Fn(usize),
+    ) -> Result<(), Status> {
         let (frames, taken) = mpsc::channel(FRAMES_IN_FLIGHT);
         let mut client = ControlClient::new(channel);
         let mut responses = client.open(Request::new(ReceiverStream::new(taken))).await?.into_inner();

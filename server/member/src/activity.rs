@@ -1,0 +1,232 @@
+//! Attributes load to clients and prefixes, for `ctl top`.
+//!
+//! Nothing is recorded unless a `Top` call is running. While one is, large calls are all recorded, and small ones are
+//! sampled as their rate grows.
+
+mod heaviest;
+
+use crate::key_scan::group_of;
+use crate::pb::detcdpb::{ClientLoad, Load, PrefixLoad, TopRequest, TopResponse};
+use detcd_engine::ids::StreamId;
+use detcd_engine::random::Random;
+use heaviest::Heaviest;
+use std::collections::BTreeMap;
+use std::net::SocketAddr;
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::{Arc, Mutex, MutexGuard};
+
+/// Metadata with the client's address, which the frontend sets on `Watch` calls.
+pub const CLIENT_ADDRESS: &str = "x-detcd-client-address";
+
+pub(crate) const ROWS_MAX: usize = 100;
+pub(crate) const RECORDINGS_MAX: usize = 16;
+const NAME_BYTES_MAX: usize = 256;
+const LARGE_CALL_BYTES: usize = 16 * 1024;
+/// The sampling period grows by one after this many calls, up to `PERIOD_MAX`.
+const CALLS_PER_PERIOD: u64 = 256;
+const PERIOD_MAX: u64 = 64;
+
+/// What a request is counted as.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Operation {
+    Range,
+    Put,
+    Delete,
+    Txn,
+    Other,
+}
+
+/// A unary call, or messages of a stream.
+#[derive(Debug)]
+pub struct Traffic<'a> {
+    pub address: Option<SocketAddr>,
+    pub user: &'a str,
+    /// `None` for the responses of a stream.
+    pub operation: Option<Operation>,
+    pub key: Option<&'a [u8]>,
+    pub received_bytes: usize,
+    pub sent_bytes: usize,
+}
+
+/// A client's address and user name.
+pub(crate) type Client = (String, String);
+
+/// One per member.
+#[derive(Debug, Default)]
+pub struct Activity {
+    is_recording: AtomicBool,
+    /// Since the newest recording began.
+    calls: AtomicU64,
+    recordings: Mutex<BTreeMap<usize, Tables>>,
+    watch_clients: Mutex<BTreeMap<StreamId, Client>>,
+}
+
+#[derive(Debug, Default)]
+struct Tables {
+    request: TopRequest,
+    total: Load,
+    clients: Heaviest<(Option<SocketAddr>, String)>,
+    prefixes: Heaviest<Vec<u8>>,
+}
+
+fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().expect("no panic while it is held")
+}
+
+impl Activity {
+    /// Records the traffic of `bytes` bytes that `describe` returns, if it is sampled.
+    pub fn record<'a>(&self, bytes: usize, describe: impl FnOnce() -> Traffic<'a>) {
+        if !self.is_recording.load(Ordering::Relaxed) {
+            return;
+        }
+        let number = self.calls.fetch_add(1, Ordering::Relaxed);
+        let period =
+            if bytes >= LARGE_CALL_BYTES { 1 } else { (number / CALLS_PER_PERIOD).clamp(1, PERIOD_MAX) };
+        // Pseudorandom, because every nth call could always be the same client's.
+        if Random::new(number).next_u64().is_multiple_of(period) {
+            let traffic = describe();
+            lock(&self.recordings).values_mut().for_each(|tables| tables.add(&traffic, period));
+        }
+    }
+
+    /// `None` if `RECORDINGS_MAX` are running.
+    pub(crate) fn start(&self, request: TopRequest) -> Option<Recording<'_>> {
+        let mut recordings = lock(&self.recordings);
+        let slot = (0..RECORDINGS_MAX).find(|slot| !recordings.contains_key(slot))?;
+        recordings.insert(slot, Tables { request, ..Tables::default() });
+        self.calls.store(0, Ordering::Relaxed);
+        self.is_recording.store(true, Ordering::Relaxed);
+        Some(Recording { activity: self, slot })
+    }
+
+    /// Remembers the client of a watch stream until the result is dropped.
+    pub(crate) fn register_watch(self: &Arc<Self>, stream: StreamId, client: Client) -> WatchRegistration {
+        lock(&self.watch_clients).insert(stream, client);
+        WatchRegistration { activity: Arc::clone(self), stream }
+    }
+
+    /// Empty for the streams of locks and elections.
+    pub(crate) fn watch_client(&self, stream: StreamId) -> Client {
+        lock(&self.watch_clients).get(&stream).cloned().unwrap_or_default()
+    }
+}
+
+impl Tables {
+    fn add(&mut self, traffic: &Traffic<'_>, weight: u64) {
+        let count = |operation| weight * u64::from(traffic.operation == Some(operation));
+        let load = Load {
+            ranges: count(Operation::Range),
+            puts: count(Operation::Put),
+            deletes: count(Operation::Delete),
+            txns: count(Operation::Txn),
+            others: count(Operation::Other),
+            received_bytes: weight * traffic.received_bytes as u64,
+            sent_bytes: weight * traffic.sent_bytes as u64,
+        };
+        self.total.add(&load);
+        let port = |address: SocketAddr| if self.request.with_ports { address.port() } else { 0 };
+        let address =
+            traffic.address.map(|address| SocketAddr::new(address.ip().to_canonical(), port(address)));
+        let user = &traffic.user[..traffic.user.floor_char_boundary(NAME_BYTES_MAX)];
+        self.clients.add((address, user.to_owned()), &load);
+        if let Some(key) = traffic.key {
+            self.prefixes
+                .add(group_of(&key[..key.len().min(NAME_BYTES_MAX)], 0, self.request.depth).to_vec(), &load);
+        }
+    }
+}
+
+/// Records until it is dropped.
+pub(crate) struct Recording<'a> {
+    activity: &'a Activity,
+    slot: usize,
+}
+
+impl Recording<'_> {
+    /// Sets the total, the clients and the prefixes.
+    pub(crate) fn finish(self) -> TopResponse {
+        let tables = lock(&self.activity.recordings).get_mut(&self.slot).map(std::mem::take);
+        let Tables { request, total, clients, prefixes } = tables.expect("the slot is taken until the drop");
+        let shown = |address: SocketAddr| {
+            if request.with_ports { address.to_string() } else { address.ip().to_string() }
+        };
+        let clients = clients.into_top(ROWS_MAX).map(|((address, user), load)| ClientLoad {
+            address: address.map(shown).unwrap_or_default(),
+            user,
+            load: Some(load),
+        });
+        let prefixes = prefixes
+            .into_top(ROWS_MAX)
+            .map(|(prefix, load)| PrefixLoad { prefix: prefix.into(), load: Some(load) });
+        TopResponse {
+            total: Some(total),
+            clients: clients.collect(),
+            prefixes: prefixes.collect(),
+            ..TopResponse::default()
+        }
+    }
+}
+
+impl Drop for Recording<'_> {
+    fn drop(&mut self) {
+        let mut recordings = lock(&self.activity.recordings);
+        recordings.remove(&self.slot);
+        self.activity.is_recording.store(!recordings.is_empty(), Ordering::Relaxed);
+    }
+}
+
+pub(crate) struct WatchRegistration {
+    activity: Arc<Activity>,
+    stream: StreamId,
+}
+
+impl Drop for WatchRegistration {
+    fn drop(&mut self) {
+        lock(&self.activity.watch_clients).remove(&self.stream);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_sample_estimates_alternating_clients_and_includes_every_large_call() {
+        let activity = Activity::default();
+        let traffic = |user, sent_bytes| Traffic {
+            address: None,
+            user,
+            operation: Some(Operation::Range),
+            key: Some(b"/a/b/c"),
+            received_bytes: 0,
+            sent_bytes,
+        };
+        activity.record(0, || unreachable!("nothing is recording"));
+        let recording = activity.start(TopRequest { depth: 2, ..TopRequest::default() }).unwrap();
+        let mut sampled = 0;
+        for number in 0..200_000 {
+            activity.record(0, || {
+                sampled += 1;
+                traffic(["even", "odd"][number % 2], 0)
+            });
+        }
+        activity.record(1 << 30, || traffic("large", 1 << 30));
+        let TopResponse { clients, prefixes, .. } = recording.finish();
+        let ranges: Vec<u64> = clients.iter().map(|client| client.load.unwrap().ranges).collect();
+        assert!(ranges[1..].iter().all(|ranges| (90_000..110_000).contains(ranges)), "{clients:?}");
+        assert_eq!((clients.len(), clients[0].user.as_str(), ranges[0]), (3, "large", 1));
+        assert_eq!((prefixes.len(), &prefixes[0].prefix[..]), (1, &b"/a/b/"[..]));
+        assert!(sampled < 5000, "{sampled} calls were recorded");
+        activity.record(0, || unreachable!("the recording has ended"));
+    }
+
+    #[test]
+    fn recordings_are_limited() {
+        let activity = Activity::default();
+        let start = || activity.start(TopRequest::default());
+        let mut running: Vec<_> = std::iter::from_fn(start).take(1000).collect();
+        assert_eq!(running.len(), RECORDINGS_MAX);
+        running.pop();
+        assert!(start().is_some());
+    }
+}

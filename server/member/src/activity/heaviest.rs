@@ -1,0 +1,87 @@
+//! Finds the heaviest of any number of names in bounded memory, with a batched form of the Space-Saving algorithm
+//! (Metwally, Agrawal and El Abbadi, 2005).
+
+use crate::pb::detcdpb::Load;
+use std::cmp::Reverse;
+use std::collections::BTreeMap;
+
+/// When the table is full, its lighter half is evicted.
+const NAMES_MAX: usize = 1024;
+/// What a request weighs besides its bytes.
+const REQUEST_BYTES: u64 = 1024;
+
+impl Load {
+    /// Requests of all kinds.
+    pub fn requests(&self) -> u64 {
+        self.ranges + self.puts + self.deletes + self.txns + self.others
+    }
+
+    /// The order of `ctl top`.
+    pub fn weight(&self) -> u64 {
+        self.requests() * REQUEST_BYTES + self.received_bytes + self.sent_bytes
+    }
+
+    /// Adds `other` to this.
+    pub fn add(&mut self, other: &Load) {
+        self.ranges += other.ranges;
+        self.puts += other.puts;
+        self.deletes += other.deletes;
+        self.txns += other.txns;
+        self.others += other.others;
+        self.received_bytes += other.received_bytes;
+        self.sent_bytes += other.sent_bytes;
+    }
+}
+
+#[derive(Debug)]
+pub(super) struct Heaviest<K> {
+    /// The load since a name was inserted, and the `floor` at that time.
+    entries: BTreeMap<K, (Load, u64)>,
+    /// No evicted name weighed more.
+    floor: u64,
+}
+
+impl<K> Default for Heaviest<K> {
+    fn default() -> Heaviest<K> {
+        Heaviest { entries: BTreeMap::new(), floor: 0 }
+    }
+}
+
+impl<K: Ord> Heaviest<K> {
+    pub(super) fn add(&mut self, name: K, load: &Load) {
+        self.entries.entry(name).or_insert((Load::default(), self.floor)).0.add(load);
+        if self.entries.len() >= NAMES_MAX {
+            let upper_bound = |(load, floor): &(Load, u64)| load.weight() + floor;
+            let mut bounds: Vec<u64> = self.entries.values().map(upper_bound).collect();
+            self.floor = *bounds.select_nth_unstable(NAMES_MAX / 2).1;
+            self.entries.retain(|_, entry| upper_bound(entry) > self.floor);
+        }
+    }
+
+    /// The loads are lower bounds.
+    pub(super) fn into_top(self, limit: usize) -> impl Iterator<Item = (K, Load)> {
+        let mut entries: Vec<(K, Load)> =
+            self.entries.into_iter().map(|(name, (load, _))| (name, load)).collect();
+        entries.sort_by_key(|(_, load)| Reverse(load.weight()));
+        entries.into_iter().take(limit)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_late_heavy_name_is_found_among_many_light_ones() {
+        let (mut table, put) = (Heaviest::default(), Load { puts: 1, ..Load::default() });
+        for name in 1..200_000 {
+            table.add(name % 50_000 + 1, &put);
+            if name > 100_000 && name % 50 == 0 {
+                table.add(0, &put);
+            }
+            assert!(table.entries.len() < NAMES_MAX);
+        }
+        let (name, load) = table.into_top(1).next().unwrap();
+        assert!(name == 0 && (1900..2000).contains(&load.puts), "{name}: {load:?}");
+    }
+}
