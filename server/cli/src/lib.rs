@@ -1,5 +1,6 @@
 //! The commands of the `detcd` binary.
 
+mod backup;
 mod check_config;
 mod convert;
 mod ctl;
@@ -11,6 +12,7 @@ mod server;
 mod signals;
 mod subcommand;
 mod systemd;
+mod table;
 
 use detcd_embed::lifecycle::seed;
 use std::process::ExitCode;
@@ -23,6 +25,7 @@ pub fn main() -> ExitCode {
     let mut arguments = std::env::args().skip(1).peekable();
     match arguments.peek().map(String::as_str) {
         Some("restore") => restore::run(arguments.skip(1), seed()),
+        Some("backup") => backup::run(arguments.skip(1)),
         Some("convert") => convert::run(arguments.skip(1)),
         Some("migrate") => migrate::run(arguments.skip(1)),
         Some("verify") => migrate::run_verify(arguments.skip(1)),

@@ -1,16 +1,17 @@
-//! The command line of `detcd restore`: a snapshot file, restore options and the server's bootstrap flags.
+//! The command line of `detcd restore`: a snapshot file or an archive, restore options and the server's bootstrap flags.
 
+use crate::backup::{self, Rebuilt, Source};
 use crate::subcommand::{self, is_set, option, switch};
 use clap::{Arg, ArgMatches, Command, value_parser};
-use detcd_embed::restore::{Arguments, restore};
+use detcd_embed::restore::{self, Arguments};
 use detcd_flags::{self as flags, Invocation};
 use std::process::ExitCode;
 
 const ABOUT: &str = "\
-Create the data directory of a member of a new cluster from a snapshot file.
+Create the data directory of a member of a new cluster from a snapshot file, or from an archive of `detcd backup`.
 
-The snapshot may come from etcd or detcd (`etcdctl snapshot save`). Restore every member from the same file, each with
-its own --name.";
+The snapshot may come from etcd or detcd (`etcdctl snapshot save`). Restore every member from the same file, or the same
+--to-revision or --to-time, each with its own --name.";
 
 /// Flags that the server's parser interprets: name, value name and help.
 const SERVER_FLAGS: [(&str, &str, &str); 6] = [
@@ -25,7 +26,14 @@ const SERVER_FLAGS: [(&str, &str, &str); 6] = [
 fn command() -> Command {
     Command::new("detcd restore")
         .about(ABOUT)
-        .arg(Arg::new("file").value_name("FILE").required(true).help("Snapshot file to restore"))
+        .arg(
+            Arg::new("file")
+                .value_name("FILE")
+                .required_unless_present("archive")
+                .conflicts_with_all(["archive", "to-revision", "to-time"])
+                .help("Snapshot file to restore"),
+        )
+        .args(backup::source_flags())
         .args(SERVER_FLAGS.map(|(name, value_name, help)| option(name, value_name, help)))
         .args([
             option(
@@ -54,7 +62,16 @@ pub(crate) fn run_for(arguments: impl IntoIterator<Item = String>, seed: u64) ->
     restore(read(arguments)?, seed)
 }
 
-fn read(arguments: impl IntoIterator<Item = String>) -> Result<Arguments, String> {
+fn restore((mut arguments, source): (Arguments, Option<Source>), seed: u64) -> Result<String, String> {
+    let Some(source) = source else { return restore::restore(arguments, seed) };
+    restore::check_destination(&arguments.settings.server)?;
+    let Rebuilt { file, description, .. } = backup::rebuild(&source, &std::env::temp_dir())?;
+    arguments.file = file.path().to_owned();
+    let name_source = |text: String| text.replace(&file.path().display().to_string(), &description);
+    restore::restore(arguments, seed).map(name_source).map_err(name_source)
+}
+
+fn read(arguments: impl IntoIterator<Item = String>) -> Result<(Arguments, Option<Source>), String> {
     let matches = subcommand::parse(command(), arguments).map_err(|error| {
         // The caller adds its own prefix, and has a different usage.
         let text = error.to_string();
@@ -63,8 +80,8 @@ fn read(arguments: impl IntoIterator<Item = String>) -> Result<Arguments, String
     validate(&matches)
 }
 
-fn validate(matches: &ArgMatches) -> Result<Arguments, String> {
-    let file = matches.get_one::<String>("file").expect("FILE is required").into();
+fn validate(matches: &ArgMatches) -> Result<(Arguments, Option<Source>), String> {
+    let file = matches.get_one::<String>("file").map(Into::into).unwrap_or_default();
     let bump_revision = matches.get_one("bump-revision").copied().unwrap_or(0);
     // As in etcdutl: with only one of the two, clients could mistake new revisions for old ones.
     if (bump_revision > 0) != is_set(matches, "mark-compacted") {
@@ -75,12 +92,10 @@ fn validate(matches: &ArgMatches) -> Result<Arguments, String> {
         .filter_map(|(name, ..)| Some(format!("--{name}={}", matches.get_one::<String>(name)?)));
     let no_config_file = |path: &str| Err(std::io::Error::other(format!("restore does not read {path}")));
     match flags::parse(server_flags, [], no_config_file).map_err(|error| error.to_string())? {
-        Invocation::Run(settings) => Ok(Arguments {
-            file,
-            bump_revision,
-            skips_hash_check: is_set(matches, "skip-hash-check"),
-            settings,
-        }),
+        Invocation::Run(settings) => {
+            let skips_hash_check = is_set(matches, "skip-hash-check");
+            Ok((Arguments { file, bump_revision, skips_hash_check, settings }, Source::of(matches)))
+        }
         _ => unreachable!("no flag in SERVER_FLAGS selects another action"),
     }
 }
@@ -91,7 +106,7 @@ mod tests {
     use std::path::PathBuf;
 
     fn given(line: &str) -> Result<Arguments, String> {
-        read(line.split_whitespace().map(str::to_owned))
+        read(line.split_whitespace().map(str::to_owned)).map(|(arguments, _)| arguments)
     }
 
     #[test]
@@ -110,6 +125,9 @@ mod tests {
     fn what_cannot_be_meant_is_refused() {
         for (line, problem) in [
             ("", "required arguments were not provided:\n  <FILE>"),
+            ("a --to-revision 5", "cannot be used with '--to-revision"),
+            ("--archive d --to-revision 5 --to-time 14:05", "cannot be used with '--to-time"),
+            ("--archive d --to-time noon", "expected a time such as"),
             ("a b", "unexpected argument 'b'"),
             ("a --bump-revision 7", "--mark-compacted and --bump-revision must be used together"),
             ("a --mark-compacted", "--mark-compacted and --bump-revision must be used together"),

@@ -5,6 +5,7 @@
 
 #![allow(clippy::unwrap_used, reason = "a test ends by a panic")]
 
+mod backup;
 mod bad_input;
 mod cluster_events;
 mod connections;
@@ -26,6 +27,7 @@ mod migrate;
 mod moved_clock;
 mod mute;
 mod odd_flags;
+mod on_call;
 mod ports;
 mod proxies;
 mod releases;

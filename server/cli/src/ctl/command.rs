@@ -19,6 +19,8 @@ pub(super) struct Command {
     pub(super) flags: &'static [Flag],
     /// Of the commands below it, too.
     pub(super) shared_flags: &'static [Flag],
+    /// Only its full name selects it, so that it does not make etcdctl's abbreviations ambiguous.
+    pub(super) is_extension: bool,
     pub(super) does: Does,
 }
 
@@ -50,6 +52,7 @@ pub(super) const PLAIN: Command = Command {
     details: "",
     flags: &[],
     shared_flags: &[],
+    is_extension: false,
     does: Does::Choose(&[]),
 };
 
@@ -62,7 +65,7 @@ impl Command {
 
     /// The one of this name, or the only one that begins so.
     fn named(&self, name: &[u8]) -> Option<&'static Command> {
-        let begins = |command: &&Command| command.name.as_bytes().starts_with(name);
+        let begins = |command: &&Command| !command.is_extension && command.name.as_bytes().starts_with(name);
         let mut beginning = self.commands().filter(begins);
         let exact = self.commands().find(|command| command.name.as_bytes() == name);
         exact.or_else(|| beginning.next().filter(|_| beginning.next().is_none()))
@@ -153,6 +156,7 @@ mod tests {
         does: Does::Choose(&[
             &Command { name: "get", flags: &[Flag::switch("prefix", "")], ..LEAF },
             &Command { name: "put", ..LEAF },
+            &Command { name: "graph", is_extension: true, ..LEAF },
             &Command {
                 name: "lease",
                 does: Does::Choose(&[&Command { name: "list", ..LEAF }, &Command { name: "lose", ..LEAF }]),
@@ -167,6 +171,8 @@ mod tests {
         for (line, command, left) in [
             ("-w json get a put", "get", "-w json a put"),
             ("-wjson --hex g --prefix a", "get", "-wjson --hex --prefix a"),
+            ("graph a", "graph", "a"),
+            ("gra", "", "gra"),
             ("lease li", "lease list", ""),
             ("le l", "lease", "l"),
             ("-- get a", "", "-- get a"),

@@ -2,8 +2,9 @@
 
 use super::command::{Command, Does, PLAIN};
 use super::commands::{
-    alarm, auth, check, compaction, del, downgrade, elect, endpoint, gateway, get, grpc_proxy, lease, lock,
-    maintenance, make_mirror, member, offline, put, role, snapshot, txn, user, version, watch,
+    alarm, auth, check, compaction, del, downgrade, du, elect, endpoint, gateway, get, grpc_proxy, history,
+    lease, lock, maintenance, make_mirror, member, offline, put, revert, role, snapshot, top, txn, user,
+    version, watch,
 };
 use super::flag::{Flag, Kind};
 use super::{completion, global_flags, help};
@@ -32,6 +33,10 @@ pub(super) static CTL: Command = Command {
         &auth::COMMAND,
         &role::COMMAND,
         &user::COMMAND,
+        &du::COMMAND,
+        &top::COMMAND,
+        &history::COMMAND,
+        &revert::COMMAND,
         &check::COMMAND,
         &completion::COMMAND,
         &help::HELP,

@@ -108,6 +108,10 @@ const HINTS: &[(&str, &str)] = &[
     ("invalid user ID or password", "check the credentials; `user passwd NAME` changes a password"),
     ("invalid auth token", "obtain a new token, or authenticate with --user NAME"),
     ("permission denied", "`user get NAME --detail` lists a user's permissions"),
+    (
+        "service detcdpb.Operations",
+        "this command needs a member of a current detcd release, not etcd or a proxy",
+    ),
     ("root user does not exist", "create it with `user add root`"),
     ("requested lease not found", "`lease list` shows the active leases"),
     (

@@ -50,7 +50,7 @@ fn put_char(out: &mut String, c: char) {
     out.extend(['\\', escape]);
 }
 
-fn is_printable(c: char) -> bool {
+pub(super) fn is_printable(c: char) -> bool {
     // Behind another letter, where marks that belong to one are as good as letters.
     let mut text = String::from('x');
     text.push(c);
@@ -112,7 +112,7 @@ fn unescape<'a>(text: &'a [u8], found: &mut Vec<u8>) -> Option<&'a [u8]> {
 }
 
 /// `7.6 kB`: two digits at least, in thousands.
-pub(super) fn bytes_for_people(bytes: u64) -> String {
+pub(crate) fn bytes_for_people(bytes: u64) -> String {
     if bytes < 10 {
         return format!("{bytes} B");
     }

@@ -15,6 +15,11 @@ pub(super) fn end_of_prefix(prefix: &[u8]) -> Word {
     b"\0".to_vec()
 }
 
+/// The key and range end that cover a prefix.
+pub(super) fn prefix_range(prefix: &[u8]) -> (Word, Word) {
+    (if prefix.is_empty() { vec![0] } else { prefix.to_vec() }, end_of_prefix(prefix))
+}
+
 /// The first key of a range and its end, as `--prefix` and `--from-key` and a second word say; the end is empty for one key.
 pub(super) fn range(given: &Given) -> Result<(Word, Word), Failure> {
     let (is_prefix, is_from_key) = (given.is_on("prefix"), given.is_on("from-key"));

@@ -28,10 +28,13 @@ mod key_range;
 mod output;
 mod password;
 mod proxy_setup;
+mod report;
 mod resumable_watch;
 mod session;
 mod settings;
 mod tls_hints;
+
+pub(crate) use go_format::bytes_for_people;
 
 use args::{Stop, Word, parse};
 use command::{Call, Command, Does, Found, Path, find};

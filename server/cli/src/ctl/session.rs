@@ -11,6 +11,7 @@ use super::{global_flags, output, tls_hints};
 use bytes::Bytes;
 use detcd_member::pb::auth_client::AuthClient;
 use detcd_member::pb::cluster_client::ClusterClient;
+use detcd_member::pb::detcdpb::operations_client::OperationsClient;
 use detcd_member::pb::kv_client::KvClient;
 use detcd_member::pb::lease_client::LeaseClient;
 use detcd_member::pb::maintenance_client::MaintenanceClient;
@@ -59,6 +60,7 @@ pub(super) struct Member {
     pub(super) auth: AuthClient<Calls>,
     pub(super) lock: LockClient<Calls>,
     pub(super) election: ElectionClient<Calls>,
+    pub(super) operations: OperationsClient<Calls>,
 }
 
 /// See the module. A clone has a connection of its own, unless there is one already.
@@ -173,6 +175,7 @@ impl Session {
             auth: AuthClient::new(calls.clone()).max_decoding_message_size(max),
             lock: LockClient::new(calls.clone()),
             election: ElectionClient::new(calls.clone()),
+            operations: OperationsClient::new(calls.clone()).max_decoding_message_size(max),
         }
     }
 

@@ -116,11 +116,8 @@ impl Run {
                 Err(Error::Conflict(revision)) if last_conflict.replace(revision) != Some(revision) => {
                     continue;
                 }
-                Err(Error::Conflict(revision)) => {
-                    return Err(format!(
-                        "the target rejects revision {revision} of the source; {}",
-                        error::START_OVER
-                    ));
+                Err(lost @ (Error::Conflict(_) | Error::Gap(_))) => {
+                    return Err(format!("{lost}; {}", error::START_OVER));
                 }
                 Err(Error::Unreachable(text)) => (text, error::RETRY_DELAY, FIRST_DIALS_MAX),
                 Err(Error::Transient(text, delay)) => (text, delay, FIRST_ATTEMPTS_MAX),

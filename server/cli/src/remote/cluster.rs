@@ -5,6 +5,7 @@ use super::settings::ClusterSettings;
 use bytes::Bytes;
 use detcd_frontend::standby;
 use detcd_member::pb::auth_client::AuthClient;
+use detcd_member::pb::detcdpb::operations_client::OperationsClient;
 use detcd_member::pb::kv_client::KvClient;
 use detcd_member::pb::lease_client::LeaseClient;
 use detcd_member::pb::maintenance_client::MaintenanceClient;
@@ -61,8 +62,11 @@ impl Endpoints {
             reached.map_err(|reasons| Error::Unreachable(format!("{name} cannot be reached: {reasons}")))?;
         let mut token = Token::default();
         if let Some((user, password)) = user {
-            let issued = dial::log_in(channel.clone(), user, password).await;
-            token = Token(Some(issued.map_err(|status| Error::of(name, &status))?));
+            match dial::log_in(channel.clone(), user, password).await {
+                Ok(issued) => token = Token(Some(issued)),
+                Err(status) if status.message().ends_with("authentication is not enabled") => {}
+                Err(status) => return Err(Error::of(name, &status)),
+            }
         }
         Ok(Cluster { name, url, channel, metadata: Metadata { token, is_migration: true } })
     }
@@ -133,6 +137,10 @@ impl Cluster {
 
     pub(crate) fn maintenance(&self) -> MaintenanceClient<Calls> {
         MaintenanceClient::new(self.calls())
+    }
+
+    pub(crate) fn operations(&self) -> OperationsClient<Calls> {
+        OperationsClient::new(self.calls()).max_decoding_message_size(usize::MAX)
     }
 
     pub(crate) async fn status(&self) -> Result<StatusResponse, Error> {

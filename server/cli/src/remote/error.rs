@@ -15,14 +15,21 @@ const WRITE_SETTLE_DELAY: Duration = Duration::from_secs(15);
 pub(crate) const START_OVER: &str =
     "restore the target from a new backup of the source, and let nothing else write to it";
 
-#[derive(Debug)]
+#[derive(Debug, thiserror::Error)]
 pub(crate) enum Error {
     /// No endpoint accepts a connection.
+    #[error("{0}")]
     Unreachable(String),
     /// Reconnect after the delay.
+    #[error("{0}")]
     Transient(String, Duration),
     /// The target's state was not the expected one when this revision was due.
+    #[error("the target rejects revision {0} of the source")]
     Conflict(i64),
+    /// The source no longer has the next revision.
+    #[error("{0}")]
+    Gap(String),
+    #[error("{0}")]
     Fatal(String),
 }
 

@@ -1,7 +1,7 @@
 //! The source's history as a sequence of complete revisions.
 
 use super::cluster::{Cluster, ZERO};
-use super::error::{self, At, Error, SOURCE, START_OVER};
+use super::error::{self, At, Error, SOURCE};
 use detcd_member::pb::watch_request::RequestUnion;
 use detcd_member::pb::{WatchCreateRequest, WatchRequest, WatchResponse};
 use detcd_member::wire::KeyValue;
@@ -127,8 +127,8 @@ impl Feed {
                 Some(revision) if revision.number == number => revision.changes.push(change),
                 _ if number == expected => self.received.push(Revision { number, changes: vec![change] }),
                 _ => {
-                    return Err(Error::Fatal(format!(
-                        "the source sent revision {number} instead of {expected}; {START_OVER}"
+                    return Err(Error::Gap(format!(
+                        "the source sent revision {number} instead of {expected}"
                     )));
                 }
             }
@@ -139,7 +139,7 @@ impl Feed {
 }
 
 pub(crate) fn compacted(revision: i64) -> Error {
-    Error::Fatal(format!(
-        "the source has compacted up to revision {revision}, which the target has not reached; {START_OVER}"
+    Error::Gap(format!(
+        "the source has compacted up to revision {revision}, which the target has not reached"
     ))
 }

@@ -42,18 +42,25 @@ pub struct Arguments {
     pub settings: Box<Settings>,
 }
 
-/// Creates the data directory and returns a report.
-pub fn restore(arguments: Arguments, seed: u64) -> Result<String, String> {
-    let Arguments { file: path, bump_revision, skips_hash_check, settings } = arguments;
-    let Settings { server, .. } = *settings;
-    let dir = server.data_dir.clone();
+/// Checks that the member can be created, and returns its cluster and ID.
+pub fn check_destination(server: &ServerConfig) -> Result<(InitialCluster, MemberId), String> {
+    let dir = &server.data_dir;
     let (initial_cluster, me) = server.first_cluster().map_err(|refusal| refusal.to_string())?;
-    if !is_empty(&dir).map_err(|error| format!("{}: {error}", dir.display()))? {
+    if !is_empty(dir).map_err(|error| format!("{}: {error}", dir.display()))? {
         return Err(format!(
             "data directory {} is not empty; choose a different --data-dir, or move it away",
             dir.display()
         ));
     }
+    Ok((initial_cluster, me))
+}
+
+/// Creates the data directory and returns a report.
+pub fn restore(arguments: Arguments, seed: u64) -> Result<String, String> {
+    let Arguments { file: path, bump_revision, skips_hash_check, settings } = arguments;
+    let Settings { server, .. } = *settings;
+    let dir = server.data_dir.clone();
+    let (initial_cluster, me) = check_destination(&server)?;
     // The entries of a WAL are checked against the values.
     let read = if log_beside(&path).is_some() { file::read } else { file::read_paged };
     let mut contents = read(&path, skips_hash_check)?;

@@ -20,7 +20,7 @@ use tokio::time::sleep;
 /// Between two looks of `endpoint status --watch`.
 const AGAIN_AFTER: Duration = Duration::from_secs(2);
 /// Puts the cursor there, and takes away what is below it.
-const FROM_THE_TOP: &[u8] = b"\x1b[H\x1b[J";
+pub(super) const FROM_THE_TOP: &[u8] = b"\x1b[H\x1b[J";
 
 pub(super) const CLUSTER: Flag =
     Flag::switch("cluster", "Use every member of the cluster, not only --endpoints");

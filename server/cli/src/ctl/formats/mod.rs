@@ -10,6 +10,7 @@ use super::failure::{BAD_FEATURE, Failure};
 use detcd_member::pb;
 use prost::Message;
 pub(super) use rows::{FileHash, FileStatus, Health, Rows};
+pub(super) use table::boxed;
 
 /// `--write-out`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

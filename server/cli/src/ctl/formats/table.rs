@@ -1,7 +1,7 @@
 //! `-w table`: etcdctl's boxed tables, with centered headers and right-aligned values.
 
 use super::Answer;
-use super::rows::{Texts, of_members};
+use super::rows::of_members;
 use comfy_table::presets::UTF8_FULL_CONDENSED;
 use comfy_table::{CellAlignment, LineStyle, Table, TableStyle};
 
@@ -19,14 +19,14 @@ pub(super) fn rendered(answer: &Answer) -> Option<Vec<u8>> {
     }
 }
 
-fn boxed((columns, rows): &Texts) -> String {
+pub(in crate::ctl) fn boxed<C: AsRef<str>>((columns, rows): &(Vec<C>, Vec<Vec<String>>)) -> String {
     let mut table = Table::new();
     table.load_style(if rows.is_empty() { STYLE.header_separator(LineStyle::none()) } else { STYLE });
-    table.add_rows(rows).set_header(columns);
+    table.add_rows(rows).set_header(columns.iter().map(AsRef::as_ref));
     // When centering, etcdctl puts an odd space on the right, as `format!` does. comfy-table puts it on the left.
     let widths = table.column_max_content_widths().into_iter().map(usize::from);
     table.set_header(
-        columns.iter().zip(widths).map(|(name, width)| format!("{:^width$}", name.to_uppercase())),
+        columns.iter().zip(widths).map(|(name, width)| format!("{:^width$}", name.as_ref().to_uppercase())),
     );
     table.column_iter_mut().for_each(|column| column.set_cell_alignment(CellAlignment::Right));
     format!("{table}\n")

@@ -1,0 +1,104 @@
+//! Streams the difference between two revisions of a range.
+
+use crate::ctl::failure::Failure;
+use crate::ctl::session::{Session, Times};
+use bytes::Bytes;
+use detcd_member::pb::{RangeRequest, RangeStreamResponse};
+use detcd_member::wire::KeyValue;
+use std::cmp::Ordering;
+use std::collections::VecDeque;
+use std::time::Duration;
+use tokio::time::timeout;
+use tonic::Streaming;
+
+/// The write that reverts one key.
+pub(super) struct Step {
+    pub(super) key: Bytes,
+    /// `None` deletes the key.
+    pub(super) value: Option<Bytes>,
+    pub(super) lease: i64,
+    /// At the preview; 0 if the key did not exist.
+    pub(super) mod_revision: i64,
+}
+
+impl Step {
+    pub(super) fn action(&self) -> &'static str {
+        match (&self.value, self.mod_revision) {
+            (None, _) => "delete",
+            (Some(_), 0) => "create",
+            (Some(_), _) => "update",
+        }
+    }
+}
+
+struct Keys {
+    chunks: Streaming<RangeStreamResponse>,
+    received: VecDeque<KeyValue>,
+    timeout: Duration,
+}
+
+impl Keys {
+    async fn open(session: &mut Session, range: &RangeRequest, revision: i64) -> Result<Keys, Failure> {
+        let request = RangeRequest { revision, ..range.clone() };
+        let chunks = session
+            .ask(Times::Any, request, async |mut member, request| member.kv.range_stream(request).await);
+        Ok(Keys { chunks: chunks.await?, received: VecDeque::new(), timeout: session.settings.answer_max })
+    }
+
+    async fn peek(&mut self) -> Result<Option<&[u8]>, Failure> {
+        while self.received.is_empty() {
+            let chunk = timeout(self.timeout, self.chunks.message()).await;
+            let Some(chunk) = chunk.map_err(|_| Failure::error("context deadline exceeded"))?? else { break };
+            self.received = chunk.range_response.unwrap_or_default().kvs.into();
+        }
+        Ok(self.received.front().map(KeyValue::key))
+    }
+}
+
+pub(super) struct Diff {
+    target: Keys,
+    preview: Keys,
+}
+
+impl Diff {
+    pub(super) async fn open(
+        session: &mut Session,
+        range: &RangeRequest,
+        target: i64,
+        preview: i64,
+    ) -> Result<Diff, Failure> {
+        Ok(Diff {
+            target: Keys::open(session, range, target).await?,
+            preview: Keys::open(session, range, preview).await?,
+        })
+    }
+
+    /// In key order.
+    pub(super) async fn next(&mut self) -> Result<Option<Step>, Failure> {
+        loop {
+            let order = match (self.target.peek().await?, self.preview.peek().await?) {
+                (None, None) => return Ok(None),
+                (Some(_), None) => Ordering::Less,
+                (None, Some(_)) => Ordering::Greater,
+                (Some(target), Some(preview)) => target.cmp(preview),
+            };
+            let target = self.target.received.pop_front_if(|_| order.is_le());
+            let preview = self.preview.received.pop_front_if(|_| order.is_ge());
+            if target.as_ref().map(content) != preview.as_ref().map(content) {
+                return Ok(Some(Step {
+                    key: Bytes::copy_from_slice(
+                        target.as_ref().or(preview.as_ref()).expect("they differ").key(),
+                    ),
+                    value: target.as_ref().map(|kv| Bytes::copy_from_slice(kv.value())),
+                    lease: target.map_or(0, |kv| kv.lease()),
+                    mod_revision: preview.map_or(0, |kv| kv.mod_revision()),
+                }));
+            }
+        }
+    }
+}
+
+/// What a revert restores of a key.
+pub(super) fn content(kv: &KeyValue) -> (&[u8], i64) {
+    (kv.value(), kv.lease())
+}
