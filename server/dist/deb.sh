@@ -110,10 +110,12 @@ install -m 755 "$binary" "$tree/usr/bin/detcd"
 # Names of functions stay: profiles (--enable-pprof) and backtraces are read by them.
 strip --strip-debug "$tree/usr/bin/detcd"
 install -D -m 644 "$here/detcd.service" "$tree/usr/lib/systemd/system/detcd.service"
+install -m 644 "$here/detcd-backup.service" "$tree/usr/lib/systemd/system"
 install -D -m 644 "$here/detcd.sysusers" "$tree/usr/lib/sysusers.d/detcd.conf"
 # A password may come to stand in it.
 install -D -m 640 "$here/detcd.default" "$tree/etc/default/detcd"
-echo /etc/default/detcd >"$tree/DEBIAN/conffiles"
+install -m 640 "$here/detcd-backup.default" "$tree/etc/default/detcd-backup"
+printf '%s\n' /etc/default/detcd /etc/default/detcd-backup >"$tree/DEBIAN/conffiles"
 for script in postinst prerm postrm; do install -m 755 "$here/deb/$script" "$tree/DEBIAN/$script"; done
 man=$tree/usr/share/man/man1
 manual detcd "a consistent key-value store compatible with the etcd v3 API" "$binary" --help | gzip -9n >"$man/detcd.1.gz"

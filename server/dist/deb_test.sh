@@ -52,6 +52,7 @@ is "version of the names" "$version" "$(field "$names" Version)"
 grep -q 'libc6 (>= ' <<<"$(field "$member" Depends)" || fail "no libc6 among: $(field "$member" Depends)"
 list=$(dpkg-deb --contents "$member" | awk '{ print $1, $2, $6 }')
 for entry in "-rwxr-xr-x root/root ./usr/bin/detcd" "-rw-r----- root/root ./etc/default/detcd" \
+    "-rw-r--r-- root/root ./usr/lib/systemd/system/detcd-backup.service" "-rw-r----- root/root ./etc/default/detcd-backup" \
     "-rw-r--r-- root/root ./usr/lib/systemd/system/detcd.service" "-rw-r--r-- root/root ./usr/lib/sysusers.d/detcd.conf" \
     "-rw-r--r-- root/root ./usr/share/man/man1/"detcd{,-ctl,-util,-restore,-migrate}.1.gz \
     "-rw-r--r-- root/root ./usr/share/doc/detcd/"{copyright,third-party-notices.gz,README.md,docs/SUMMARY.md}; do

@@ -48,6 +48,7 @@ type release struct {
 	claims   []core.PersistentVolumeClaim
 	backups  []batch.CronJob
 	monitors []serviceMonitor
+	archiver apps.Deployment
 }
 
 func values(t *testing.T, text string) map[string]any {
@@ -103,6 +104,8 @@ func install(t *testing.T, text string) release {
 			case "":
 			case "StatefulSet":
 				all.members = read[apps.StatefulSet](t, manifest)
+			case "Deployment":
+				all.archiver = read[apps.Deployment](t, manifest)
 			case "Service":
 				all.services = append(all.services, read[core.Service](t, manifest))
 			case "ConfigMap":

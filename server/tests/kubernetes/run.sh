@@ -84,8 +84,8 @@ until_true "three hundred are there, a page at a time" are 300 configmaps -n fle
 kubectl create deployment crew -n fleet --image=registry/crew --replicas=20 >/dev/null
 until_true "controllers make the pods of a deployment" are 20 pods -n fleet
 
-helm install harbour "$chart" -n fleet --set image.repository=registry/detcd >/dev/null
-until_true "the chart is installed, and three members are wanted" are 3 pods -n fleet -l app.kubernetes.io/instance=harbour
+helm install harbour "$chart" -n fleet --set image.repository=registry/detcd --set backup.continuous.enabled=true >/dev/null
+until_true "the chart is installed, and three members and the archiver are wanted" are 4 pods -n fleet -l app.kubernetes.io/instance=harbour
 
 kill -KILL "${pids[1]}"
 until_true "a member dies, and pods are made" kubectl scale deployment crew -n fleet --replicas=35

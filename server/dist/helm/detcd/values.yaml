@@ -95,6 +95,18 @@ backup:
   userSecretName: ""
   # Image for removing old backups, because the detcd image has no shell.
   shellImage: docker.io/library/busybox:1.37
+  # Continuous backup with point-in-time restore (docs/backup.md). It is independent of the periodic job above, but uses
+  # its userSecretName, and its size and storageClass for a volume of its own.
+  continuous:
+    enabled: false
+    # s3://BUCKET/PREFIX. Empty stores the archive in a volume.
+    archive: ""
+    # A Secret with AWS_ACCESS_KEY_ID, AWS_SECRET_ACCESS_KEY and AWS_REGION, and AWS_ENDPOINT_URL for a service other than AWS.
+    s3SecretName: ""
+    # How far back the archive can be restored.
+    retention: 24h
+    snapshotInterval: 1h
+    resources: {}
 
 # Requires the Prometheus Operator's CRDs. Without the operator, scrape /metrics on port 2381 of every member.
 serviceMonitor:
