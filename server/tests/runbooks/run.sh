@@ -137,6 +137,33 @@ backups() {
   eventually serves "$HOST:2379" 3
 }
 
+on_call() {
+  member 1
+  run archive-variables
+  export ARCHIVE=$work/archive REVISION PREVIEW TIME
+  background archiver archive-start
+  eventually run archive-list
+  for name in a b; do etcdctl put "/app/config/$name" "$name"; done
+  run du | grep '^/app/ *2 '
+  run top | grep 'Total on 3 members'
+  etcdctl del --prefix /app/
+  REVISION=$(($(run history | awk '$2 == "DELETE" { print $1; exit }') - 1))
+  PREVIEW=$(run revert-preview | sed -n 's/.*--confirm //p')
+  run revert-confirm | grep '2 to create: reverted'
+  [ "$(etcdctl get /app/config/b --print-value-only)" = b ]
+  sleep 2
+  TIME=$(date +%FT%T%:z)
+  etcdctl del greeting
+  stop archiver
+  run archive-verify
+  run archive-export
+  [ "$(etcdutl snapshot status before.db -w fields | sed -n 's/"Revision" : //p')" = "$REVISION" ]
+  for n in 1 2 3; do member "$n" && systemctl stop detcd && rm -r "$DATA_DIR/member.old"; done
+  for n in 1 2 3; do member "$n" && run archive-restore; done
+  unset ETCDCTL_ENDPOINTS
+  eventually serves "$HOST:2379" 3
+}
+
 quorum_loss() {
   for n in 2 3; do stop "m$n" -KILL; done
   member 1
@@ -151,7 +178,7 @@ quorum_loss() {
   eventually serves "$SURVIVOR" 3
 }
 
-for runbook in readme there_and_back backups quorum_loss; do
+for runbook in readme there_and_back backups on_call quorum_loss; do
   "$runbook"
   echo "ok $runbook" >&3
 done

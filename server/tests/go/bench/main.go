@@ -37,6 +37,7 @@ func main() {
 	compareCPU(servers, filter)
 	compareFairness(servers, filter)
 	measureScaling(servers[0], filter)
+	measureOnCall(servers[0], filter)
 }
 
 func must[T any](value T, err error) T {
