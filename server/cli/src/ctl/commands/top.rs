@@ -127,26 +127,11 @@ fn print(
         names.extend([load.received_bytes, load.sent_bytes].map(|bytes| size(rate(bytes) as u64)));
         names
     };
-    let address =
-        |address: &str| if address.is_empty() { "local".to_owned() } else { cell(address.as_bytes()) };
     let rows = clients.iter().map(|((host, user), load)| cells(vec![address(host), cell(user)], load));
     report.table(&[&["client", "user"][..], &LOAD_COLUMNS].concat(), rows);
     let rows = prefixes.iter().map(|(prefix, load)| cells(vec![cell(prefix)], load));
     report.table(&[&["prefix"][..], &LOAD_COLUMNS].concat(), rows);
-    let rows = watchers.iter().map(|watcher| {
-        let LaggingWatcher { user, watch_id, key, range_end, revisions_behind, is_blocked, .. } = watcher;
-        let (behind, cause) =
-            (revisions_behind.to_string(), if *is_blocked { "client is not reading" } else { "catching up" });
-        vec![
-            address(&watcher.address),
-            cell(user.as_bytes()),
-            watch_id.to_string(),
-            cell(key),
-            cell(range_end),
-            behind,
-            cause.into(),
-        ]
-    });
+    let rows = watchers.iter().copied().map(watcher_cells);
     report.table(&["lagging watcher", "user", "id", "key", "range end", "revisions behind", "cause"], rows);
     if watchers.is_empty() {
         report.note("No watcher is lagging.");
@@ -182,6 +167,22 @@ fn print(
             "lagging_watchers": Value::from_iter(watchers.into_iter().map(watcher_json)),
         })
     })
+}
+
+fn address(address: &str) -> String {
+    if address.is_empty() { "local".to_owned() } else { cell(address.as_bytes()) }
+}
+
+fn watcher_cells(watcher: &LaggingWatcher) -> Vec<String> {
+    vec![
+        address(&watcher.address),
+        cell(watcher.user.as_bytes()),
+        watcher.watch_id.to_string(),
+        cell(&watcher.key),
+        cell(&watcher.range_end),
+        watcher.revisions_behind.to_string(),
+        if watcher.is_blocked { "client is not reading" } else { "catching up" }.into(),
+    ]
 }
 
 fn watcher_json(watcher: &LaggingWatcher) -> Value {
