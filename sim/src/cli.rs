@@ -56,7 +56,7 @@ fn needs_seeded_bugs(matches: &ArgMatches) -> Result<bool, String> {
 }
 
 /// Cargo's target directory. The executable is in `PROFILE/` or, with seeded bugs, in `PROFILE/examples/`.
-fn target_directory() -> PathBuf {
+pub fn target_directory() -> PathBuf {
     let executable = std::env::current_exe().unwrap_or_default();
     let is_profile = |path: &&Path| path.ends_with("debug") || path.ends_with("release");
     let target = executable.ancestors().find(is_profile).and_then(Path::parent);

@@ -257,7 +257,8 @@ impl Cluster {
     }
 
     /// Ends every member; the run is over.
-    pub(crate) fn clear(&self) {
+    #[doc(hidden)]
+    pub fn clear(&self) {
         for member in &self.0.members {
             // A run that failed may have left it poisoned.
             let mut slot = member.lock().unwrap_or_else(PoisonError::into_inner);

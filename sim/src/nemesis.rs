@@ -46,7 +46,8 @@ pub fn end_liveness(cluster: &Cluster, trace: &Trace) {
     heal(cluster);
 }
 
-fn heal(cluster: &Cluster) {
+#[doc(hidden)]
+pub fn heal(cluster: &Cluster) {
     cluster.network().heal();
     cluster.network().calm();
     for place in 0..cluster.size() {
@@ -67,7 +68,8 @@ fn heal(cluster: &Cluster) {
 }
 
 #[expect(clippy::too_many_lines, reason = "one arm for each fault")]
-fn inject(cluster: &Cluster, fault: Fault) {
+#[doc(hidden)]
+pub fn inject(cluster: &Cluster, fault: Fault) {
     let until = |for_ms| simulated_now() + Duration::from_millis(for_ms);
     match fault {
         Fault::Kill { member, down_ms } => kill(cluster, member, down_ms),
@@ -220,11 +222,11 @@ fn swizzle(cluster: &Cluster, clogs: &[Clog]) {
 fn pause(cluster: &Cluster, member: usize, for_ms: u64) {
     let Some(node) = cluster.node(member) else { return };
     let (name, trace) = (format!("m{member}"), cluster.trace().clone());
-    trace.begins(&name, "paused", format_args!("stands still"));
+    trace.begins(&name, "paused", format_args!("is paused"));
     Handle::current().pause(node.id());
     madsim::task::spawn(async move {
         sleep(Duration::from_millis(for_ms)).await;
-        trace.ends(&name, "paused", format_args!("goes on"));
+        trace.ends(&name, "paused", format_args!("resumes"));
         Handle::current().resume(node.id());
     });
 }

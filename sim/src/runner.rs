@@ -78,34 +78,74 @@ pub fn run_case(case: &Case, trace: &Trace) -> Result<Report, Broken> {
 
 /// Runs a case as `run_case` does. What was counted is there even if a promise was broken.
 pub fn run_observed(case: &Case, trace: &Trace) -> (Result<Report, Broken>, Observed) {
-    capture_panics();
-    let (case, trace) = (case.clone(), trace.clone());
-    let name = format!("seed {}", case.swarm.seed.0);
-    let run = std::thread::Builder::new().name(name).stack_size(STACK_BYTES).spawn(move || {
+    let (seed, clients) = (case.swarm.seed.0, case.swarm.load.clients.len());
+    on_new_thread(seed, || {
         if let Some(bug) = &case.bug {
             bugs::switch_on(bug);
         }
-        IN_RUN.set(true);
-        let seed = case.swarm.seed.0;
+        let (simulator, handles) = (Simulator::new(seed, LONGEST), RunHandles::default());
+        let outcome = simulator.run(execute(case.clone(), trace.clone(), handles.clone()));
+        let observed = observe(&outcome, clients, &handles);
+        simulator.clear(|| handles.clear());
+        (outcome.map_err(|text| Broken { text }), observed)
+    })
+}
+
+/// Runs `work` on a thread whose panics are not printed.
+#[doc(hidden)]
+pub fn on_new_thread<T: Send>(seed: u64, work: impl FnOnce() -> T + Send) -> T {
+    capture_panics();
+    std::thread::scope(|scope| {
+        let thread = std::thread::Builder::new().name(format!("seed {seed}")).stack_size(STACK_BYTES);
+        let run = thread.spawn_scoped(scope, || {
+            IN_RUN.set(true);
+            work()
+        });
+        run.expect("a thread can be started").join().unwrap_or_else(|panic| std::panic::resume_unwind(panic))
+    })
+}
+
+/// The runtime of one run. Create it within `on_new_thread`.
+#[doc(hidden)]
+pub struct Simulator {
+    runtime: Runtime,
+    world: NodeHandle,
+}
+
+impl Simulator {
+    /// A run fails if it takes longer than `limit` in simulated time.
+    pub fn new(seed: u64, limit: Duration) -> Simulator {
         let mut runtime = Runtime::with_seed_and_config(seed, madsim::Config::default());
-        runtime.set_time_limit(LONGEST);
-        let clients = case.swarm.load.clients.len();
-        let (world, handles) = (runtime.create_node().name("world").build(), RunHandles::default());
-        let task = world.spawn(execute(case, trace, handles.clone()));
-        let outcome = catch_unwind(AssertUnwindSafe(|| runtime.block_on(task)));
-        let outcome = match outcome {
+        runtime.set_time_limit(limit);
+        let world = runtime.create_node().name("world").build();
+        Simulator { runtime, world }
+    }
+
+    /// A panic in any task becomes the error.
+    pub fn run<T: Send + 'static>(
+        &self,
+        main: impl Future<Output = Result<T, String>> + Send + 'static,
+    ) -> Result<T, String> {
+        let task = self.world.spawn(main);
+        match catch_unwind(AssertUnwindSafe(|| self.runtime.block_on(task))) {
             Ok(verdict) => {
                 verdict.unwrap_or_else(|_| Err(format!("{BROKEN}a run completes, but it was cancelled")))
             }
-            Err(panic) => Err(words(panic.as_ref())),
-        };
-        let observed = observe(&outcome, clients, &handles);
-        clear(&runtime, &world, &handles);
-        (outcome, observed)
-    });
-    let (outcome, observed) =
-        run.expect("a thread can be started").join().unwrap_or_else(|panic| std::panic::resume_unwind(panic));
-    (outcome.map_err(|text| Broken { text }), observed)
+            Err(panic) => Err(panic_text(panic.as_ref())),
+        }
+    }
+
+    /// Ends all tasks; `kill_nodes` must kill the nodes that the run created. Otherwise a sleeping task and its timer would
+    /// keep each other alive.
+    pub fn clear(self, kill_nodes: impl FnOnce()) {
+        // A task may panic again for the reason of the failure.
+        let _ = catch_unwind(AssertUnwindSafe(|| {
+            self.runtime.block_on(async {
+                Handle::current().kill(self.world.id());
+                kill_nodes();
+            });
+        }));
+    }
 }
 
 /// Probes are counted by thread, so this must run on the thread of the run.
@@ -116,18 +156,6 @@ fn observe(outcome: &Result<Report, String>, clients: usize, handles: &RunHandle
     let counts = catch_unwind(AssertUnwindSafe(|| handles.counts(clients)));
     let (clients, frames) = counts.unwrap_or_default();
     Observed { probes, clients, frames }
-}
-
-/// Ends all tasks once a run is over. A task that sleeps keeps the timer that keeps the task: the memory of the run
-/// would never be freed.
-fn clear(runtime: &Runtime, world: &NodeHandle, handles: &RunHandles) {
-    // A task may panic again for the reason of the failure.
-    let _ = catch_unwind(AssertUnwindSafe(|| {
-        runtime.block_on(async {
-            Handle::current().kill(world.id());
-            handles.clear();
-        });
-    }));
 }
 
 thread_local! {
@@ -151,7 +179,9 @@ fn capture_panics() {
     });
 }
 
-fn words(panic: &(dyn Any + Send)) -> String {
+/// The message of this thread's last panic, with its location.
+#[doc(hidden)]
+pub fn panic_text(panic: &(dyn Any + Send)) -> String {
     let text = match (panic.downcast_ref::<String>(), panic.downcast_ref::<&str>()) {
         (Some(text), _) => text,
         (None, Some(text)) => *text,

@@ -9,6 +9,8 @@
 mod calls;
 mod links;
 
+#[doc(hidden)]
+pub use calls::call;
 pub(crate) use calls::{Serving, Window, serve};
 pub(crate) use links::Links;
 

@@ -206,7 +206,8 @@ fn keep_members(case: &mut Case, members: usize) {
 
 /// Leaves out pieces of `items`, large ones first, as long as `fails` is true of what is left. Nothing of what
 /// remains can be left out alone.
-fn minimize<T: Clone>(mut items: Vec<T>, fails: &mut dyn FnMut(&[T]) -> bool) {
+#[doc(hidden)]
+pub fn minimize<T: Clone>(mut items: Vec<T>, fails: &mut dyn FnMut(&[T]) -> bool) {
     let mut size = items.len();
     while size > 0 {
         let (mut at, mut has_gone) = (0, false);

@@ -74,8 +74,8 @@ pub fn page(heading: &Heading, events: &[Event]) -> String {
         spans,
         messages,
     };
-    // Within a script element nothing but this would end it.
-    let data = serde_json::to_string(&run).expect("plain data").replace("</", "<\\/");
+    // `</` would end the script element, and `<!--` would change where it ends.
+    let data = serde_json::to_string(&run).expect("plain data").replace('<', "\\u003c");
     PAGE.replacen(SLOT, &data, 1)
 }
 
@@ -109,6 +109,7 @@ fn points<'a>(events: &'a [Event], lanes: &[&str]) -> Vec<Point<'a>> {
     for event in events.iter().filter(|event| event.shape == Shape::Point) {
         let kind = match event.what.as_str() {
             _ if event.place == "nemesis" => "fault",
+            _ if !is_member(&event.place) => "application",
             what if what.starts_with("disk ") => "disk",
             _ => "note",
         };

@@ -101,7 +101,8 @@ async fn answer(service: Service, sender: Sender, mut receiver: Receiver, unansw
     }
 }
 
-async fn call(
+/// Routes a call to its service.
+pub async fn call(
     service: &Service,
     path: PathAndQuery,
     request: Request<BoxMessageStream>,
