@@ -1,0 +1,38 @@
+//! The harness as its users see it.
+
+#![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
+
+mod client;
+mod failures;
+
+use detcd_harness::Simulation;
+use detcd_harness_examples::{Example, Version, config, lock, registry};
+
+fn check(example: Example, invariant: &str) {
+    let buggy = move |scenario: &mut _| example(scenario, Version::Buggy);
+    let failure = Simulation::new().seeds(0..200).try_run(buggy).unwrap_err();
+    println!("{failure}");
+    assert!(failure.message.contains(invariant) && (1..=4).contains(&failure.faults.len()));
+    let scripted = Simulation::new().seeds(failure.seed..failure.seed + 1).script(failure.faults);
+    assert_eq!(
+        scripted.try_run(buggy).unwrap_err().message,
+        failure.message,
+        "the printed faults reproduce it"
+    );
+    Simulation::new().seeds(0..20).run(move |scenario| example(scenario, Version::Fixed));
+}
+
+#[test]
+fn a_lock_needs_a_fencing_token() {
+    check(lock::scenario, "no update is lost");
+}
+
+#[test]
+fn a_service_must_register_again() {
+    check(registry::scenario, "every running service is registered");
+}
+
+#[test]
+fn a_watcher_must_list_again_after_a_compaction() {
+    check(config::scenario, "every cache equals the cluster");
+}

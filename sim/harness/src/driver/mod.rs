@@ -1,0 +1,82 @@
+//! Runs seeds in parallel, and turns the first failure into a report.
+
+mod events;
+mod faults;
+mod methods;
+pub(crate) mod network;
+mod plan;
+mod report;
+mod run;
+pub(crate) mod world;
+
+use crate::failure::Failure;
+use crate::scenario::Scenario;
+use crate::simulation::{Report, Simulation};
+use detcd_sim::trace::Trace;
+use run::Run;
+use std::num::NonZero;
+use std::ops::Range;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+pub(crate) type Setup = Arc<dyn Fn(&mut Scenario) + Send + Sync>;
+
+/// A failed run can leave a mutex poisoned, and must still be cleaned up.
+pub(crate) fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+fn seeds(simulation: &Simulation) -> Range<u64> {
+    let number = |name| {
+        let text = std::env::var(name).ok()?;
+        Some(text.parse::<u64>().unwrap_or_else(|_| panic!("{name} must be a number, but is {text:?}")))
+    };
+    let one = number("DETCD_SEED").map(|seed| seed..seed.saturating_add(1));
+    let seeds = one.or(number("DETCD_SEEDS").map(|count| 0..count)).unwrap_or(simulation.seeds.clone());
+    assert!(!seeds.is_empty(), "there are no seeds to run in {seeds:?}");
+    seeds
+}
+
+pub(crate) fn run_seeds(simulation: &Simulation, setup: &Setup) -> Result<Report, Box<Failure>> {
+    let seeds = seeds(simulation);
+    let (next, first_failed, report) =
+        (AtomicU64::new(seeds.start), AtomicU64::new(seeds.end), Mutex::new(Report::default()));
+    let failures = Mutex::new(Vec::new());
+    let work = || {
+        // Seeds below a failed one still run, so that the result does not depend on the threads.
+        while let Some(seed) = Some(next.fetch_add(1, Ordering::Relaxed))
+            .filter(|seed| *seed < first_failed.load(Ordering::Relaxed))
+        {
+            let run = Run { simulation, setup, seed, faults: simulation.script.clone() };
+            match check(&run, (seed - seeds.start).is_multiple_of(simulation.repeats_every)) {
+                Ok(simulated) => {
+                    let mut report = lock(&report);
+                    (report.seeds, report.simulated) = (report.seeds + 1, report.simulated + simulated);
+                }
+                Err(message) => {
+                    first_failed.fetch_min(seed, Ordering::Relaxed);
+                    lock(&failures).push((run, message));
+                }
+            }
+        }
+    };
+    let threads = std::thread::available_parallelism().map_or(1, NonZero::get);
+    std::thread::scope(|scope| (0..threads).for_each(|_| _ = scope.spawn(work)));
+    let failure = lock(&failures).drain(..).min_by_key(|(run, _)| run.seed);
+    match failure {
+        Some((run, message)) => Err(Box::new(report::explain(&run, message))),
+        None => Ok(lock(&report).clone()),
+    }
+}
+
+/// Returns the simulated time.
+fn check(run: &Run<'_>, repeats: bool) -> Result<Duration, String> {
+    let trace = || if repeats { Trace::keeping() } else { Trace::default() };
+    let first = run.execute(trace());
+    let simulated = first.result.clone()?;
+    if repeats && let Some(difference) = report::difference(&first, &run.execute(trace())) {
+        return Err(difference);
+    }
+    Ok(simulated)
+}

@@ -1,0 +1,104 @@
+//! Explains a failure: checks that it repeats, shrinks its faults, and writes the timeline.
+
+use super::plan::member_name;
+use super::run::{INVALID, Outcome, Run};
+use crate::failure::Failure;
+use detcd_sim::case::save_new;
+use detcd_sim::runner::Broken;
+use detcd_sim::shrink::minimize;
+use detcd_sim::timeline::{Heading, page};
+use detcd_sim::trace::{Event, Shape, Trace};
+
+const NONDETERMINISTIC: &str = "the application is not deterministic";
+const SHRINK_RUNS_MAX: usize = 200;
+const LAST_EVENTS: usize = 20;
+const RUSTFLAGS: &str =
+    if cfg!(tokio_unstable) { "--cfg madsim --cfg tokio_unstable" } else { "--cfg madsim" };
+
+/// Describes the first difference between two runs whose events were kept.
+pub(super) fn difference(first: &Outcome, second: &Outcome) -> Option<String> {
+    let common =
+        first.events.iter().zip(&second.events).take_while(|(one, other)| one.link == other.link).count();
+    let [one, other] = [first, second].map(|outcome| match outcome.events.get(common) {
+        Some(event) => event.to_string(),
+        None => outcome.result.clone().err().unwrap_or_else(|| "the run passed".to_owned()),
+    });
+    if common == first.events.len().max(second.events.len()) && first.result.is_ok() == second.result.is_ok()
+    {
+        return None;
+    }
+    let select = if cfg!(tokio_unstable) {
+        ""
+    } else {
+        "\nIf it uses `tokio::select!` or `watch` channels, add `--cfg tokio_unstable` to RUSTFLAGS."
+    };
+    Some(format!(
+        "{NONDETERMINISTIC}. Two runs first differ at:\n{one}\n{other}\n\
+         Look for statics, threads, files, real sockets, and state that is created outside the setup function.{select}"
+    ))
+}
+
+pub(super) fn explain(run: &Run<'_>, mut message: String) -> Failure {
+    assert!(!message.starts_with(INVALID), "{message}");
+    let mut outcome = run.execute(Trace::keeping());
+    let planned_faults = outcome.faults.len();
+    if !message.starts_with(NONDETERMINISTIC) {
+        match difference(&outcome, &run.execute(Trace::keeping())) {
+            Some(difference) => message = format!("{difference}\nOne run failed with: {message}"),
+            None if outcome.result.is_ok() => {
+                message = format!("{NONDETERMINISTIC}. Only one run failed with: {message}")
+            }
+            None => {
+                outcome = shrink(run, &outcome, &message).execute(Trace::keeping());
+                message = outcome.result.clone().err().unwrap_or(message);
+            }
+        }
+    }
+    let members: Vec<String> = (0..run.simulation.members).map(member_name).collect();
+    outcome.events.retain(|event| concerns_application(event, &members));
+    let (seed, test) =
+        (run.seed, std::thread::current().name().filter(|name| *name != "main").map(str::to_owned));
+    let filter = test.as_ref().map(|test| format!(" -- --exact {test}")).unwrap_or_default();
+    let replay = format!("DETCD_SEED={seed} RUSTFLAGS=\"{RUSTFLAGS}\" cargo test{filter}");
+    let name = test.unwrap_or_else(|| "simulation".to_owned()).replace(|c: char| !c.is_alphanumeric(), "_");
+    let heading =
+        Heading { title: format!("{name}, seed {seed}"), promise: message.clone(), replay: replay.clone() };
+    let dir = detcd_sim::cli::target_directory().join("simulation");
+    let timeline = save_new(&dir, &format!("{name}-{seed}"), "html", &page(&heading, &outcome.events));
+    // Requests and responses would crowd out the rest. They are in the timeline.
+    let notable: Vec<&Event> = outcome
+        .events
+        .iter()
+        .filter(|event| !matches!(event.shape, Shape::Sent(_) | Shape::Received(_)))
+        .collect();
+    let last_events =
+        notable[notable.len().saturating_sub(LAST_EVENTS)..].iter().map(ToString::to_string).collect();
+    Failure { seed, message, faults: outcome.faults, timeline, replay, planned_faults, last_events }
+}
+
+/// The run with the fewest faults that was found to fail in the same way.
+fn shrink<'a>(run: &Run<'a>, outcome: &Outcome, message: &str) -> Run<'a> {
+    let name = |text: &str| Broken { text: text.to_owned() }.name();
+    let (mut smallest, mut runs) = (outcome.faults.clone(), 0);
+    minimize(smallest.clone(), &mut |faults| {
+        runs += 1;
+        let attempt = Run { faults: Some(faults.to_vec()), ..*run };
+        let fails = runs <= SHRINK_RUNS_MAX
+            && attempt.execute(Trace::default()).result.is_err_and(|other| name(&other) == name(message));
+        if fails {
+            smallest = faults.to_vec();
+        }
+        fails
+    });
+    Run { faults: Some(smallest), ..*run }
+}
+
+/// Leaves out the members' disks and their messages to each other.
+fn concerns_application(event: &Event, members: &[String]) -> bool {
+    !members.contains(&event.place)
+        || match &event.shape {
+            Shape::Sent(other) | Shape::Received(other) => !members.contains(other),
+            Shape::Begins(_) | Shape::Ends(_) => true,
+            Shape::Point => false,
+        }
+}
