@@ -98,7 +98,7 @@ impl Launch {
                 }
             },
         };
-        serve::serve(&settings, listeners, encryption, started, host).await
+        Box::pin(serve::serve(&settings, listeners, encryption, started, host)).await
     }
 }
 

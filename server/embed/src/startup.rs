@@ -68,7 +68,7 @@ pub(crate) async fn start(
         metrics,
         observer: None,
     };
-    let member = restart_or_bootstrap(settings, deps, &dialer, peer_listeners).await?;
+    let member = Box::pin(restart_or_bootstrap(settings, deps, &dialer, peer_listeners)).await?;
     let ids = (member.handle().cluster_id(), member.handle().member_id());
     for ignored in initial_flags::ignored(config, &settings.flags_given, ids, member.membership()) {
         ignored.warn();

@@ -191,8 +191,9 @@ pub async fn found_paged(
     reason = "channels laid from one task to the next: a straight line, no decisions"
 )]
 async fn open_and_start(opening: Opening, deps: Deps, seed: u64) -> Result<Member, StartError> {
+    // Boxed, because every caller would copy this large future on its stack, whose pages stay resident.
     let Recovery { data_dir, config: engine_config, recovered, replayed, wal, store, checkpoints_wanted } =
-        open::open(&opening, &deps.disk, &*deps.clock, seed).await?;
+        Box::pin(open::open(&opening, &deps.disk, &*deps.clock, seed)).await?;
     let (me, cluster, boot) = (engine_config.member, engine_config.cluster, engine_config.boot);
     let election_timeout_ms = engine_config.election_timeout_ms;
     let admission = Arc::new(Admission::new(Arc::clone(&deps.clock), engine_config.request_timeout_ms));
