@@ -34,6 +34,8 @@ use tonic::{Request, Response, Status, Streaming};
 
 /// Messages to one member that wait to be written; more are dropped.
 const QUEUE_MESSAGES: usize = 4096;
+/// Frames handed to the connection and not yet taken by it.
+const FRAMES_IN_FLIGHT: usize = 64;
 /// Messages to one that is no member.
 const STRANGER_QUEUE_MESSAGES: usize = 64;
 /// Of one attempt.

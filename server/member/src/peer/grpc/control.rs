@@ -2,8 +2,7 @@
 //!
 //! It is an optimization: while it is not open, these messages travel with the log. Raft tolerates the reordering.
 
-use super::sending::FRAMES_IN_FLIGHT;
-use super::{Dial, PeerService, QUEUE_MESSAGES};
+use super::{Dial, FRAMES_IN_FLIGHT, PeerService, QUEUE_MESSAGES};
 use crate::peer::PeerInbox;
 use crate::peer::pb::control_client::ControlClient;
 use crate::peer::pb::control_server::Control;

@@ -2,7 +2,7 @@
 
 use super::control::Lane;
 use super::link::{Link, cause};
-use super::{Dial, fallback};
+use super::{Dial, FRAMES_IN_FLIGHT, fallback};
 use crate::clock::Clock;
 use crate::metrics::PeerMetrics;
 use crate::peer::PeerInbox;
@@ -19,8 +19,6 @@ use tokio_stream::wrappers::ReceiverStream;
 use tonic::Request;
 use tonic::transport::Channel;
 
-/// Frames handed to the connection and not yet taken by it.
-pub(super) const FRAMES_IN_FLIGHT: usize = 64;
 /// For the last frames to a member that left to be read.
 const LAST_FRAMES_MS: u64 = 1000;
 /// Between two attempts to connect to a member: at first, and at most.
