@@ -61,7 +61,7 @@ struct Archiver {
 /// Archives until a signal or a fatal error.
 pub(super) async fn run(settings: Settings) -> Result<String, Error> {
     let Settings { location, cluster, interval, snapshot_interval, retention, metrics_address } = settings;
-    let endpoints = Endpoints::new(SOURCE, cluster).map_err(Error::Fatal)?;
+    let endpoints = Endpoints::new(SOURCE, cluster).map_err(Error::Fatal)?.with_optional_auth();
     let (archive, metrics) = (Archive::create(&location)?, Arc::new(Metrics::new()));
     // At startup, a failure is more likely a wrong setting than an outage.
     archive.chains().await?;

@@ -43,17 +43,24 @@ pub(crate) struct Endpoints {
     settings: ClusterSettings,
     tls: Arc<Tls>,
     attempts: AtomicUsize,
+    is_auth_optional: bool,
 }
 
 impl Endpoints {
     pub(crate) fn new(name: &'static str, settings: ClusterSettings) -> Result<Endpoints, String> {
         let tls = Arc::new(Tls::new(settings.tls.clone()).map_err(|error| format!("{name}: {error}"))?);
-        Ok(Endpoints { name, settings, tls, attempts: AtomicUsize::new(0) })
+        Ok(Endpoints { name, settings, tls, attempts: AtomicUsize::new(0), is_auth_optional: false })
+    }
+
+    /// Ignores the credentials while the cluster has auth disabled, so that a long-running client outlasts that change.
+    pub(crate) fn with_optional_auth(self) -> Endpoints {
+        Endpoints { is_auth_optional: true, ..self }
     }
 
     /// Each call starts with the next URL, because a member can accept connections while it is cut off from its cluster.
     pub(crate) async fn connect(&self) -> Result<Cluster, Error> {
-        let Endpoints { name, settings: ClusterSettings { urls, user, .. }, tls, attempts } = self;
+        let Endpoints { name, settings: ClusterSettings { urls, user, .. }, tls, attempts, is_auth_optional } =
+            self;
         let mut urls = urls.clone();
         let first = attempts.fetch_add(1, Ordering::Relaxed) % urls.len();
         urls.rotate_left(first);
@@ -64,7 +71,8 @@ impl Endpoints {
         if let Some((user, password)) = user {
             match dial::log_in(channel.clone(), user, password).await {
                 Ok(issued) => token = Token(Some(issued)),
-                Err(status) if status.message().ends_with("authentication is not enabled") => {}
+                Err(status)
+                    if *is_auth_optional && status.message().ends_with("authentication is not enabled") => {}
                 Err(status) => return Err(Error::of(name, &status)),
             }
         }
