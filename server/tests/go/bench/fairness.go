@@ -2,6 +2,7 @@ package main
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"regexp"
 	"strings"
@@ -9,6 +10,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	clientv3 "go.etcd.io/etcd/client/v3"
 )
 
@@ -42,8 +44,13 @@ func latenciesMillis(goOn func() bool, request func()) (samples []float64) {
 	return samples
 }
 
+// A put that times out counts with the time that it took. etcd's can under the bulk load.
 func smallPut(client *clientv3.Client) func() {
-	return func() { must(client.Put(context.Background(), "small", "value")) }
+	return func() {
+		if _, err := client.Put(context.Background(), "small", "value"); !errors.Is(err, rpctypes.ErrTimeout) {
+			check(err)
+		}
+	}
 }
 
 func medianMillis(request func()) float64 {
