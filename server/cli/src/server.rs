@@ -54,7 +54,7 @@ fn serve(settings: Settings, level: LeastLevel) -> Result<(), Box<dyn std::error
     // Clients, long reads and background work have their own.
     let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(1).enable_all().build()?;
     let _level = runtime.spawn(level.follow_signals());
-    match runtime.block_on(launch.run(&Process)) {
+    match runtime.block_on(Box::pin(launch.run(&Process))) {
         Ok(()) => Ok(()),
         Err(RunError::Serve(error)) => Err(error),
         Err(RunError::Fatal(failure)) => {

@@ -78,7 +78,8 @@ impl Launch {
         let listeners = Listeners::bind(&settings).await?;
         let encryption = Encryption::of(&settings)?;
         let (member, dialer) =
-            startup::start(&mut settings, disk, metrics, &encryption.peers, &listeners.peers).await?;
+            Box::pin(startup::start(&mut settings, disk, metrics, &encryption.peers, &listeners.peers))
+                .await?;
         let handle = member.handle();
         let peer_service = PeerService::new(member.peer_inbox());
         let (stop, stop_requested) = oneshot::channel();

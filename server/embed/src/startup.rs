@@ -49,7 +49,7 @@ pub(crate) async fn start(
         peer_urls::match_advertised(&mut settings.server, peer_urls::RESOLVE_MAX).await;
     }
     let config = &settings.server;
-    restore::take_over(config, seed()).await?;
+    Box::pin(restore::take_over(config, seed())).await?;
     let clock: Arc<dyn Clock> = Arc::new(RealClock::start());
     let dialer = Arc::new(DialPeers::new(Arc::clone(peer_tls), settings.local_address)?);
     let callers = Arc::new(callers(&settings.auth, Arc::clone(&clock))?);
@@ -112,7 +112,7 @@ async fn restart_or_bootstrap(
             if settings.is_survivor {
                 warn!(data_dir = %dir.display(), "--force-new-cluster is ignored: the data directory is empty");
             }
-            first_start(settings, options, deps, dialer, peer_listeners, seed()).await
+            Box::pin(first_start(settings, options, deps, dialer, peer_listeners, seed())).await
         }
         restarted => {
             let restarted = restarted?;
