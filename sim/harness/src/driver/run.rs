@@ -61,17 +61,14 @@ impl Run<'_> {
 }
 
 /// `tokio::select!` and `watch` channels use a thread-local generator, which only entering a runtime can seed.
-#[cfg(tokio_unstable)]
-fn with_seeded_tokio<T>(seed: u64, work: impl FnOnce() -> T) -> T {
-    use tokio::runtime::{Builder, RngSeed};
-    let runtime = Builder::new_current_thread().rng_seed(RngSeed::from_bytes(&seed.to_le_bytes())).build();
-    // All tasks run within this one poll, so they must not share its budget.
-    runtime.expect("it has no drivers").block_on(tokio::task::unconstrained(async { work() }))
-}
-
-#[cfg(not(tokio_unstable))]
 fn with_seeded_tokio<T>(_seed: u64, work: impl FnOnce() -> T) -> T {
-    work()
+    let builder = &mut tokio::runtime::Builder::new_current_thread();
+    #[cfg(tokio_unstable)]
+    builder.rng_seed(tokio::runtime::RngSeed::from_bytes(&_seed.to_le_bytes()));
+    let runtime = builder.build().expect("it has no drivers");
+    // All tasks run within this one poll, so they must not share its budget. `Runtime::block_on` would also start tokio's
+    // scheduler, which would hold back the wake-up of `yield_now` until the poll ends.
+    runtime.handle().block_on(tokio::task::unconstrained(async { work() }))
 }
 
 async fn main(
