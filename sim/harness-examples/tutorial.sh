@@ -36,3 +36,9 @@ fails_with "$(grep -m 1 '^seed ' output)" bash -c "$(sed -n 's/^replay: //p' out
 echo "--- the fix passes"
 sed -i -e '/client\.put(/{r fix.rs' -e 'd}' src/lib.rs
 bash test.sh
+
+# Tested here, because the workspace is not built with --cfg tokio_unstable.
+echo "--- tokio::select! is deterministic"
+cp "$root/sim/harness-examples/tests/tutorial/select.rs" tests/
+bash -c "$(cat test.sh) --test select"
+rm tests/select.rs

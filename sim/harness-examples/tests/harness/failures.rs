@@ -82,15 +82,3 @@ fn hash_order_and_time_repeat() {
         });
     });
 }
-
-#[test]
-#[cfg(tokio_unstable)]
-fn select_repeats() {
-    brief().faults([]).run(|scenario| {
-        scenario.node("app", async |node| {
-            for _ in 0..40 {
-                node.note(tokio::select! { () = async {} => 0, () = async {} => 1 });
-            }
-        });
-    });
-}
