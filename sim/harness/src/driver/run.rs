@@ -40,9 +40,7 @@ pub(super) struct Outcome {
 impl Run<'_> {
     pub(super) fn execute(&self, trace: Trace) -> Outcome {
         let Run { simulation, setup, seed, faults } = self;
-        let run = || {
-            let simulator =
-                Simulator::new(*seed, simulation.fault_period + simulation.recovery_period + OVERTIME_MAX);
+        let run = |simulator: Simulator| {
             let planned = Arc::new(OnceLock::new());
             let main = main(
                 (*simulation).clone(),
@@ -56,7 +54,12 @@ impl Run<'_> {
             simulator.clear(|| world.iter().for_each(|world| world.clear()));
             Outcome { result, faults: planned.get().cloned().unwrap_or_default(), events }
         };
-        on_new_thread(*seed, || with_seeded_tokio(*seed, run))
+        on_new_thread(*seed, || {
+            // It comes first, because it can seed `HashMap` only on a thread that has not created one, as tokio does.
+            let simulator =
+                Simulator::new(*seed, simulation.fault_period + simulation.recovery_period + OVERTIME_MAX);
+            with_seeded_tokio(*seed, || run(simulator))
+        })
     }
 }
 
