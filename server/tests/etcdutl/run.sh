@@ -32,7 +32,8 @@ at() {
 }
 at "$port"
 
-ctl() { timeout 60 "$binaries/etcdctl" --endpoints="$endpoint" "$@" 2>&1; }
+# The dial timeout covers the login, whose password hash can take over 2 s on a busy machine.
+ctl() { timeout 60 "$binaries/etcdctl" --endpoints="$endpoint" --dial-timeout=10s "$@" 2>&1; }
 utl() { timeout 60 "$binaries/etcdutl" "$@" 2>/dev/null; }
 
 # is CLAIM EXPECTED FOUND
