@@ -107,6 +107,11 @@ fn baseline_network() -> NetworkProfile {
     }
 }
 
+/// The baseline network with the ordering of a connection.
+pub(crate) fn steady_network() -> NetworkProfile {
+    NetworkProfile { order: Order::Fifo, ..baseline_network() }
+}
+
 fn baseline_disk() -> DiskProfile {
     DiskProfile { sync_us: 500, slow_syncs_per_million: 0, snapshot_write_us: 0, restart_ms: 100 }
 }

@@ -264,6 +264,16 @@ impl Network {
         }
     }
 
+    /// Applies to frames that are sent from now on.
+    pub(crate) fn set_profile(&self, profile: NetworkProfile) {
+        self.lock().profile = profile;
+    }
+
+    /// Multiplies the delay of a link, until `calm`.
+    pub(crate) fn slow_down(&self, from: MemberId, to: MemberId, times: u32) {
+        self.link(from, to, |link| link.slowness = times);
+    }
+
     /// When the last of the frames arrives that are on their way now.
     pub fn last_arrival(&self) -> Duration {
         self.lock().in_flight.keys().next_back().map_or(Duration::ZERO, |(arrives, _)| *arrives)

@@ -2,6 +2,7 @@
 
 mod busy_apply;
 mod given_back;
+mod lasting_fault;
 mod leader_churn;
 mod restoration;
 mod settle;
@@ -147,6 +148,7 @@ pub(crate) async fn execute(case: Case, trace: Trace, handles: RunHandles) -> Re
         restored.goes_on().await?;
     } else {
         run.leases_survive_busy_apply().await?;
+        run.majority_outlasts_a_fault().await?;
     }
     let Run { swarm, cluster, history, trace, .. } = run;
     let operations = history.operations();

@@ -1,0 +1,215 @@
+//! The last phase of a run: a fault that never ends, on a minority of the members or, in `EquallySlowDisks`, on all.
+//! Clients of the healthy members must see normal latency after a bounded outage, with a bounded number of elections.
+//!
+//! The disks and links are made steady first, so that any delay is caused by the fault.
+
+use super::Run;
+use crate::baseline;
+use crate::check::Promise;
+use crate::clock::simulated_now;
+use crate::cluster::Cluster;
+use crate::disk::OperationKind;
+use crate::network::FrameKind;
+use crate::random::Stream;
+use crate::workload::client::put;
+use bytes::Bytes;
+use detcd_engine::key_range::KeyRange;
+use detcd_engine::request::{PutRequest, PutValue, RangeRequest, Request};
+use futures_util::future::join_all;
+use madsim::time::sleep;
+use std::time::Duration;
+
+const RUNS_PER_MILLION: u32 = 250_000;
+const NEVER: Duration = Duration::MAX;
+/// Longer than any run.
+const HUNG: Duration = Duration::from_secs(100_000);
+const STEADY_SYNC: Duration = Duration::from_millis(1);
+/// Requests that take longer count as an outage.
+const NORMAL_LATENCY: Duration = Duration::from_millis(50);
+const THINK_TIME: Duration = Duration::from_millis(150);
+/// Disk operations, clock stalls and frames of the earlier phases end within this.
+const QUIET: Duration = Duration::from_secs(6);
+/// A supervisor gives up on a member that fails this often.
+const RESTARTS_MAX: u32 = 10;
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Lasting {
+    HungWal,
+    /// Checkpoints and value reads.
+    HungStore,
+    SlowDisk,
+    FullDisk,
+    FailingDisk,
+    KilledProcess,
+    CannotSend,
+    CannotReceive,
+    LossyLinks,
+    SlowLinks,
+    EquallySlowDisks,
+}
+
+impl Lasting {
+    const ALL: [Lasting; 11] = [
+        Lasting::HungWal,
+        Lasting::HungStore,
+        Lasting::SlowDisk,
+        Lasting::FullDisk,
+        Lasting::FailingDisk,
+        Lasting::KilledProcess,
+        Lasting::CannotSend,
+        Lasting::CannotReceive,
+        Lasting::LossyLinks,
+        Lasting::SlowLinks,
+        Lasting::EquallySlowDisks,
+    ];
+
+    fn is_of_links(self) -> bool {
+        use Lasting as L;
+        matches!(self, L::CannotSend | L::CannotReceive | L::LossyLinks | L::SlowLinks)
+    }
+}
+
+impl Run {
+    pub(super) async fn majority_outlasts_a_fault(&self) -> Result<(), String> {
+        let mut stream = self.swarm.seed.stream("lasting fault");
+        let (is_drawn, fault) = (stream.happens(RUNS_PER_MILLION), stream.pick(&Lasting::ALL));
+        let size = self.cluster.size();
+        // Without pre-vote, a member with bad links deposes the leader by design.
+        let is_disruptive = fault.is_of_links() && self.swarm.skips_pre_votes;
+        let is_whole = size >= 3 && self.cluster.living().len() == size && !self.swarm.load.frees_space;
+        if !is_drawn || is_disruptive || !is_whole {
+            return Ok(());
+        }
+        let (leader, term) = self.make_steady().await?;
+        let mut healthy: Vec<usize> = (0..size).collect();
+        stream.shuffle(&mut healthy);
+        if stream.happens(700_000) {
+            healthy.sort_by_key(|place| *place == leader);
+        }
+        let broken = healthy.split_off(size - 1 - stream.index((size - 1) / 2));
+        let what = format!("with {fault:?} on members {broken:?}, of which {leader} led,");
+        self.trace.event("nemesis", format_args!("{fault:?} on {broken:?} for ever"), &[]);
+        self.inject_lasting(fault, &broken, &mut stream);
+
+        let timeout = self.swarm.knobs.election_timeout();
+        let (grace, outage_max, elections_max) = self.bounds(fault, broken.len());
+        let from = simulated_now() + grace;
+        let clients = healthy[..2].iter().map(|place| self.outage(*place, from, from + timeout * 8));
+        let outage = join_all(clients).await.into_iter().max().unwrap_or_default();
+        if outage > outage_max {
+            let how = format!("{what} requests to the others were slow for {outage:?}, not {outage_max:?}");
+            return Err(Promise::Progress.broken(how));
+        }
+        let (last_leader, last_term) = self.cluster.leader().unwrap_or((leader, u64::MAX));
+        if last_term - term > elections_max {
+            return Err(Promise::Progress.broken(format!("{what} the term went from {term} to {last_term}")));
+        }
+        if matches!(fault, Lasting::HungWal | Lasting::SlowDisk) && broken.contains(&last_leader) {
+            return Err(Promise::Progress.broken(format!("{what} member {last_leader} leads in the end")));
+        }
+        Ok(())
+    }
+
+    /// The time that is not measured, the longest outage after it, and the most elections.
+    fn bounds(&self, fault: Lasting, broken: usize) -> (Duration, Duration, u64) {
+        let timeout = self.swarm.knobs.election_timeout();
+        let count = u32::try_from(broken).expect("a few members");
+        let handover = (timeout / 2).max(Duration::from_millis(600)) + NORMAL_LATENCY * 2;
+        match fault {
+            Lasting::EquallySlowDisks => (Duration::ZERO, NEVER, 0),
+            Lasting::KilledProcess => (Duration::ZERO, timeout / 2 + NORMAL_LATENCY * 2, 1),
+            Lasting::HungWal | Lasting::SlowDisk => (Duration::ZERO, Duration::ZERO, u64::from(count)),
+            // A member whose fault has not shown yet may be chosen, and has to hand over again.
+            Lasting::HungStore | Lasting::FullDisk | Lasting::FailingDisk => {
+                (Duration::ZERO, handover * count, u64::from(count))
+            }
+            // Elections by timeout can split the vote.
+            _ => (timeout * 10 + Duration::from_secs(10), Duration::ZERO, 6 * u64::from(count)),
+        }
+    }
+
+    /// Returns the leader and its term.
+    pub(super) async fn make_steady(&self) -> Result<(usize, u64), String> {
+        self.cluster.network().set_profile(baseline::steady_network());
+        for place in 0..self.cluster.size() {
+            self.cluster.machine(place).slow_syncs(STEADY_SYNC, NEVER);
+            self.cluster.machine(place).slow_snapshots(Duration::ZERO, NEVER);
+        }
+        sleep(QUIET).await;
+        // Members remember the latency of their last few writes.
+        let now = simulated_now();
+        self.outage(0, now, now + Duration::from_secs(2)).await;
+        self.until(Promise::Converges, || self.diverging()).await?;
+        self.until(Promise::Converges, || self.cluster.leader().is_none().then(|| "no leader".to_owned()))
+            .await?;
+        Ok(self.cluster.leader().expect("it was just seen"))
+    }
+
+    fn inject_lasting(&self, fault: Lasting, broken: &[usize], stream: &mut Stream) {
+        let (cluster, network) = (&self.cluster, self.cluster.network());
+        let slow = Duration::from_millis(stream.pick(&[200, 700, 3000]));
+        let loss_per_million = stream.pick(&[300_000, 600_000]);
+        for &member in broken {
+            let (machine, me) = (cluster.machine(member), cluster.id(member));
+            let others = (0..cluster.size()).filter(|place| *place != member).map(|place| cluster.id(place));
+            let links = others.clone().flat_map(|other| [(me, other), (other, me)]);
+            match fault {
+                Lasting::HungWal => machine.slow_syncs(HUNG, NEVER),
+                Lasting::HungStore => machine.slow_snapshots(HUNG, NEVER),
+                Lasting::SlowDisk => machine.slow_syncs(slow, NEVER),
+                Lasting::FullDisk => machine.fill(NEVER),
+                Lasting::FailingDisk => drop(madsim::task::spawn(keep_failing(cluster.clone(), member))),
+                Lasting::KilledProcess => drop(cluster.abort(member)),
+                Lasting::CannotSend => others.for_each(|other| network.cut(me, other, NEVER)),
+                Lasting::CannotReceive => others.for_each(|other| network.cut(other, me, NEVER)),
+                Lasting::LossyLinks => links.for_each(|(from, to)| {
+                    for kind in FrameKind::ALL {
+                        network.lose(from, to, kind, loss_per_million, NEVER);
+                    }
+                }),
+                Lasting::SlowLinks => links.for_each(|(from, to)| network.slow_down(from, to, 500)),
+                Lasting::EquallySlowDisks => {
+                    (0..cluster.size()).for_each(|place| cluster.machine(place).slow_syncs(slow, NEVER));
+                }
+            }
+        }
+    }
+
+    /// Sends requests to a member until `until`. Returns the total time after `from` of those that were slow or failed.
+    pub(super) async fn outage(&self, place: usize, from: Duration, until: Duration) -> Duration {
+        let key = Bytes::from(format!("lasting/{place}"));
+        let mut outage = Duration::ZERO;
+        while simulated_now() < until {
+            let write = put(&key, Bytes::from(vec![b'v'; 600]));
+            // Applying it reads the stored value.
+            let touch = PutRequest { value: PutValue::Keep, ..write.clone() };
+            let read = RangeRequest::of(KeyRange::One(key.clone()));
+            for request in [Request::Put(write), Request::Range(read), Request::Put(touch)] {
+                let began = simulated_now();
+                let is_served = match self.cluster.handle(place) {
+                    Some(member) => member.request(request, false).await.is_ok(),
+                    None => false,
+                };
+                if !is_served {
+                    sleep(THINK_TIME).await;
+                }
+                if simulated_now() - began > NORMAL_LATENCY {
+                    outage += simulated_now().saturating_sub(began.max(from));
+                }
+            }
+            sleep(THINK_TIME).await;
+        }
+        outage
+    }
+}
+
+async fn keep_failing(cluster: Cluster, member: usize) {
+    let boots_max = cluster.boots(member) + RESTARTS_MAX;
+    for _ in 0..100 * RESTARTS_MAX {
+        cluster.machine(member).fail(OperationKind::Sync, 0);
+    }
+    while cluster.boots(member) < boots_max {
+        sleep(Duration::from_millis(10)).await;
+    }
+    cluster.hold(member);
+}
