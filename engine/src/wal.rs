@@ -33,7 +33,6 @@ mod checksums;
 mod reader;
 mod replay;
 mod segment;
-mod terms;
 
 pub use reader::{SegmentReader, read_segment};
 pub(crate) use replay::DroppedEntries;

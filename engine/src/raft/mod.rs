@@ -4,11 +4,13 @@ mod convert;
 pub mod driver;
 pub(crate) mod fields;
 mod log;
+mod terms;
 #[cfg(test)]
 mod tests;
 mod validate;
 
 pub use driver::{Driver, Output, PersistRequest, ReadTicket, Role, Standing};
+pub(crate) use terms::Terms;
 pub use validate::StepRefused;
 
 use crate::ids::MemberId;

@@ -1,8 +1,7 @@
 //! From records to the log they add up to.
 
-use super::terms::Terms;
 use crate::ids::MemberId;
-use crate::raft::{HardState, LogEntry, LogRecord, RecoveredLog, SnapshotMeta};
+use crate::raft::{HardState, LogEntry, LogRecord, RecoveredLog, SnapshotMeta, Terms};
 use std::collections::VecDeque;
 
 /// Where the log stands after its last record. The shell keeps one, to write it into the next segment's header.

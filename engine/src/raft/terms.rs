@@ -12,20 +12,20 @@ pub(crate) struct Terms {
 
 impl Terms {
     /// An empty log that follows this position.
-    pub(super) fn after(index: u64, term: u64) -> Terms {
+    pub(crate) fn after(index: u64, term: u64) -> Terms {
         Terms { base: (index, term), runs: Vec::new(), last_index: index }
     }
 
-    pub(super) fn base_index(&self) -> u64 {
+    pub(crate) fn base_index(&self) -> u64 {
         self.base.0
     }
 
-    pub(super) fn last_index(&self) -> u64 {
+    pub(crate) fn last_index(&self) -> u64 {
         self.last_index
     }
 
     /// Adds an entry, which replaces all entries from its index on.
-    pub(super) fn push(&mut self, index: u64, term: u64) {
+    pub(crate) fn push(&mut self, index: u64, term: u64) {
         let (base, last) = (self.base.0, self.last_index);
         assert!(base < index && index - 1 <= last, "entry {index} does not continue ({base}, {last}]");
         while self.runs.pop_if(|(first, _)| *first >= index).is_some() {}
