@@ -40,14 +40,14 @@ pub struct Config {
     pub snapshot_commands_min: u64,
     /// `--quota-backend-bytes`: the state's size at which NOSPACE is raised.
     pub quota_bytes: u64,
-    /// Log kept in memory for followers that lag; one further behind gets a snapshot. Also bounds the committed
-    /// entries that a restart holds in memory.
+    /// Log kept in memory for followers that lag. The server reads older entries from the WAL. Also bounds the
+    /// committed entries that a restart holds in memory.
     pub log_bytes_max: usize,
     /// One entry carries at most so many bytes of commands, one large command excepted.
     pub entry_bytes_max: usize,
     /// One entry carries at most so many commands.
     pub entry_commands_max: usize,
-    /// Writes handed to the disk and not yet persisted before new commands wait to share an entry.
+    /// Writes that are neither persisted nor committed before new commands wait to share an entry.
     pub persists_in_flight_max: usize,
     /// Commands that wait to be proposed or applied before new ones are refused.
     pub pending_requests_max: usize,

@@ -20,6 +20,7 @@ mod auto_compaction;
 mod backlog;
 mod checkpoints;
 mod divergence;
+mod health;
 mod leadership;
 mod leases;
 mod measurements;
@@ -32,6 +33,7 @@ mod raft_output;
 mod reads;
 mod releases;
 mod requests;
+mod retention;
 mod state_replay;
 mod status;
 #[cfg(test)]
@@ -44,7 +46,7 @@ use crate::ids::{MemberId, RequestId};
 use crate::input::Input;
 use crate::lease::Deadlines;
 use crate::peer_message::{PeerBody, PeerMessage};
-use crate::raft::{Driver, RecoveredLog, SnapshotMeta};
+use crate::raft::{Driver, RecoveredLog, SnapshotMeta, Terms};
 use crate::random::Random;
 use crate::request::{Caller, Reply, RequestError, Response};
 use crate::snapshot::{ReceivedSnapshot, meta_of};
@@ -56,15 +58,21 @@ use auto_compaction::AutoCompactor;
 use backlog::Backlog;
 use checkpoints::Checkpoints;
 use divergence::ToldHashes;
+use health::Health;
 use leadership::Leadership;
 use leases::WaitingForClear;
 use membership::Departure;
 use pending::Pending;
 use proposals::Proposals;
 use reads::Reads;
+use retention::CatchUpLimit;
 use std::collections::BTreeMap;
 
+#[doc(hidden)]
+pub use health::{DiskWork, Handover, HandoverCause};
 pub use measurements::{Counters, LEASE_TTL_CLASSES, LeaseTtls, Measurements};
+#[doc(hidden)]
+pub use retention::Retention;
 #[doc(hidden)]
 pub use state_replay::apply_offline;
 pub use state_replay::{Replayed, StateReplay, StateReplayError};
@@ -126,6 +134,10 @@ pub struct Engine {
     log_lost_since: Option<Time>,
     told_hashes: ToldHashes,
     leadership: Leadership,
+    health: Health,
+    /// The terms of the WAL at the start, until `read_from_wal`.
+    recovered_terms: Option<Terms>,
+    catch_up_limit: Option<CatchUpLimit>,
     /// When each of the others was last heard of.
     heard_at: BTreeMap<MemberId, Time>,
     departure: Departure,
@@ -187,6 +199,9 @@ impl Engine {
             log_lost_since: None,
             told_hashes: ToldHashes::default(),
             leadership: Leadership::default(),
+            health: Health::default(),
+            recovered_terms: None,
+            catch_up_limit: None,
             heard_at: BTreeMap::new(),
             departure: Departure::default(),
             backoff: Backoff::default(),
@@ -219,7 +234,7 @@ impl Engine {
             Input::CheckpointsWanted(count) => self.checkpoints.wanted(count),
             Input::LogRoom(has_room) => self.on_log_room(has_room),
             Input::Persisted(id) => {
-                self.proposals.persisted(id);
+                self.health.write_ended(now, id);
                 self.raft.persisted(id);
             }
             Input::Watch(stream, WatchInput::Create(create)) => {
@@ -246,6 +261,7 @@ impl Engine {
         let is_compacting = self.compact_a_slice();
         let has_watch_work = self.watches.pump(self.now, &self.state.mvcc, &mut self.effects.watch);
         self.ask_for_checkpoint();
+        self.note_checkpoint_progress();
         self.finish_transfer();
         self.finish_moves();
         self.depart();

@@ -80,6 +80,22 @@ pub enum PeerBody {
     },
 }
 
+/// No member starts this often.
+const HEALTH_BOOT: u32 = u32::MAX;
+
+/// Earlier releases close the connection on an unknown kind of frame. So health messages travel as a `CancelForward` of a
+/// boot that cannot exist, which those releases ignore.
+impl PeerBody {
+    pub(crate) fn health(numbers: Vec<u64>) -> PeerBody {
+        PeerBody::CancelForward { boot: HEALTH_BOOT, numbers }
+    }
+
+    #[doc(hidden)]
+    pub fn is_health(&self) -> bool {
+        matches!(self, PeerBody::CancelForward { boot: HEALTH_BOOT, .. })
+    }
+}
+
 /// What only the leader knows of a lease.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub enum LeaseRequest {

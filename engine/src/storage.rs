@@ -38,8 +38,6 @@ pub struct Limits {
     pub cache_bytes: u64,
     /// The most that one request may load at once. Streamed responses are not limited.
     pub request_bytes: u64,
-    /// The log that a leader may keep for a follower that is receiving a snapshot, if that is more than usual.
-    pub catch_up_bytes: u64,
 }
 
 impl Limits {
@@ -51,14 +49,12 @@ impl Limits {
             index_bytes: memory_bytes / 2,
             cache_bytes: tunable!(ValueCacheBytes, (memory_bytes / 8).min(128 * MIB)),
             request_bytes: (memory_bytes / 4).min(2048 * MIB),
-            catch_up_bytes: memory_bytes / 4,
         }
     }
 }
 
 impl Default for Limits {
     fn default() -> Limits {
-        let unlimited = Limits::of_budget(u64::MAX);
-        Limits { catch_up_bytes: 0, ..unlimited }
+        Limits::of_budget(u64::MAX)
     }
 }

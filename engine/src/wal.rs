@@ -34,6 +34,8 @@ mod reader;
 mod replay;
 mod segment;
 
+#[doc(hidden)]
+pub use reader::read_records;
 pub use reader::{SegmentReader, read_segment};
 pub(crate) use replay::DroppedEntries;
 pub use replay::{LogReplay, LogTail, ReplayError};

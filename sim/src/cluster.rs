@@ -36,7 +36,7 @@ use releases::Releases;
 use replace::Replacement;
 use server_sim::callers::{Callers, PlainPasswords, Proof, TOKEN_TTL_SECS};
 use server_sim::handle::MemberHandle;
-use server_sim::member::{self, Deps, Member, MemberConfig, Observer};
+use server_sim::member::{Deps, Member, MemberConfig, Observer, Options};
 use server_sim::metrics::Metrics;
 use server_sim::peer::Transport;
 use server_sim::readers::OnTheSpot;
@@ -69,6 +69,7 @@ struct Inner {
     /// Between two looks at memory and files; 0 for never.
     scrub_interval_ms: u64,
     skips_pre_votes: bool,
+    limits_catch_up: bool,
     /// To clients; `None` where members do not serve.
     links: Option<Links>,
     ends: mpsc::UnboundedSender<Ended>,
@@ -182,6 +183,7 @@ impl Cluster {
             busy_turn: Duration::from_micros(swarm.busy_turn_us),
             scrub_interval_ms: swarm.scrub_interval_ms,
             skips_pre_votes: swarm.skips_pre_votes,
+            limits_catch_up: swarm.limits_catch_up,
             links,
             ends,
             members: slots.into_iter().map(Mutex::new).collect(),
@@ -355,9 +357,11 @@ impl Cluster {
             }
             deps.disk = Arc::new(self.machine(place).next_process());
         }
+        let mut options = Options::default();
+        options.catch_up_entries = self.0.limits_catch_up.then(|| self.0.knobs[place].catch_up_entries());
         let started = match joins {
-            true => member::join(config, deps, seed).await,
-            false => member::start(config, deps, seed).await,
+            true => options.join(config, deps, seed).await,
+            false => options.start(config, deps, seed).await,
         };
         let mut member: Member = match started {
             Ok(member) => member,
@@ -380,7 +384,7 @@ impl Cluster {
         self.0.trace.begins(&slot.name, "down", format_args!("stopped in order"));
         slot.machine.process_ends();
         slot.up = None;
-        self.0.network.down(slot.id);
+        self.0.network.process_ends(slot.id);
     }
 
     /// Clients find the member once it has a state, and it serves them once it is ready. One task waits for both: two would be
@@ -431,7 +435,7 @@ impl Cluster {
         let Some(up) = slot.up.take() else { return false };
         self.0.trace.begins(&slot.name, "down", format_args!("ends at once"));
         slot.machine.process_ends();
-        self.0.network.down(slot.id);
+        self.0.network.process_ends(slot.id);
         Handle::current().kill(up.node.id());
         true
     }

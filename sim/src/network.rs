@@ -207,6 +207,32 @@ impl Network {
         (attached.node, attached.inbox) = (None, None);
     }
 
+    /// Like `down`, on a machine that stays up. It resets the member's connections and refuses new ones, which the members
+    /// that can reach it learn after its last frames.
+    pub(crate) fn process_ends(&self, member: MemberId) {
+        self.down(member);
+        let state = self.lock();
+        let now = crate::clock::simulated_now();
+        for (&(_, other), link) in state.links.iter().filter(|((from, _), _)| *from == member) {
+            if now < link.cut_until.max(state.links[&(other, member)].cut_until) {
+                continue;
+            }
+            let redial = Duration::from_micros(3 * state.profile.usual.delay.median_us) * link.slowness;
+            let (network, wait) = (self.clone(), link.last_arrives.saturating_sub(now) + redial);
+            let (Some(node), Some(inbox)) =
+                (&state.members[&other].node, state.members[&other].inbox.clone())
+            else {
+                continue;
+            };
+            node.spawn(async move {
+                sleep(wait).await;
+                if network.inbox(member).is_none() {
+                    inbox.connection_refused(member);
+                }
+            });
+        }
+    }
+
     /// A member's machine loses power: the queues of its links are lost. A link of 20 bytes a millisecond would
     /// otherwise deliver frames of a crashed leader for a minute.
     pub fn loses_power(&self, member: MemberId) {

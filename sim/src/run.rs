@@ -1,6 +1,7 @@
 //! One run, from an empty cluster through the faults of its plan to the final checks.
 
 mod busy_apply;
+mod catch_up;
 mod given_back;
 mod lasting_fault;
 mod leader_churn;
@@ -148,6 +149,7 @@ pub(crate) async fn execute(case: Case, trace: Trace, handles: RunHandles) -> Re
         restored.goes_on().await?;
     } else {
         run.leases_survive_busy_apply().await?;
+        run.absent_member_needs_no_snapshot().await?;
         run.majority_outlasts_a_fault().await?;
     }
     let Run { swarm, cluster, history, trace, .. } = run;

@@ -41,6 +41,9 @@ pub struct Swarm {
     /// `--pre-vote=false`.
     #[serde(default)]
     pub skips_pre_votes: bool,
+    /// Members have a `--snapshot-catchup-entries` that matches their `log_bytes_max`, so snapshots are frequent.
+    #[serde(default = "limited_before_the_setting")]
+    pub limits_catch_up: bool,
     /// The engine's constants that are small in this run. All others have their shipped values.
     #[serde(default = "SizeGroup::original")]
     pub small_sizes: Vec<SizeGroup>,
@@ -91,6 +94,7 @@ impl Swarm {
             clocks: clocks(seed, members),
             busy_turn_us: busy_turn_us(seed),
             skips_pre_votes: seed.stream("swarm/pre-votes").happens(125_000),
+            limits_catch_up: seed.stream("swarm/catch-up").happens(600_000),
             scrub_interval_ms: seed.stream("swarm/scrub").pick(&[0, 0, 700, 4000]),
             small_sizes: SizeGroup::draw(seed),
             network: NetworkProfile::draw(seed, members),
@@ -118,6 +122,11 @@ impl Swarm {
         flatten("", &whole, &mut rows);
         rows
     }
+}
+
+/// Case files without the setting were found when followers caught up only from memory.
+fn limited_before_the_setting() -> bool {
+    true
 }
 
 /// Values of objects are rows of their own, under their path; lists are one.

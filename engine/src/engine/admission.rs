@@ -94,7 +94,7 @@ impl Engine {
     /// for what others decide. A leader would hold up all of them.
     pub(super) fn on_log_room(&mut self, has_room: bool) {
         self.has_log_room = has_room;
-        if let Some(to) = self.raft.best_transferee().filter(|_| !has_room) {
+        if let Some(to) = self.successor().filter(|_| !has_room) {
             self.raft.transfer_leader(to);
         }
     }

@@ -43,6 +43,7 @@ impl Engine {
             self.note_committed_term(entry.term);
             self.checkpoints.applied(entry.size_bytes);
             self.checkpoints.applied_commands(entry.proposals.len() as u64);
+            self.advance_horizon(entry.index, entry.proposals.len());
             let was_staged = staged.is_some();
             match staged {
                 Some(staged) => self.publish_staged(&entry, *staged),

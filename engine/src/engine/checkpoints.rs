@@ -14,7 +14,7 @@
 //! One is due at once where the cluster's version went down: only with that can an older release start here; and where the
 //! shell wants one, as files of its disk are damaged or are to shrink.
 
-use super::Engine;
+use super::{DiskWork, Engine};
 use crate::release::Release;
 use crate::snapshot::{Checkpoint, meta_of};
 use crate::state::State;
@@ -161,6 +161,18 @@ impl Engine {
         self.checkpoints.commands = 0;
         let meta = meta_of(&self.state);
         self.effects.checkpoint = Some(Checkpoint { meta, state: self.state.view() });
+    }
+
+    /// Times the checkpoint, and stops a follower's intake of entries if flushes have fallen far behind.
+    pub(super) fn note_checkpoint_progress(&mut self) {
+        let is_being_written = self.checkpoints.is_being_written();
+        if !is_being_written || self.effects.checkpoint.is_some() {
+            self.health.of(DiskWork::Checkpoint).end(self.now);
+        }
+        if is_being_written {
+            self.health.of(DiskWork::Checkpoint).begin(self.now);
+        }
+        self.raft.set_congested(is_being_written && self.are_buffers_overfull());
     }
 
     /// Snapshots are named by their index, so an idle member needs one more entry to replace a manifest.

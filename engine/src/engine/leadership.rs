@@ -66,6 +66,7 @@ impl Engine {
             was_handed_over: false,
             moves: std::mem::take(&mut self.leadership.moves),
         };
+        self.health.leader_changed();
         if was_leader {
             probe!("leader_deposed");
             self.step_down();
@@ -121,7 +122,7 @@ impl Engine {
 
     /// Begins to transfer leadership to the best of the others, if this member leads and there is one.
     pub(super) fn transfer_leadership(&mut self) {
-        let until = match self.raft.best_transferee() {
+        let until = match self.successor() {
             Some(to) => {
                 probe!("leadership_transferred_on_stop");
                 self.raft.transfer_leader(to);

@@ -113,7 +113,7 @@ impl Engine {
             let knows_all = self.leadership.since.plus_ms(self.config.election_timeout_ms) <= self.now;
             return if knows_all { Verdict::Refuse(LeaderRefusal::Unhealthy) } else { Verdict::Later };
         }
-        match self.raft.best_transferee() {
+        match self.successor() {
             Some(to)
                 if *change == MembershipChange::Remove(self.config.member)
                     && !self.leadership.was_handed_over =>
@@ -129,12 +129,12 @@ impl Engine {
     fn stays_healthy(&self, change: &MembershipChange) -> bool {
         let voters = meta_of(&self.state).voters;
         let knows_others = self.started_at.plus_ms(self.config.healthy_after_ms) <= self.now;
-        let is_healthy =
-            |voter: MemberId| voter == self.config.member || (knows_others && self.is_heard(voter));
+        let is_working = |voter: MemberId| self.is_heard(voter) && !self.has_hung_wal(voter);
+        let is_healthy = |voter: MemberId| voter == self.config.member || (knows_others && is_working(voter));
         let heard = voters.iter().filter(|voter| is_healthy(**voter)).count();
         match change {
             MembershipChange::Add { .. } => voters.len() == 1 || heard > voters.len().div_ceil(2),
-            MembershipChange::Remove(id) if voters.contains(id) && self.is_heard(*id) => {
+            MembershipChange::Remove(id) if voters.contains(id) && is_working(*id) => {
                 heard - 1 > (voters.len() - 1) / 2
             }
             MembershipChange::Remove(_) | MembershipChange::Promote(_) | MembershipChange::Update { .. } => {

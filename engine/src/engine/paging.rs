@@ -1,7 +1,7 @@
 //! The engine's interface to the server's storage, for a paged state. `Input` and `Effects` are released types that
 //! cannot gain variants or fields, so these are methods.
 
-use super::Engine;
+use super::{DiskWork, Engine};
 use crate::mvcc::{FilesUpdate, Missing, Provided};
 use crate::storage::Limits;
 
@@ -12,15 +12,15 @@ const BUFFERS_MAX: u64 = 8;
 impl Engine {
     pub fn set_limits(&mut self, limits: Limits) {
         self.limits = limits;
-        self.raft.allow_catch_up(usize::try_from(limits.catch_up_bytes).unwrap_or(usize::MAX));
     }
 
     /// The values that apply is waiting for. Call it after `take_effects`, and answer with `provide_values`.
     pub fn take_missing_values(&mut self) -> Option<Missing> {
-        self.backlog.take_missing()
+        self.backlog.take_missing().inspect(|_| self.health.of(DiskWork::Load).begin(self.now))
     }
 
     pub fn provide_values(&mut self, provided: Provided) {
+        self.health.of(DiskWork::Load).end(self.now);
         self.backlog.provide(provided);
     }
 
@@ -39,5 +39,10 @@ impl Engine {
     /// Whether flushes have fallen so far behind that the write buffers would exceed the memory budget.
     pub(super) fn are_buffers_full(&self) -> bool {
         self.state.values().buffered_bytes() > BUFFERS_MAX * self.limits.buffer_bytes
+    }
+
+    /// Like `are_buffers_full`, for a follower. Its limit is higher, so that the leader normally slows down first.
+    pub(super) fn are_buffers_overfull(&self) -> bool {
+        self.state.values().buffered_bytes() > 2 * BUFFERS_MAX * self.limits.buffer_bytes
     }
 }

@@ -20,6 +20,10 @@ const NEXT_STEP_OF_REPLACED: &str =
 impl Engine {
     pub(super) fn on_peer(&mut self, message: PeerMessage) {
         let from = message.from;
+        // A member that is behind does not know all members yet.
+        if message.body.is_health() && !self.state.members().contains_key(&from) {
+            return;
+        }
         if let Err(reason) = self.check_sender(&message) {
             if self.state.removed().contains(&from) && message.body != PeerBody::Removed {
                 let told = self.address(from, PeerBody::Removed);
@@ -29,8 +33,10 @@ impl Engine {
             return self.refuse(from, reason);
         }
         self.heard_at.insert(from, self.now);
+        let is_health = message.body.is_health();
         match message.body {
             PeerBody::Raft(message) => self.on_raft(from, message),
+            PeerBody::CancelForward { numbers, .. } if is_health => self.on_health_message(from, &numbers),
             PeerBody::Forward(commands) => self.on_forward(from, commands),
             PeerBody::CancelForward { boot, numbers } => {
                 for number in numbers {

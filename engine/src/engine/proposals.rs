@@ -6,7 +6,7 @@
 use super::Engine;
 use super::pending::WaitsFor;
 use crate::command::{Caller, Command, Encoded, EntryBuilder, Proposal, encode};
-use crate::ids::{CommandId, MemberId, PersistId, RequestId};
+use crate::ids::{CommandId, MemberId, RequestId};
 use crate::peer_message::PeerBody;
 use crate::request::RequestError;
 use crate::time::Time;
@@ -22,7 +22,7 @@ const FORWARD_BYTES: usize = 256 * 1024;
 /// Numbers in a frame that cancels commands: 64 KiB.
 const CANCELLED_AT_ONCE: usize = 8192;
 
-/// Commands that wait to be proposed or forwarded, and how busy the disk is.
+/// Commands that wait to be proposed or forwarded.
 #[derive(Debug)]
 pub(super) struct Proposals {
     /// Encoded. On a follower only commands of its own; on a leader those of others too.
@@ -39,9 +39,6 @@ pub(super) struct Proposals {
     buffer: BytesMut,
     /// Of this member's commands, in this boot.
     last_number: u64,
-    /// The last write handed to the disk, and the last it reported: the difference is in flight.
-    handed: PersistId,
-    persisted: PersistId,
     /// Raft took no more at the last try. What changes that (an acknowledgement, a new leader) comes as an input.
     is_refused: bool,
     /// The next change of members was looked at, and waits for time to pass or for an acknowledgement.
@@ -66,23 +63,9 @@ impl Proposals {
             cancelled: Vec::new(),
             buffer: BytesMut::with_capacity(BUFFER_BYTES),
             last_number: 0,
-            handed: PersistId::default(),
-            persisted: PersistId::default(),
             is_refused: false,
             is_change_deferred: false,
         }
-    }
-
-    pub(super) fn handed_to_disk(&mut self, id: PersistId) {
-        self.handed = id;
-    }
-
-    pub(super) fn persisted(&mut self, id: PersistId) {
-        self.persisted = id;
-    }
-
-    fn writes_in_flight(&self) -> u64 {
-        self.handed.0 - self.persisted.0
     }
 
     /// Numbers go up in the order in which commands are queued; some are never used.
@@ -210,9 +193,10 @@ impl Engine {
     }
 
     /// A new leader must apply the entries that it knows to be committed before it proposes: a downgrade among them
-    /// changes `entry_format`. Any leader waits for a flush that has fallen behind.
+    /// changes `entry_format`. Any leader waits for a WAL, apply or flush that has fallen behind.
     fn is_catching_up(&self) -> bool {
         !self.leadership.committed_in_term && !self.backlog.is_empty()
+            || self.raft.is_backlogged()
             || self.are_buffers_full() && self.checkpoints.is_being_written()
     }
 
@@ -230,7 +214,7 @@ impl Engine {
     /// Whether another entry could be proposed at once. While enough writes are in flight, commands gather for the
     /// next one; with the disk idle nothing ever waits.
     fn can_propose_more(&self) -> bool {
-        let has_room = self.proposals.writes_in_flight() < self.config.persists_in_flight_max as u64;
+        let has_room = self.raft.uncommitted_writes() < self.config.persists_in_flight_max;
         self.raft.is_leader()
             && self.raft.lead_transferee().is_none()
             && has_room

@@ -17,7 +17,9 @@ impl Engine {
             self.effects.send.push(message);
         }
         if let Some(persist) = output.persist {
-            self.proposals.handed_to_disk(persist.id);
+            if !persist.records.is_empty() {
+                self.health.write_began(self.now, persist.id);
+            }
             let then_send =
                 persist.then_send.into_iter().map(|(to, message)| self.address(to, PeerBody::Raft(message)));
             let then_send = then_send.collect();

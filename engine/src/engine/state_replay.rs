@@ -11,7 +11,7 @@ use crate::codec::DecodeError;
 use crate::command::decode_entry;
 use crate::config::Config;
 use crate::ids::MemberId;
-use crate::raft::{LogEntry, LogRecord, RecoveredLog, SnapshotMeta};
+use crate::raft::{LogEntry, LogRecord, RecoveredLog, SnapshotMeta, Terms};
 use crate::release::{Release, TooNew};
 use crate::snapshot::meta_of;
 use crate::state::State;
@@ -49,9 +49,9 @@ pub struct StateReplay {
 }
 
 /// What the engine needs besides `Recovered` when the state is ahead of the snapshot on disk: that snapshot's position
-/// and size, and the amount of log since.
+/// and size, the amount of log since, and the terms of the WAL's entries.
 #[derive(Debug)]
-pub struct Replayed(Checkpoints);
+pub struct Replayed(Checkpoints, Terms);
 
 impl StateReplay {
     /// Starts from the result of the first pass and a snapshot, for a member that runs `release`.
@@ -140,7 +140,7 @@ impl StateReplay {
         }
         check_entries(&self.tail.entries, self.release)?;
         let recovered = Recovered { meta: meta_of(&self.state), state: self.state, log: self.tail };
-        Ok((recovered, Replayed(self.checkpoints)))
+        Ok((recovered, Replayed(self.checkpoints, self.dropped.terms)))
     }
 }
 
@@ -154,7 +154,7 @@ impl Engine {
         now: Time,
     ) -> Engine {
         let mut engine = Engine::recover(config, recovered, seed, now);
-        engine.checkpoints = replayed.0;
+        (engine.checkpoints, engine.recovered_terms) = (replayed.0, Some(replayed.1));
         if engine.state.applied().0 > engine.checkpoints.written_index() {
             // The replayed entries may have changed the membership.
             engine.tell_members();

@@ -13,6 +13,7 @@ impl Engine {
         self.note_late_heartbeat();
         #[cfg(feature = "simulation")]
         crate::simulation::memory::flip_if_due(self.config.member.0, |at| self.state.mvcc.flip_bit(at));
+        self.check_health();
         self.raft.tick(self.now);
         self.note_leadership();
         while let Some(late) = self.pending.take_expired(self.now) {
@@ -58,6 +59,7 @@ impl Engine {
     pub(super) fn next_timer(&self) -> Time {
         let tick = self.raft.next_tick_at();
         let others = [
+            self.raft.next_failover_at(),
             self.backlog.next_at(),
             self.pending.next_at(),
             self.watches.next_at(),

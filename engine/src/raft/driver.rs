@@ -12,8 +12,8 @@
 //! ```
 //!
 //! What leaves when:
-//! - A leader whose term is persisted sends at once, side by side with its own write. Everybody else's messages are
-//!   votes or acknowledgements and leave in `then_send`, behind every record handed out before them.
+//! - A leader whose term is persisted sends at once, side by side with its own write. Votes and acknowledgements
+//!   leave in `then_send`, behind every record handed out before them. Heartbeat responses do not wait (`backpressure`).
 //! - A commit index alone is not worth an fsync (raft §5.1 does not ask for it): it waits for the next record. After
 //!   a crash it may therefore be behind the applied state; `recover` raises it (raft-rs panics on that).
 //!
@@ -22,18 +22,24 @@
 //! Deliberately absent: raft-rs's forwarding of proposals and reads (they duplicate and get lost: the engine has
 //! requests of its own), `request_snapshot`, lease reads, joint configurations (`members`).
 
+mod backpressure;
+mod catch_up;
+mod failover;
 mod members;
 mod output;
 mod pinned;
 mod queries;
 mod recover;
 
+#[doc(hidden)]
+pub use catch_up::LogRead;
 pub use members::Standing;
 pub use output::{Output, PersistRequest};
 
+use self::catch_up::CatchUp;
+use self::failover::Failover;
 use self::output::InFlight;
 use self::pinned::Pinned;
-use super::convert::message_into_raft;
 use super::log::LogStore;
 use super::validate::{StepRefused, check_here, check_shape, check_snapshot};
 use super::{HardState, LogEntry, RaftMessage, RaftMessageKind, SnapshotMeta};
@@ -72,7 +78,11 @@ pub struct Driver {
     heartbeat_interval_ms: u64,
     election_ticks: usize,
     log_bytes_max: usize,
-    catch_up_bytes: usize,
+    catch_up: CatchUp,
+    failover: Option<Failover>,
+    /// This member lets the others campaign first.
+    is_reluctant: bool,
+    is_congested: bool,
     pinned: Pinned,
     next_tick_at: Time,
     /// In order of id.
@@ -123,6 +133,7 @@ impl Driver {
     /// Time has passed. At most one tick a call, however late it comes: a member that was paused must not believe
     /// that it heard nobody for many timeouts (docs/raft-rs-hazards.md#ticks-after-a-pause).
     pub fn tick(&mut self, now: Time) {
+        self.run_failover(now);
         if now < self.next_tick_at {
             return;
         }
@@ -139,7 +150,8 @@ impl Driver {
         // one of ours before it is looked at: docs/raft-rs-hazards.md#election-timeouts.
         if self.raw.raft.election_elapsed == 0 {
             let spread = self.random.below(self.election_ticks as u64);
-            let timeout = self.election_ticks + usize::try_from(spread).expect("below a usize");
+            let least = self.election_ticks * (1 + usize::from(self.is_reluctant));
+            let timeout = least + usize::try_from(spread).expect("below a usize");
             self.raw.raft.set_randomized_election_timeout(timeout);
         }
         self.raw.tick();
@@ -214,7 +226,10 @@ impl Driver {
             probe!("vote_refused_until_persisted");
             return Err(StepRefused::Unsettled { kind, from });
         }
-        let result = self.raw.step(message_into_raft(from, self.me, message));
+        if kind == RaftMessageKind::PreVote {
+            self.yield_to(from, &message);
+        }
+        let result = self.step_throttled(from, message);
         self.note_role();
         self.truncate_what_was_pinned();
         result.map_err(|_| StepRefused::NotAMember { kind, from })
@@ -304,6 +319,19 @@ impl Driver {
         }
     }
 
+    /// Repeats the request to campaign, if a transfer to this member has come that far.
+    pub(crate) fn repeat_transfer(&mut self, to: MemberId) {
+        let has_log = self.has_of_log(to).is_some_and(|(theirs, _)| theirs == self.last_index());
+        if self.lead_transferee() == Some(to) && has_log {
+            self.raw.raft.send_timeout_now(to.0);
+        }
+    }
+
+    /// A reluctant member waits one more election timeout before it campaigns.
+    pub(crate) fn set_reluctant(&mut self, is_reluctant: bool) {
+        self.is_reluctant = is_reluctant;
+    }
+
     /// Every write of the log that was handed out is persisted.
     fn is_log_persisted(&self) -> bool {
         self.last_index() == self.persisted_index() && !self.in_flight.iter().any(|write| write.has_log)
@@ -324,6 +352,7 @@ impl Driver {
         let under = (self.term(), self.role());
         if under != self.reads_under {
             self.reads_under = under;
+            self.catch_up.role_changed();
             self.reads_dropped.extend(std::mem::take(&mut self.reads));
         }
     }

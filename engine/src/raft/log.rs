@@ -1,10 +1,9 @@
 //! The tail of the log, in memory: what raft-rs reads.
 //!
-//! The write-ahead log is only written while a member runs; whatever raft asks of its `Storage` is answered from
-//! here. An entry is here from the moment raft hands it out, before it is persisted: raft counts persisted entries
-//! itself (`on_persist_ready`). At the front, entries that are applied and persisted go when the log outgrows its
-//! bound; a follower that needed them gets a snapshot. What comes after a snapshot under way is kept longer
-//! (`driver/pinned.rs`).
+//! An entry is here from the moment raft hands it out, before it is persisted: raft counts persisted entries itself
+//! (`on_persist_ready`). Entries that are applied and persisted leave at the front when the log outgrows its bound. If the
+//! server can read them back from the WAL, their terms stay (`driver/catch_up.rs`). A follower that needs older entries
+//! gets a snapshot.
 //!
 //! ```text
 //!   base (index, term)   entries: base + 1 ..= last
@@ -13,7 +12,7 @@
 //! ```
 
 use super::convert::{hard_state_into_raft, members_into_raft, snapshot_into_raft};
-use super::{HardState, SnapshotMeta};
+use super::{HardState, SnapshotMeta, Terms};
 use raft::eraftpb::{Entry, Snapshot};
 use raft::{Error, GetEntriesContext, RaftState, Storage, StorageError};
 use std::collections::VecDeque;
@@ -34,6 +33,12 @@ pub(super) struct LogStore {
     bytes: usize,
     /// The latest applied state: what `Storage::snapshot` answers.
     snapshot: SnapshotMeta,
+    /// The entries up to `base` that can be read from the WAL; `None` if the server does not read it.
+    wal: Option<Terms>,
+    /// The WAL lacks the entries up to here, even if they are still in memory.
+    wal_base: u64,
+    /// Consecutive entries from the WAL, while they are being sent.
+    lent: VecDeque<Entry>,
 }
 
 impl LogStore {
@@ -46,6 +51,9 @@ impl LogStore {
             entries: VecDeque::new(),
             bytes: 0,
             snapshot: meta,
+            wal: None,
+            wal_base: 0,
+            lent: VecDeque::new(),
         };
         log.append(&entries);
         log
@@ -53,6 +61,49 @@ impl LogStore {
 
     pub(super) fn first(&self) -> u64 {
         self.base.0 + 1
+    }
+
+    /// The first entry that is in memory or can be read from the WAL.
+    pub(super) fn first_readable(&self) -> u64 {
+        self.wal.as_ref().map_or(self.base.0, Terms::base_index) + 1
+    }
+
+    pub(super) fn wal_terms(&self) -> Option<&Terms> {
+        self.wal.as_ref()
+    }
+
+    pub(super) fn wal_base(&self) -> u64 {
+        self.wal_base
+    }
+
+    /// From now on, entries that leave memory stay readable. `recovered` is what the WAL held at the start.
+    pub(super) fn extend_to_wal(&mut self, recovered: Option<Terms>) {
+        let (index, term) = self.base;
+        let mut terms =
+            recovered.filter(|terms| terms.at(index) == Some(term)).unwrap_or(Terms::after(index, term));
+        terms.truncate_back(index);
+        // The base's term is unknown if its segment was removed.
+        if terms.at(terms.base_index()) == Some(0) {
+            terms.truncate_front(terms.base_index() + 1);
+        }
+        self.wal = Some(terms);
+    }
+
+    pub(super) fn wal_truncated(&mut self, index: u64) {
+        self.wal_base = self.wal_base.max(index);
+        if let Some(terms) = &mut self.wal {
+            terms.truncate_front(self.wal_base.min(self.base.0));
+        }
+    }
+
+    pub(super) fn lend(&mut self, entries: Vec<Entry>) {
+        self.lent = entries.into();
+    }
+
+    pub(super) fn is_lent(&self, index: u64) -> bool {
+        self.lent
+            .front()
+            .is_some_and(|first| (first.index..first.index + self.lent.len() as u64).contains(&index))
     }
 
     pub(super) fn last(&self) -> u64 {
@@ -64,10 +115,13 @@ impl LogStore {
         self.bytes
     }
 
-    /// The term at `index`; `None` outside of `base ..= last`.
+    /// The term at `index`; `None` outside of `first_readable - 1 ..= last`.
     pub(super) fn term_at(&self, index: u64) -> Option<u64> {
         if index == self.base.0 {
             return Some(self.base.1);
+        }
+        if index < self.base.0 {
+            return self.wal.as_ref()?.at(index);
         }
         let at = usize::try_from(index.checked_sub(self.first())?).ok()?;
         self.entries.get(at).map(|entry| entry.term)
@@ -101,6 +155,7 @@ impl LogStore {
         self.entries.clear();
         self.bytes = 0;
         self.base = (meta.index, meta.term);
+        self.wal = self.wal.take().map(|_| Terms::after(meta.index, meta.term));
         self.snapshot = meta;
     }
 
@@ -120,11 +175,15 @@ impl LogStore {
     pub(super) fn truncate(&mut self, bytes_max: usize, index_max: u64) {
         let index_max = index_max.min(self.snapshot.index);
         while self.bytes > bytes_max && self.first() <= index_max {
-            let Some(gone) = self.entries.pop_front() else { return };
+            let Some(gone) = self.entries.pop_front() else { break };
             probe!("log_truncated");
             self.bytes -= entry_bytes(&gone);
             self.base = (gone.index, gone.term);
+            if let Some(terms) = &mut self.wal {
+                terms.push(gone.index, gone.term);
+            }
         }
+        self.wal_truncated(self.wal_base);
     }
 }
 
@@ -144,15 +203,20 @@ impl Storage for LogStore {
         max_size: impl Into<Option<u64>>,
         _context: GetEntriesContext,
     ) -> raft::Result<Vec<Entry>> {
-        if low < self.first() {
+        if low < self.first_readable() {
             return Err(Error::Store(StorageError::Compacted));
         }
         assert!(high <= self.last() + 1, "entries below {high} wanted of a log that ends at {}", self.last());
-        let at = |index: u64| usize::try_from(index - self.first()).expect("within the entries kept");
+        let (entries, first) = match low < self.first() {
+            false => (&self.entries, self.first()),
+            true if self.is_lent(low) => (&self.lent, self.lent[0].index),
+            true => return Err(Error::Store(StorageError::LogTemporarilyUnavailable)),
+        };
+        let at = |index: u64| usize::try_from(index - first).unwrap_or(usize::MAX).min(entries.len());
         let bytes_max = max_size.into().unwrap_or(u64::MAX);
         let mut bytes = 0;
         let mut found = Vec::new();
-        for entry in self.entries.range(at(low)..at(high)) {
+        for entry in entries.range(at(low)..at(high)) {
             bytes += entry_bytes(entry) as u64;
             // The first one always goes, however large: raft could never move past it otherwise.
             if bytes > bytes_max && !found.is_empty() {
@@ -172,7 +236,7 @@ impl Storage for LogStore {
     }
 
     fn first_index(&self) -> raft::Result<u64> {
-        Ok(self.first())
+        Ok(self.first_readable())
     }
 
     fn last_index(&self) -> raft::Result<u64> {
@@ -222,6 +286,25 @@ mod tests {
         assert_eq!((log.first(), log.term_at(3), log.term_at(2)), (4, Some(1), None));
         assert!(log.term(2) == Err(Error::Store(StorageError::Compacted)));
         assert!(log.term(6) == Err(Error::Store(StorageError::Unavailable)));
+    }
+
+    #[test]
+    fn entries_that_left_memory_are_lent_from_the_wal() {
+        let mut log = log(5);
+        log.extend_to_wal(None);
+        log.set_snapshot(SnapshotMeta { index: 4, term: 1, ..SnapshotMeta::default() });
+        log.wal_truncated(1);
+        log.truncate(0, 4);
+        assert_eq!(
+            (log.first_readable(), log.first(), log.term_at(0), log.term_at(1)),
+            (2, 5, None, Some(1))
+        );
+        let read = |log: &LogStore, low| log.entries(low, 6, None, GetEntriesContext::empty(false));
+        assert!(read(&log, 1) == Err(Error::Store(StorageError::Compacted)));
+        assert!(read(&log, 3) == Err(Error::Store(StorageError::LogTemporarilyUnavailable)));
+        log.lend(vec![entry(2, 1), entry(3, 1)]);
+        assert_eq!(read(&log, 3).unwrap(), [entry(3, 1)]);
+        assert!(read(&log, 4) == Err(Error::Store(StorageError::LogTemporarilyUnavailable)));
     }
 
     #[test]

@@ -9,6 +9,8 @@ mod terms;
 mod tests;
 mod validate;
 
+#[doc(hidden)]
+pub use driver::LogRead;
 pub use driver::{Driver, Output, PersistRequest, ReadTicket, Role, Standing};
 pub(crate) use terms::Terms;
 pub use validate::StepRefused;

@@ -35,12 +35,27 @@ impl Terms {
         self.last_index = index;
     }
 
+    /// Makes this index the base, if it is in the log.
+    pub(crate) fn truncate_front(&mut self, index: u64) {
+        let Some(term) = self.at(index) else { return };
+        self.base = (index, term);
+        let run = self.runs.partition_point(|(first, _)| *first <= index);
+        self.runs.drain(..run.saturating_sub(1));
+    }
+
+    /// Drops the entries after this index, which must be in the log.
+    pub(crate) fn truncate_back(&mut self, index: u64) {
+        assert!(self.at(index).is_some(), "entry {index} is not in {self:?}");
+        self.runs.retain(|(first, _)| *first <= index);
+        self.last_index = index;
+    }
+
     /// The term at an index of the log, including its base.
     pub(crate) fn at(&self, index: u64) -> Option<u64> {
         if index == self.base.0 {
             return Some(self.base.1);
         }
         let run = self.runs.partition_point(|(first, _)| *first <= index).checked_sub(1)?;
-        (index <= self.last_index).then_some(self.runs[run].1)
+        (self.base.0 < index && index <= self.last_index).then_some(self.runs[run].1)
     }
 }

@@ -56,6 +56,12 @@ pub enum Tunable {
     ApplySliceKeys,
     /// How long each slice of a staged entry takes. The shipped value is 0.
     ApplySliceMs,
+    /// The unapplied log at which a member stops taking entries.
+    BacklogBytes,
+    /// One read of the WAL for a follower.
+    LogReadBytes,
+    /// The WAL that is retained for members that are behind.
+    RetainedWalBytes,
     /// How long the WAL task is preempted after it has sent vote requests. The shipped value is 0.
     WalPreemptionMs,
 }

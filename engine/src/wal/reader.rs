@@ -85,6 +85,12 @@ impl SegmentReader {
         self.read.as_ref().map(|(header, _)| header)
     }
 
+    /// The end of the last record that was read.
+    #[doc(hidden)]
+    pub fn chain(&self) -> Option<Chain> {
+        self.read.as_ref().map(|(_, chain)| *chain)
+    }
+
     /// The records read since this was last asked.
     pub fn take_records(&mut self) -> Vec<LogRecord> {
         std::mem::take(&mut self.records)
@@ -184,6 +190,21 @@ pub fn read_segment(
     let mut reader = SegmentReader::new(*expected, is_last, bytes.len());
     reader.push(&bytes)?;
     reader.finish()
+}
+
+/// Decodes whole, durable records that begin at the end of `chain`.
+#[doc(hidden)]
+pub fn read_records(mut bytes: &[u8], mut chain: Chain) -> Result<Vec<LogRecord>, WalError> {
+    let mut records = Vec::new();
+    while !bytes.is_empty() {
+        let offset = chain.end_offset;
+        let corrupt = |problem| WalError::Corrupt { offset, problem, proof: "it had been synced".to_owned() };
+        let framed = framed(bytes, bytes.len(), place(offset) + bytes.len()).map_err(corrupt)?;
+        let (body, next) = next_record(bytes, &framed, &chain).map_err(corrupt)?;
+        records.push(record(body, offset).map_err(|problem| WalError::Record { offset, problem })?);
+        (bytes, chain) = (&bytes[framed.end..], next);
+    }
+    Ok(records)
 }
 
 fn place(offset: u64) -> usize {

@@ -90,6 +90,8 @@ fn member_options(settings: &Settings) -> Options {
     }
     let mut options = Options::default();
     options.memory_budget_bytes = budget_bytes.or(available_bytes);
+    options.catch_up_entries =
+        settings.flags_given.contains("snapshot-catchup-entries").then_some(settings.catchup_entries);
     info!(budget_bytes = options.memory_budget_bytes, "set the memory budget");
     options
 }

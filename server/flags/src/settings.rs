@@ -77,7 +77,7 @@ pub struct Settings {
     pub is_strict_bootstrap: bool,
     /// All gates of `--feature-gates`.
     pub gates: Vec<GateState>,
-    /// `--snapshot-catchup-entries`, which is told and means nothing.
+    /// `--snapshot-catchup-entries`. It applies only if it is in `flags_given`.
     pub catchup_entries: u64,
     /// `--corrupt-check-time`; 0 for never.
     pub scrub_interval_ms: u64,

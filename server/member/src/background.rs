@@ -9,6 +9,7 @@ use crate::clock::{Clock, Stopwatch};
 use crate::disk::Disk;
 use crate::disk::snapshot_file::{self, SnapshotWriter};
 use crate::disk::value_store::{Caching, ValueStore, WriteError};
+use crate::disk::wal::WalReader;
 use crate::failure::MemberError;
 use crate::log_task::LogJob;
 use crate::metrics::Metrics;
@@ -18,6 +19,7 @@ use checkpoint::{CHECKPOINT, clean_up, is_cleanup_due, write_manifest};
 use detcd_engine::ids::{ClusterId, MemberId};
 use detcd_engine::input::Input;
 use detcd_engine::probe;
+use detcd_engine::raft::LogRead;
 use detcd_engine::snapshot::{Checkpoint, OutgoingSnapshot};
 use detcd_engine::state::StateView;
 use detcd_engine::storage::Missing;
@@ -143,6 +145,18 @@ impl Background {
         self.spawn_fallible(async move {
             drop(events.send(StorageEvent::Provided(store.provide(missing).await?)));
             Ok(())
+        });
+    }
+
+    /// Reads entries that a follower needs. After a failure, the follower gets a snapshot instead.
+    pub(crate) fn read_log(&mut self, wal: WalReader, mut read: LogRead) {
+        let events = self.events.clone();
+        self.spawn(async move {
+            if let Err(error) = wal.fill(&mut read).await {
+                let remote_peer_id = read.follower().to_string();
+                tracing::warn!(%error, remote_peer_id, "failed to read the WAL for a follower; sending a snapshot");
+            }
+            drop(events.send(StorageEvent::LogRead(read)));
         });
     }
 

@@ -19,6 +19,7 @@ pub mod encoded_events;
 mod failure;
 pub mod grpc;
 pub mod handle;
+mod health_log;
 mod key_scan;
 pub mod line_limit;
 pub mod log_in;

@@ -9,6 +9,7 @@ use crate::metrics::TaskMetrics;
 use crate::peer::Transport;
 use crate::peer::snapshot::receiver::Fate;
 use detcd_engine::effects::Persist;
+use detcd_engine::engine::Retention;
 use detcd_engine::ids::PersistId;
 use detcd_engine::input::Input;
 use detcd_engine::peer_message::{PeerBody, PeerMessage};
@@ -33,6 +34,8 @@ pub(crate) enum LogJob {
     NameSnapshot(TakenSnapshot),
     /// A durable snapshot covers everything up to here.
     RemoveUpTo(u64),
+    /// Other members need this much of the log.
+    Retain(Retention),
 }
 
 /// A received snapshot that the engine has taken.
@@ -64,8 +67,25 @@ pub(crate) struct Room {
     looks_at: Option<Time>,
     /// What came while an append waited for it.
     deferred: Vec<LogJob>,
-    /// A durable snapshot covers everything up to here, and the log before that is still there.
-    covered: Option<u64>,
+    /// A durable snapshot covers everything up to here.
+    covered: u64,
+    retention: Retention,
+    /// One of the two has changed since segments were last removed.
+    may_remove: bool,
+}
+
+impl Room {
+    pub(crate) fn covered_up_to(covered: u64) -> Room {
+        Room { covered, ..Room::default() }
+    }
+
+    fn cover(&mut self, index: u64) {
+        (self.covered, self.may_remove) = (self.covered.max(index), true);
+    }
+
+    fn retain(&mut self, retention: Retention) {
+        (self.retention, self.may_remove) = (retention, true);
+    }
 }
 
 /// Always 0 outside a simulation. On real threads, votes can reach a candidate before this task has told it that its term
@@ -136,7 +156,8 @@ impl LogTask {
                     // Whoever sent it may have stopped waiting.
                     drop(receiver.send(Fate::Installed));
                 }
-                LogJob::RemoveUpTo(index) => self.room.covered = self.room.covered.max(Some(index)),
+                LogJob::RemoveUpTo(index) => self.room.cover(index),
+                LogJob::Retain(retention) => self.room.retain(retention),
             }
         }
         self.append(&batches).await?;
@@ -169,9 +190,9 @@ impl LogTask {
     }
 
     async fn remove_covered(&mut self) -> Result<(), DiskError> {
-        match self.room.covered.take() {
-            Some(index) => self.wal.remove_up_to(index).await,
-            None => Ok(()),
+        match std::mem::take(&mut self.room.may_remove) {
+            true => self.wal.remove_unneeded(self.room.covered, self.room.retention).await,
+            false => Ok(()),
         }
     }
 
@@ -191,7 +212,8 @@ impl LogTask {
             self.clock.sleep_until(self.clock.now().plus_ms(LOOKS_FOR_ROOM_MS)).await;
             while let Ok(job) = self.jobs.try_recv() {
                 match job {
-                    LogJob::RemoveUpTo(index) => self.room.covered = self.room.covered.max(Some(index)),
+                    LogJob::RemoveUpTo(index) => self.room.cover(index),
+                    LogJob::Retain(retention) => self.room.retain(retention),
                     job => self.room.deferred.push(job),
                 }
             }

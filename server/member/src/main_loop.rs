@@ -23,22 +23,24 @@ use crate::clock::{Clock, Stopwatch};
 use crate::compaction_hashes::CompactionHashes;
 use crate::compaction_log::CompactionLog;
 use crate::disk::value_store::{Caching, ValueStore};
+use crate::disk::wal::WalReader;
 use crate::election_log::ElectionLog;
 use crate::encoded_events::event_count;
 use crate::failure::MemberError;
 use crate::handle::{RequestCall, SizedResponse, WatchCall};
+use crate::health_log::HealthLog;
 use crate::line_limit::LineLimit;
 use crate::log_task::{LogJob, TakenSnapshot};
 use crate::membership_log::MembershipLog;
 use crate::metrics::Metrics;
 use crate::peer::snapshot::receiver::{Fate, Question};
-use crate::peer::{Addresses, Inspection, Transport, log_refusal};
+use crate::peer::{Addresses, Delivered, Inspection, Transport, log_refusal};
 use crate::readers::Readers;
 use crate::release_log::ReleaseLog;
 use crate::replies::{Answer, Replies};
 use bytes::Bytes;
 use detcd_engine::effects::{CompactionStep, Effects, Installed, SnapshotVerdict};
-use detcd_engine::engine::{Engine, Status};
+use detcd_engine::engine::{Engine, Retention, Status};
 use detcd_engine::ids::{RequestId, StreamId};
 use detcd_engine::input::Input;
 use detcd_engine::request::{Reply, RequestError};
@@ -57,6 +59,8 @@ use watch_output::WatchOutput;
 
 /// The longest sleep, also where the engine asked for no wake-up: one turn a second costs next to nothing.
 const IDLE_MS: u64 = 1000;
+/// How often the WAL retention is recomputed.
+const RETENTION_MS: u64 = 500;
 /// A reply with more values than this is loaded by a task, even if they are in memory.
 const STUBS_HERE_MAX: usize = 1000;
 
@@ -73,6 +77,7 @@ pub(crate) struct Outlets {
     pub(crate) transport: Arc<dyn Transport>,
     pub(crate) addresses: Arc<Addresses>,
     pub(crate) log: mpsc::UnboundedSender<LogJob>,
+    pub(crate) wal: WalReader,
     pub(crate) background: Background,
     pub(crate) encode_events: fn(&EventBatch) -> Arc<[Bytes]>,
     pub(crate) observer: Option<Arc<dyn Observer>>,
@@ -83,6 +88,7 @@ pub(crate) struct Outlets {
     pub(crate) refusals: LineLimit,
     pub(crate) membership: MembershipLog,
     pub(crate) elections: ElectionLog,
+    pub(crate) health: HealthLog,
     pub(crate) releases: ReleaseLog,
     pub(crate) compaction_hashes: CompactionHashes,
     pub(crate) readers: Arc<dyn Readers>,
@@ -108,6 +114,8 @@ pub(crate) struct MainLoop {
     wake_at: Time,
     slow_turns: LineLimit,
     is_index_full: bool,
+    /// What the log task was last sent, and when it is computed again.
+    retention: (Retention, Time),
 }
 
 impl MainLoop {
@@ -133,6 +141,7 @@ impl MainLoop {
             wake_at,
             slow_turns: LineLimit::new(),
             is_index_full: false,
+            retention: Default::default(),
         }
     }
 
@@ -153,6 +162,7 @@ impl MainLoop {
             self.outlets.elections.note(&status, &effects, || self.clock.now());
             self.outlets.releases.note(&status);
             self.outlets.status.send_replace(status);
+            self.update_retention();
             self.dispatch(effects);
             self.dispatch_storage();
             self.note_turn(inputs, began.elapsed());
@@ -181,7 +191,10 @@ impl MainLoop {
             self.on_storage_event(now, event);
         }
         for delivered in turn.peers.drain(..) {
-            self.engine.step(now, Input::Peer(delivered.message));
+            match delivered {
+                Delivered::Message { message, .. } => self.engine.step(now, Input::Peer(message)),
+                Delivered::Gone(member) => self.engine.member_gone(now, member),
+            }
         }
         for question in turn.snapshots.drain(..) {
             self.answer_receiver(now, question);
@@ -245,7 +258,22 @@ impl MainLoop {
             StorageEvent::Flushed(update) | StorageEvent::Rewritten(update) => {
                 self.engine.update_files(update)
             }
+            StorageEvent::LogRead(read) => self.engine.provide_log(read),
+            StorageEvent::WalCorrupt => self.engine.wal_truncated(self.engine.status().last_index),
             StorageEvent::CleanupEnded | StorageEvent::Collected(_) | StorageEvent::IndexCorrupt => {}
+        }
+    }
+
+    fn update_retention(&mut self) {
+        let ((sent, due_at), now) = (self.retention, self.clock.now());
+        if now < due_at {
+            return;
+        }
+        self.engine.wal_truncated(self.outlets.wal.removed_index());
+        let retention = self.engine.retention();
+        self.retention = (retention, now.plus_ms(RETENTION_MS));
+        if retention != sent {
+            drop(self.outlets.log.send(LogJob::Retain(retention)));
         }
     }
 
@@ -256,7 +284,12 @@ impl MainLoop {
         if let Some(missing) = self.engine.take_missing_values() {
             self.outlets.background.provide(missing);
         }
-        self.outlets.background.collect(self.clock.now());
+        for read in self.engine.take_log_reads() {
+            self.outlets.background.read_log(self.outlets.wal.clone(), read);
+        }
+        let now = self.clock.now();
+        self.outlets.background.collect(now);
+        self.outlets.health.note(&mut self.engine, now, &self.outlets.metrics.tasks);
         let was_full = std::mem::replace(&mut self.is_index_full, self.engine.is_index_full());
         if self.is_index_full && !was_full {
             tracing::error!(

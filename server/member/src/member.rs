@@ -16,6 +16,7 @@ use crate::disk::value_store::ValueChunks;
 use crate::election_log::ElectionLog;
 pub use crate::failure::MemberError;
 use crate::handle::MemberHandle;
+use crate::health_log::HealthLog;
 use crate::line_limit::LineLimit;
 use crate::log_task::{LogTask, Room};
 pub use crate::main_loop::Observer;
@@ -190,10 +191,23 @@ pub async fn found_paged(
     clippy::too_many_lines,
     reason = "channels laid from one task to the next: a straight line, no decisions"
 )]
-async fn open_and_start(opening: Opening, deps: Deps, seed: u64) -> Result<Member, StartError> {
+async fn open_and_start(
+    opening: Opening,
+    options: Options,
+    deps: Deps,
+    seed: u64,
+) -> Result<Member, StartError> {
     // Boxed, because every caller would copy this large future on its stack, whose pages stay resident.
-    let Recovery { data_dir, config: engine_config, recovered, replayed, wal, store, checkpoints_wanted } =
-        Box::pin(open::open(&opening, &deps.disk, &*deps.clock, seed)).await?;
+    let Recovery {
+        data_dir,
+        config: engine_config,
+        recovered,
+        replayed,
+        wal,
+        covered,
+        store,
+        checkpoints_wanted,
+    } = Box::pin(open::open(&opening, &deps.disk, &*deps.clock, seed)).await?;
     let (me, cluster, boot) = (engine_config.member, engine_config.cluster, engine_config.boot);
     let election_timeout_ms = engine_config.election_timeout_ms;
     let admission = Arc::new(Admission::new(Arc::clone(&deps.clock), engine_config.request_timeout_ms));
@@ -205,6 +219,7 @@ async fn open_and_start(opening: Opening, deps: Deps, seed: u64) -> Result<Membe
         None => Engine::recover(engine_config, recovered, seed, deps.clock.now()),
     };
     engine.set_limits(opening.limits);
+    engine.read_from_wal(options.catch_up_entries);
     engine.step(deps.clock.now(), Input::CheckpointsWanted(checkpoints_wanted));
     // What the log says is committed is applied now, and with it who the members are.
     let first_effects = engine.take_effects();
@@ -295,6 +310,7 @@ async fn open_and_start(opening: Opening, deps: Deps, seed: u64) -> Result<Membe
         transport: Arc::clone(&deps.transport),
         addresses,
         log,
+        wal: wal.reader(),
         background,
         encode_events,
         observer,
@@ -305,6 +321,7 @@ async fn open_and_start(opening: Opening, deps: Deps, seed: u64) -> Result<Membe
         refusals: LineLimit::new(),
         membership: MembershipLog::new(cluster, me, membership.clone()),
         elections: ElectionLog::new(me),
+        health: HealthLog::new(data_dir.wal(), data_dir.snap()),
         releases: ReleaseLog::new(cluster, me, engine.state().cluster_version()),
         compaction_hashes: compaction_hashes.clone(),
         readers: Arc::clone(&deps.readers),
@@ -325,7 +342,7 @@ async fn open_and_start(opening: Opening, deps: Deps, seed: u64) -> Result<Membe
         inputs: inputs.clone(),
         clock: Arc::clone(&deps.clock),
         metrics: Arc::clone(&deps.metrics.tasks),
-        room: Room::default(),
+        room: Room::covered_up_to(covered),
         named: None,
     };
     let log_task = tokio::spawn(log_task.run(failures));

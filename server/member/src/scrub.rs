@@ -75,6 +75,7 @@ pub async fn look_at_files(member: &MemberHandle, files: &FilesAtRest) {
     } else {
         member.metrics().tasks.found_damaged(damaged.len());
         probe!("damaged_file_replaced");
+        drop(member.storage_events.send(StorageEvent::WalCorrupt));
         member.renew_files(SNAPSHOTS_KEPT);
     }
 }

@@ -13,6 +13,7 @@ mod ctl;
 mod discovery;
 mod disk;
 mod embed;
+mod half_broken;
 mod hosts;
 mod idle_memory;
 mod initial_flags;

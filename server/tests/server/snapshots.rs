@@ -1,10 +1,9 @@
-//! A member that comes back after the others have forgotten the log it needs: it is sent the state, catches up, and
-//! is equal to them; and so it is after another restart.
+//! A member that returns catches up from the leader's WAL, or by a snapshot if it is too far behind.
 
 use detcd::pb;
-use detcd_testkit::{Cluster, eventually, put};
+use detcd_testkit::{Cluster, Process, eventually, put};
 
-/// More than a leader keeps of the log for members that lag: 16 MiB.
+/// More than the 16 MiB of log that a leader keeps in memory.
 const LARGE_PUTS: usize = 22;
 const VALUE_BYTES: usize = 1_000_000;
 
@@ -35,7 +34,7 @@ fn snapshots(cluster: &Cluster, member: usize) -> Vec<String> {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_member_that_missed_more_than_the_log_holds_is_sent_the_state() {
-    let mut cluster = Cluster::of_three(&["--snapshot-count=50"]).await;
+    let mut cluster = Cluster::of_three(&["--snapshot-count=50", "--snapshot-catchup-entries=50"]).await;
     let leader = cluster.leader().await;
     let late = (leader + 1) % 3;
     cluster.members[leader].kv().put(put("before", "it left")).await.unwrap();
@@ -71,7 +70,7 @@ async fn a_member_that_missed_more_than_the_log_holds_is_sent_the_state() {
 /// The snapshot is under its name and the process dies at any moment after: it comes back with it or is sent another.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_member_killed_right_after_its_snapshot_arrived_still_catches_up() {
-    let mut cluster = Cluster::of_three(&["--snapshot-count=50"]).await;
+    let mut cluster = Cluster::of_three(&["--snapshot-count=50", "--snapshot-catchup-entries=50"]).await;
     let leader = cluster.leader().await;
     let late = (leader + 1) % 3;
     cluster.members[late].kill();
@@ -84,4 +83,28 @@ async fn a_member_killed_right_after_its_snapshot_arrived_still_catches_up() {
     cluster.members[leader].kv().put(put("after", "it left again")).await.unwrap();
     cluster.members[late].start();
     cluster.agreed().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_member_catches_up_from_the_wal_of_a_later_leader() {
+    let mut cluster = Cluster::of_three(&["--snapshot-count=50"]).await;
+    let leader = cluster.leader().await;
+    let (late, other) = ((leader + 1) % 3, (leader + 2) % 3);
+    cluster.agreed().await;
+    cluster.members[late].kill();
+    // The first segment is small, and these checkpoints cover it.
+    for _ in 0..3 {
+        write_much(&cluster, leader).await;
+        compact(&cluster, leader).await;
+    }
+    let first_segment = |member: &Process| member.data_dir.join("member/wal/0000000000000001.wal");
+    for place in [leader, other] {
+        assert!(first_segment(&cluster.members[place]).exists(), "member {place} did not retain its WAL");
+        cluster.members[place].kill();
+    }
+    cluster.start_all();
+    cluster.agreed().await;
+    assert!(!cluster.members[late].log().contains("applied snapshot"), "{}", cluster.members[late].log());
+    let is_released = || async { (!first_segment(&cluster.members[other]).exists()).then_some(()) };
+    eventually("the retained WAL to be removed", is_released).await;
 }

@@ -72,6 +72,7 @@ const SERVER: &[Layer] = &[
     ("disk", "clock metrics"),
     ("failure", "disk"),
     ("peer", "clock line_limit metrics readers disk failure"),
+    ("health_log", "line_limit metrics disk"),
     ("log_task", "clock metrics disk failure peer"),
     ("background", "clock metrics readers disk failure peer log_task"),
     ("replies", ""),
@@ -93,12 +94,12 @@ const SERVER: &[Layer] = &[
     ),
     (
         "main_loop",
-        "clock line_limit compaction_hashes compaction_log membership_log election_log release_log metrics readers disk failure peer log_task background replies encoded_events callers handle",
+        "clock line_limit compaction_hashes compaction_log membership_log election_log health_log release_log metrics readers disk failure peer log_task background replies encoded_events callers handle",
     ),
     ("config", "url"),
     (
         "member",
-        "clock line_limit compaction_hashes membership_log election_log release_log metrics disk failure peer log_task background replies readers admission callers handle main_loop",
+        "clock line_limit compaction_hashes membership_log election_log health_log release_log metrics disk failure peer log_task background replies readers admission callers handle main_loop",
     ),
 ];
 

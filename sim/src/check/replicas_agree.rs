@@ -33,6 +33,7 @@ struct Inner {
     /// The leader of each term.
     leaders: BTreeMap<u64, String>,
     compared: u64,
+    snapshots_sent: usize,
     /// Hashes of states that an intruder made up.
     forbidden: BTreeSet<u128>,
 }
@@ -56,6 +57,11 @@ impl ReplicasAgree {
     /// How often a member's state was compared with another's.
     pub fn compared(&self) -> u64 {
         self.lock().compared
+    }
+
+    /// How many snapshot transfers members have begun.
+    pub(crate) fn snapshots_sent(&self) -> usize {
+        self.lock().snapshots_sent
     }
 
     /// The newest index that any member has applied.
@@ -158,6 +164,7 @@ impl Observer for MemberObserver {
             self.trace.event(&self.member, format_args!("has applied {index}: {hash:032x}"), &[]);
             self.agreement.report_state(&self.member, *index, *hash);
         }
+        self.agreement.lock().snapshots_sent += effects.send_snapshots.len();
         if status.is_leader {
             self.agreement.leads(&self.member, status.term);
         }

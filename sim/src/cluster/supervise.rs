@@ -59,7 +59,7 @@ impl Cluster {
                 if verdict == Verdict::Leaves {
                     slot.replacement = Replacement::Vacant;
                 }
-                self.0.network.down(slot.id);
+                self.0.network.process_ends(slot.id);
                 slot.up.take().expect("it is current").node
             };
             Handle::current().kill(node.id());

@@ -140,6 +140,7 @@ impl FrameKind {
                 RaftMessageKind::Snapshot => FrameKind::Piece,
             },
             PeerBody::Removed | PeerBody::HearsNoLeader => FrameKind::Vote,
+            body if body.is_health() => FrameKind::Heartbeat,
             PeerBody::Forward(_) | PeerBody::CancelForward { .. } => FrameKind::Forward,
             PeerBody::ReadIndex { .. } | PeerBody::ReadIndexReply { .. } => FrameKind::ReadIndex,
             PeerBody::LeaseRequest { .. } | PeerBody::LeaseResponse { .. } => FrameKind::Lease,

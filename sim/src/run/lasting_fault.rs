@@ -15,6 +15,7 @@ use crate::workload::client::put;
 use bytes::Bytes;
 use detcd_engine::key_range::KeyRange;
 use detcd_engine::request::{PutRequest, PutValue, RangeRequest, Request};
+use detcd_engine::simulation::{Tunable, retune};
 use futures_util::future::join_all;
 use madsim::time::sleep;
 use std::time::Duration;
@@ -46,10 +47,12 @@ enum Lasting {
     LossyLinks,
     SlowLinks,
     EquallySlowDisks,
+    /// A firewall refuses the member's new connections, but its old ones work.
+    RefusedConnections,
 }
 
 impl Lasting {
-    const ALL: [Lasting; 11] = [
+    const ALL: [Lasting; 12] = [
         Lasting::HungWal,
         Lasting::HungStore,
         Lasting::SlowDisk,
@@ -61,6 +64,7 @@ impl Lasting {
         Lasting::LossyLinks,
         Lasting::SlowLinks,
         Lasting::EquallySlowDisks,
+        Lasting::RefusedConnections,
     ];
 
     fn is_of_links(self) -> bool {
@@ -76,8 +80,7 @@ impl Run {
         let size = self.cluster.size();
         // Without pre-vote, a member with bad links deposes the leader by design.
         let is_disruptive = fault.is_of_links() && self.swarm.skips_pre_votes;
-        let is_whole = size >= 3 && self.cluster.living().len() == size && !self.swarm.load.frees_space;
-        if !is_drawn || is_disruptive || !is_whole {
+        if !is_drawn || is_disruptive || !self.can_lose_a_member() {
             return Ok(());
         }
         let (leader, term) = self.make_steady().await?;
@@ -110,6 +113,12 @@ impl Run {
         Ok(())
     }
 
+    /// Whether all of at least three members are alive, with room for more data.
+    pub(super) fn can_lose_a_member(&self) -> bool {
+        let size = self.cluster.size();
+        size >= 3 && self.cluster.living().len() == size && !self.swarm.load.frees_space
+    }
+
     /// The time that is not measured, the longest outage after it, and the most elections.
     fn bounds(&self, fault: Lasting, broken: usize) -> (Duration, Duration, u64) {
         let timeout = self.swarm.knobs.election_timeout();
@@ -117,6 +126,7 @@ impl Run {
         let handover = (timeout / 2).max(Duration::from_millis(600)) + NORMAL_LATENCY * 2;
         match fault {
             Lasting::EquallySlowDisks => (Duration::ZERO, NEVER, 0),
+            Lasting::RefusedConnections => (Duration::ZERO, Duration::ZERO, 0),
             Lasting::KilledProcess => (Duration::ZERO, timeout / 2 + NORMAL_LATENCY * 2, 1),
             Lasting::HungWal | Lasting::SlowDisk => (Duration::ZERO, Duration::ZERO, u64::from(count)),
             // A member whose fault has not shown yet may be chosen, and has to hand over again.
@@ -135,6 +145,7 @@ impl Run {
             self.cluster.machine(place).slow_syncs(STEADY_SYNC, NEVER);
             self.cluster.machine(place).slow_snapshots(Duration::ZERO, NEVER);
         }
+        retune(Tunable::BacklogBytes, None);
         sleep(QUIET).await;
         // Members remember the latency of their last few writes.
         let now = simulated_now();
@@ -160,6 +171,9 @@ impl Run {
                 Lasting::FullDisk => machine.fill(NEVER),
                 Lasting::FailingDisk => drop(madsim::task::spawn(keep_failing(cluster.clone(), member))),
                 Lasting::KilledProcess => drop(cluster.abort(member)),
+                Lasting::RefusedConnections => {
+                    drop(madsim::task::spawn(keep_refusing(cluster.clone(), member)))
+                }
                 Lasting::CannotSend => others.for_each(|other| network.cut(me, other, NEVER)),
                 Lasting::CannotReceive => others.for_each(|other| network.cut(other, me, NEVER)),
                 Lasting::LossyLinks => links.for_each(|(from, to)| {
@@ -212,4 +226,11 @@ async fn keep_failing(cluster: Cluster, member: usize) {
         sleep(Duration::from_millis(10)).await;
     }
     cluster.hold(member);
+}
+
+async fn keep_refusing(cluster: Cluster, member: usize) {
+    while let Some((_, inbox)) = cluster.network().inbox(cluster.id(member)) {
+        (0..cluster.size()).for_each(|other| inbox.connection_refused(cluster.id(other)));
+        sleep(Duration::from_millis(330)).await;
+    }
 }

@@ -90,6 +90,11 @@ impl Knobs {
         }
     }
 
+    /// About as many commands as the log in memory holds.
+    pub(crate) fn catch_up_entries(&self) -> u64 {
+        self.log_bytes_max as u64 / 128
+    }
+
     /// These, but for what all members have to agree on to elect a leader.
     pub(super) fn with_elections_of(self, common: &Knobs) -> Knobs {
         let Knobs { heartbeat_interval_ms, election_ticks, request_timeout_ms, .. } = *common;

@@ -39,13 +39,18 @@ pub enum SizeGroup {
     ValueFiles,
     /// There is no value cache, and responses load one value at a time.
     ValueCache,
+    /// Little WAL is retained and read at once, and members soon refuse entries that they cannot apply.
+    CatchUp,
 }
 
 impl SizeGroup {
     /// Every group.
     pub(crate) fn all() -> Vec<SizeGroup> {
-        [SizeGroup::original(), vec![SizeGroup::ApplySlices, SizeGroup::ValueFiles, SizeGroup::ValueCache]]
-            .concat()
+        [
+            SizeGroup::original(),
+            vec![SizeGroup::ApplySlices, SizeGroup::ValueFiles, SizeGroup::ValueCache, SizeGroup::CatchUp],
+        ]
+        .concat()
     }
 
     /// The groups that are small in case files that predate the setting.
@@ -105,6 +110,9 @@ impl SizeGroup {
                 (T::SmallFilesMax, 2),
             ],
             SizeGroup::ValueCache => &[(T::ValueCacheBytes, 0), (T::LoadWindowBytes, 1)],
+            SizeGroup::CatchUp => {
+                &[(T::RetainedWalBytes, 8192), (T::LogReadBytes, 1024), (T::BacklogBytes, 4096)]
+            }
             SizeGroup::ApplySlices => &[(T::ApplySliceKeys, 1), (T::ApplySliceMs, 30)],
         }
     }

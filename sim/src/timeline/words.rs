@@ -24,6 +24,9 @@ impl fmt::Display for FrameWords<'_> {
             Ok(message) => match message.body {
                 PeerBody::Raft(message) => raft(&message, f),
                 PeerBody::Forward(commands) => write!(f, "Forward {} commands", commands.len()),
+                PeerBody::CancelForward { .. } if message.body.is_health() => {
+                    write!(f, "Heartbeat for health")
+                }
                 PeerBody::CancelForward { numbers, .. } => {
                     write!(f, "CancelForward of {} commands", numbers.len())
                 }

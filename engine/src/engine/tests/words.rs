@@ -191,7 +191,7 @@ pub(super) fn persist(persist: &Persist) -> String {
 /// What members say while nothing happens: heartbeats that confirm nothing, their answers, hashes.
 pub(super) fn is_idle(message: &PeerMessage) -> bool {
     let PeerBody::Raft(message) = &message.body else {
-        return matches!(message.body, PeerBody::StateHash { .. });
+        return message.body.is_health() || matches!(message.body, PeerBody::StateHash { .. });
     };
     let is_beat = matches!(message.kind, RaftMessageKind::Heartbeat | RaftMessageKind::HeartbeatResponse);
     is_beat && message.context.is_empty()

@@ -53,6 +53,8 @@ pub(super) struct InFlight {
     pub(super) commit: u64,
     /// It changes the log, not only the hard state.
     pub(super) has_log: bool,
+    /// Of the log when it was handed out.
+    pub(super) last_index: u64,
 }
 
 impl Driver {
@@ -75,7 +77,8 @@ impl Driver {
             self.last_persist = PersistId(self.last_persist.0 + 1);
             write.id = self.last_persist;
             let (term, commit) = (self.term(), self.last_hard_state.commit);
-            self.in_flight.push_back(InFlight { id: write.id, ready: last_ready, term, commit, has_log });
+            let (id, last_index) = (write.id, self.last_index());
+            self.in_flight.push_back(InFlight { id, ready: last_ready, term, commit, has_log, last_index });
             output.persist = Some(write);
         } else if self.in_flight.is_empty() && last_ready > 0 {
             // Nothing to wait for: let raft forget the number.
@@ -114,15 +117,19 @@ impl Driver {
             false => !self.in_flight.is_empty() || !write.records.is_empty(),
         };
         for message in &messages {
-            let message = message_from_raft(message);
+            let mut message = message_from_raft(message);
             probe!("leader_waited_for_its_term", must_wait && self.is_leader());
             if message.1.kind == RaftMessageKind::Snapshot {
                 if let (to, RaftMessage { snapshot: Some(meta), .. }) = &message {
                     self.pinned.pin_after(meta.index, *to);
                 }
                 output.snapshots_to_send.push(message);
+            } else if self.overtakes_writes(&mut message.1, must_wait) {
+                output.send.push(message);
             } else if must_wait {
-                write.then_send.push(message);
+                if !self.is_write_queue_full() {
+                    write.then_send.push(message);
+                }
             } else {
                 self.check_persisted(&message.1);
                 output.send.push(message);

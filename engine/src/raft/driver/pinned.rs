@@ -1,10 +1,8 @@
-//! What leaves the log in memory, and what stays for followers that a snapshot brings back.
+//! Truncates the log, except for the entries that follow a snapshot in transit.
 //!
-//! A snapshot of 1 GB is under way for ten seconds or more, and puts go on. If the log were cut meanwhile as always,
-//! the follower would find the entries after its snapshot gone when it arrives, need the next one, and so on for as
-//! long as puts outrun the bound. So these entries stay until the follower has come as near as the log reaches back
-//! anyway. The leader gives up on a follower when the log exceeds both [`CATCH_UP_FACTOR`] times the bound and the
-//! share of the memory budget that `allow_catch_up` sets.
+//! A large snapshot takes minutes to send, and writes continue. If the entries after it were gone when it arrives, the
+//! follower would need one snapshot after another. So they are *pinned*: in the WAL if the server reads it back, and
+//! otherwise in memory, up to [`CATCH_UP_FACTOR`] times the log's bound.
 
 use super::Driver;
 use crate::ids::MemberId;
@@ -32,18 +30,16 @@ impl Pinned {
 }
 
 impl Driver {
-    /// Lets the log grow to this size for a follower that is receiving a snapshot. Large states take long to send.
-    pub(crate) fn allow_catch_up(&mut self, bytes: usize) {
-        self.catch_up_bytes = bytes;
-    }
-
     /// Only what is applied and persisted may leave the log in memory.
     pub(super) fn truncate(&mut self) {
         let applied = self.raw.raft.raft_log.applied;
         if !self.is_leader() {
             self.pinned.0.clear();
         }
-        let pinned_bytes_max = self.log_bytes_max.saturating_mul(CATCH_UP_FACTOR).max(self.catch_up_bytes);
+        if self.raw.store().wal_terms().is_some() {
+            return self.truncate_to_wal(applied);
+        }
+        let pinned_bytes_max = self.log_bytes_max.saturating_mul(CATCH_UP_FACTOR);
         loop {
             let needed = self.pinned.0.keys().map(|member| (self.has(*member), *member)).min();
             let index_max = needed.map_or(applied, |(has, _)| applied.min(has));
@@ -60,6 +56,27 @@ impl Driver {
         self.drop_who_is_back();
     }
 
+    fn truncate_to_wal(&mut self, applied: u64) {
+        let (horizon, base) = (self.horizon(), self.raw.store().first_readable() - 1);
+        let mut floor = horizon.min(applied);
+        for member in Vec::from_iter(self.pinned.0.keys().copied()) {
+            let has = self.has(member);
+            if has < base || has >= horizon && self.is_replicating(member) {
+                self.pinned.give_up(member);
+            } else {
+                floor = floor.min(has);
+            }
+        }
+        let log = self.raw.mut_store();
+        log.truncate(self.log_bytes_max, applied);
+        log.truncate(0, floor);
+        log.wal_truncated(floor);
+    }
+
+    fn is_replicating(&self, member: MemberId) -> bool {
+        self.raw.raft.prs().get(member.0).is_none_or(|progress| progress.state == ProgressState::Replicate)
+    }
+
     /// Somebody may have come nearer.
     pub(super) fn truncate_what_was_pinned(&mut self) {
         if !self.pinned.0.is_empty() {
@@ -68,7 +85,7 @@ impl Driver {
     }
 
     /// Up to where this member is known to have the log, or will once its snapshot has arrived.
-    fn has(&self, member: MemberId) -> u64 {
+    pub(super) fn has(&self, member: MemberId) -> u64 {
         let matched = self.raw.raft.prs().get(member.0).map_or(0, |progress| progress.matched);
         matched.max(self.pinned.0.get(&member).copied().unwrap_or(0))
     }
@@ -79,10 +96,8 @@ impl Driver {
             probe!("log_kept_for_snapshot", !self.pinned.0.is_empty());
             return;
         }
-        let progress = self.raw.raft.prs();
-        let is_back = |member: &MemberId| {
-            progress.get(member.0).is_none_or(|progress| progress.state == ProgressState::Replicate)
-        };
-        self.pinned.0.retain(|member, _| !is_back(member));
+        let mut pinned = std::mem::take(&mut self.pinned.0);
+        pinned.retain(|member, _| !self.is_replicating(*member));
+        self.pinned.0 = pinned;
     }
 }

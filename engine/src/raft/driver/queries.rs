@@ -5,6 +5,7 @@ use super::super::convert::entry_from_raft;
 use super::{Driver, Role};
 use crate::ids::MemberId;
 use raft::{GetEntriesContext, StateRole};
+use std::cmp::Reverse;
 
 impl Driver {
     /// Where this member stands.
@@ -53,7 +54,7 @@ impl Driver {
     /// be replaced.
     pub fn entries_from(&self, index: u64) -> Vec<LogEntry> {
         let log = &self.raw.raft.raft_log;
-        let first = index.max(log.first_index());
+        let first = index.max(log.first_index()).max(self.raw.store().first());
         let entries =
             log.entries(first, None, GetEntriesContext::empty(false)).expect("all that is kept is in memory");
         entries.iter().map(entry_from_raft).collect()
@@ -78,6 +79,14 @@ impl Driver {
     /// The voter that could take over soonest: heard of lately if any was, then furthest in the log, then the least
     /// id. `None` where this member does not lead or nobody has acknowledged anything.
     pub fn best_transferee(&self) -> Option<MemberId> {
+        self.best_transferee_by(|_| Some(()))
+    }
+
+    /// Like `best_transferee`, among the voters that have a rank. A higher rank counts for more than a longer log.
+    pub(crate) fn best_transferee_by<R: Ord>(
+        &self,
+        rank: impl Fn(MemberId) -> Option<R>,
+    ) -> Option<MemberId> {
         if !self.is_leader() {
             return None;
         }
@@ -87,8 +96,11 @@ impl Driver {
             .prs()
             .iter()
             .filter(|(id, progress)| **id != self.me.0 && voters.contains(**id) && progress.matched > 0)
-            .max_by_key(|(id, progress)| (progress.recent_active, progress.matched, std::cmp::Reverse(**id)))
-            .map(|(id, _)| MemberId(*id))
+            .filter_map(|(id, progress)| {
+                Some((progress.recent_active, rank(MemberId(*id))?, progress.matched, Reverse(*id)))
+            })
+            .max()
+            .map(|(.., Reverse(id))| MemberId(id))
     }
 
     /// How many entries of the log each other member has not acknowledged, by their ids. Empty where this member does not lead.

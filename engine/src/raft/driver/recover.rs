@@ -1,5 +1,6 @@
 //! Raft as a data directory left it.
 
+use super::catch_up::CatchUp;
 use super::pinned::Pinned;
 use super::{Driver, ReadTicket, Role};
 use crate::config::Config;
@@ -35,7 +36,7 @@ impl Driver {
         probe!("recovered_twenty_entries", entries.len() >= 20);
         let store = LogStore::new(hard_state, meta.clone(), entries);
         let logger = slog::Logger::root(slog::Discard, slog::o!());
-        let raw = RawNode::new(&raft_config(config), store, &logger)
+        let raw = RawNode::new(&raft_config(config, meta.index), store, &logger)
             .expect("the configuration was checked when flags were parsed, and the store does not fail");
         let mut driver = Driver {
             raw,
@@ -45,7 +46,10 @@ impl Driver {
             heartbeat_interval_ms: config.heartbeat_interval_ms,
             election_ticks: config.election_ticks(),
             log_bytes_max: config.log_bytes_max,
-            catch_up_bytes: 0,
+            catch_up: CatchUp::default(),
+            failover: None,
+            is_reluctant: false,
+            is_congested: false,
             pinned: Pinned::default(),
             next_tick_at: now.plus_ms(config.heartbeat_interval_ms),
             in_flight: VecDeque::new(),
@@ -72,10 +76,14 @@ impl Driver {
     }
 }
 
-fn raft_config(config: &Config) -> raft::Config {
+fn raft_config(config: &Config, applied: u64) -> raft::Config {
     raft::Config {
         id: config.member.0,
+        // Otherwise raft-rs delivers entries from the first one that is readable.
+        applied,
         election_tick: config.election_ticks(),
+        // For a reluctant member.
+        max_election_tick: 3 * config.election_ticks(),
         heartbeat_tick: 1,
         // The default is one entry a message: docs/raft-rs-hazards.md#defaults.
         max_size_per_msg: config.entry_bytes_max as u64,

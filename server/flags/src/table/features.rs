@@ -76,12 +76,12 @@ pub(super) const FLAGS: &[Flag] = &[
         "Interval between checks for a completed downgrade",
         "a completed downgrade is detected immediately",
     ),
-    means_nothing(
+    works(
         "snapshot-catchup-entries",
         number("entries"),
         "5000",
-        "Log entries retained for slow followers",
-        "the log retained for followers is limited by size in bytes",
+        "Writes that a follower may be behind before it gets a snapshot. Applies only if given; otherwise the WAL \
+         is retained for followers up to the size of the state, between 256 MiB and 2 GiB",
     ),
 ];
 

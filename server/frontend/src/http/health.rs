@@ -52,11 +52,19 @@ impl Check {
                 }
             }
             SerializableRead => probe::read(member, true).await.map_err(|error| error.to_string()),
-            LinearizableRead => probe::read(member, false).await.map_err(|error| error.to_string()),
+            LinearizableRead => linearizable_read(member).await,
             NonLearner if member.status().is_learner => Err("not supported for learner".to_owned()),
             NonLearner => Ok(()),
         }
     }
+}
+
+/// A member whose WAL hangs can serve such a read only until the cluster commits another write.
+async fn linearizable_read(member: &MemberHandle) -> Result<(), String> {
+    if let Some(took) = member.metrics().tasks.wal_hung_for() {
+        return Err(format!("a WAL write has not completed for {} s; check the disk", took.as_secs()));
+    }
+    probe::read(member, false).await.map_err(|error| error.to_string())
 }
 
 fn alarm_name(kind: AlarmKind) -> &'static str {
@@ -84,7 +92,9 @@ pub(super) async fn health(
         format!("ALARM {}", alarm_name(alarm.kind))
     } else if !serializable && status.leader.is_none() {
         "RAFT NO LEADER".to_owned()
-    } else if let Err(error) = probe::read(member, serializable).await {
+    } else if let Err(error) =
+        if serializable { SerializableRead } else { LinearizableRead }.run(member).await
+    {
         format!("RANGE ERROR:{error}")
     } else {
         metrics.told(true);

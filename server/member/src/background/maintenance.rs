@@ -1,5 +1,6 @@
 //! Tracks the rewriting and deletion of files, each of which runs in at most one task at a time.
 
+use detcd_engine::raft::LogRead;
 use detcd_engine::storage::{FilesUpdate, Provided};
 use detcd_engine::time::Time;
 
@@ -21,6 +22,10 @@ pub(crate) enum StorageEvent {
     Collected(Vec<u64>),
     /// A scrub found a corrupt index run.
     IndexCorrupt,
+    /// A scrub found a corrupt WAL segment or manifest, so the WAL must not be retained for other members.
+    WalCorrupt,
+    /// Entries for a follower were read from the WAL.
+    LogRead(LogRead),
 }
 
 #[derive(Debug, Default)]
@@ -65,7 +70,10 @@ impl Maintenance {
     /// Returns whether a checkpoint is wanted, so that a newer manifest replaces one that names obsolete files.
     pub(crate) fn note(&mut self, event: &StorageEvent) -> bool {
         match event {
-            StorageEvent::Provided(_) | StorageEvent::Flushed(_) => false,
+            StorageEvent::Provided(_)
+            | StorageEvent::Flushed(_)
+            | StorageEvent::WalCorrupt
+            | StorageEvent::LogRead(_) => false,
             StorageEvent::Rewritten(_) => {
                 self.needs_checkpoint = true;
                 false

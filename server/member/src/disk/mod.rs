@@ -82,6 +82,9 @@ pub trait Disk: Send + Sync + fmt::Debug {
     }
 }
 
+/// A sync that takes this long is logged, as in etcd.
+pub(crate) const SLOW_SYNC: std::time::Duration = std::time::Duration::from_secs(1);
+
 /// Keeps others from locking a directory while it is held.
 pub type DirLock = Box<dyn Any + Send + Sync>;
 

@@ -7,7 +7,7 @@
 //! last operation to complete releases the directory lock, on whichever thread it runs.
 
 use super::held_dir::HeldDir;
-use super::{DirLock, Disk, File, closed, log_dir};
+use super::{DirLock, Disk, File, SLOW_SYNC, closed, log_dir};
 use crate::clock::{BoxFuture, Stopwatch};
 use crate::metrics::{DiskMetrics, FileKind};
 use rustix::buffer::spare_capacity;
@@ -142,10 +142,13 @@ impl RealDisk {
         let (path, usage) = (path.to_owned(), self.directories.usage.clone());
         let (kind, metrics, syncs) = (FileKind::of(&path), Arc::clone(&self.metrics), self.syncs);
         self.directories.run(move || {
-            let file = Arc::new(options.open(path)?);
+            let file = Arc::new(options.open(&path)?);
+            // A file may be renamed while it is open.
+            let dir = path.parent().unwrap_or(&path).into();
             let worker = Worker::start("detcd-file", usage)?;
             let unsynced_bytes = Arc::default();
-            Ok(Arc::new(RealFile { file, worker, kind, metrics, syncs, unsynced_bytes }) as Arc<dyn File>)
+            Ok(Arc::new(RealFile { file, dir, worker, kind, metrics, syncs, unsynced_bytes })
+                as Arc<dyn File>)
         })
     }
 }
@@ -284,6 +287,7 @@ fn read_at(file: &fs::File, offset: u64, length: usize) -> io::Result<Vec<u8>> {
 #[derive(Debug)]
 struct RealFile {
     file: Arc<fs::File>,
+    dir: Arc<Path>,
     worker: Worker,
     kind: FileKind,
     metrics: Arc<DiskMetrics>,
@@ -319,13 +323,17 @@ impl File for RealFile {
 
     fn sync_data(&self) -> BoxFuture<'static, io::Result<()>> {
         let (file, kind, metrics) = (Arc::clone(&self.file), self.kind, Arc::clone(&self.metrics));
-        let syncs = self.syncs;
+        let (syncs, dir) = (self.syncs, Arc::clone(&self.dir));
         self.worker.run(move || {
             let began = Stopwatch::start();
             if syncs {
                 file.sync_data()?;
             }
-            metrics.synced(kind, began.elapsed());
+            let took = began.elapsed();
+            metrics.synced(kind, took);
+            if took >= SLOW_SYNC {
+                tracing::warn!(?took, expected_duration = ?SLOW_SYNC, path = %dir.display(), "slow fdatasync");
+            }
             Ok(())
         })
     }

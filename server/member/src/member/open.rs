@@ -127,6 +127,8 @@ pub(super) struct Recovery {
     /// `None` if `--force-new-cluster` wrote the recovered state as a new snapshot.
     pub(super) replayed: Option<Replayed>,
     pub(super) wal: Wal,
+    /// The index of the oldest snapshot that is kept.
+    pub(super) covered: u64,
     pub(super) store: Arc<ValueStore>,
     /// To finish a conversion or an interrupted cleanup, or to name the files that the replay wrote.
     pub(super) checkpoints_wanted: u8,
@@ -179,7 +181,7 @@ pub(super) async fn open(
     }
     snapshot_file::remove_newer(&**disk, &snap, name).await?;
     // A loss of power brings back what was removed just before it.
-    snapshot_file::keep_two(&**disk, &snap, name.index).await?;
+    let covered = snapshot_file::keep_two(&**disk, &snap, name.index).await?;
     let (mut snapshot, mut replayed) = (snapshot.index, Some(replayed));
     // This also raises the directory's format, which must precede the first manifest.
     let Meta { cluster, member, incarnation, boot } = data_dir.count_boot(meta).await?;
@@ -196,7 +198,7 @@ pub(super) async fn open(
     let entries = recovered.meta.index - snapshot + recovered.log.entries.len() as u64;
     tracing::info!(%member, %cluster, boot, snapshot, entries, "recovered");
     let config = Config { cluster, member, incarnation, boot, ..opening.engine.clone() };
-    Ok(Recovery { data_dir, config, recovered, replayed, wal, store, checkpoints_wanted })
+    Ok(Recovery { data_dir, config, recovered, replayed, wal, covered, store, checkpoints_wanted })
 }
 
 /// Locks the data directory, and initializes it on a first start.

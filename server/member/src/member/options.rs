@@ -13,6 +13,9 @@ use std::path::PathBuf;
 pub struct Options {
     /// `--memory-budget-bytes`; `None` for no limit.
     pub memory_budget_bytes: Option<u64>,
+    /// `--snapshot-catchup-entries`: a follower that is more commands behind gets a snapshot. With `None`, the WAL is
+    /// retained for it up to a size that depends on the state.
+    pub catch_up_entries: Option<u64>,
 }
 
 impl Options {
@@ -23,13 +26,13 @@ impl Options {
     /// Like [`start`](super::start).
     pub async fn start(self, config: MemberConfig, deps: Deps, seed: u64) -> Result<Member, StartError> {
         let first = State::first(&config.initial_cluster);
-        open_and_start(Opening::with(config, first, self.limits()), deps, seed).await
+        open_and_start(Opening::with(config, first, self.limits()), self, deps, seed).await
     }
 
     /// Like [`join`](super::join).
     pub async fn join(self, config: MemberConfig, deps: Deps, seed: u64) -> Result<Member, StartError> {
         let first = State::joining(&config.initial_cluster);
-        open_and_start(Opening::with(config, first, self.limits()), deps, seed).await
+        open_and_start(Opening::with(config, first, self.limits()), self, deps, seed).await
     }
 
     /// Like [`restart`](super::restart).
@@ -44,7 +47,7 @@ impl Options {
         let limits = self.limits();
         let opening =
             Opening { engine, data_dir, wal_segment_bytes, first: None, is_survivor: false, limits };
-        open_and_start(opening, deps, seed).await
+        open_and_start(opening, self, deps, seed).await
     }
 
     /// Like [`survive`](super::survive).
@@ -58,6 +61,6 @@ impl Options {
     ) -> Result<Member, StartError> {
         let limits = self.limits();
         let opening = Opening { engine, data_dir, wal_segment_bytes, first: None, is_survivor: true, limits };
-        open_and_start(opening, deps, seed).await
+        open_and_start(opening, self, deps, seed).await
     }
 }

@@ -2,9 +2,10 @@
 
 use super::{Bounds, MILLISECONDS, Names};
 use crate::clock::Stopwatch;
-use prometheus::{Histogram, IntCounter};
+use detcd_engine::engine::{DiskWork, HandoverCause};
+use prometheus::{Gauge, Histogram, IntCounter, IntCounterVec};
 use std::sync::Mutex;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
 /// Where no `--warning-apply-duration` is given.
@@ -21,6 +22,10 @@ pub struct TaskMetrics {
     log_round: Histogram,
     checkpoint: Histogram,
     damaged_files: IntCounter,
+    /// Indexed by `DiskWork`.
+    disk_waits: [Gauge; 3],
+    is_wal_hung: AtomicBool,
+    handovers: IntCounterVec,
     /// In milliseconds, as etcd has it.
     compaction_ms: Histogram,
     last_compaction: Mutex<Option<Stopwatch>>,
@@ -34,7 +39,25 @@ impl TaskMetrics {
             &["version", "op", "success"],
             Bounds::doubling(0.0001, 20),
         );
+        let disk_waits = names.register(prometheus::GaugeVec::new(
+            prometheus::Opts::new(
+                "detcd_disk_wait_seconds",
+                "How long the disk operation in progress has been running, or 0.",
+            ),
+            &["operation"],
+        ));
+        let handovers = names.counters(
+            "detcd_leader_handovers_total",
+            "Total attempts to hand leadership over because of this member's disk or network.",
+            &["cause"],
+        );
+        for cause in HandoverCause::ALL {
+            handovers.with_label_values(&[cause.name()]).reset();
+        }
         TaskMetrics {
+            disk_waits: ["wal", "snapshot", "value_read"].map(|name| disk_waits.with_label_values(&[name])),
+            is_wal_hung: AtomicBool::new(false),
+            handovers,
             turn: turn.with_label_values(&["v3", "Turn", "true"]),
             turn_inputs: names.histogram(
                 "detcd_main_loop_turn_inputs",
@@ -72,6 +95,25 @@ impl TaskMetrics {
             ),
             last_compaction: Mutex::default(),
         }
+    }
+
+    pub(crate) fn disk_waits(&self, work: DiskWork, took: Duration) {
+        self.disk_waits[work as usize].set(took.as_secs_f64());
+    }
+
+    pub(crate) fn set_wal_hung(&self, is_hung: bool) {
+        self.is_wal_hung.store(is_hung, Ordering::Relaxed);
+    }
+
+    /// How long the WAL write in progress has been running, if that is too long for a member that is ready.
+    #[doc(hidden)]
+    pub fn wal_hung_for(&self) -> Option<Duration> {
+        let waited = || Duration::from_secs_f64(self.disk_waits[DiskWork::Wal as usize].get());
+        self.is_wal_hung.load(Ordering::Relaxed).then(waited)
+    }
+
+    pub(crate) fn handed_over(&self, cause: &str) {
+        self.handovers.with_label_values(&[cause]).inc();
     }
 
     /// Turns that take longer are slow from now on.

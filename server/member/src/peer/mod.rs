@@ -69,11 +69,16 @@ pub struct PeerInbox {
     pub(crate) metrics: Arc<PeerMetrics>,
 }
 
-/// A message that waits for the main loop, and its room among those that wait.
+/// What waits for the main loop, in the order of arrival.
 #[derive(Debug)]
-pub(crate) struct Delivered {
-    pub(crate) message: PeerMessage,
-    _room: OwnedSemaphorePermit,
+#[expect(clippy::large_enum_variant, reason = "nearly all are messages")]
+pub(crate) enum Delivered {
+    Message {
+        message: PeerMessage,
+        _room: OwnedSemaphorePermit,
+    },
+    /// This member's process has ended.
+    Gone(MemberId),
 }
 
 /// What a member shows of its replicated state.
@@ -119,7 +124,7 @@ impl PeerInbox {
         }
         if let Some(_room) = room(&self.waiting_bytes, length) {
             // Full: raft sends again what is lost, and an unbounded queue would only make messages older.
-            drop(self.messages.try_send(Delivered { message, _room }));
+            drop(self.messages.try_send(Delivered::Message { message, _room }));
         }
         Ok(from)
     }
@@ -133,6 +138,13 @@ impl PeerInbox {
     pub fn unreachable(&self, member: MemberId) {
         // Only a stopped member has no main loop.
         drop(self.inputs.send(Input::PeerUnreachable(member)));
+    }
+
+    /// A connection to this member was closed, and the next one was refused. If it led, an election begins at once.
+    #[doc(hidden)]
+    pub fn connection_refused(&self, member: MemberId) {
+        // If the queue is full, the election timeout applies.
+        drop(self.messages.try_send(Delivered::Gone(member)));
     }
 
     /// A piece of a snapshot arrived. Once begun it is taken to its end, whether or not its sender waits.

@@ -8,14 +8,18 @@
 //! The next segment's file is allocated when the newest is half full, which detects a full disk early. The rest of the
 //! newest segment is then reserved for the cluster's internal writes.
 
+mod catch_up;
 mod recover;
 mod reread;
 
+pub(crate) use catch_up::WalReader;
 pub(crate) use recover::open_with;
 pub use recover::{OpenError, Opened, open};
 pub(crate) use reread::{RereadError, reread};
 
 use super::{Context, Disk, DiskError, File};
+use catch_up::Spans;
+use detcd_engine::engine::Retention;
 use detcd_engine::ids::{ClusterId, Incarnation, MemberId};
 use detcd_engine::probe;
 use detcd_engine::raft::LogRecord;
@@ -59,6 +63,7 @@ pub struct Wal {
     config: WalConfig,
     /// All on disk, oldest first; the last one is written to.
     segments: VecDeque<Segment>,
+    spans: Spans,
     path: PathBuf,
     file: Arc<dyn File>,
     /// How long the file of the newest segment is.
@@ -90,8 +95,22 @@ impl Wal {
             begin_segment(&*disk, &config, &*file, &header(&config, 1, 0, tail, length)).await?;
         let segments = VecDeque::from([Segment { number: 1, highest_index: 0 }]);
         let durable_bytes = chain.end_offset();
-        let (is_closed, next) = (true, None);
-        Ok(Wal { disk, config, segments, path, file, length, chain, durable_bytes, is_closed, tail, next })
+        let (is_closed, next, spans) = (true, None, Spans::default());
+        spans.begin_segment(1, chain, 0);
+        Ok(Wal {
+            disk,
+            config,
+            segments,
+            spans,
+            path,
+            file,
+            length,
+            chain,
+            durable_bytes,
+            is_closed,
+            tail,
+            next,
+        })
     }
 
     /// Appends batches and makes all of them durable at once. Answers how many: fewer than all only where there is no room
@@ -196,12 +215,42 @@ impl Wal {
         while self.segments.len() > 1 && self.segments[0].highest_index <= index {
             let path = segment_path(&self.config.dir, self.segments[0].number);
             probe!("segment_removed");
+            self.spans.remove_segment(self.segments[0].number, self.segments[0].highest_index);
             self.disk.remove(&path).await.context("remove", &path)?;
             // One at a time: of several removals a crash could keep the later ones alone, which looks like a loss.
             self.disk.sync_dir(&self.config.dir).await.context("sync", &self.config.dir)?;
             self.segments.pop_front();
         }
         Ok(())
+    }
+
+    /// Like `remove_up_to`, but keeps what other members need. That may take at most half of the free space.
+    pub(crate) async fn remove_unneeded(
+        &mut self,
+        covered: u64,
+        retention: Retention,
+    ) -> Result<(), DiskError> {
+        self.remove_up_to(covered.min(retention.after_index)).await?;
+        let closed = self.segments.range(..self.segments.len() - 1);
+        let retained = closed.take_while(|segment| segment.highest_index <= covered).count();
+        if retained == 0 {
+            return Ok(());
+        }
+        probe!("segment_retained");
+        let (dir, segment_bytes) = (&self.config.dir, self.config.segment_bytes);
+        let free_bytes = self.disk.free_bytes(dir).await.context("measure the free space of", dir)?;
+        let available_bytes = free_bytes.unwrap_or(u64::MAX).saturating_add(retained as u64 * segment_bytes);
+        let allowed = retention.bytes_max.min(available_bytes / 2) / segment_bytes;
+        let Some(last_excess) = (retained - 1).checked_sub(usize::try_from(allowed).unwrap_or(usize::MAX))
+        else {
+            return Ok(());
+        };
+        probe!("retention_exceeded");
+        self.remove_up_to(self.segments[last_excess].highest_index).await
+    }
+
+    pub(crate) fn reader(&self) -> WalReader {
+        WalReader { disk: Arc::clone(&self.disk), dir: self.config.dir.clone(), spans: self.spans.clone() }
     }
 
     /// Where it is and whose.
@@ -225,6 +274,7 @@ impl Wal {
         written.await.context("write", &self.path)?;
         synced.context("sync", &self.path)?;
         (self.durable_bytes, self.is_closed) = (end, false);
+        self.spans.extend(self.chain, self.segments.back().expect("a log has a segment").highest_index);
         Ok(())
     }
 
@@ -252,6 +302,7 @@ impl Wal {
         (self.file, self.length) = (file, length);
         (self.durable_bytes, self.is_closed) = (self.chain.end_offset(), true);
         self.segments.push_back(Segment { number, ..before });
+        self.spans.begin_segment(number, self.chain, before.highest_index);
         Ok(true)
     }
 }

@@ -1,11 +1,12 @@
 //! WAL recovery at startup.
 
 use super::super::{Context, Disk, DiskError, File, NEXT_STEP_OF_A_LOSS};
-use super::{Segment, Wal, WalConfig, segment_numbers, segment_path};
+use super::{Segment, Spans, Wal, WalConfig, segment_numbers, segment_path};
 use detcd_engine::probe;
 use detcd_engine::raft::LogRecord;
 use detcd_engine::wal::{
     Chain, ExpectedSegment, LogReplay, ReplayError, SegmentContents, SegmentHeader, SegmentReader, WalError,
+    encode_header,
 };
 use std::collections::VecDeque;
 use std::io;
@@ -92,7 +93,7 @@ pub(crate) async fn open_with(
     let numbers = numbers(&**disk, &config).await?;
     // The newest segment's name may come from a rename whose sync failed; what is appended to it must not go with it.
     disk.sync_dir(&config.dir).await.context("sync", &config.dir)?;
-    let mut added = Added { replay, highest_index: 0 };
+    let mut added = Added { replay, highest_index: 0, spans: Spans::default() };
     let mut segments = VecDeque::new();
     let mut newest: Option<Newest> = None;
     for (place, number) in numbers.iter().enumerate() {
@@ -131,9 +132,21 @@ pub(crate) async fn open_with(
     let Newest { chain, length, is_closed, .. } = newest;
     let (disk, replay, durable_bytes) = (Arc::clone(disk), added.replay, chain.end_offset());
     let tail = replay.tail();
-    let next = None;
-    let mut wal =
-        Wal { disk, config, segments, path, file, length, chain, durable_bytes, is_closed, tail, next };
+    let (next, spans) = (None, added.spans);
+    let mut wal = Wal {
+        disk,
+        config,
+        segments,
+        spans,
+        path,
+        file,
+        length,
+        chain,
+        durable_bytes,
+        is_closed,
+        tail,
+        next,
+    };
     wal.close_batch().await?;
     Ok(Opened { wal, replay })
 }
@@ -184,11 +197,13 @@ struct Added {
     replay: LogReplay,
     /// Of an entry, whether or not it was replaced later.
     highest_index: u64,
+    spans: Spans,
 }
 
 impl Added {
     fn begin_segment(&mut self, header: &SegmentHeader) -> Result<(), ReplayError> {
         self.highest_index = self.highest_index.max(header.tail.last_index);
+        self.spans.begin_segment(header.number, encode_header(header).1, self.highest_index);
         self.replay.begin_segment(header)
     }
 
@@ -231,6 +246,9 @@ async fn read(
                 has_begun = true;
             }
             added.push(reader.take_records()).map_err(does_not_fit)?;
+            if let Some(chain) = reader.chain() {
+                added.spans.extend(chain, added.highest_index);
+            }
         }
     }
     let mut contents = reader.finish().map_err(refused)?;
@@ -238,6 +256,7 @@ async fn read(
         added.begin_segment(&contents.header).map_err(does_not_fit)?;
     }
     added.push(std::mem::take(&mut contents.records)).map_err(does_not_fit)?;
+    added.spans.extend(contents.chain, added.highest_index);
     Ok((contents, at))
 }
 

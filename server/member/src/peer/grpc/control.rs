@@ -61,7 +61,7 @@ impl Router {
             | PeerBody::ReadIndexReply { .. }
             | PeerBody::LeaseRequest { .. }
             | PeerBody::LeaseResponse { .. } => true,
-            _ => false,
+            body => body.is_health(),
         };
         (is_control && self.is_open.load(Ordering::Relaxed)).then_some(&self.queue)
     }

@@ -1,0 +1,251 @@
+//! Measures this member's disk and links, and exchanges the results with the other members.
+//!
+//! Raft replaces a leader only when it falls silent, and a leader with a hung disk or slow links does not. So the leader
+//! probes the others, once per election timeout, and at every check while it suspects itself. `handover` compares their
+//! reports with its own measurements. The outcome only chooses who leads, so a wrong clock cannot affect safety.
+
+mod handover;
+mod latency;
+mod link;
+mod message;
+
+pub use handover::{Handover, HandoverCause};
+
+use super::Engine;
+use crate::ids::{MemberId, PersistId};
+use crate::input::Input;
+use crate::time::Time;
+use handover::Handovers;
+use latency::Latency;
+use link::Link;
+use message::{Message, Probe, Report};
+use std::collections::{BTreeMap, VecDeque};
+
+/// The least time between checks, and so the least round trip that counts as late. Scheduling alone causes shorter delays.
+const CHECK_MS_MIN: u64 = 100;
+/// A WAL whose writes take this long is compared with the others.
+const SLOW_WAL_MS: u64 = 50;
+/// In election timeouts: how long a follower measures its links after the leader asked for that.
+const MEASURE_TIMEOUTS: u64 = 5;
+/// In election timeouts: how long a checkpoint may take while nothing waits for it.
+const CHECKPOINT_TIMEOUTS: u64 = 5;
+/// In election timeouts: how long a WAL write may take on a member that is ready.
+const HUNG_TIMEOUTS: u64 = 3;
+
+/// The disk operations that a member's progress depends on.
+#[doc(hidden)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum DiskWork {
+    Wal,
+    Checkpoint,
+    /// Reading the values that apply needs.
+    Load,
+}
+
+impl DiskWork {
+    #[doc(hidden)]
+    pub const ALL: [DiskWork; 3] = [DiskWork::Wal, DiskWork::Checkpoint, DiskWork::Load];
+}
+
+#[derive(Debug, Default)]
+pub(super) struct Health {
+    /// Indexed by `DiskWork`.
+    latency: [Latency; 3],
+    /// The writes in flight that have records. The others only order messages.
+    writes: VecDeque<PersistId>,
+    ticks: u64,
+    probe_at: Time,
+    measures_links_until: Time,
+    links: BTreeMap<MemberId, Link>,
+    reports: BTreeMap<MemberId, Report>,
+    handovers: Handovers,
+}
+
+impl Health {
+    pub(super) fn of(&mut self, work: DiskWork) -> &mut Latency {
+        &mut self.latency[work as usize]
+    }
+
+    pub(super) fn write_began(&mut self, now: Time, id: PersistId) {
+        self.writes.push_back(id);
+        self.of(DiskWork::Wal).begin(now);
+    }
+
+    /// The writes that remain share the next sync, which begins now.
+    pub(super) fn write_ended(&mut self, now: Time, id: PersistId) {
+        let done = self.writes.partition_point(|write| *write <= id);
+        if done > 0 {
+            self.writes.drain(..done);
+            self.of(DiskWork::Wal).end(now);
+        }
+        if !self.writes.is_empty() {
+            self.of(DiskWork::Wal).begin(now);
+        }
+    }
+
+    /// What was measured under another leader says nothing about this one.
+    pub(super) fn leader_changed(&mut self) {
+        self.links.clear();
+        self.reports.clear();
+        self.measures_links_until = Time::ZERO;
+        self.handovers.leader_changed();
+    }
+}
+
+impl Engine {
+    /// How long the operation in progress has been running, or 0.
+    #[doc(hidden)]
+    pub fn disk_wait_ms(&self, work: DiskWork) -> u64 {
+        self.health.latency[work as usize].pending_ms(self.now)
+    }
+
+    /// Whether a WAL write has been in progress for so long that the member should be reported as not ready.
+    #[doc(hidden)]
+    pub fn is_wal_hung(&self) -> bool {
+        self.disk_wait_ms(DiskWork::Wal) >= self.timeouts_ms(HUNG_TIMEOUTS)
+    }
+
+    /// A connection to this member was reset, and the next one was refused: its process is gone.
+    #[doc(hidden)]
+    pub fn member_gone(&mut self, now: Time, member: MemberId) {
+        self.step(now, Input::PeerUnreachable(member));
+        self.raft.member_gone(now, member);
+    }
+
+    /// Call before Raft's tick.
+    pub(super) fn check_health(&mut self) {
+        let (tick_at, heartbeat_ms) = (self.raft.next_tick_at(), self.config.heartbeat_interval_ms);
+        if self.now < tick_at {
+            return;
+        }
+        self.health.ticks += 1;
+        if !self.health.ticks.is_multiple_of(CHECK_MS_MIN.div_ceil(heartbeat_ms)) {
+            return;
+        }
+        let is_punctual = self.now.ms_since(tick_at) <= heartbeat_ms.max(CHECK_MS_MIN) / 4;
+        self.health.links.values_mut().for_each(|link| link.score(is_punctual));
+        let own = self.report(self.now);
+        self.raft.set_reluctant(own.is_resting || own.is_full || own.is_stalled);
+        let is_leader = self.raft.is_leader();
+        let wants_links = is_leader && !self.has_quorum_of_links(|link| !link.is_suspect());
+        let is_due = match is_leader {
+            true => self.now >= self.health.probe_at || wants_links || self.is_disk_suspect(),
+            false => self.now < self.health.measures_links_until,
+        };
+        if is_due {
+            self.send_probes(wants_links, is_punctual);
+        }
+        if is_leader {
+            self.check_leadership();
+        }
+    }
+
+    fn send_probes(&mut self, wants_links: bool, is_punctual: bool) {
+        self.health.probe_at = self.now.plus_ms(self.config.election_timeout_ms);
+        let probe = Probe { sent_at: self.now, needed_after: self.raft.needed_after(), wants_links };
+        for &member in self.state.members().keys().filter(|member| **member != self.config.member) {
+            if is_punctual {
+                self.health.links.entry(member).or_default().probed(self.now);
+            }
+            let message = self.address(member, Message::Probe(probe).encode());
+            self.effects.send.push(message);
+        }
+    }
+
+    pub(super) fn on_health_message(&mut self, from: MemberId, numbers: &[u64]) {
+        match Message::decode(numbers) {
+            Some(Message::Probe(probe)) => self.on_probe(from, probe),
+            Some(Message::Report(report)) => self.on_report(from, report),
+            None => {}
+        }
+    }
+
+    fn on_probe(&mut self, from: MemberId, probe: Probe) {
+        if self.raft.leader() == Some(from) {
+            self.raft.set_needed_after(probe.needed_after);
+            if probe.wants_links {
+                if self.now >= self.health.measures_links_until {
+                    self.health.links.clear();
+                }
+                self.health.measures_links_until = self.now.plus_ms(self.timeouts_ms(MEASURE_TIMEOUTS));
+            }
+        }
+        let message = self.address(from, Message::Report(self.report(probe.sent_at)).encode());
+        self.effects.send.push(message);
+    }
+
+    fn on_report(&mut self, from: MemberId, report: Report) {
+        let is_stale = self.health.reports.get(&from).is_some_and(|last| last.probed_at > report.probed_at);
+        // A time in the future answers a probe from before a restart.
+        if is_stale || report.probed_at > self.now {
+            return;
+        }
+        self.health.links.entry(from).or_default().answered(report.probed_at);
+        if self.raft.is_leader() {
+            self.health.reports.insert(from, report);
+            self.consider_handover();
+        }
+    }
+
+    fn report(&self, probed_at: Time) -> Report {
+        Report {
+            probed_at,
+            latency_ms: self.health.latency.each_ref().map(|latency| latency.worst_ms(self.now)),
+            is_full: self.is_disk_full(),
+            is_stalled: DiskWork::ALL
+                .into_iter()
+                .any(|work| self.disk_wait_ms(work) >= self.overdue_ms(work)),
+            is_resting: self.health.handovers.is_resting(self.now),
+            has_good_links: self.now < self.health.measures_links_until
+                && self.has_quorum_of_links(Link::is_good),
+        }
+    }
+
+    /// How long an operation may take before it counts as stalled.
+    fn overdue_ms(&self, work: DiskWork) -> u64 {
+        match work {
+            DiskWork::Checkpoint if !self.are_buffers_full() => self.timeouts_ms(CHECKPOINT_TIMEOUTS),
+            _ => (self.config.election_timeout_ms * 3 / 10).max(3 * CHECK_MS_MIN),
+        }
+    }
+
+    fn timeouts_ms(&self, count: u64) -> u64 {
+        self.config.election_timeout_ms.max(5 * CHECK_MS_MIN).saturating_mul(count)
+    }
+
+    pub(super) fn is_disk_full(&self) -> bool {
+        !self.has_log_room || self.checkpoints.has_failed()
+    }
+
+    fn is_wal_slow(&self) -> bool {
+        self.health.latency[DiskWork::Wal as usize].best_ms() >= SLOW_WAL_MS
+    }
+
+    fn is_disk_suspect(&self) -> bool {
+        self.is_disk_full()
+            || self.is_wal_slow()
+            || DiskWork::ALL.into_iter().any(|work| self.disk_wait_ms(work) >= SLOW_WAL_MS)
+    }
+
+    fn other_voters(&self) -> impl Iterator<Item = MemberId> {
+        let members = self.state.members().values();
+        members.filter(|member| !member.is_learner && member.id != self.config.member).map(|member| member.id)
+    }
+
+    fn quorum(&self) -> usize {
+        self.other_voters().count().div_ceil(2) + 1
+    }
+
+    /// Whether this member and the voters whose links pass the test are a quorum.
+    fn has_quorum_of_links(&self, test: impl Fn(Link) -> bool) -> bool {
+        let link = |voter| self.health.links.get(&voter).copied().unwrap_or_default();
+        self.other_voters().filter(|voter| test(link(*voter))).count() + 1 >= self.quorum()
+    }
+
+    /// Whether a member reported a WAL so slow that it is of no use to a quorum.
+    pub(super) fn has_hung_wal(&self, member: MemberId) -> bool {
+        self.health.reports.get(&member).is_some_and(|report| {
+            report.is_stalled && report.latency_ms[DiskWork::Wal as usize] >= self.config.election_timeout_ms
+        })
+    }
+}

@@ -1,0 +1,217 @@
+//! When a leader hands leadership over because another member would serve the cluster better.
+//!
+//! Every rule is a comparison, so a fault that all members share causes no election. A member that has handed over *rests*:
+//! it campaigns late, and is chosen as a successor only in an emergency. The rest doubles when it has to hand over again,
+//! which bounds the elections if the cause is load that follows the leader.
+
+use super::message::Report;
+use super::{DiskWork, Engine};
+use crate::ids::MemberId;
+use crate::time::Time;
+
+/// A successor's disk must be this many times as fast. Group commit alone can double a write's latency.
+const ADVANTAGE: u64 = 4;
+/// In election timeouts: how long a slow WAL and bad links must last.
+const SLOW_WAL_TIMEOUTS: u64 = 1;
+const BAD_LINKS_TIMEOUTS: u64 = 2;
+/// In election timeouts: a stall of this length is an emergency, a report of this age is obsolete, and a handover that
+/// failed is retried.
+const PATIENCE_TIMEOUTS: u64 = 2;
+/// In election timeouts: the first rest and the longest.
+const REST_TIMEOUTS: (u64, u64) = (30, 3600);
+
+/// Why a leader hands over.
+#[doc(hidden)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum HandoverCause {
+    Stalled(DiskWork),
+    DiskFull,
+    SlowWal,
+    BadLinks,
+}
+
+impl HandoverCause {
+    /// In order of urgency.
+    pub const ALL: [HandoverCause; 6] = [
+        HandoverCause::Stalled(DiskWork::Wal),
+        HandoverCause::Stalled(DiskWork::Checkpoint),
+        HandoverCause::Stalled(DiskWork::Load),
+        HandoverCause::DiskFull,
+        HandoverCause::SlowWal,
+        HandoverCause::BadLinks,
+    ];
+
+    /// For logs and metrics.
+    pub fn name(self) -> &'static str {
+        match self {
+            HandoverCause::Stalled(DiskWork::Wal) => "wal_stalled",
+            HandoverCause::Stalled(DiskWork::Checkpoint) => "snapshot_stalled",
+            HandoverCause::Stalled(DiskWork::Load) => "value_read_stalled",
+            HandoverCause::DiskFull => "disk_full",
+            HandoverCause::SlowWal => "wal_slow",
+            HandoverCause::BadLinks => "network_slow",
+        }
+    }
+}
+
+/// A handover that has begun, for the log.
+#[doc(hidden)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Handover {
+    pub to: MemberId,
+    pub cause: HandoverCause,
+}
+
+#[derive(Debug, Default)]
+pub(super) struct Handovers {
+    slow_wal_since: Option<Time>,
+    bad_links_since: Option<Time>,
+    /// The successor that was last chosen in this term, and when.
+    attempt: Option<(MemberId, Time)>,
+    rest_ms: u64,
+    rests_until: Time,
+    unlogged: Option<Handover>,
+}
+
+impl Handovers {
+    pub(super) fn leader_changed(&mut self) {
+        (self.slow_wal_since, self.bad_links_since, self.attempt) = (None, None, None);
+    }
+
+    pub(super) fn is_resting(&self, now: Time) -> bool {
+        now < self.rests_until
+    }
+}
+
+impl Engine {
+    #[doc(hidden)]
+    pub fn take_handover(&mut self) -> Option<Handover> {
+        self.health.handovers.unlogged.take()
+    }
+
+    /// The successor of a leader that has to go in any case, for example because it stops.
+    pub(in crate::engine) fn successor(&self) -> Option<MemberId> {
+        self.raft.best_transferee_by(|member| Some(self.fitness(member)))
+    }
+
+    /// Greater is better.
+    fn fitness(&self, member: MemberId) -> [bool; 3] {
+        let report = self.health.reports.get(&member);
+        report.map_or([true; 3], |report| [!report.is_stalled, !report.is_full, !report.is_resting])
+    }
+
+    /// The leader's part of a health check.
+    pub(super) fn check_leadership(&mut self) {
+        let (now, is_wal_slow) = (self.now, self.is_wal_slow());
+        let has_bad_links = !self.has_quorum_of_links(|link| !link.is_bad());
+        let handovers = &mut self.health.handovers;
+        handovers.slow_wal_since = is_wal_slow.then(|| handovers.slow_wal_since.unwrap_or(now));
+        handovers.bad_links_since = has_bad_links.then(|| handovers.bad_links_since.unwrap_or(now));
+        // Writes wait during a transfer, and the links that caused it may lose its message.
+        if let Some((to, _)) = handovers.attempt {
+            self.raft.repeat_transfer(to);
+        }
+        self.consider_handover();
+    }
+
+    pub(super) fn consider_handover(&mut self) {
+        let has_tried =
+            self.health.handovers.attempt.is_some_and(|(_, at)| !self.has_lasted(at, PATIENCE_TIMEOUTS));
+        if has_tried || self.raft.lead_transferee().is_some() {
+            return;
+        }
+        let mut causes = HandoverCause::ALL.into_iter();
+        if let Some(handover) =
+            causes.find_map(|cause| Some(Handover { to: self.successor_for(cause)?, cause }))
+        {
+            self.hand_over(handover);
+        }
+    }
+
+    fn successor_for(&self, cause: HandoverCause) -> Option<MemberId> {
+        let better: Vec<MemberId> =
+            self.other_voters().filter(|voter| self.is_better(*voter, cause)).collect();
+        let needed = match cause {
+            // Otherwise the successor's election and commits would wait for this disk too.
+            HandoverCause::Stalled(DiskWork::Wal) | HandoverCause::SlowWal => self.quorum(),
+            _ => 1,
+        };
+        if better.len() < needed {
+            return None;
+        }
+        let is_emergency = match cause {
+            HandoverCause::Stalled(work) => {
+                self.disk_wait_ms(work) >= self.timeouts_ms(PATIENCE_TIMEOUTS)
+                    && (work != DiskWork::Checkpoint || self.are_buffers_full())
+            }
+            HandoverCause::DiskFull => true,
+            HandoverCause::SlowWal | HandoverCause::BadLinks => false,
+        };
+        self.raft.best_transferee_by(|member| {
+            let fitness = self.fitness(member);
+            (better.contains(&member) && (is_emergency || fitness == [true; 3])).then_some(fitness)
+        })
+    }
+
+    /// Whether this leader has the problem and the member does not.
+    fn is_better(&self, member: MemberId, cause: HandoverCause) -> bool {
+        let is_ahead = self.raft.has_of_log(member).is_some_and(|(theirs, own)| theirs > own);
+        let Some(report) = self.health.reports.get(&member) else {
+            // Older releases send no reports.
+            return cause == HandoverCause::Stalled(DiskWork::Wal)
+                && is_ahead
+                && self.disk_wait_ms(DiskWork::Wal) >= self.timeouts_ms(1);
+        };
+        let Report { probed_at, latency_ms, .. } = *report;
+        let handovers = &self.health.handovers;
+        let own = |work: DiskWork| &self.health.latency[work as usize];
+        let beats = |work: DiskWork, own_ms| latency_ms[work as usize].saturating_mul(ADVANTAGE) <= own_ms;
+        let has_lasted =
+            |since: Option<Time>, timeouts| since.is_some_and(|at| self.has_lasted(at, timeouts));
+        !self.has_lasted(probed_at, PATIENCE_TIMEOUTS)
+            && match cause {
+                // As of the probe, because the report may predate a stall that all members share.
+                HandoverCause::Stalled(work) => {
+                    let own_ms = own(work).pending_ms(probed_at);
+                    own_ms >= self.overdue_ms(work)
+                        && beats(work, own_ms)
+                        && (work != DiskWork::Wal || is_ahead)
+                }
+                HandoverCause::DiskFull => self.is_disk_full() && !report.is_full && !report.is_stalled,
+                HandoverCause::SlowWal => {
+                    has_lasted(handovers.slow_wal_since, SLOW_WAL_TIMEOUTS)
+                        && self.is_wal_slow()
+                        && beats(DiskWork::Wal, own(DiskWork::Wal).best_ms())
+                }
+                HandoverCause::BadLinks => {
+                    has_lasted(handovers.bad_links_since, BAD_LINKS_TIMEOUTS) && report.has_good_links
+                }
+            }
+    }
+
+    fn has_lasted(&self, since: Time, timeouts: u64) -> bool {
+        self.now.ms_since(since) >= self.timeouts_ms(timeouts)
+    }
+
+    fn hand_over(&mut self, handover: Handover) {
+        probe!("handover_for_stalled_wal", handover.cause == HandoverCause::Stalled(DiskWork::Wal));
+        probe!(
+            "handover_for_stalled_checkpoint",
+            handover.cause == HandoverCause::Stalled(DiskWork::Checkpoint)
+        );
+        probe!("handover_for_stalled_load", handover.cause == HandoverCause::Stalled(DiskWork::Load));
+        probe!("handover_for_slow_wal", handover.cause == HandoverCause::SlowWal);
+        probe!("handover_for_bad_links", handover.cause == HandoverCause::BadLinks);
+        let (first_ms, longest_ms) = (self.timeouts_ms(REST_TIMEOUTS.0), self.timeouts_ms(REST_TIMEOUTS.1));
+        let handovers = &mut self.health.handovers;
+        if handovers.attempt.is_none() {
+            let is_relapse = self.now < handovers.rests_until.plus_ms(4 * handovers.rest_ms);
+            handovers.rest_ms = if is_relapse { (2 * handovers.rest_ms).min(longest_ms) } else { first_ms };
+        }
+        handovers.rests_until = self.now.plus_ms(handovers.rest_ms);
+        handovers.attempt = Some((handover.to, self.now));
+        handovers.unlogged = Some(handover);
+        self.raft.set_reluctant(true);
+        self.raft.transfer_leader(handover.to);
+    }
+}

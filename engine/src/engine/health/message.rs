@@ -1,0 +1,110 @@
+//! The messages of the health protocol. They are encoded as lists of numbers (`PeerBody::health`), and numbers that a
+//! later release appends are ignored.
+
+use crate::peer_message::PeerBody;
+use crate::time::Time;
+
+const PROBE: u64 = 1;
+const REPORT: u64 = 2;
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Message {
+    Probe(Probe),
+    Report(Report),
+}
+
+/// Requests a report.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) struct Probe {
+    /// On the sender's clock.
+    pub(super) sent_at: Time,
+    /// From a leader: some member still needs the entries after this index.
+    pub(super) needed_after: u64,
+    /// From a leader: its links are suspect, so the other voters should measure theirs.
+    pub(super) wants_links: bool,
+}
+
+/// How well a member could lead.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) struct Report {
+    /// The probe's `sent_at`.
+    pub(super) probed_at: Time,
+    /// Pessimistic latencies, indexed by `DiskWork`.
+    pub(super) latency_ms: [u64; 3],
+    pub(super) is_full: bool,
+    /// A disk operation is overdue.
+    pub(super) is_stalled: bool,
+    /// It handed leadership over recently.
+    pub(super) is_resting: bool,
+    /// It has measured good links to a quorum.
+    pub(super) has_good_links: bool,
+}
+
+impl Message {
+    pub(super) fn encode(self) -> PeerBody {
+        PeerBody::health(match self {
+            Message::Probe(Probe { sent_at, needed_after, wants_links }) => {
+                vec![PROBE, sent_at.as_ms(), needed_after, wants_links.into()]
+            }
+            Message::Report(report) => {
+                let Report { probed_at, latency_ms, is_full, is_stalled, is_resting, has_good_links } =
+                    report;
+                let flags = [is_full, is_stalled, is_resting, has_good_links].map(u64::from);
+                [&[REPORT, probed_at.as_ms()][..], &latency_ms, &flags].concat()
+            }
+        })
+    }
+
+    /// `None` for a message that this release does not know.
+    pub(super) fn decode(numbers: &[u64]) -> Option<Message> {
+        match *numbers {
+            [PROBE, sent_at, needed_after, wants_links, ..] => Some(Message::Probe(Probe {
+                sent_at: Time::from_ms(sent_at),
+                needed_after,
+                wants_links: wants_links != 0,
+            })),
+            [REPORT, probed_at, wal, checkpoint, load, full, stalled, resting, links, ..] => {
+                Some(Message::Report(Report {
+                    probed_at: Time::from_ms(probed_at),
+                    latency_ms: [wal, checkpoint, load],
+                    is_full: full != 0,
+                    is_stalled: stalled != 0,
+                    is_resting: resting != 0,
+                    has_good_links: links != 0,
+                }))
+            }
+            _ => None,
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_encoding_is_stable_and_extensible() {
+        let at = Time::from_ms(7);
+        let probe = Probe { sent_at: at, needed_after: 40, wants_links: true };
+        let report = Report {
+            probed_at: at,
+            latency_ms: [3, 4, 5],
+            is_full: true,
+            is_stalled: false,
+            is_resting: false,
+            has_good_links: true,
+        };
+        for (message, numbers) in [
+            (Message::Probe(probe), vec![1, 7, 40, 1]),
+            (Message::Report(report), vec![2, 7, 3, 4, 5, 1, 0, 0, 1]),
+        ] {
+            assert_eq!(
+                message.encode(),
+                PeerBody::CancelForward { boot: u32::MAX, numbers: numbers.clone() }
+            );
+            assert_eq!(Message::decode(&numbers), Some(message));
+            assert_eq!(Message::decode(&[&numbers[..], &[9]].concat()), Some(message));
+            assert_eq!(Message::decode(&numbers[..numbers.len() - 1]), None);
+        }
+    }
+}

@@ -1,0 +1,79 @@
+//! Bounds what a member with a slow or hung disk costs itself and the others.
+//!
+//! A follower answers heartbeats without waiting for its disk, because the response promises nothing about the log.
+//! Reads and the leader's quorum check therefore do not depend on disks. raft-rs takes such a response as a sign that
+//! appends were lost, and sends another. So a follower marks it as *busy* (in `reject`, which is otherwise unused)
+//! while acknowledgements are pending or it accepts no entries, and the leader then sends nothing.
+
+use super::Driver;
+use crate::ids::MemberId;
+use crate::raft::convert::message_into_raft;
+use crate::raft::{RaftMessage, RaftMessageKind};
+use raft::ProgressState;
+
+/// The unapplied log at which a member stops taking entries.
+const BACKLOG_BYTES_MAX: usize = 64 * 1024 * 1024;
+/// With this many writes in flight, a follower drops the messages that would wait behind them.
+const WRITES_IN_FLIGHT_MAX: usize = 1024;
+
+impl Driver {
+    /// The writes in flight that a leader's next entry should wait for. A write that the followers have committed delays
+    /// no client of theirs, so the cluster runs at the speed of its quorum and not of the leader's disk.
+    pub(crate) fn uncommitted_writes(&self) -> usize {
+        let committed = self.committed();
+        self.in_flight.iter().rev().take_while(|write| write.last_index > committed).count()
+    }
+
+    /// Whether too many entries wait for this member's disk or for apply.
+    pub(crate) fn is_backlogged(&self) -> bool {
+        let log = self.raw.store();
+        log.bytes() > tunable!(BacklogBytes, BACKLOG_BYTES_MAX).max(self.log_bytes_max)
+            && log.first() > self.raw.raft.raft_log.applied
+            // Otherwise only more entries can shrink the backlog.
+            && (self.applied < self.committed() || !self.in_flight.is_empty())
+    }
+
+    /// Whether the engine has its own reason to take no entries.
+    pub(crate) fn set_congested(&mut self, is_congested: bool) {
+        self.is_congested = is_congested;
+    }
+
+    fn refuses_entries(&self) -> bool {
+        self.is_congested || self.is_backlogged()
+    }
+
+    /// `RawNode::step`, with backpressure.
+    pub(super) fn step_throttled(&mut self, from: MemberId, mut message: RaftMessage) -> raft::Result<()> {
+        if message.kind == RaftMessageKind::Append && self.refuses_entries() {
+            probe!("entries_refused");
+            // The next append is rejected, which stops the leader until a heartbeat response is not busy.
+            message.entries.clear();
+        }
+        let term = self.term();
+        let is_busy =
+            message.kind == RaftMessageKind::HeartbeatResponse && message.reject && message.term == term;
+        // raft-rs sends nothing to a follower in the state `Snapshot`.
+        let saved = self.raw.raft.mut_prs().get_mut(from.0).filter(|_| is_busy).map(|progress| {
+            (std::mem::replace(&mut progress.state, ProgressState::Snapshot), progress.paused)
+        });
+        let result = self.raw.step(message_into_raft(from, self.me, message));
+        if let Some((saved, progress)) = saved.zip(self.raw.raft.mut_prs().get_mut(from.0)) {
+            (progress.state, progress.paused) = saved;
+        }
+        result
+    }
+
+    /// Whether an outgoing message is a heartbeat response that may overtake the writes in flight. If so, it is marked.
+    pub(super) fn overtakes_writes(&self, message: &mut RaftMessage, has_writes: bool) -> bool {
+        let overtakes =
+            message.kind == RaftMessageKind::HeartbeatResponse && message.term <= self.persisted_term;
+        if overtakes {
+            message.reject = has_writes || self.refuses_entries();
+        }
+        overtakes
+    }
+
+    pub(super) fn is_write_queue_full(&self) -> bool {
+        self.in_flight.len() >= WRITES_IN_FLIGHT_MAX
+    }
+}

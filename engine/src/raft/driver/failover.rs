@@ -1,0 +1,85 @@
+//! An election without waiting for the timeout, when there is evidence that the leader's process is gone.
+//!
+//! The follower forgets its leader, so that it grants pre-votes, and asks for them itself. Members that still hear the
+//! leader ignore the request, so one follower's wrong evidence deposes nobody. The followers learn of the death together,
+//! so they take turns in the order of their IDs to avoid a split vote.
+
+use super::{Driver, Role};
+use crate::ids::MemberId;
+use crate::raft::RaftMessage;
+use crate::time::Time;
+
+/// Turns per heartbeat interval.
+const TURNS: u64 = 4;
+
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Failover {
+    /// The dead leader's.
+    term: u64,
+    next_at: Time,
+    /// The time in which every voter has one turn.
+    round_ms: u64,
+    /// The election timeout takes over here.
+    until: Time,
+    /// Another member is campaigning and can get this one's vote.
+    skips_turn: bool,
+}
+
+impl Driver {
+    /// A connection to this member was reset, and the next one was refused.
+    pub(crate) fn member_gone(&mut self, now: Time, member: MemberId) {
+        if self.leader() != Some(member) || self.is_leader() || !self.raw.raft.promotable() {
+            return;
+        }
+        probe!("failover_began");
+        let voters = self.raw.raft.prs().conf().voters().ids();
+        let others = || voters.iter().filter(|voter| *voter != member.0);
+        let turn_ms = self.heartbeat_interval_ms.div_ceil(TURNS);
+        let round_ms = turn_ms * others().count() as u64;
+        let wait_ms = turn_ms * others().filter(|voter| *voter < self.me.0).count() as u64;
+        self.failover = Some(Failover {
+            term: self.term(),
+            next_at: now.plus_ms(wait_ms + if self.is_reluctant { 2 * round_ms } else { 0 }),
+            round_ms,
+            until: now.plus_ms(self.heartbeat_interval_ms * self.election_ticks as u64),
+            skips_turn: false,
+        });
+        self.raw.raft.become_follower(self.term(), raft::INVALID_ID);
+    }
+
+    /// When `tick` has a campaign to begin.
+    pub(crate) fn next_failover_at(&self) -> Option<Time> {
+        self.failover.map(|failover| failover.next_at)
+    }
+
+    pub(super) fn run_failover(&mut self, now: Time) {
+        let Some(mut failover) = self.failover.take() else { return };
+        if self.term() != failover.term || self.leader().is_some() || now >= failover.until {
+            return;
+        }
+        if now >= failover.next_at {
+            failover.next_at = now.plus_ms(failover.round_ms);
+            if !std::mem::take(&mut failover.skips_turn) && self.can_campaign() && self.raw.raft.promotable()
+            {
+                // Even with `--pre-vote=false`, because the evidence may be wrong.
+                let pre_vote = std::mem::replace(&mut self.raw.raft.pre_vote, true);
+                self.raw.campaign().expect("raft-rs accepts a campaign in every role");
+                self.raw.raft.pre_vote = pre_vote;
+                self.note_role();
+            }
+        }
+        self.failover = Some(failover);
+    }
+
+    /// Gives way to a pre-candidate that this member will vote for. Of two pre-candidates, the lower ID goes on.
+    pub(super) fn yield_to(&mut self, from: MemberId, pre_vote: &RaftMessage) {
+        let (role, term) = (self.role(), self.term());
+        let Some(failover) = self.failover.as_mut().filter(|failover| failover.term == term) else { return };
+        let gets_vote =
+            pre_vote.term > term && self.raw.raft.raft_log.is_up_to_date(pre_vote.index, pre_vote.log_term);
+        if gets_vote && role == Role::PreCandidate && from < self.me {
+            self.raw.raft.become_follower(term, raft::INVALID_ID);
+        }
+        failover.skips_turn |= gets_vote && (role == Role::Follower || from < self.me);
+    }
+}

@@ -1,0 +1,108 @@
+//! Reads entries back from the WAL, for followers that are behind the log in memory.
+//!
+//! The WAL has no index on disk. Its writer and its recovery note *spans* instead: runs of whole, durable records.
+
+use super::super::{Context, Disk, DiskError};
+use super::segment_path;
+use detcd_engine::raft::LogRead;
+use detcd_engine::wal::{Chain, read_records};
+use std::collections::VecDeque;
+use std::io;
+use std::path::PathBuf;
+use std::sync::{Arc, Mutex, MutexGuard};
+
+/// A span of this size is not extended.
+const SPAN_BYTES: u64 = 256 * 1024;
+
+#[derive(Clone, Copy, Debug)]
+struct Span {
+    segment: u64,
+    start: Chain,
+    end: Chain,
+    /// Of any entry in this span or before it.
+    highest_index: u64,
+}
+
+/// Shared between the WAL and its readers.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Spans(Arc<Mutex<Inner>>);
+
+#[derive(Debug, Default)]
+struct Inner {
+    /// Oldest first.
+    spans: VecDeque<Span>,
+    /// The highest index in the segments that were removed since the start.
+    removed_index: u64,
+}
+
+impl Spans {
+    /// `start` follows the segment's header.
+    pub(super) fn begin_segment(&self, segment: u64, start: Chain, highest_index: u64) {
+        self.lock().spans.push_back(Span { segment, start, end: start, highest_index });
+    }
+
+    /// The newest segment is durable up to `end`.
+    pub(super) fn extend(&self, end: Chain, highest_index: u64) {
+        let spans = &mut self.lock().spans;
+        let last = spans.back_mut().expect("a segment has begun");
+        if last.end.end_offset() - last.start.end_offset() < SPAN_BYTES {
+            (last.end, last.highest_index) = (end, highest_index);
+        } else if end != last.end {
+            let next = Span { segment: last.segment, start: last.end, end, highest_index };
+            spans.push_back(next);
+        }
+    }
+
+    pub(super) fn remove_segment(&self, segment: u64, highest_index: u64) {
+        let mut inner = self.lock();
+        while inner.spans.pop_front_if(|span| span.segment <= segment).is_some() {}
+        inner.removed_index = highest_index;
+    }
+
+    /// The first span after `previous` that may have the entry.
+    fn find(&self, index: u64, previous: Option<Span>) -> Option<Span> {
+        let inner = self.lock();
+        let position = |span: &Span| (span.segment, span.start.end_offset());
+        let is_passed = |span: &Span| previous.is_some_and(|previous| position(span) <= position(&previous));
+        let first = inner.spans.partition_point(|span| span.highest_index < index || is_passed(span));
+        inner.spans.get(first).copied().filter(|_| index > inner.removed_index)
+    }
+
+    fn lock(&self) -> MutexGuard<'_, Inner> {
+        self.0.lock().expect("no panic while it is held")
+    }
+}
+
+/// Reads a WAL while its task appends to it.
+#[derive(Clone, Debug)]
+pub(crate) struct WalReader {
+    pub(super) disk: Arc<dyn Disk>,
+    pub(super) dir: PathBuf,
+    pub(super) spans: Spans,
+}
+
+impl WalReader {
+    /// The entries up to this index are gone.
+    pub(crate) fn removed_index(&self) -> u64 {
+        self.spans.lock().removed_index
+    }
+
+    /// Leaves the read incomplete if its entries have been removed.
+    pub(crate) async fn fill(&self, read: &mut LogRead) -> Result<(), DiskError> {
+        let mut previous = None;
+        while !read.is_complete()
+            && let Some(span) = self.spans.find(read.next_index(), previous)
+        {
+            previous = Some(span);
+            let (path, offset) = (segment_path(&self.dir, span.segment), span.start.end_offset());
+            let length = usize::try_from(span.end.end_offset() - offset).expect("a span fits in memory");
+            let bytes = self.disk.read_ranges(vec![(path.clone(), offset, length)]).await.remove(0);
+            let records = bytes.and_then(|bytes| {
+                read_records(&bytes, span.start)
+                    .map_err(|error| io::Error::new(io::ErrorKind::InvalidData, error))
+            });
+            records.context("read", &path)?.into_iter().for_each(|record| read.push(record));
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,55 @@
+//! Logs and measures disk operations that are overdue, and the handovers that they cause.
+
+use crate::disk::SLOW_SYNC;
+use crate::line_limit::LineLimit;
+use crate::metrics::TaskMetrics;
+use detcd_engine::engine::{DiskWork, Engine, Handover, HandoverCause};
+use detcd_engine::time::Time;
+use std::path::PathBuf;
+use std::time::Duration;
+use tracing::warn;
+
+/// How often a lasting wait is logged.
+const REPEAT_MS: u64 = 5000;
+/// A checkpoint writes many megabytes.
+const SLOW_CHECKPOINT: Duration = Duration::from_secs(10);
+
+#[derive(Debug)]
+pub(crate) struct HealthLog {
+    wal_dir: PathBuf,
+    snap_dir: PathBuf,
+    lines: [LineLimit; 3],
+}
+
+impl HealthLog {
+    pub(crate) fn new(wal_dir: PathBuf, snap_dir: PathBuf) -> HealthLog {
+        HealthLog { wal_dir, snap_dir, lines: Default::default() }
+    }
+
+    pub(crate) fn note(&self, engine: &mut Engine, now: Time, metrics: &TaskMetrics) {
+        for (work, lines) in DiskWork::ALL.into_iter().zip(&self.lines) {
+            let took = Duration::from_millis(engine.disk_wait_ms(work));
+            let (message, dir, expected) = match work {
+                DiskWork::Wal => ("slow fdatasync", &self.wal_dir, SLOW_SYNC),
+                DiskWork::Checkpoint => ("slow snapshot write", &self.snap_dir, SLOW_CHECKPOINT),
+                DiskWork::Load => ("slow value read", &self.snap_dir, SLOW_SYNC),
+            };
+            metrics.disk_waits(work, took);
+            if took >= expected && lines.due_every(now, REPEAT_MS).is_some() {
+                warn!(?took, expected_duration = ?expected, path = %dir.display(), in_progress = true, "{message}");
+            }
+        }
+        metrics.set_wal_hung(engine.is_wal_hung());
+        if let Some(Handover { to, cause }) = engine.take_handover() {
+            let remedy = match cause {
+                HandoverCause::Stalled(DiskWork::Wal) | HandoverCause::SlowWal => "check the disk of the WAL",
+                HandoverCause::Stalled(_) => "check the disk of the data directory",
+                HandoverCause::DiskFull => "free disk space",
+                HandoverCause::BadLinks => "check this member's network",
+            };
+            let cause = cause.name();
+            metrics.handed_over(cause);
+            warn!(transferee_member_id = %to, cause, remedy, "handing leadership over to a healthier member");
+        }
+    }
+}

@@ -1,0 +1,99 @@
+//! The majority keeps serving while one member's disk hangs or its process is gone.
+
+use detcd_testkit::{Cluster, Process, eventually, put};
+use std::path::PathBuf;
+use std::time::Duration;
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
+
+/// While this file exists, the member's syncs hang.
+fn switch(member: &Process) -> PathBuf {
+    member.data_dir.with_extension("hang")
+}
+
+async fn start_with_switches(size: usize) -> Cluster {
+    let mut cluster = Cluster::of(size, &["--heartbeat-interval=50", "--election-timeout=500"]);
+    let library = cluster.members[0].data_dir.with_file_name("slow_sync.so");
+    let source = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/server/slow_sync.c");
+    let built =
+        std::process::Command::new("cc").args(["-shared", "-fPIC", source, "-o"]).arg(&library).status();
+    assert!(built.unwrap().success(), "failed to compile {source}");
+    for member in &mut cluster.members {
+        member.set_variable("LD_PRELOAD", library.display());
+        member.set_variable("HANG_WHILE", switch(member).display());
+    }
+    cluster.start_all();
+    for member in &cluster.members {
+        member.ready().await;
+    }
+    cluster
+}
+
+async fn http_get(member: &Process, path: &str) -> String {
+    let mut stream = tokio::net::TcpStream::connect(&member.client_url["http://".len()..]).await.unwrap();
+    stream.write_all(format!("GET {path} HTTP/1.0\r\n\r\n").as_bytes()).await.unwrap();
+    let mut response = String::new();
+    stream.read_to_string(&mut response).await.unwrap();
+    response
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_leader_whose_disk_hangs_hands_over_and_recovers() {
+    let cluster = start_with_switches(3).await;
+    let leader = cluster.leader().await;
+    let (hung, healthy) = (&cluster.members[leader], &cluster.members[(leader + 1) % 3]);
+    cluster.agreed().await;
+    std::fs::write(switch(hung), "").unwrap();
+    for number in 0..20 {
+        healthy.kv().put(put(format!("key {number}"), "value")).await.unwrap();
+    }
+    hung.has_logged("\"cause\":\"wal_stalled\"").await;
+    eventually("another leader", || async { (cluster.leader().await != leader).then_some(()) }).await;
+    healthy.kv().put(put("after", "the handover")).await.unwrap();
+    hung.has_logged("slow fdatasync").await;
+    assert!(!http_get(hung, "/metrics").await.contains("handovers_total{cause=\"wal_stalled\"} 0"));
+
+    std::fs::remove_file(switch(hung)).unwrap();
+    assert_eq!(cluster.agreed().await.revision, 22);
+    assert!(http_get(hung, "/readyz").await.ends_with("ok\n"));
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_member_whose_disk_hangs_is_live_but_not_ready() {
+    let cluster = start_with_switches(1).await;
+    let member = &cluster.members[0];
+    std::fs::write(switch(member), "").unwrap();
+    let mut kv = member.kv();
+    let write = tokio::spawn(async move { kv.put(put("key", "value")).await });
+    for path in ["/readyz", "/health"] {
+        let names_the_disk =
+            || async { http_get(member, path).await.contains("check the disk").then_some(()) };
+        eventually("the probe to fail", names_the_disk).await;
+    }
+    assert!(http_get(member, "/livez").await.ends_with("ok\n"));
+    std::fs::remove_file(switch(member)).unwrap();
+    drop(write.await.unwrap());
+    eventually("readiness", || async { http_get(member, "/readyz").await.ends_with("ok\n").then_some(()) })
+        .await;
+}
+
+/// The test gives up before the election timeout, so only the closed connections can start the election.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_killed_leader_is_replaced_without_an_election_timeout() {
+    let mut cluster = Cluster::of_three(&[]).await;
+    let leader = cluster.leader().await;
+    for place in (0..3).filter(|place| *place != leader) {
+        let follower = &mut cluster.members[place];
+        follower.kill();
+        follower.remove_flags("--heartbeat-interval");
+        follower.remove_flags("--election-timeout");
+        follower.add_flag("--heartbeat-interval=500");
+        follower.add_flag("--election-timeout=50000");
+        follower.start();
+        follower.ready().await;
+    }
+    assert_eq!(cluster.leader().await, leader);
+    cluster.agreed().await;
+    cluster.members[leader].kill();
+    let successor = tokio::time::timeout(Duration::from_secs(40), cluster.leader()).await.unwrap();
+    cluster.members[successor].kv().put(put("key", "value")).await.unwrap();
+}

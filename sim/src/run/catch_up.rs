@@ -1,0 +1,39 @@
+//! A member that was away catches up from the WAL, even if the others restarted and wrote checkpoints meanwhile.
+
+use super::Run;
+use crate::check::Promise;
+use crate::clock::simulated_now;
+use detcd_engine::simulation::{Tunable, retune};
+use std::time::Duration;
+
+const RUNS_PER_MILLION: u32 = 250_000;
+const WRITES_FOR: Duration = Duration::from_secs(3);
+
+impl Run {
+    pub(super) async fn absent_member_needs_no_snapshot(&self) -> Result<(), String> {
+        let mut stream = self.swarm.seed.stream("absence");
+        if !stream.happens(RUNS_PER_MILLION) || self.swarm.limits_catch_up || !self.can_lose_a_member() {
+            return Ok(());
+        }
+        retune(Tunable::RetainedWalBytes, None);
+        let (cluster, (leader, _)) = (&self.cluster, self.make_steady().await?);
+        let (sent, absent) = (cluster.agreement().snapshots_sent(), stream.index(cluster.size()));
+        let writer = (absent + 1) % cluster.size();
+        cluster.hold(absent);
+        self.outage(writer, simulated_now(), simulated_now() + WRITES_FOR).await;
+        if stream.happens(500_000) {
+            cluster.abort(leader);
+            cluster.start(leader);
+        }
+        self.outage(writer, simulated_now(), simulated_now() + WRITES_FOR).await;
+        cluster.release(absent);
+        cluster.start(absent);
+        self.until(Promise::Converges, || self.diverging()).await?;
+        if cluster.agreement().snapshots_sent() > sent {
+            return Err(
+                Promise::Converges.broken(format!("member {absent} needed a snapshot after a short absence"))
+            );
+        }
+        Ok(())
+    }
+}
