@@ -26,21 +26,27 @@ type cluster struct {
 	endpoints []string
 }
 
+// The offsets of the ports after the three client ports.
+const peerPorts, proxiedPorts = 3, 6
+
 func loopback(offset int) string { return fmt.Sprintf("http://127.0.0.1:%d", *firstPort+offset) }
 
 // start returns once every member serves.
-func (s server) start(size int) *cluster {
+func (s server) start(size int) *cluster { return s.startBehind(size, peerPorts) }
+
+// startBehind starts members that listen for peers at the ports from listenPorts on, and advertise the usual ones.
+func (s server) startBehind(size, listenPorts int) *cluster {
 	c := &cluster{dir: must(os.MkdirTemp(*dataDir, "bench"))}
 	var peers []string
 	for i := range size {
-		peers = append(peers, fmt.Sprintf("m%d=%s", i, loopback(3+i)))
+		peers = append(peers, fmt.Sprintf("m%d=%s", i, loopback(peerPorts+i)))
 	}
 	for i := range size {
-		client, peer := loopback(i), loopback(3+i)
+		client, peer, listen := loopback(i), loopback(peerPorts+i), loopback(listenPorts+i)
 		urls := []string{"--listen-client-urls", client, "--advertise-client-urls", client,
-			"--listen-peer-urls", peer, "--initial-advertise-peer-urls", peer}
+			"--listen-peer-urls", listen, "--initial-advertise-peer-urls", peer}
 		if s.name == "etcd" {
-			urls = []string{"--client-url", client, "--peer-url", peer}
+			urls = []string{"--client-url", client, "--peer-url", peer, "--listen-peer-url", listen}
 		}
 		member := exec.Command(s.path, append(urls, fmt.Sprintf("--name=m%d", i), fmt.Sprintf("--data-dir=%s/m%d", c.dir, i),
 			"--initial-cluster="+strings.Join(peers, ","), "--quota-backend-bytes=8589934592", "--log-level=error")...)

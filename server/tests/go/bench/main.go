@@ -1,4 +1,4 @@
-// bench compares the CPU time and fairness of detcd with etcd's, and checks that detcd's costs grow no faster than
+// bench compares the CPU time, fairness and fault tolerance of detcd with etcd's, and checks that detcd's costs grow no faster than
 // the work. It prints Markdown tables. docs/performance.md describes the method.
 package main
 
@@ -19,7 +19,7 @@ var (
 	rounds    = flag.Int("rounds", 3, "interleaved rounds of the CPU workloads; the table has their medians")
 	only      = flag.String("only", "", "regular expression that selects workloads by name")
 	chartPath = flag.String("chart", "", "file for an SVG chart of the CPU ratios")
-	firstPort = flag.Int("port", 23790, "first of six free loopback ports")
+	firstPort = flag.Int("port", 23790, "first of nine free loopback ports")
 )
 
 func main() {
@@ -36,6 +36,7 @@ func main() {
 	}
 	compareCPU(servers, filter)
 	compareFairness(servers, filter)
+	compareFaults(servers, filter)
 	measureScaling(servers[0], filter)
 	measureOnCall(servers[0], filter)
 }

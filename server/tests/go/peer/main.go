@@ -45,6 +45,7 @@ func run() error {
 	flag.UintVar(&c.ElectionMs, "election-timeout", c.ElectionMs, "milliseconds")
 	client := flag.String("client-url", "http://127.0.0.1:2379", "where clients are served")
 	peer := flag.String("peer-url", "http://127.0.0.1:2380", "where the other members are served")
+	listen := flag.String("listen-peer-url", "", "where this member listens, if --peer-url is a proxy")
 	cluster := flag.String("initial-cluster", "", "name=peer-url,... of all members (default: this one alone)")
 	snapshots := flag.Uint64("snapshot-count", c.SnapshotCount, "commands between two snapshots")
 	flag.StringVar(&c.ClientTLSInfo.CertFile, "cert-file", "", "certificate for clients, with an https --client-url")
@@ -63,6 +64,11 @@ func run() error {
 		return err
 	}
 	c.AdvertiseClientUrls, c.AdvertisePeerUrls = c.ListenClientUrls, c.ListenPeerUrls
+	if *listen != "" {
+		if c.ListenPeerUrls, err = urls(*listen); err != nil {
+			return err
+		}
+	}
 	c.SnapshotCount, c.WatchProgressNotifyInterval = *snapshots, *progress
 	if c.InitialCluster = *cluster; *cluster == "" {
 		c.InitialCluster = c.InitialClusterFromName(c.Name)
