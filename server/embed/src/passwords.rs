@@ -1,8 +1,8 @@
 //! Hashes and verifies passwords with bcrypt on dedicated threads, because a hash takes tens of milliseconds by
-//! design. There is one thread per two cores, at the same low priority as the reader threads, so a burst of logins
-//! delays only other logins. The queue is bounded.
+//! design. There is one thread per two cores and the queue is bounded, so a flood of logins leaves the other cores to
+//! the main loop. The threads have normal priority, because clients allow a login only about 2 s, also on a busy host.
 
-use crate::reader_threads::ReaderThreads;
+use crate::reader_threads::{Priority, ReaderThreads};
 use detcd_engine::request::{RequestError, Secret};
 use detcd_member::callers::Passwords;
 use detcd_member::readers::{Job, Readers};
@@ -40,7 +40,11 @@ impl Drop for Waiting {
 impl Bcrypt {
     /// Starts the threads. A cost outside of 4 to 31 has been refused.
     pub(crate) fn start(cost: u32) -> io::Result<Bcrypt> {
-        Ok(Bcrypt { cost, threads: ReaderThreads::start("passwords")?, waiting: Arc::default() })
+        Ok(Bcrypt {
+            cost,
+            threads: ReaderThreads::start("passwords", Priority::Normal)?,
+            waiting: Arc::default(),
+        })
     }
 }
 
@@ -125,6 +129,14 @@ mod tests {
         assert!(passwords.matches(&longest, &hash));
         assert!(!passwords.matches(&longest[1..], &hash));
         assert_eq!(passwords.hash(&"x".repeat(73)), Err(RequestError::PasswordTooLong));
+    }
+
+    #[test]
+    fn hashing_has_the_priority_of_the_process() {
+        let niceness = || rustix::process::getpriority_process(None).unwrap();
+        let (passwords, (sender, found)) = (bcrypt(), mpsc::channel());
+        passwords.run(Box::new(move || sender.send(niceness()).unwrap())).unwrap();
+        assert_eq!(found.recv().unwrap(), niceness());
     }
 
     #[test]

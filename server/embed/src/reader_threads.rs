@@ -1,5 +1,5 @@
-//! The thread pool for long reads. It is small, which bounds its memory, and runs at a lower priority than the
-//! client threads and the main loop, which keep serving other requests.
+//! The thread pools for long reads and for password hashes. A pool is small, which bounds its memory and leaves cores to
+//! the client threads and the main loop.
 
 use detcd_member::clock::BoxFuture;
 use detcd_member::readers::{Job, Readers};
@@ -18,6 +18,13 @@ const NICENESS: i32 = 5;
 /// A checkpoint and a snapshot transfer can run at the same time.
 const BACKGROUND_THREADS: usize = 2;
 
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Priority {
+    /// Below the client threads and the main loop, and also below other processes on the host.
+    Low,
+    Normal,
+}
+
 /// See the module.
 #[derive(Debug)]
 pub(crate) struct ReaderThreads {
@@ -28,16 +35,18 @@ pub(crate) struct ReaderThreads {
 }
 
 impl ReaderThreads {
-    /// Starts one for two cores, named after what they do.
-    pub(crate) fn start(what: &str) -> io::Result<ReaderThreads> {
+    /// Starts one thread per two cores, named after `what`.
+    pub(crate) fn start(what: &str, priority: Priority) -> io::Result<ReaderThreads> {
         let count = thread::available_parallelism().map_or(1, |cores| cores.get().div_ceil(2));
         let (jobs, queue) = mpsc::channel::<Job>();
         let (queue, waiting) = (Arc::new(Mutex::new(queue)), Arc::<AtomicUsize>::default());
         for number in 0..count {
             let (queue, waiting) = (Arc::clone(&queue), Arc::clone(&waiting));
             thread::Builder::new().name(format!("{what}-{number}")).spawn(move || {
-                // On Linux this is the calling thread's alone.
-                if let Err(error) = rustix::process::setpriority_process(None, NICENESS) {
+                // On Linux this affects only the calling thread.
+                if priority == Priority::Low
+                    && let Err(error) = rustix::process::nice(NICENESS)
+                {
                     warn!(%error, "failed to lower the priority of a background thread");
                 }
                 loop {

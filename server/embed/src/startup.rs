@@ -3,7 +3,7 @@
 use crate::bootstrap::first_start;
 use crate::jwt::signed_tokens;
 use crate::passwords::Bcrypt;
-use crate::reader_threads::ReaderThreads;
+use crate::reader_threads::{Priority, ReaderThreads};
 use crate::{initial_flags, restore};
 use detcd_flags::{AuthSettings, FirstMembers, Settings};
 use detcd_member::audit::Audit;
@@ -63,7 +63,7 @@ pub(crate) async fn start(
             Arc::clone(&metrics.peers),
         )),
         encode_events: wire::encode_batch,
-        readers: Arc::new(ReaderThreads::start("reads")?),
+        readers: Arc::new(ReaderThreads::start("reads", Priority::Low)?),
         callers,
         metrics,
         observer: None,

@@ -35,12 +35,12 @@ trap 'exit 1' INT TERM
 unset $(compgen -e ETCDCTL_) 2>/dev/null
 
 # start_member DIR ADDRESS: all say that others reach them at the same place, so that members and clusters have the same ids.
-# A busy disk, or a login that times out while ten members hash passwords, would appear as a difference.
+# A busy disk would appear as a difference.
 start_member() {
     local tries peer=http://127.0.0.1:$((port + 1))
     "$detcd" --name m0 --data-dir "$1" --listen-client-urls "http://$2:$port" --advertise-client-urls "http://$2:$port" \
         --listen-peer-urls "http://$2:$((port + 1))" --initial-advertise-peer-urls "$peer" --initial-cluster "m0=$peer" \
-        --unsafe-no-fsync --bcrypt-cost 4 \
+        --unsafe-no-fsync \
         >"$1.log" 2>&1 &
     member_pid=$!
     for ((tries = 0; tries < 400; tries++)); do

@@ -32,8 +32,7 @@ at() {
 }
 at "$port"
 
-# The dial timeout covers the login, whose password hash can take over 2 s on a busy machine.
-ctl() { timeout 60 "$binaries/etcdctl" --endpoints="$endpoint" --dial-timeout=10s "$@" 2>&1; }
+ctl() { timeout 60 "$binaries/etcdctl" --endpoints="$endpoint" "$@" 2>&1; }
 utl() { timeout 60 "$binaries/etcdutl" "$@" 2>/dev/null; }
 
 # is CLAIM EXPECTED FOUND
