@@ -1,9 +1,9 @@
-//! Serves and limits peer connections. A cluster has few members, each with two connections and a few calls, so any
+//! Serves and limits peer connections. A cluster has few members, each with three connections and a few calls, so any
 //! load beyond that is not from a member.
 
 use crate::acceptor::Port;
 use crate::acceptor::handshake::{Handshake, Side};
-use crate::connection::{Limits, Unread};
+use crate::connection::{Limits, Pings, Unread};
 use crate::http::Site;
 use detcd_member::peer::grpc::FRAME_BYTES_MAX;
 use detcd_net::listen::{Acceptor, Bound, Listener, stopped};
@@ -19,8 +19,11 @@ use tokio::task::JoinSet;
 const UNREAD_BYTES_MAX: usize = 2 * FRAME_BYTES_MAX;
 /// Concurrent connections to a listener before the member exists.
 const BOOTSTRAP_CONNECTIONS_MAX: usize = 16;
+/// Without pings, the subscription of a member whose host vanished would appear to work for about 15 minutes.
+const PINGS: Pings = Pings { interval: Duration::from_secs(5), answer_max: Duration::from_secs(10) };
 /// Calls at once on a connection, and how long one may be without any: members keep theirs busy or open them again.
-pub const LIMITS: Limits = Limits { calls_max: 16, idle_max: Some(Duration::from_secs(60)), pings: None };
+pub const LIMITS: Limits =
+    Limits { calls_max: 16, idle_max: Some(Duration::from_secs(60)), pings: Some(PINGS) };
 
 /// Serves other members on all listeners, until `stop` becomes true and open calls have ended. Connections
 /// beyond `connections_max` are closed at once.

@@ -22,7 +22,9 @@ use detcd_member::pb::watch_server::WatchServer;
 use detcd_member::peer::grpc::{FRAME_BYTES_MAX, PeerService};
 use detcd_member::peer::pb::control_server::ControlServer;
 use detcd_member::peer::pb::fallback_server::FallbackServer;
+use detcd_member::peer::pb::fallback_snapshots_server::FallbackSnapshotsServer;
 use detcd_member::peer::pb::peer_server::PeerServer;
+use detcd_member::peer::pb::probe_server::ProbeServer;
 use detcd_member::wire::EncodedTxn;
 use detcd_telemetry::metrics::{Call, CallMetrics, MethodMetrics, counted};
 use http::HeaderMap;
@@ -169,6 +171,8 @@ const PEER_METHODS: Methods = &[
     ("detcd.peer.Peer", &[("Messages", Streaming), ("Snapshot", Unary), ("Inspect", Unary)]),
     ("detcd.peer.Control", &[("Open", Streaming)]),
     ("detcd.peer.Fallback", &[("Subscribe", ServerStream)]),
+    ("detcd.peer.FallbackSnapshots", &[("Pull", Streaming)]),
+    ("detcd.peer.Probe", &[("Ping", Unary)]),
 ];
 
 /// Everything that is served on one port.
@@ -270,6 +274,8 @@ impl Services {
         let mut routes = Routes::builder();
         routes.add_service(ControlServer::new(service.clone()).max_decoding_message_size(usize::MAX));
         routes.add_service(FallbackServer::new(service.clone()));
+        routes.add_service(FallbackSnapshotsServer::new(service.clone()));
+        routes.add_service(ProbeServer::new(service.clone()));
         routes.add_service(PeerServer::new(service).max_decoding_message_size(usize::MAX));
         Services {
             methods: PEER_METHODS,

@@ -19,6 +19,9 @@ async fn a_lost_quorum_is_logged_and_keepalives_report_no_leader() {
         survivor
             .has_logged(&format!(r#"peer became inactive (message send to peer failed)","{fields}"#))
             .await;
+        survivor
+            .has_logged(&format!(r#"closed its connection and refused a new one","remote-{fields}"#))
+            .await;
     }
     let began = std::time::Instant::now();
     let lines_before = survivor.log().lines().count();

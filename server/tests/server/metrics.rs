@@ -29,7 +29,7 @@ struct Family {
 /// A series' value by its name and labels, as they are written.
 type Series = BTreeMap<String, f64>;
 
-async fn scrape(member: &Process) -> String {
+pub(crate) async fn scrape(member: &Process) -> String {
     let address = member.client_url.strip_prefix("http://").unwrap();
     let mut stream = TcpStream::connect(address).await.unwrap();
     stream.write_all(b"GET /metrics HTTP/1.1\r\nHost: a\r\nConnection: close\r\n\r\n").await.unwrap();
@@ -41,7 +41,7 @@ async fn scrape(member: &Process) -> String {
     body.to_owned()
 }
 
-fn series(text: &str) -> Series {
+pub(crate) fn series(text: &str) -> Series {
     let lines = text.lines().filter(|line| !line.starts_with('#'));
     let pairs = lines.map(|line| line.rsplit_once(' ').unwrap());
     pairs.map(|(name, value)| (name.to_owned(), value.parse().unwrap())).collect()
@@ -219,11 +219,13 @@ async fn what_members_say_to_each_other_is_counted() {
             if !sent.iter().any(|bytes| *bytes > 0.0) || !received.iter().any(|bytes| *bytes > 0.0) {
                 return None;
             }
+            let round_trips = of("etcd_network_peer_round_trip_time_seconds_count");
+            if round_trips.len() != 2 || round_trips.contains(&0.0) {
+                return None;
+            }
             if told["etcd_server_is_leader"] == 1.0 {
                 leaders += 1;
-                let round_trips = of("etcd_network_peer_round_trip_time_seconds_count");
-                let has_lags = of("detcd_peer_lag_entries") == [0.0; 2];
-                if round_trips.len() != 2 || round_trips.contains(&0.0) || !has_lags {
+                if of("detcd_peer_lag_entries") != [0.0; 2] {
                     return None;
                 }
             }

@@ -58,6 +58,7 @@ const ENGINE: &[Layer] = &[
 const SERVER: &[Layer] = &[
     ("clock", ""),
     ("url", ""),
+    ("config", "url"),
     ("line_limit", ""),
     ("pb", ""),
     ("metrics", "clock"),
@@ -71,7 +72,7 @@ const SERVER: &[Layer] = &[
     ("release_log", ""),
     ("disk", "clock metrics"),
     ("failure", "disk"),
-    ("peer", "clock line_limit metrics readers disk failure"),
+    ("peer", "clock config line_limit metrics readers disk failure"),
     ("health_log", "line_limit metrics disk"),
     ("log_task", "clock metrics disk failure peer"),
     ("background", "clock metrics readers disk failure peer log_task"),
@@ -96,7 +97,6 @@ const SERVER: &[Layer] = &[
         "main_loop",
         "clock line_limit compaction_hashes compaction_log membership_log election_log health_log release_log metrics readers disk failure peer log_task background replies encoded_events callers handle",
     ),
-    ("config", "url"),
     (
         "member",
         "clock line_limit compaction_hashes membership_log election_log health_log release_log metrics disk failure peer log_task background replies readers admission callers handle main_loop",

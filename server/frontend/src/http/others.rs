@@ -4,10 +4,12 @@
 use super::reply;
 use bytes::Bytes;
 use detcd_engine::membership::Member;
+use detcd_member::clock::RealClock;
 use detcd_member::handle::MemberHandle;
 use detcd_member::peer::grpc::Dial;
 use detcd_member::peer::pb::peer_client::PeerClient;
 use detcd_member::peer::pb::{InspectRequest, InspectResponse};
+use detcd_member::peer::race::first_success;
 use detcd_net::dial::DialPeers;
 use futures_util::future::join_all;
 use http::Response;
@@ -84,12 +86,11 @@ impl Others {
     }
 }
 
-/// What a member says on the first of its URLs on which it answers; `None` too where another one does.
+/// The response from the first of a member's URLs at which that member responds.
 async fn inspected(member: &Member, channels: Vec<Channel>) -> Option<InspectResponse> {
-    for channel in channels {
-        if let Ok(answer) = PeerClient::new(channel).inspect(InspectRequest {}).await {
-            return Some(answer.into_inner()).filter(|found| found.member == member.id.0);
-        }
-    }
-    None
+    let inspect = |channel| async move {
+        let response = PeerClient::new(channel).inspect(InspectRequest {}).await.map_err(drop)?.into_inner();
+        if response.member == member.id.0 { Ok(response) } else { Err(()) }
+    };
+    first_success(&RealClock::start(), channels.into_iter().map(inspect).collect()).await.ok()
 }

@@ -6,19 +6,11 @@ mod sending;
 pub(crate) use arriving::Arriving;
 
 use super::{Bounds, Names};
-use crate::clock::Stopwatch;
 use arriving::ArrivingMetrics;
 use detcd_engine::ids::MemberId;
-use detcd_engine::peer_message::{PeerBody, PeerMessage};
-use detcd_engine::raft::RaftMessageKind;
 use prometheus::{HistogramVec, IntCounterVec, IntGaugeVec};
 use sending::SendingMetrics;
-use std::collections::BTreeMap;
-use std::sync::{Mutex, MutexGuard};
 use std::time::Duration;
-
-/// A heartbeat without an answer for so long was lost.
-const ROUND_TRIP_MAX: Duration = Duration::from_secs(3);
 
 /// Of the way to the other members.
 #[derive(Debug)]
@@ -34,8 +26,6 @@ pub struct PeerMetrics {
     pub(crate) sending: SendingMetrics,
     arriving: ArrivingMetrics,
     round_trip: HistogramVec,
-    /// Heartbeats that wait for an answer, one for each member.
-    heartbeats: Mutex<BTreeMap<MemberId, Stopwatch>>,
 }
 
 impl PeerMetrics {
@@ -80,11 +70,10 @@ impl PeerMetrics {
             arriving: ArrivingMetrics::new(names),
             round_trip: names.histograms(
                 "etcd_network_peer_round_trip_time_seconds",
-                "Time from a heartbeat to the peer's next response. Measured by the leader only.",
+                "Round-trip time of a ping to a peer, measured once a second.",
                 &["To"],
                 Bounds::doubling(0.0001, 16),
             ),
-            heartbeats: Mutex::default(),
         }
     }
 
@@ -127,31 +116,14 @@ impl PeerMetrics {
         self.disconnected.with_label_values(&labels).inc();
     }
 
-    /// A message is about to be sent.
-    pub(crate) fn sending(&self, message: &PeerMessage) {
-        if is_raft(message, RaftMessageKind::Heartbeat) {
-            let mut waiting = self.waiting();
-            let oldest = waiting.entry(message.to).or_insert_with(Stopwatch::start);
-            if oldest.elapsed() > ROUND_TRIP_MAX {
-                *oldest = Stopwatch::start();
-            }
-        }
+    /// Records the response time of a ping.
+    pub(crate) fn round_trip(&self, to: MemberId, time: Duration) {
+        self.round_trip.with_label_values(&[to.to_string()]).observe(time.as_secs_f64());
     }
 
-    /// A message of so many bytes came from a member that this one knows.
-    pub(crate) fn received(&self, message: &PeerMessage, bytes: usize) {
-        let from = [message.from.to_string()];
-        self.received_bytes.with_label_values(&from).inc_by(bytes as u64);
-        if is_raft(message, RaftMessageKind::HeartbeatResponse)
-            && let Some(sent) = self.waiting().remove(&message.from)
-            && sent.elapsed() <= ROUND_TRIP_MAX
-        {
-            self.round_trip.with_label_values(&from).observe(sent.elapsed().as_secs_f64());
-        }
-    }
-
-    fn waiting(&self) -> MutexGuard<'_, BTreeMap<MemberId, Stopwatch>> {
-        self.heartbeats.lock().expect("no panic while it is held")
+    /// Counts a message from another member.
+    pub(crate) fn received(&self, from: MemberId, bytes: usize) {
+        self.received_bytes.with_label_values(&[from.to_string()]).inc_by(bytes as u64);
     }
 
     /// A message of so many bytes went to a member.
@@ -173,8 +145,4 @@ impl PeerMetrics {
     pub(crate) fn receiving_snapshot(&self, from: MemberId) -> Arriving {
         self.arriving.begin(from)
     }
-}
-
-fn is_raft(message: &PeerMessage, kind: RaftMessageKind) -> bool {
-    matches!(&message.body, PeerBody::Raft(raft) if raft.kind == kind)
 }

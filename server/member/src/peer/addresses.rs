@@ -2,15 +2,16 @@
 //! a leader that joined while this member was behind, and a removed member that does not know of its removal.
 //! Non-members announce their own address when they open a frame stream.
 
+use super::pb::{SnapshotAck, SnapshotChunk};
 use crate::line_limit::LineLimit;
-use detcd_engine::ids::MemberId;
+use detcd_engine::ids::{Incarnation, MemberId};
 use detcd_engine::membership::Member;
 use detcd_engine::peer_message::PeerMessage;
 use detcd_engine::time::Time;
 use std::collections::{BTreeMap, VecDeque};
 use std::mem::take;
-use std::sync::{Mutex, MutexGuard};
-use tokio::sync::mpsc;
+use std::sync::{Arc, Mutex, MutexGuard};
+use tokio::sync::{Notify, mpsc, oneshot};
 
 /// Senders that are no members; the one heard of first is forgotten for the next.
 pub(super) const STRANGERS_MAX: usize = 8;
@@ -36,10 +37,23 @@ struct Known {
 /// The state of a member's connection to this one.
 #[derive(Debug, Default)]
 struct Incoming {
-    /// See `grpc::fallback`.
-    subscription: Option<mpsc::Sender<PeerMessage>>,
+    /// The member's incarnation in the replicated state, once this member has sent it a message with one.
+    recorded: Option<Incarnation>,
+    subscription: Option<Subscription>,
+    pinged: Arc<Notify>,
     lines: LineLimit,
 }
+
+/// See `grpc::fallback`. Dropping it ends the subscriber's calls.
+#[derive(Debug)]
+struct Subscription {
+    incarnation: Incarnation,
+    messages: mpsc::Sender<PeerMessage>,
+    chunks: Option<ChunkQueue>,
+}
+
+/// Snapshot chunks for a subscriber, each with the sender for its acknowledgement.
+pub(super) type ChunkQueue = mpsc::Sender<(SnapshotChunk, oneshot::Sender<SnapshotAck>)>;
 
 impl Addresses {
     pub(crate) fn new(me: MemberId, members: &[Member]) -> Addresses {
@@ -71,19 +85,66 @@ impl Addresses {
         }
     }
 
-    /// Replaces the member's subscription.
-    pub(super) fn subscribe(&self, id: MemberId, queue: mpsc::Sender<PeerMessage>) {
-        self.lock().incoming.entry(id).or_default().subscription = Some(queue);
+    /// Replaces the member's subscription. Returns `false` if another incarnation is recorded or subscribed.
+    pub(super) fn subscribe(
+        &self,
+        id: MemberId,
+        incarnation: Incarnation,
+        messages: mpsc::Sender<PeerMessage>,
+    ) -> bool {
+        let mut known = self.lock();
+        let subscribed = known.subscription(id).map(|open| open.incarnation);
+        let Some(incoming) = known.incoming(id) else { return false };
+        let is_accepted = incoming.recorded.or(subscribed).is_none_or(|expected| expected == incarnation);
+        if is_accepted {
+            incoming.subscription = Some(Subscription { incarnation, messages, chunks: None });
+        }
+        is_accepted
+    }
+
+    /// Adds snapshots to the member's subscription. Returns `false` if that incarnation has none.
+    pub(super) fn subscribe_to_chunks(
+        &self,
+        id: MemberId,
+        incarnation: Incarnation,
+        chunks: ChunkQueue,
+    ) -> bool {
+        let mut known = self.lock();
+        let subscription = known.subscription(id).filter(|open| open.incarnation == incarnation);
+        subscription.map(|open| open.chunks = Some(chunks)).is_some()
+    }
+
+    /// Notes the incarnation that the cluster has recorded for a member, and ends the subscription of any other.
+    pub(super) fn record(&self, id: MemberId, incarnation: Incarnation) {
+        if let Some(incoming) = self.lock().incoming(id) {
+            incoming.recorded = Some(incarnation);
+            incoming.subscription.take_if(|open| open.incarnation != incarnation);
+        }
     }
 
     pub(super) fn subscription(&self, id: MemberId) -> Option<mpsc::Sender<PeerMessage>> {
-        self.lock().incoming.get(&id)?.subscription.clone().filter(|queue| !queue.is_closed())
+        Some(self.lock().subscription(id)?.messages.clone())
+    }
+
+    pub(super) fn chunk_subscription(&self, id: MemberId) -> Option<ChunkQueue> {
+        self.lock().subscription(id)?.chunks.clone()
+    }
+
+    pub(super) fn pinged_by(&self, id: MemberId) {
+        if let Some(incoming) = self.lock().incoming(id) {
+            incoming.pinged.notify_one();
+        }
+    }
+
+    /// Returns once the member has pinged this one since the previous call.
+    pub(super) async fn next_ping(&self, id: MemberId) {
+        let pinged = self.lock().incoming(id).map(|incoming| Arc::clone(&incoming.pinged));
+        pinged.unwrap_or_default().notified().await;
     }
 
     /// Rate-limits the lines about each member's connections.
     pub(super) fn may_log(&self, id: MemberId, now: Time) -> bool {
-        let mut known = self.lock();
-        known.others.contains_key(&id) && known.incoming.entry(id).or_default().lines.due(now).is_some()
+        self.lock().incoming(id).is_some_and(|incoming| incoming.lines.due(now).is_some())
     }
 
     /// Where this member is reached.
@@ -112,6 +173,15 @@ impl Addresses {
 }
 
 impl Known {
+    /// `None` unless `id` is another member.
+    fn incoming(&mut self, id: MemberId) -> Option<&mut Incoming> {
+        self.others.contains_key(&id).then(|| self.incoming.entry(id).or_default())
+    }
+
+    fn subscription(&mut self, id: MemberId) -> Option<&mut Subscription> {
+        self.incoming.get_mut(&id)?.subscription.as_mut().filter(|open| !open.messages.is_closed())
+    }
+
     fn note_stranger(&mut self, id: MemberId, urls: Vec<String>) {
         self.strangers.retain(|(known, _)| *known != id);
         if self.strangers.len() == STRANGERS_MAX {
@@ -154,6 +224,26 @@ pub(super) mod tests {
         let addresses = of(&members);
         addresses.set_members(&listed(&[&members[..1], &members[2..]].concat()));
         assert_eq!(addresses.of_stranger(MemberId(2)), Some(url(2)));
+    }
+
+    #[test]
+    fn the_first_subscriber_is_kept_until_the_cluster_records_another_incarnation() {
+        let (addresses, id) = (of(&[1, 2]), MemberId(2));
+        let subscribe = |incarnation| {
+            let (queue, messages) = mpsc::channel(1);
+            addresses.subscribe(id, Incarnation(incarnation), queue).then_some(messages)
+        };
+        let pulls =
+            |incarnation| addresses.subscribe_to_chunks(id, Incarnation(incarnation), mpsc::channel(1).0);
+        assert!(!pulls(7), "chunks need a subscription");
+        let first = subscribe(7).expect("nothing is recorded");
+        assert!(subscribe(8).is_none() && !pulls(8) && pulls(7));
+        addresses.record(id, Incarnation(8));
+        assert!(first.is_closed() && addresses.subscription(id).is_none());
+        assert!(subscribe(7).is_none() && !pulls(7));
+        let recorded = subscribe(8).expect("it has the recorded incarnation");
+        addresses.record(id, Incarnation(8));
+        assert!(!recorded.is_closed());
     }
 
     #[test]

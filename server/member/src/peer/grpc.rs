@@ -2,7 +2,9 @@
 
 mod control;
 mod fallback;
+mod fallback_snapshots;
 mod link;
+mod probe;
 mod repeated_acks;
 mod sending;
 
@@ -16,14 +18,17 @@ use crate::clock::{BoxFuture, Clock};
 use crate::metrics::PeerMetrics;
 use control::Router;
 use detcd_engine::frame::FrameError;
-use detcd_engine::ids::MemberId;
+use detcd_engine::ids::{Incarnation, MemberId};
 use detcd_engine::membership::Member;
 use detcd_engine::peer_message::PeerMessage;
-use link::Link;
+use link::{Link, cause};
+use probe::Prober;
 use repeated_acks::RepeatedAcks;
 use sending::{PeerStream, tell_stranger};
 use std::collections::BTreeMap;
+use std::error::Error;
 use std::fmt;
+use std::io;
 use std::mem::take;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
@@ -38,11 +43,14 @@ const QUEUE_MESSAGES: usize = 4096;
 const FRAMES_IN_FLIGHT: usize = 64;
 /// Messages to one that is no member.
 const STRANGER_QUEUE_MESSAGES: usize = 64;
-/// Of one attempt.
+/// The timeout of one connection attempt by [`DialPlain`]. The server derives its own from `--election-timeout`.
 pub const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
 /// One frame: the largest entry that a command of `--max-request-bytes` can make, many times over.
 pub const FRAME_BYTES_MAX: usize = 64 * 1024 * 1024;
+/// The delay before the control connection or a fallback call is opened again.
+const RETRY_MS: u64 = 1000;
 
+const UNKNOWN_SUBSCRIBER: &str = "unknown member or incarnation";
 const STREAM_SUPERSEDED: &str = "stream superseded by a newer one";
 
 /// How a peer URL is connected to: with TLS or without is the caller's to decide.
@@ -56,6 +64,33 @@ pub trait Dial: Send + Sync + fmt::Debug {
     }
     /// A channel that connects when it is first used, and again after a failure; `None` where the URL is none.
     fn dial_lazily(&self, url: &str) -> Option<Channel>;
+    /// As `try_dial`. The error's kind is `ConnectionRefused` only if nothing listens at the URL.
+    #[doc(hidden)]
+    fn open(&self, url: &str) -> BoxFuture<'static, io::Result<Channel>> {
+        let dialing = self.try_dial(url);
+        Box::pin(async move { dialing.await.map_err(io::Error::other) })
+    }
+    /// How long it may take to set up a connection, which can involve DNS lookups at both ends.
+    #[doc(hidden)]
+    fn setup_timeout(&self) -> Duration {
+        5 * CONNECT_TIMEOUT
+    }
+    /// How long one network round trip may take.
+    #[doc(hidden)]
+    fn response_timeout(&self) -> Duration {
+        2 * CONNECT_TIMEOUT
+    }
+}
+
+/// Extracts the I/O error that tonic wraps when it fails to connect.
+#[doc(hidden)]
+pub fn dial_error(error: tonic::transport::Error) -> io::Error {
+    let outermost: &(dyn Error + 'static) = &error;
+    let mut causes = std::iter::successors(Some(outermost), |&error| error.source());
+    match causes.find_map(|cause| cause.downcast_ref::<io::Error>()) {
+        Some(cause) => io::Error::new(cause.kind(), cause.to_string()),
+        None => io::Error::other(error.source().unwrap_or(outermost).to_string()),
+    }
 }
 
 /// TCP without TLS.
@@ -64,8 +99,13 @@ pub struct DialPlain;
 
 impl Dial for DialPlain {
     fn dial(&self, url: &str) -> BoxFuture<'static, Option<Channel>> {
-        let endpoint = endpoint(url);
-        Box::pin(async move { endpoint?.connect().await.ok() })
+        let dialing = self.open(url);
+        Box::pin(async move { dialing.await.ok() })
+    }
+
+    fn open(&self, url: &str) -> BoxFuture<'static, io::Result<Channel>> {
+        let endpoint = endpoint(url).ok_or_else(|| io::Error::other("invalid URL"));
+        Box::pin(async move { endpoint?.connect().await.map_err(dial_error) })
     }
 
     fn dial_lazily(&self, url: &str) -> Option<Channel> {
@@ -100,8 +140,8 @@ struct Outgoing {
     acks: RepeatedAcks,
     control: Router,
     task: JoinHandle<()>,
-    /// Connects when first used, and again after a failure.
-    bulk: Option<PeerClient<Channel>>,
+    /// The last one passed to `Addresses::record`, so that sending a message does not take that lock.
+    recorded: Option<Incarnation>,
 }
 
 impl GrpcTransport {
@@ -114,22 +154,23 @@ impl GrpcTransport {
         self.peers.lock().expect("no panic while it is held")
     }
 
+    fn prober(&self, peer: MemberId, inbox: &PeerInbox) -> Prober {
+        Prober { peer, inbox: inbox.clone(), dialer: Arc::clone(&self.dialer) }
+    }
+
     fn begin(&self, member: &Member, inbox: &PeerInbox) -> Outgoing {
         let (id, urls) = (member.id, member.peer_urls.clone());
         let (queue, messages) = mpsc::channel(QUEUE_MESSAGES);
-        let bulk = urls.first().and_then(|url| self.dialer.dial_lazily(url)).map(PeerClient::new);
         self.metrics.knows(inbox.me, id);
         let link = Arc::new(Link::new(inbox.me, id, &urls));
         let (router, control) = control::channel();
         let stream = PeerStream {
             control,
             link: Arc::clone(&link),
-            member: id,
+            prober: self.prober(id, inbox),
             label: id.to_string(),
             urls: urls.clone(),
-            inbox: inbox.clone(),
             clock: Arc::clone(&self.clock),
-            dialer: Arc::clone(&self.dialer),
             metrics: Arc::clone(&self.metrics),
             messages,
         };
@@ -141,7 +182,7 @@ impl GrpcTransport {
             acks: RepeatedAcks::default(),
             control: router,
             task: tokio::spawn(stream.run()),
-            bulk,
+            recorded: None,
         }
     }
 
@@ -158,8 +199,7 @@ impl GrpcTransport {
             let (queue, messages) = mpsc::channel(STRANGER_QUEUE_MESSAGES);
             queue.try_send(message).expect("there is room for one");
             strangers.insert(to, queue);
-            let (clock, dialer) = (Arc::clone(&self.clock), Arc::clone(&self.dialer));
-            tokio::spawn(tell_stranger(urls, messages, inbox.clone(), clock, dialer));
+            tokio::spawn(tell_stranger(urls, messages, self.prober(to, inbox), Arc::clone(&self.clock)));
         }
     }
 }
@@ -196,10 +236,14 @@ impl Transport for GrpcTransport {
         if peer.is_some_and(|peer| peer.acks.is_redundant(&message, self.clock.now())) {
             return;
         }
-        self.metrics.sending(&message);
         let Peers { inbox, others, .. } = &mut *peers;
         match others.get_mut(&message.to) {
             Some(peer) => {
+                if let (Some(inbox), Some(incarnation)) = (&inbox, message.to_incarnation)
+                    && peer.recorded.replace(incarnation) != Some(incarnation)
+                {
+                    inbox.addresses.record(message.to, incarnation);
+                }
                 let inbox = inbox.as_ref().filter(|_| !peer.link.is_up());
                 let fallback = inbox.and_then(|inbox| inbox.addresses.subscription(message.to));
                 let queue = peer.control.route(&message).or(fallback.as_ref()).unwrap_or(&peer.queue);
@@ -213,10 +257,30 @@ impl Transport for GrpcTransport {
     }
 
     fn send_chunk(&self, to: MemberId, chunk: SnapshotChunk) -> BoxFuture<'static, Option<SnapshotAck>> {
-        let client = self.peers().others.get(&to).and_then(|peer| peer.bulk.clone());
+        let sending = self.try_send_chunk(to, chunk);
+        Box::pin(async move { sending.await.ok() })
+    }
+
+    fn try_send_chunk(
+        &self,
+        to: MemberId,
+        chunk: SnapshotChunk,
+    ) -> BoxFuture<'static, Result<SnapshotAck, String>> {
+        let peers = self.peers();
+        let bulk = peers
+            .others
+            .get(&to)
+            .map_or_else(|| Err(format!("{to} is not a member")), |peer| peer.link.bulk());
+        let fallback = peers.inbox.as_ref().and_then(|inbox| inbox.addresses.chunk_subscription(to));
         Box::pin(async move {
-            let answer = client?.snapshot(Request::new(chunk)).await;
-            Some(answer.ok()?.into_inner())
+            match (bulk, fallback) {
+                (Ok(channel), _) => {
+                    let response = PeerClient::new(channel).snapshot(Request::new(chunk)).await;
+                    response.map(Response::into_inner).map_err(|status| cause(&status))
+                }
+                (Err(_), Some(queue)) => fallback_snapshots::send(queue, chunk).await,
+                (Err(error), None) => Err(error),
+            }
         })
     }
 

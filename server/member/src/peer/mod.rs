@@ -4,6 +4,8 @@
 mod addresses;
 pub mod grpc;
 pub mod pb;
+#[doc(hidden)]
+pub mod race;
 pub mod snapshot;
 mod streams;
 
@@ -45,6 +47,16 @@ pub trait Transport: Send + Sync + fmt::Debug {
     /// Hands a piece of a snapshot over and waits for the answer; `None` where none will come. The messages of
     /// `send` do not queue behind it.
     fn send_chunk(&self, to: MemberId, chunk: SnapshotChunk) -> BoxFuture<'static, Option<SnapshotAck>>;
+    /// As `send_chunk`, with the cause of a failure for the log.
+    #[doc(hidden)]
+    fn try_send_chunk(
+        &self,
+        to: MemberId,
+        chunk: SnapshotChunk,
+    ) -> BoxFuture<'static, Result<SnapshotAck, String>> {
+        let sending = self.send_chunk(to, chunk);
+        Box::pin(async move { sending.await.ok_or_else(|| "the peer is unreachable".to_owned()) })
+    }
     /// Ends all connections.
     fn detach(&self);
 }
@@ -120,7 +132,7 @@ impl PeerInbox {
             }
         }
         if self.addresses.is_other(from) {
-            self.metrics.received(&message, length);
+            self.metrics.received(from, length);
         }
         if let Some(_room) = room(&self.waiting_bytes, length) {
             // Full: raft sends again what is lost, and an unbounded queue would only make messages older.

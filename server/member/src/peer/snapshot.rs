@@ -41,7 +41,7 @@ pub(crate) async fn send(
     let announcement = bytes::Bytes::from(frame::encode(&outgoing.message, cluster));
     let mut pieces = Pieces::of(&outgoing, loader).await?;
     let mut attempts = 0;
-    while attempts < ATTEMPTS_MAX {
+    let error = loop {
         let Some((piece, last)) = pieces.current() else {
             return Ok(true);
         };
@@ -61,27 +61,32 @@ pub(crate) async fn send(
         let (ack, loaded) = join(answer(&*transport, &*clock, to, chunk), read_ahead).await;
         loaded?;
         match ack {
-            Some(SnapshotAck { refused: true, .. }) => return Ok(false),
-            Some(SnapshotAck { offset, .. }) if offset == expected => {
+            Ok(SnapshotAck { refused: true, .. }) => {
+                break "the peer rejected the snapshot; its log has the reason".to_owned();
+            }
+            Ok(SnapshotAck { offset, .. }) if offset == expected => {
                 attempts = 0;
                 metrics.sending.acknowledged(to, piece_bytes);
                 pieces.advance().await?;
             }
-            Some(SnapshotAck { offset, .. }) => {
+            Ok(SnapshotAck { offset, .. }) => {
                 probe!("snapshot_resumed");
                 attempts += 1;
-                if !pieces.seek(&outgoing, offset).await? {
-                    return Ok(false);
+                if !pieces.seek(&outgoing, offset).await? || attempts == ATTEMPTS_MAX {
+                    break format!("the peer acknowledged offset {offset} instead of {expected}");
                 }
             }
-            None => {
+            Err(error) => {
                 attempts += 1;
                 clock.sleep_until(clock.now().plus_ms(RETRY_MS)).await;
+                if attempts == ATTEMPTS_MAX {
+                    break error;
+                }
             }
         }
         tokio::task::yield_now().await;
-    }
-    tracing::warn!(member = %to, "aborted a snapshot transfer: no response from the peer");
+    };
+    tracing::warn!(member = %to, error, "aborted a snapshot transfer");
     Ok(false)
 }
 
@@ -90,12 +95,12 @@ async fn answer(
     clock: &dyn Clock,
     to: MemberId,
     chunk: SnapshotChunk,
-) -> Option<SnapshotAck> {
+) -> Result<SnapshotAck, String> {
     let too_late = clock.sleep_until(clock.now().plus_ms(ANSWER_MS));
     tokio::select! {
         biased;
-        answer = transport.send_chunk(to, chunk) => answer,
-        () = too_late => None,
+        answer = transport.try_send_chunk(to, chunk) => answer,
+        () = too_late => Err(format!("no response from the peer within {ANSWER_MS} ms")),
     }
 }
 

@@ -1,8 +1,10 @@
 //! A second connection to each peer, so that heartbeats, votes, read indexes and keepalives do not wait behind log entries.
 //!
 //! It is an optimization: while it is not open, these messages travel with the log. Raft tolerates the reordering.
+//! The connection also carries the pings, whose round-trip time would otherwise include the wait behind log entries.
 
-use super::{Dial, FRAMES_IN_FLIGHT, PeerService, QUEUE_MESSAGES};
+use super::probe::Prober;
+use super::{FRAMES_IN_FLIGHT, PeerService, QUEUE_MESSAGES, RETRY_MS};
 use crate::peer::PeerInbox;
 use crate::peer::pb::control_client::ControlClient;
 use crate::peer::pb::control_server::Control;
@@ -11,8 +13,8 @@ use detcd_engine::frame;
 use detcd_engine::peer_message::{PeerBody, PeerMessage};
 use detcd_engine::raft::RaftMessageKind;
 use futures_util::stream::{self, BoxStream, StreamExt};
-use std::convert::Infallible;
 use std::future::pending;
+use std::io::{self, ErrorKind};
 use std::mem::take;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -20,8 +22,6 @@ use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::transport::Channel;
 use tonic::{Code, Request, Response, Status, Streaming};
-
-const RETRY_MS: u64 = 1000;
 
 /// Decides which messages to one peer use the connection.
 #[derive(Debug)]
@@ -68,24 +68,34 @@ impl Router {
 }
 
 impl Lane {
-    /// Keeps the connection open. Call `close` after dropping the future.
-    pub(super) async fn run(
-        &mut self,
-        dialer: &dyn Dial,
-        url: &str,
-        inbox: &PeerInbox,
-        sent: impl Fn(usize),
-    ) -> Infallible {
+    /// Keeps the connection open. Returns if it goes silent and a new one times out too, which means that the URL no longer
+    /// reaches the peer. Call `close` after dropping the future.
+    pub(super) async fn run(&mut self, prober: &Prober, url: &str, sent: impl Fn(usize)) -> io::Error {
+        let (inbox, mut went_silent) = (&prober.inbox, false);
         loop {
-            if let Some(channel) = dialer.dial(url).await
-                && let Err(status) = self.send(channel, inbox, &sent).await
-                && status.code() == Code::Unimplemented
-            {
-                // An older release. Upgrading it restarts the log's connection, and this with it.
-                return pending().await;
-            }
+            let connected = if went_silent { prober.recheck(url).await } else { prober.connect(url).await };
+            went_silent = match connected {
+                Ok(channel) => {
+                    let send = async {
+                        let ended = self.send(channel.clone(), inbox, &sent).await;
+                        if ended.is_err_and(|status| status.code() == Code::Unimplemented) {
+                            // An older release. Upgrading it closes the connection.
+                            pending::<()>().await;
+                        }
+                    };
+                    tokio::select! {
+                        biased;
+                        () = send => false,
+                        error = prober.measure(&channel) => error.kind() == ErrorKind::TimedOut,
+                    }
+                }
+                Err(error) if went_silent && error.kind() == ErrorKind::TimedOut => return error,
+                Err(_) => false,
+            };
             self.close();
-            inbox.clock.sleep_until(inbox.clock.now().plus_ms(RETRY_MS)).await;
+            if !went_silent {
+                inbox.clock.sleep_until(inbox.clock.now().plus_ms(RETRY_MS)).await;
+            }
         }
     }
 

@@ -3,9 +3,13 @@
 //! On each connection that it dials, a member subscribes to the other member's messages. The other member sends on the
 //! subscription only while its own connection to the registered URLs is down. The subscriber must present the incarnation
 //! that the cluster has recorded for it, which is the credential of every frame. No address from the network is dialed.
+//!
+//! A new member has no recorded incarnation, and needs the leader's messages to publish one. Its first subscriber is
+//! therefore trusted, as its frames are, until the cluster records an incarnation: that ends the subscription of any other.
 
 use super::link::Link;
-use super::{FRAME_BYTES_MAX, PeerService, QUEUE_MESSAGES};
+use super::{FRAME_BYTES_MAX, PeerService, QUEUE_MESSAGES, RETRY_MS, UNKNOWN_SUBSCRIBER, fallback_snapshots};
+use crate::config::has_started;
 use crate::peer::PeerInbox;
 use crate::peer::pb::fallback_client::FallbackClient;
 use crate::peer::pb::fallback_server::Fallback;
@@ -18,8 +22,6 @@ use tokio::sync::{mpsc, oneshot};
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::transport::Channel;
 use tonic::{Code, Request, Response, Status};
-
-const RETRY_MS: u64 = 1000;
 
 #[tonic::async_trait]
 impl Fallback for PeerService {
@@ -39,12 +41,15 @@ impl Fallback for PeerService {
         let (sender, view) = oneshot::channel();
         drop(inbox.views.send(sender).await);
         let view = view.await.map_err(|_| Status::unavailable("the member is stopping"))?;
-        let recorded = view.members().get(&from).and_then(|member| member.incarnation);
-        if recorded != Some(Incarnation(request.incarnation)) {
-            return Err(Status::permission_denied("unknown member or incarnation"));
-        }
+        let incarnation = Incarnation(request.incarnation);
+        let is_member = view.members().get(&from).is_some_and(|member| match member.incarnation {
+            Some(recorded) => recorded == incarnation,
+            None => !has_started(member),
+        });
         let (queue, messages) = mpsc::channel(QUEUE_MESSAGES);
-        inbox.addresses.subscribe(from, queue);
+        if !is_member || !inbox.addresses.subscribe(from, incarnation, queue) {
+            return Err(Status::permission_denied(UNKNOWN_SUBSCRIBER));
+        }
         let (metrics, label) = (inbox.metrics.clone(), from.to_string());
         let frames = ReceiverStream::new(messages).map(move |message| {
             let frame = frame::encode(&message, cluster);
@@ -55,10 +60,9 @@ impl Fallback for PeerService {
     }
 }
 
-/// Delivers what the peer sends on the subscription, until the connection fails. The response also proves that the expected
-/// member is at the address, which the message stream never does.
+/// Delivers what the peer sends on the subscription, until the connection fails.
 pub(super) async fn receive(channel: Channel, inbox: &PeerInbox, link: &Link) -> Result<(), Status> {
-    let mut client = FallbackClient::new(channel).max_decoding_message_size(FRAME_BYTES_MAX);
+    let mut client = FallbackClient::new(channel.clone()).max_decoding_message_size(FRAME_BYTES_MAX);
     let request = SubscribeRequest {
         cluster: inbox.cluster.0,
         from: inbox.me.0,
@@ -71,11 +75,19 @@ pub(super) async fn receive(channel: Channel, inbox: &PeerInbox, link: &Link) ->
                 link.up(inbox.clock.now());
                 inbox.log_established(link.peer);
                 let mut frames = response.into_inner();
-                while let Some(Frame { frame, .. }) = frames.message().await? {
-                    inbox.deliver(frame).map_err(|error| Status::data_loss(error.to_string()))?;
+                let deliver = async {
+                    while let Some(Frame { frame, .. }) = frames.message().await? {
+                        inbox.deliver(frame).map_err(|error| Status::data_loss(error.to_string()))?;
+                    }
+                    Ok::<(), Status>(())
+                };
+                tokio::select! {
+                    biased;
+                    ended = deliver => ended?,
+                    never = fallback_snapshots::receive(&channel, inbox, request) => match never {},
                 }
             }
-            // The peer has not applied this member's attributes yet, or runs a release without the service.
+            // The peer does not know this member or its incarnation, or runs a release without the service.
             Err(status) if matches!(status.code(), Code::PermissionDenied | Code::Unimplemented) => {
                 link.up(inbox.clock.now());
             }

@@ -4,7 +4,9 @@ use crate::line_limit::LineLimit;
 use detcd_engine::ids::MemberId;
 use detcd_engine::time::Time;
 use std::error::Error;
+use std::sync::Mutex;
 use std::sync::atomic::{AtomicBool, Ordering};
+use tonic::transport::Channel;
 use tracing::{info, warn};
 
 /// How often a lasting failure is logged.
@@ -16,6 +18,8 @@ pub(super) struct Link {
     pub(super) peer: MemberId,
     urls: String,
     is_up: AtomicBool,
+    /// The channel for snapshot chunks, to the URL that works, or the reason why none does. It connects on first use.
+    bulk: Mutex<Result<Channel, String>>,
     ups: LineLimit,
     downs: LineLimit,
     failures: LineLimit,
@@ -24,7 +28,17 @@ pub(super) struct Link {
 impl Link {
     pub(super) fn new(me: MemberId, peer: MemberId, urls: &[String]) -> Link {
         let (is_up, ups, downs, failures) = Default::default();
-        Link { me, peer, urls: urls.join(","), is_up, ups, downs, failures }
+        let urls = urls.join(",");
+        let bulk = Mutex::new(Err(format!("not connected to {urls} yet")));
+        Link { me, peer, urls, is_up, bulk, ups, downs, failures }
+    }
+
+    pub(super) fn bulk(&self) -> Result<Channel, String> {
+        self.bulk.lock().expect("no panic while it is held").clone()
+    }
+
+    pub(super) fn set_bulk(&self, bulk: Result<Channel, String>) {
+        *self.bulk.lock().expect("no panic while it is held") = bulk;
     }
 
     pub(super) fn is_up(&self) -> bool {
@@ -41,6 +55,7 @@ impl Link {
 
     pub(super) fn down(&self, now: Time, address: &str, error: &str) {
         let Link { me, peer, .. } = self;
+        self.set_bulk(Err(error.to_owned()));
         if !self.is_up.swap(false, Ordering::Relaxed) {
             if self.failures.due_every(now, REPEAT_MS).is_some() {
                 warn!(remote_peer_id = %peer, address, error, "prober detected unhealthy status");

@@ -2,85 +2,143 @@
 
 use super::control::Lane;
 use super::link::{Link, cause};
-use super::{Dial, FRAMES_IN_FLIGHT, fallback};
+use super::probe::Prober;
+use super::{FRAMES_IN_FLIGHT, fallback};
 use crate::clock::Clock;
 use crate::metrics::PeerMetrics;
-use crate::peer::PeerInbox;
 use crate::peer::pb::Frame;
 use crate::peer::pb::peer_client::PeerClient;
+use crate::peer::race::first_success;
 use detcd_engine::frame;
-use detcd_engine::ids::MemberId;
 use detcd_engine::peer_message::PeerMessage;
+use std::error::Error;
 use std::mem::take;
 use std::pin::pin;
 use std::sync::Arc;
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
-use tonic::Request;
 use tonic::transport::Channel;
+use tonic::{Request, Status};
 
-/// For the last frames to a member that left to be read.
+/// How long a removed member has to read its last frames.
 const LAST_FRAMES_MS: u64 = 1000;
-/// Between two attempts to connect to a member: at first, and at most.
-const BACKOFF_MS: (u64, u64) = (50, 1000);
-/// How long a stream to one that is no member stays open.
+/// The delay between two attempts to connect to a member.
+const BACKOFF_MS_MIN: u64 = 50;
+const BACKOFF_MS_MAX: u64 = 1000;
+/// How long a stream to a non-member stays open.
 const STRANGER_MS: u64 = 10_000;
 
-/// The stream of frames to one member, opened again as often as it breaks.
+/// The stream of frames to one member. It reconnects after every failure.
 pub(super) struct PeerStream {
-    pub(super) member: MemberId,
-    /// As metrics name it.
+    pub(super) prober: Prober,
+    /// The member's ID as a metric label.
     pub(super) label: String,
     pub(super) link: Arc<Link>,
     pub(super) urls: Vec<String>,
-    pub(super) inbox: PeerInbox,
     pub(super) clock: Arc<dyn Clock>,
-    pub(super) dialer: Arc<dyn Dial>,
     pub(super) metrics: Arc<PeerMetrics>,
     pub(super) messages: mpsc::Receiver<PeerMessage>,
     pub(super) control: Lane,
 }
 
+/// Why a stream ended.
+struct Ended {
+    cause: String,
+    /// The peer closed or reset the connection. It did not reject the stream or go silent.
+    was_closed: bool,
+}
+
+impl Ended {
+    fn of(result: Result<(), Status>) -> Ended {
+        let Err(status) = result else {
+            return Ended { cause: "the peer closed the stream".to_owned(), was_closed: true };
+        };
+        let cause = cause(&status);
+        // A status that the peer sent has no source. hyper's keepalive error has no public type.
+        Ended { was_closed: status.source().is_some() && !cause.contains("timed out"), cause }
+    }
+}
+
 impl PeerStream {
-    /// Until the member has left.
+    /// Runs until the member is removed.
     pub(super) async fn run(mut self) {
-        let mut backoff_ms = BACKOFF_MS.0;
-        let mut attempt = 0;
+        let (inbox, peer) = (self.prober.inbox.clone(), self.prober.peer);
+        let (mut backoff_ms, mut was_closed) = (BACKOFF_MS_MIN, false);
         while !self.messages.is_closed() {
-            let url = self.urls.get(attempt % self.urls.len().max(1)).cloned().unwrap_or_default();
-            attempt += 1;
-            let error = match self.dialer.try_dial(&url).await {
-                Ok(channel) => {
-                    backoff_ms = BACKOFF_MS.0;
-                    self.stream_to(channel, &url).await
+            let began = self.clock.now();
+            let (address, error) = match self.connect(take(&mut was_closed)).await {
+                Ok((index, channel)) => {
+                    backoff_ms = BACKOFF_MS_MIN;
+                    let url = self.urls[index].clone();
+                    let ended = self.stream_to(channel, &url).await;
+                    was_closed = ended.was_closed;
+                    // A URL that went silent or rejected the stream is tried last.
+                    self.urls.rotate_left(index + usize::from(!was_closed));
+                    (url, ended.cause)
                 }
-                Err(error) => format!("failed to dial {url}: {error}"),
+                Err(errors) => (self.urls.join(","), errors.join("; ")),
             };
             if !self.messages.is_closed() {
-                self.link.down(self.clock.now(), &url, &error);
+                self.link.down(self.clock.now(), &address, &error);
             }
-            if self.inbox.addresses.subscription(self.member).is_none() {
-                self.inbox.unreachable(self.member);
+            if inbox.addresses.subscription(peer).is_none() {
+                inbox.unreachable(peer);
             }
-            self.clock.sleep_until(self.clock.now().plus_ms(backoff_ms)).await;
-            backoff_ms = (backoff_ms * 2).min(BACKOFF_MS.1);
-            // Messages that waited meanwhile are stale: raft sends newer ones.
+            if was_closed {
+                // This waits only if the connection was closed as soon as it was opened.
+                self.clock.sleep_until(began.plus_ms(BACKOFF_MS_MIN)).await;
+            } else {
+                self.back_off(backoff_ms).await;
+                backoff_ms = (backoff_ms * 2).min(BACKOFF_MS_MAX);
+            }
+            // Queued messages are stale by now, and Raft sends newer ones.
             while self.messages.try_recv().is_ok() {
                 self.metrics.not_sent(&self.label);
             }
         }
-        self.metrics.forgets(self.inbox.me, self.member);
+        self.metrics.forgets(inbox.me, peer);
     }
 
-    /// Sends until the stream breaks or the member has left. Returns the cause.
-    async fn stream_to(&mut self, channel: Channel, url: &str) -> String {
-        let receiving = fallback::receive(channel.clone(), &self.inbox, &self.link);
+    /// A ping from the peer, which has probably restarted, ends the wait. Pings are not authenticated, so the minimum applies.
+    async fn back_off(&self, backoff_ms: u64) {
+        let now = self.clock.now();
+        let pinged = async {
+            self.prober.inbox.addresses.next_ping(self.prober.peer).await;
+            self.clock.sleep_until(now.plus_ms(BACKOFF_MS_MIN)).await;
+        };
+        tokio::select! {
+            biased;
+            () = self.clock.sleep_until(now.plus_ms(backoff_ms)) => {}
+            () = pinged => {}
+        }
+    }
+
+    /// Returns the index of the first URL at which the peer responds. `was_closed` refers to the first URL.
+    async fn connect(&self, was_closed: bool) -> Result<(usize, Channel), Vec<String>> {
+        let attempt = |index: usize| async move {
+            let url = &self.urls[index];
+            let connected = match was_closed && index == 0 {
+                true => self.prober.redial(url).await,
+                false => self.prober.connect(url).await,
+            };
+            connected
+                .map(|channel| (index, channel))
+                .map_err(|error| format!("failed to dial {url}: {error}"))
+        };
+        first_success(&*self.clock, (0..self.urls.len()).map(attempt).collect()).await
+    }
+
+    /// Sends until the stream breaks or the member is removed.
+    async fn stream_to(&mut self, channel: Channel, url: &str) -> Ended {
+        let Prober { inbox, peer, dialer } = &self.prober;
+        self.link.set_bulk(dialer.dial_lazily(url).ok_or_else(|| format!("invalid peer URL {url}")));
+        let receiving = fallback::receive(channel.clone(), inbox, &self.link);
         let mut client = PeerClient::new(channel);
         let (frames, taken) = mpsc::channel(FRAMES_IN_FLIGHT);
         let mut call = pin!(client.messages(Request::new(ReceiverStream::new(taken))));
-        let (messages, metrics, label, inbox) = (&mut self.messages, &self.metrics, &self.label, &self.inbox);
-        let control = self.control.run(&*self.dialer, url, inbox, |bytes| metrics.sent(label, bytes));
-        metrics.connected(inbox.me, self.member);
+        let (messages, metrics, label) = (&mut self.messages, &self.metrics, &self.label);
+        let control = self.control.run(&self.prober, url, |bytes| metrics.sent(label, bytes));
+        metrics.connected(inbox.me, *peer);
         let forward = async move {
             let mut urls = inbox.addresses.own();
             while let Some(message) = messages.recv().await {
@@ -95,54 +153,50 @@ impl PeerStream {
         };
         let ended = tokio::select! {
             biased;
-            ended = &mut call => ended.map(drop),
-            ended = receiving => ended,
-            never = control => match never {},
+            ended = &mut call => Ended::of(ended.map(drop)),
+            ended = receiving => Ended::of(ended),
+            silence = control => Ended { cause: silence.to_string(), was_closed: false },
             () = forward => {
                 // The other side ends the call once it has read all.
                 tokio::select! {
                     biased;
-                    ended = call => ended.map(drop),
-                    () = self.clock.sleep_until(self.clock.now().plus_ms(LAST_FRAMES_MS)) => Ok(()),
+                    ended = call => Ended::of(ended.map(drop)),
+                    () = self.clock.sleep_until(self.clock.now().plus_ms(LAST_FRAMES_MS)) => Ended::of(Ok(())),
                 }
             }
         };
         self.control.close();
-        self.metrics.disconnected(self.inbox.me, self.member);
-        ended.map_or_else(|status| cause(&status), |()| "the peer closed the stream".to_owned())
+        self.metrics.disconnected(inbox.me, *peer);
+        ended
     }
 }
 
-/// Sends what comes to one that is no member, at the first of its URLs where somebody answers. Not for long: either it
-/// becomes known as a member, or there is little to say to it.
+/// Sends messages to a non-member for a short time: either it becomes a member, or there is little to send.
 pub(super) async fn tell_stranger(
     urls: Vec<String>,
     mut messages: mpsc::Receiver<PeerMessage>,
-    inbox: PeerInbox,
+    prober: Prober,
     clock: Arc<dyn Clock>,
-    dialer: Arc<dyn Dial>,
 ) {
+    let inbox = &prober.inbox;
     let telling = async {
-        for url in urls {
-            let Some(channel) = dialer.dial(&url).await else { continue };
-            let (frames, taken) = mpsc::channel(1);
-            let mut client = PeerClient::new(channel);
-            let call = client.messages(Request::new(ReceiverStream::new(taken)));
-            let forward = async {
-                let mut urls = inbox.addresses.own();
-                while let Some(message) = messages.recv().await {
-                    let frame = frame::encode(&message, inbox.cluster()).into();
-                    if frames.send(Frame { frame, urls: take(&mut urls) }).await.is_err() {
-                        return;
-                    }
+        let Some(channel) = prober.connect_any(&urls).await else { return };
+        let (frames, taken) = mpsc::channel(1);
+        let mut client = PeerClient::new(channel);
+        let call = client.messages(Request::new(ReceiverStream::new(taken)));
+        let forward = async {
+            let mut urls = inbox.addresses.own();
+            while let Some(message) = messages.recv().await {
+                let frame = frame::encode(&message, inbox.cluster()).into();
+                if frames.send(Frame { frame, urls: take(&mut urls) }).await.is_err() {
+                    return;
                 }
-            };
-            tokio::select! {
-                biased;
-                _ = call => {}
-                () = forward => {}
             }
-            return;
+        };
+        tokio::select! {
+            biased;
+            _ = call => {}
+            () = forward => {}
         }
     };
     tokio::select! {

@@ -3,7 +3,9 @@
 use super::*;
 use crate::clock::RealClock;
 use crate::clock::tests::{Hasty, Standing, in_time};
+use crate::peer::pb::PingRequest;
 use crate::peer::pb::peer_server::PeerServer;
+use crate::peer::pb::probe_server::{Probe, ProbeServer};
 use crate::peer::tests::{Arrived, inbox, message};
 use detcd_engine::frame;
 use detcd_engine::input::Input;
@@ -39,9 +41,26 @@ fn served(id: u64) -> (String, Arrived) {
     let (inbox, arrived) = inbox(id, &[member(1, &[DEAD])]);
     let incoming = TcpIncoming::bind("127.0.0.1:0".parse().expect("an address")).expect("a port");
     let url = format!("http://{}", incoming.local_addr().expect("it is bound"));
-    let service = PeerServer::new(PeerService::new(inbox));
-    tokio::spawn(Server::builder().add_service(service).serve_with_incoming(incoming));
+    let service = PeerService::new(inbox);
+    let server = Server::builder()
+        .add_service(PeerServer::new(service.clone()))
+        .add_service(ProbeServer::new(service));
+    tokio::spawn(server.serve_with_incoming(incoming));
     (url, arrived)
+}
+
+/// Stands at zero. Sleeps of up to 80 ms end at once, and longer ones never.
+#[derive(Debug)]
+struct ShortSleeps;
+
+impl Clock for ShortSleeps {
+    fn now(&self) -> Time {
+        Time::ZERO
+    }
+
+    fn sleep_until(&self, when: Time) -> BoxFuture<'static, ()> {
+        if when.as_ms() <= 80 { Box::pin(tokio::task::yield_now()) } else { Box::pin(std::future::pending()) }
+    }
 }
 
 fn member(id: u64, urls: &[&str]) -> Member {
@@ -93,11 +112,11 @@ fn measured(at: &Arrived, series: &str) -> u64 {
 
 #[tokio::test]
 async fn a_member_is_reached_wherever_it_answers() {
-    let (transport, mut told) = transport();
+    // Without head starts that expire, the choice does not depend on the machine's load.
+    let (transport, mut told) = transport_by(Arc::new(ShortSleeps), Arc::new(DialPlain));
     let ((first, mut at_first), (second, mut at_second)) = (served(2), served(2));
-    transport.set_members(&[member(1, &[DEAD]), member(2, &[DEAD, &first, &second])]);
+    transport.set_members(&[member(1, &[DEAD]), member(2, &[DEAD, &served(3).0, &first, &second])]);
     reaches(&transport, &mut at_first).await;
-    assert_eq!(unreachable(&mut told), Some(MemberId(2)));
     let is_active = "etcd_network_active_peers{Local=\"1\",Remote=\"2\"}";
     assert_eq!((unreachable(&mut told), measured(&told, is_active)), (None, 1));
     // It stops, and ends what is open there.
@@ -160,14 +179,21 @@ async fn a_detached_member_leaves_no_connection() {
 }
 
 #[tokio::test]
-async fn pieces_of_snapshots_go_to_members_alone_and_are_answered() {
-    let (transport, _told) = transport();
-    let (url, _other) = served(2);
-    transport.set_members(&[member(2, &[&url]), member(3, &[DEAD])]);
-    let refusal = Some(SnapshotAck { offset: 0, refused: true });
-    for (id, answer) in [(2, refusal), (3, None), (4, None)] {
-        let piece_of_nothing = SnapshotChunk::default();
-        assert_eq!(transport.send_chunk(MemberId(id), piece_of_nothing).await, answer, "{id}");
+async fn snapshot_chunks_use_the_url_that_works_or_fail_with_the_cause() {
+    let (transport, mut told) = transport();
+    let (url, mut other) = served(2);
+    let frozen = TcpListener::bind("127.0.0.1:0").await.expect("a port");
+    let frozen = format!("http://{}", frozen.local_addr().expect("it is bound"));
+    transport.set_members(&[member(2, &[DEAD, &frozen, &url]), member(3, &[DEAD])]);
+    reaches(&transport, &mut other).await;
+    eventually("a failed dial", || unreachable(&mut told).filter(|id| id.0 == 3)).await;
+    let send = |id| transport.try_send_chunk(MemberId(id), SnapshotChunk::default());
+    assert_eq!(send(2).await, Ok(SnapshotAck { offset: 0, refused: true }));
+    for (id, cause) in
+        [(3, "failed to dial http://127.0.0.1:1: Connection refused"), (4, "4 is not a member")]
+    {
+        let error = send(id).await.expect_err("it is unreachable");
+        assert!(error.starts_with(cause), "{error}");
     }
 }
 
@@ -221,6 +247,67 @@ async fn a_member_that_is_away_is_dialed_ever_less_often_down_to_once_a_second()
     for expected_ms in [0, 50, 150, 350, 750, 1550, 2550, 3550] {
         let _attempt = in_time(attempts.recv()).await;
         assert_eq!(clock.now().as_ms(), expected_ms);
+    }
+}
+
+#[tokio::test]
+async fn a_ping_from_a_peer_ends_the_backoff() {
+    let (dialed, mut attempts) = mpsc::unbounded_channel();
+    let (transport, _told) = transport_by(Arc::new(ShortSleeps), Arc::new(Unanswered(dialed)));
+    let (inbox, members) = (transport.peers().inbox.clone().expect("it is attached"), [member(2, &[DEAD])]);
+    inbox.addresses.set_members(&members);
+    transport.set_members(&members);
+    for _ in 0..2 {
+        drop(in_time(attempts.recv()).await);
+    }
+    for _ in 0..100 {
+        tokio::task::yield_now().await;
+    }
+    assert!(attempts.is_empty(), "the second backoff never ends by this clock");
+    let ping = PingRequest { cluster: inbox.cluster.0, from: 2, to: 1 };
+    PeerService::new(inbox).ping(Request::new(ping)).await.expect("it is for this member");
+    assert!(in_time(attempts.recv()).await.is_some());
+}
+
+/// Fails with these errors in order, and then repeats the last one.
+#[derive(Debug)]
+struct Failing(Mutex<Vec<io::ErrorKind>>);
+
+impl Dial for Failing {
+    fn dial(&self, _: &str) -> BoxFuture<'static, Option<Channel>> {
+        Box::pin(async { None })
+    }
+
+    fn dial_lazily(&self, _: &str) -> Option<Channel> {
+        None
+    }
+
+    fn open(&self, _: &str) -> BoxFuture<'static, io::Result<Channel>> {
+        let mut kinds = self.0.lock().expect("no panic while it is held");
+        let kind = if kinds.len() > 1 { kinds.remove(0) } else { kinds[0] };
+        Box::pin(async move { Err(kind.into()) })
+    }
+}
+
+#[tokio::test]
+async fn only_a_prompt_refusal_without_a_subscription_shows_that_a_process_is_gone() {
+    use io::ErrorKind::{ConnectionRefused, ConnectionReset, Other, TimedOut};
+    for (errors, is_subscribed, reported_at_ms) in [
+        (vec![ConnectionRefused], false, Some(0)),
+        (vec![ConnectionReset, ConnectionReset, ConnectionRefused], false, Some(20)),
+        (vec![ConnectionRefused], true, None),
+        (vec![TimedOut, ConnectionRefused], false, None),
+        (vec![Other], false, None),
+    ] {
+        let ((mut inbox, told), clock) = (inbox(1, &[member(2, &[DEAD])]), Hasty::default());
+        inbox.clock = Arc::new(clock.clone());
+        let (queue, _messages) = mpsc::channel(1);
+        assert!(!is_subscribed || inbox.addresses.subscribe(MemberId(2), Incarnation(1), queue));
+        let prober =
+            Prober { peer: MemberId(2), inbox, dialer: Arc::new(Failing(Mutex::new(errors.clone()))) };
+        assert!(in_time(prober.redial(DEAD)).await.is_err());
+        let found = (!told.inputs.is_empty()).then(|| clock.now().as_ms());
+        assert_eq!(found, reported_at_ms, "{errors:?}, subscribed: {is_subscribed}");
     }
 }
 

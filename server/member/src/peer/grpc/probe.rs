@@ -1,0 +1,127 @@
+//! Pings between members. A ping proves that a connection reaches the expected member, and measures the round-trip time.
+//! It involves neither the main loop nor the disk.
+
+use super::link::cause;
+use super::{Dial, PeerService};
+use crate::clock::Stopwatch;
+use crate::peer::PeerInbox;
+use crate::peer::pb::probe_client::ProbeClient;
+use crate::peer::pb::probe_server::Probe;
+use crate::peer::pb::{Done, PingRequest};
+use crate::peer::race::first_success;
+use detcd_engine::frame::FrameError;
+use detcd_engine::ids::{ClusterId, MemberId};
+use std::io::{self, ErrorKind};
+use std::sync::Arc;
+use std::time::Duration;
+use tonic::transport::Channel;
+use tonic::{Code, Request, Response, Status};
+use tracing::warn;
+
+const PING_INTERVAL_MS: u64 = 1000;
+/// The delays between the redials after a peer closed its connection. An exiting process closes its sockets one by one, so
+/// its listener and its subscription can outlast the connection.
+const REDIAL_DELAYS_MS: [u64; 5] = [10, 10, 20, 40, 80];
+
+#[tonic::async_trait]
+impl Probe for PeerService {
+    async fn ping(&self, request: Request<PingRequest>) -> Result<Response<Done>, Status> {
+        let (request, inbox) = (request.into_inner(), &self.inbox);
+        let (cluster, from, to) = (ClusterId(request.cluster), MemberId(request.from), MemberId(request.to));
+        let mismatch = if cluster != inbox.cluster {
+            FrameError::Cluster { expected: inbox.cluster, found: cluster, from }
+        } else if to != inbox.me {
+            FrameError::Addressee { expected: inbox.me, found: to, from }
+        } else if inbox.messages.is_closed() {
+            return Err(Status::unavailable("the member is stopping"));
+        } else {
+            inbox.addresses.pinged_by(from);
+            return Ok(Response::new(Done {}));
+        };
+        inbox.log_refusal(&mismatch);
+        Err(Status::failed_precondition(mismatch.to_string()))
+    }
+}
+
+/// Opens and checks connections to one peer.
+pub(super) struct Prober {
+    pub(super) peer: MemberId,
+    pub(super) inbox: PeerInbox,
+    pub(super) dialer: Arc<dyn Dial>,
+}
+
+impl Prober {
+    /// Dials and pings. A TCP handshake proves little, because the kernel completes it for a frozen process.
+    pub(super) async fn connect(&self, url: &str) -> io::Result<Channel> {
+        // Before it responds, the peer may look up the names in this member's certificate.
+        self.connect_expecting(url, self.dialer.setup_timeout()).await
+    }
+
+    /// As `connect`, for a URL that has just gone silent and so gets less time.
+    pub(super) async fn recheck(&self, url: &str) -> io::Result<Channel> {
+        self.connect_expecting(url, self.dialer.response_timeout()).await
+    }
+
+    async fn connect_expecting(&self, url: &str, response_timeout: Duration) -> io::Result<Channel> {
+        let channel = self.dialer.open(url).await?;
+        self.ping(&channel, response_timeout).await?;
+        Ok(channel)
+    }
+
+    /// Connects to the first of the URLs at which the peer responds.
+    pub(super) async fn connect_any(&self, urls: &[String]) -> Option<Channel> {
+        first_success(&*self.inbox.clock, urls.iter().map(|url| self.connect(url)).collect()).await.ok()
+    }
+
+    /// Connects to the URL whose connection the peer has just closed. A refusal is evidence that its process is gone.
+    pub(super) async fn redial(&self, url: &str) -> io::Result<Channel> {
+        let (Prober { inbox, peer, .. }, mut delays_ms) = (self, REDIAL_DELAYS_MS.into_iter());
+        loop {
+            let error = match self.connect(url).await {
+                Ok(channel) => return Ok(channel),
+                Err(error) => error,
+            };
+            if error.kind() == ErrorKind::ConnectionRefused && inbox.addresses.subscription(*peer).is_none() {
+                inbox.connection_refused(*peer);
+                warn!(remote_peer_id = %peer, address = url, "peer closed its connection and refused a new one");
+                return Err(error);
+            }
+            match delays_ms.next().filter(|_| error.kind() != ErrorKind::TimedOut) {
+                Some(delay_ms) => inbox.clock.sleep_until(inbox.clock.now().plus_ms(delay_ms)).await,
+                None => return Err(error),
+            }
+        }
+    }
+
+    /// Records round-trip times until a ping fails.
+    pub(super) async fn measure(&self, channel: &Channel) -> io::Error {
+        let clock = &self.inbox.clock;
+        loop {
+            let sent = Stopwatch::start();
+            match self.ping(channel, self.dialer.response_timeout()).await {
+                Ok(()) => self.inbox.metrics.round_trip(self.peer, sent.elapsed()),
+                Err(error) => return error,
+            }
+            clock.sleep_until(clock.now().plus_ms(PING_INTERVAL_MS)).await;
+        }
+    }
+
+    async fn ping(&self, channel: &Channel, timeout: Duration) -> io::Result<()> {
+        let inbox = &self.inbox;
+        let request = PingRequest { cluster: inbox.cluster.0, from: inbox.me.0, to: self.peer.0 };
+        let deadline = inbox.clock.now().plus_ms(u64::try_from(timeout.as_millis()).unwrap_or(u64::MAX));
+        let mut client = ProbeClient::new(channel.clone());
+        tokio::select! {
+            biased;
+            response = client.ping(Request::new(request)) => match response {
+                // An older release rejects the call, which is a round trip too.
+                Err(status) if status.code() != Code::Unimplemented => Err(io::Error::other(cause(&status))),
+                _ => Ok(()),
+            },
+            () = inbox.clock.sleep_until(deadline) => Err(io::Error::new(
+                ErrorKind::TimedOut,
+                format!("no response to an HTTP/2 request within {timeout:?}"),
+            )),
+        }
+    }
+}
