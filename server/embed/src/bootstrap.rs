@@ -5,9 +5,12 @@ use detcd_engine::ids::{ClusterId, MemberId};
 use detcd_engine::membership::InitialCluster;
 use detcd_flags::{FirstMembers, Settings};
 use detcd_frontend::peers;
+use detcd_member::clock::RealClock;
 use detcd_member::config::{InitialClusterState, JoinError, ServerConfig, has_started};
 use detcd_member::disk::wal::SEGMENT_BYTES;
 use detcd_member::member::{Deps, Member, MemberConfig, Options};
+use detcd_member::peer::grpc::Dial;
+use detcd_member::peer::race::first_success;
 use detcd_member::url::Url;
 use detcd_net::dial::DialPeers;
 use detcd_net::listen::Bound;
@@ -19,8 +22,6 @@ use std::time::Duration;
 use tokio::time::{sleep, timeout};
 use tracing::{info, warn};
 
-/// For the answer of one URL.
-const ANSWER_MAX: Duration = Duration::from_secs(5);
 /// Between two requests to a founder that `--strict-bootstrap` waits for.
 const RETRY: Duration = Duration::from_secs(1);
 
@@ -96,13 +97,16 @@ async fn is_founder(
 
 async fn ask_founder(urls: &[Url], is_strict: bool, dialer: &DialPeers) -> Option<InitialCluster> {
     loop {
-        for url in urls {
-            match ask(url, dialer).await {
-                Ok(cluster) => return cluster,
-                Err(error) if is_strict => {
-                    warn!(address = %url, error, "waiting for every member of --initial-cluster to respond (--strict-bootstrap)");
-                }
-                Err(error) => info!(address = %url, error, "bootstrapping without a response from this peer"),
+        let attempts = urls.iter().map(|url| ask(url, dialer)).collect();
+        let errors = match first_success(&RealClock::start(), attempts).await {
+            Ok(cluster) => return cluster,
+            Err(errors) => errors,
+        };
+        for (url, error) in urls.iter().zip(errors) {
+            if is_strict {
+                warn!(address = %url, error, "waiting for every member of --initial-cluster to respond (--strict-bootstrap)");
+            } else {
+                info!(address = %url, error, "bootstrapping without a response from this peer");
             }
         }
         if !is_strict {
@@ -113,44 +117,55 @@ async fn ask_founder(urls: &[Url], is_strict: bool, dialer: &DialPeers) -> Optio
 }
 
 async fn ask(url: &Url, dialer: &DialPeers) -> Result<Option<InitialCluster>, String> {
-    let response = timeout(ANSWER_MAX, members_at(url.clone(), dialer)).await;
-    response.map_err(|late| late.to_string())?.map_err(|error| error.to_string())
+    let response = timeout(dialer.setup_timeout(), members_at(url.clone(), dialer)).await;
+    response
+        .map_err(|_| format!("no response within {:?}", dialer.setup_timeout()))?
+        .map_err(|error| error.to_string())
 }
 
-/// The cluster that this member was added to, and who it is there. One that is behind may not know of that yet: the next
-/// one is asked.
+/// The cluster that this member was added to, and its ID there. A lagging peer may not know of the addition, so the others
+/// are asked too.
 async fn running_cluster(
     config: &ServerConfig,
     dialer: &DialPeers,
 ) -> Result<(InitialCluster, MemberId), Box<dyn Error>> {
-    let mut refusal = None;
-    for url in others(config) {
-        let address = format!("{url}/members");
-        let cluster = match ask(&url, dialer).await {
-            Ok(Some(cluster)) => cluster,
-            failed => {
-                let error = failed.err().unwrap_or_else(|| "that member has no data yet".to_owned());
-                warn!(address, error, "failed to get cluster response");
-                continue;
-            }
-        };
-        let mut config = config.clone();
-        peer_urls::match_registered(&mut config, &cluster).await;
-        match config.member_of(&cluster) {
-            Ok(me) => {
-                info!(member = %me, cluster = %cluster.id, address, "joining a running cluster");
-                return Ok((cluster, me));
-            }
-            Err(started @ JoinError::HasStarted { .. }) => return Err(started.into()),
-            Err(other) => refusal = Some(other),
-        }
+    let attempts = others(config).into_iter().map(|url| cluster_at(url, config, dialer)).collect();
+    match first_success(&RealClock::start(), attempts).await {
+        Ok(verdict) => Ok(verdict?),
+        Err(mismatches) => Err(mismatches.into_iter().flatten().last().map_or_else(
+            || {
+                "cannot fetch cluster info from peer urls: could not retrieve cluster information from the given URLs; start \
+                 the other members of --initial-cluster first, or bootstrap a new cluster with --initial-cluster-state=new"
+                    .into()
+            },
+            Into::into,
+        )),
     }
-    Err(refusal.map_or_else(
-        || {
-            "cannot fetch cluster info from peer urls: could not retrieve cluster information from the given URLs; start \
-             the other members of --initial-cluster first, or bootstrap a new cluster with --initial-cluster-state=new"
-                .into()
-        },
-        Into::into,
-    ))
+}
+
+/// The inner result is final. The outer error, a mismatch or `None` without a member list, means that another peer may know more.
+async fn cluster_at(
+    url: Url,
+    config: &ServerConfig,
+    dialer: &DialPeers,
+) -> Result<Result<(InitialCluster, MemberId), JoinError>, Option<JoinError>> {
+    let address = format!("{url}/members");
+    let cluster = match ask(&url, dialer).await {
+        Ok(Some(cluster)) => cluster,
+        failed => {
+            let error = failed.err().unwrap_or_else(|| "that member has no data yet".to_owned());
+            warn!(address, error, "failed to get cluster response");
+            return Err(None);
+        }
+    };
+    let mut config = config.clone();
+    peer_urls::match_registered(&mut config, &cluster).await;
+    match config.member_of(&cluster) {
+        Ok(me) => {
+            info!(member = %me, cluster = %cluster.id, address, "joining a running cluster");
+            Ok(Ok((cluster, me)))
+        }
+        Err(started @ JoinError::HasStarted { .. }) => Ok(Err(started)),
+        Err(mismatch) => Err(Some(mismatch)),
+    }
 }

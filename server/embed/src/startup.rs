@@ -26,6 +26,7 @@ use std::error::Error;
 use std::hash::{BuildHasher, Hasher, RandomState};
 use std::io;
 use std::sync::Arc;
+use std::time::Duration;
 use tracing::{info, warn};
 
 pub(crate) fn disk(config: &ServerConfig, metrics: &Metrics) -> io::Result<RealDisk> {
@@ -51,7 +52,8 @@ pub(crate) async fn start(
     let config = &settings.server;
     Box::pin(restore::take_over(config, seed())).await?;
     let clock: Arc<dyn Clock> = Arc::new(RealClock::start());
-    let dialer = Arc::new(DialPeers::new(Arc::clone(peer_tls), settings.local_address)?);
+    let dialer = DialPeers::new(Arc::clone(peer_tls), settings.local_address)?;
+    let dialer = Arc::new(dialer.with_election_timeout(Duration::from_millis(config.election_timeout_ms)));
     let callers = Arc::new(callers(&settings.auth, Arc::clone(&clock))?);
     metrics.tasks.call_slow_after(settings.slow_turn_after);
     let deps = Deps {

@@ -1,13 +1,15 @@
 //! A cluster client for `detcd ctl` and `detcd migrate`. It connects to the first reachable member and attaches the
 //! metadata that each request needs.
 
-use crate::dial::{self, Pings};
+use crate::dial::{self, Connector, Pings};
+use crate::tcp::Deadline;
 use crate::tls::Tls;
+use detcd_member::clock::RealClock;
+use detcd_member::peer::race::first_success;
 use detcd_member::url::Url;
 use std::error::Error;
 use std::sync::Arc;
 use std::time::Duration;
-use tokio::time::timeout;
 use tonic::metadata::{Ascii, MetadataValue};
 use tonic::service::Interceptor;
 use tonic::service::interceptor::InterceptedService;
@@ -32,32 +34,35 @@ impl Interceptor for Token {
 /// What services are called through.
 pub type Calls = InterceptedService<Channel, Token>;
 
-/// Connects to the first of these that answers, each within its time, and says which it is; or why none does.
+/// Connects to the first of the URLs that responds, and returns it with the channel. Each has `each_max` to respond, and
+/// earlier ones have a head start. The error has the cause for each URL.
 pub async fn reach(
     urls: impl IntoIterator<Item = &Url>,
     tls: &Arc<Tls>,
     pings: Pings,
     each_max: Duration,
 ) -> Result<(Url, Channel), String> {
-    let mut reasons = Vec::new();
-    for url in urls {
-        match timeout(each_max, answering(url, tls, pings)).await {
-            Ok(Ok(channel)) => return Ok((url.clone(), channel)),
-            Ok(Err(reason)) => reasons.push(format!("{url}: {reason}")),
-            Err(_) => reasons.push(format!("{url}: no response within {each_max:?}")),
-        }
-    }
-    Err(reasons.join("; "))
+    let attempts = urls.into_iter().map(|url| connect(url, tls, pings, each_max)).collect();
+    first_success(&RealClock::start(), attempts).await.map_err(|reasons| reasons.join("; "))
 }
 
-/// Connects, and asks how the member is, which it tells anybody at once. Only then it is known that it takes this certificate and
-/// speaks the same protocol: a request that may be sent once is not to find that out.
-async fn answering(url: &Url, tls: &Arc<Tls>, pings: Pings) -> Result<Channel, String> {
-    let channel = dial::to_client_port(url, tls, pings).await?;
-    match HealthClient::new(channel.clone()).check(HealthCheckRequest::default()).await {
-        // What a member says itself has no source, and is an answer whatever it says.
-        Err(status) if status.source().is_some() => Err(reason(&status)),
-        _ => Ok(channel),
+/// Connects and sends a health check, which needs no credentials. Only its response proves that the member accepts the
+/// client certificate and speaks gRPC. A request that cannot be retried must not be the one to find that out.
+async fn connect(
+    url: &Url,
+    tls: &Arc<Tls>,
+    pings: Pings,
+    timeout: Duration,
+) -> Result<(Url, Channel), String> {
+    let (deadline, connector) = (Deadline::after(timeout), Connector::new(Arc::clone(tls), timeout));
+    let channel =
+        dial::to_client_port(url, connector, pings).await.map_err(|error| format!("{url}: {error}"))?;
+    let mut health = HealthClient::new(channel.clone());
+    match deadline.limit("health check", health.check(HealthCheckRequest::default())).await {
+        // A status that the member sent has no source, and counts as a response.
+        Ok(Err(status)) if status.source().is_some() => Err(format!("{url}: {}", reason(&status))),
+        Ok(_) => Ok((url.clone(), channel)),
+        Err(late) => Err(format!("{url}: {late}")),
     }
 }
 

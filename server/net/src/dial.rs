@@ -1,23 +1,23 @@
 //! Opens connections to peers, using each URL's scheme and this member's peer TLS settings.
 
 use crate::stream::Socket;
+use crate::tcp::{self, Deadline};
 use crate::tls::{Tls, readable, reason};
 use detcd_member::clock::BoxFuture;
 use detcd_member::pb::AuthenticateRequest;
 use detcd_member::pb::auth_client::AuthClient;
-use detcd_member::peer::grpc::{CONNECT_TIMEOUT, Dial};
+use detcd_member::peer::grpc::{Dial, dial_error};
 use detcd_member::url::{Place, Url};
 use http::Uri;
 use http::uri::Authority;
 use hyper_util::rt::TokioIo;
 use rustls::pki_types::ServerName;
 use std::io;
-use std::net::{IpAddr, SocketAddr, UdpSocket};
+use std::net::{IpAddr, UdpSocket};
 use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
-use tokio::net::{TcpSocket, TcpStream, UnixStream, lookup_host};
-use tokio::time::timeout;
+use tokio::net::UnixStream;
 use tokio_rustls::TlsConnector;
 use tokio_rustls::client::TlsStream;
 use tokio_util::either::Either;
@@ -29,8 +29,8 @@ use tonic::{
 use tower::{Service, service_fn};
 use tracing::{info, warn};
 
-/// From the first byte to the last of a handshake.
-const HANDSHAKE_MAX: Duration = Duration::from_secs(5);
+/// Covers DNS, TCP and TLS where no flag sets a timeout.
+pub const DIAL_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// A member of etcd's takes pings every 5 s, and no more.
 const PING_AFTER: Duration = Duration::from_secs(10);
@@ -46,9 +46,19 @@ pub type Connection = TokioIo<Either<Socket, TlsStream<Socket>>>;
 /// Dials peer URLs.
 #[derive(Debug)]
 pub struct DialPeers {
+    connector: Connector,
+}
+
+/// The settings of an outgoing connection.
+#[derive(Clone, Debug)]
+pub struct Connector {
     tls: Arc<Tls>,
-    /// The address that connections are made from; `None`: the system chooses one.
+    /// The local address. The system chooses one by default.
     from: Option<IpAddr>,
+    /// Covers DNS, TCP and TLS.
+    timeout: Duration,
+    /// Covers the TCP handshake with one address.
+    round_trip_timeout: Duration,
 }
 
 impl DialPeers {
@@ -66,39 +76,61 @@ impl DialPeers {
             })?;
             info!("LocalAddr" = %address, "setting member local address");
         }
-        Ok(DialPeers { tls, from })
+        Ok(DialPeers { connector: Connector { from, ..Connector::new(tls, DIAL_TIMEOUT) } })
     }
 
-    /// What members show and believe.
+    /// Derives the timeouts from `--election-timeout`, with etcd's formulas for a request and for a peer dial. The TCP
+    /// handshake gets the shorter one, because the kernel's growing delays between SYNs would delay the end of a partition.
+    #[must_use]
+    pub fn with_election_timeout(mut self, election_timeout: Duration) -> DialPeers {
+        self.connector.timeout = Duration::from_secs(5) + 2 * election_timeout;
+        self.connector.round_trip_timeout = Duration::from_secs(1) + election_timeout;
+        self
+    }
+
+    /// The peer TLS settings.
     pub fn tls(&self) -> &Arc<Tls> {
-        &self.tls
+        &self.connector.tls
     }
 
-    /// A connection on which this protocol is spoken, as TLS names it.
+    /// Opens a connection. `protocol` is its ALPN name.
     pub async fn connect(&self, url: Url, protocol: &[u8]) -> io::Result<Connection> {
-        connect(url, Arc::clone(&self.tls), self.from, protocol).await
+        self.connector.connect(&url, protocol).await
     }
 }
 
 impl Dial for DialPeers {
     fn dial(&self, url: &str) -> BoxFuture<'static, Option<Channel>> {
-        let dialing = self.try_dial(url);
+        let dialing = self.open(url);
         Box::pin(async move { dialing.await.ok() })
     }
 
     fn try_dial(&self, url: &str) -> BoxFuture<'static, Result<Channel, String>> {
-        let (url, tls, from) = (Url::parse(url), Arc::clone(&self.tls), self.from);
+        let dialing = self.open(url);
+        Box::pin(async move { dialing.await.map_err(|error| error.to_string()) })
+    }
+
+    fn open(&self, url: &str) -> BoxFuture<'static, io::Result<Channel>> {
+        let (url, connector) = (Url::parse(url), self.connector.clone());
         Box::pin(async move {
-            let url = url.map_err(|expected| format!("invalid URL: expected {expected}"))?;
-            let endpoint = peer_endpoint(&url).ok_or("invalid URL")?;
-            endpoint.connect_with_connector(connector(url, tls, from)).await.map_err(cause)
+            let url =
+                url.map_err(|expected| io::Error::other(format!("invalid URL: expected {expected}")))?;
+            let endpoint = peer_endpoint(&url).ok_or_else(|| io::Error::other("invalid URL"))?;
+            endpoint.connect_with_connector(connector.service(url)).await.map_err(dial_error)
         })
     }
 
     fn dial_lazily(&self, url: &str) -> Option<Channel> {
-        let (url, tls) = (Url::parse(url).ok()?, Arc::clone(&self.tls));
-        let endpoint = peer_endpoint(&url)?;
-        Some(endpoint.connect_with_connector_lazy(connector(url, tls, self.from)))
+        let url = Url::parse(url).ok()?;
+        Some(peer_endpoint(&url)?.connect_with_connector_lazy(self.connector.clone().service(url)))
+    }
+
+    fn setup_timeout(&self) -> Duration {
+        self.connector.timeout
+    }
+
+    fn response_timeout(&self) -> Duration {
+        self.connector.round_trip_timeout
     }
 }
 
@@ -117,18 +149,14 @@ impl Default for Pings {
 }
 
 /// A connection to the client port of a member of another cluster, with the settings for that one.
-pub(crate) async fn to_client_port(url: &Url, tls: &Arc<Tls>, pings: Pings) -> Result<Channel, String> {
+pub(crate) async fn to_client_port(url: &Url, connector: Connector, pings: Pings) -> Result<Channel, String> {
     let endpoint = endpoint(url).ok_or_else(|| "invalid URL".to_owned())?;
     let endpoint = endpoint
         .http2_keep_alive_interval(pings.after.max(PING_AFTER))
         .keep_alive_timeout(pings.answer_max)
         .keep_alive_while_idle(true);
-    let connected = endpoint.connect_with_connector(connector(url.clone(), Arc::clone(tls), None)).await;
-    connected.map_err(cause)
-}
-
-fn cause(error: tonic::transport::Error) -> String {
-    std::error::Error::source(&error).unwrap_or(&error).to_string()
+    let connected = endpoint.connect_with_connector(connector.service(url.clone())).await;
+    connected.map_err(|error| dial_error(error).to_string())
 }
 
 fn peer_endpoint(url: &Url) -> Option<Endpoint> {
@@ -141,15 +169,6 @@ pub async fn log_in(channel: Channel, name: &str, password: &str) -> Result<Meta
     let answer = AuthClient::new(channel).authenticate(proof).await?.into_inner();
     MetadataValue::try_from(answer.token)
         .map_err(|_| Status::unauthenticated("the server returned an invalid auth token"))
-}
-
-/// A connection whenever a channel wants one.
-fn connector(
-    url: Url,
-    tls: Arc<Tls>,
-    from: Option<IpAddr>,
-) -> impl Service<Uri, Response = Connection, Error = io::Error, Future: Send> + Send + 'static {
-    service_fn(move |_: Uri| connect(url.clone(), Arc::clone(&tls), from, HTTP2))
 }
 
 /// For calls to this URL; the connection itself is `connect`'s.
@@ -170,62 +189,72 @@ pub fn authority(url: &Url) -> Option<Authority> {
     }
 }
 
-/// A connection on which this protocol is spoken, as TLS names it, from this address if there is one.
+/// Opens a connection within [`DIAL_TIMEOUT`], from the local address `from` if it is set. `protocol` is its ALPN name.
 pub async fn connect(
     url: Url,
     tls: Arc<Tls>,
     from: Option<IpAddr>,
     protocol: &[u8],
 ) -> io::Result<Connection> {
-    let socket = timeout(CONNECT_TIMEOUT, reach(&url, from)).await??;
-    if !url.is_tls {
-        return Ok(TokioIo::new(Either::Left(socket)));
-    }
-    let name = tls.name_of(url.host().unwrap_or("localhost")).to_owned();
-    let name =
-        ServerName::try_from(name).map_err(|error| io::Error::new(io::ErrorKind::InvalidInput, error))?;
-    let mut config = (*tls.client().map_err(io::Error::other)?).clone();
-    config.alpn_protocols = vec![protocol.to_vec()];
-    let handshake = TlsConnector::from(Arc::new(config)).connect(name, socket);
-    match timeout(HANDSHAKE_MAX, handshake).await? {
-        Ok(stream) => Ok(TokioIo::new(Either::Right(stream))),
-        Err(error) => {
-            // At most as often as connections are tried: once a second.
-            warn!(url = %url, error = reason(&error), "failed to connect: TLS handshake failed");
-            Err(readable(error))
-        }
-    }
+    Connector { from, ..Connector::new(tls, DIAL_TIMEOUT) }.connect(&url, protocol).await
 }
 
-async fn reach(url: &Url, from: Option<IpAddr>) -> io::Result<Socket> {
-    match &url.place {
-        Place::Tcp { .. } => {
-            let stream = match from {
-                Some(from) => connect_from(from, &url.address()).await?,
-                None => TcpStream::connect(url.address()).await?,
-            };
-            stream.set_nodelay(true)?;
-            Ok(Either::Left(stream))
-        }
-        Place::Socket(path) => Ok(Either::Right(UnixStream::connect(path).await?)),
+impl Connector {
+    /// `timeout` covers DNS, TCP and TLS.
+    pub fn new(tls: Arc<Tls>, timeout: Duration) -> Connector {
+        Connector { tls, from: None, timeout, round_trip_timeout: timeout }
     }
-}
 
-/// Of the meanings of an address only those can be reached that are of the same kind: IPv4, or IPv6.
-async fn connect_from(from: IpAddr, address: &str) -> io::Result<TcpStream> {
-    let mut failure = io::Error::new(
-        io::ErrorKind::AddrNotAvailable,
-        format!("{address} has no address that is reachable from {from}"),
-    );
-    for meaning in lookup_host(address).await?.filter(|meaning| meaning.is_ipv4() == from.is_ipv4()) {
-        let socket = if from.is_ipv4() { TcpSocket::new_v4()? } else { TcpSocket::new_v6()? };
-        socket.bind(SocketAddr::new(from, 0))?;
-        match socket.connect(meaning).await {
-            Ok(stream) => return Ok(stream),
-            Err(error) => failure = error,
+    /// Opens a connection. `protocol` is its ALPN name.
+    pub async fn connect(&self, url: &Url, protocol: &[u8]) -> io::Result<Connection> {
+        let deadline = Deadline::after(self.timeout);
+        let socket = self.socket(url, deadline).await?;
+        if !url.is_tls {
+            return Ok(TokioIo::new(Either::Left(socket)));
+        }
+        let name = self.tls.name_of(url.host().unwrap_or("localhost")).to_owned();
+        let name =
+            ServerName::try_from(name).map_err(|error| io::Error::new(io::ErrorKind::InvalidInput, error))?;
+        let mut config = (*self.tls.client().map_err(io::Error::other)?).clone();
+        config.alpn_protocols = vec![protocol.to_vec()];
+        let handshake = TlsConnector::from(Arc::new(config)).connect(name, socket);
+        match deadline.limit("TLS handshake", handshake).await? {
+            Ok(stream) => Ok(TokioIo::new(Either::Right(stream))),
+            Err(error) => {
+                // The caller's backoff limits the rate of this line.
+                warn!(url = %url, error = reason(&error), "failed to connect: TLS handshake failed");
+                Err(readable(error))
+            }
         }
     }
-    Err(failure)
+
+    async fn socket(&self, url: &Url, deadline: Deadline) -> io::Result<Socket> {
+        match &url.place {
+            Place::Tcp { .. } => {
+                let addresses = tcp::resolve(&url.address(), self.from, deadline).await?;
+                let deadline = deadline.at_most(self.round_trip_timeout);
+                Ok(Either::Left(tcp::connect_any(&addresses, self.from, deadline).await?))
+            }
+            Place::Socket(path) => match deadline.limit("connection", UnixStream::connect(path)).await? {
+                // A process that stops gracefully removes its socket.
+                Err(error) if error.kind() == io::ErrorKind::NotFound => {
+                    Err(io::Error::new(io::ErrorKind::ConnectionRefused, error))
+                }
+                connected => connected.map(Either::Right),
+            },
+        }
+    }
+
+    /// Connects whenever a tonic channel needs a connection.
+    pub(crate) fn service(
+        self,
+        url: Url,
+    ) -> impl Service<Uri, Response = Connection, Error = io::Error, Future: Send> + Send + 'static {
+        service_fn(move |_: Uri| {
+            let (connector, url) = (self.clone(), url.clone());
+            async move { connector.connect(&url, HTTP2).await }
+        })
+    }
 }
 
 #[cfg(test)]
@@ -248,6 +277,19 @@ mod tests {
         drop(connection);
         let other = dialer.connect(Url::parse("http://[::1]:1").unwrap(), HTTP2).await.unwrap_err();
         assert!(other.to_string().contains("no address that is reachable from 127.0.0.2"), "{other}");
+    }
+
+    #[tokio::test]
+    async fn a_closed_port_and_a_missing_socket_are_refusals() {
+        let (dialer, dir) = (DialPeers::new(tls(), None).unwrap(), tempfile::tempdir().unwrap());
+        let (port, socket) = (detcd_testkit::free_port(), dir.path().join("missing"));
+        for url in [format!("http://localhost:{port}"), format!("unix://{}", socket.display())] {
+            assert_eq!(
+                dialer.open(&url).await.unwrap_err().kind(),
+                io::ErrorKind::ConnectionRefused,
+                "{url}"
+            );
+        }
     }
 
     #[test]

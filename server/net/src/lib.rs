@@ -13,4 +13,5 @@ pub mod peer_urls;
 pub mod reload;
 pub mod resources;
 pub mod stream;
+pub mod tcp;
 pub mod tls;

@@ -212,7 +212,7 @@ impl Acceptor {
 
 /// Without Nagle's delay: a small answer must not wait for the next one. One whose client is gone without a word is
 /// found out.
-fn prepare(connection: &TcpStream) -> io::Result<()> {
+pub(crate) fn prepare(connection: &TcpStream) -> io::Result<()> {
     connection.set_nodelay(true)?;
     sockopt::set_socket_keepalive(connection, true)?;
     sockopt::set_tcp_keepidle(connection, KEEPALIVE)?;

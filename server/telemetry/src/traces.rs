@@ -124,7 +124,7 @@ impl Exporter {
     }
 }
 
-async fn send(collector: Collector, ended: mpsc::Receiver<Option<Ended>>) {
+async fn send(mut collector: Collector, ended: mpsc::Receiver<Option<Ended>>) {
     let (lines, since) = (LineLimit::new(), Instant::now());
     let ended = ReceiverStream::new(ended).map_while(|ended| ended);
     let mut batches = pin!(ended.chunks_timeout(BATCH_SPANS_MAX, BATCH_TIME));

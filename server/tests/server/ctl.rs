@@ -1,6 +1,7 @@
 //! The command line of our own, by the built binary: `detcd ctl`. That it says what etcdctl says is shown by `tests/ctl`.
 
 use detcd_testkit::certificates::{Authority, write};
+use detcd_testkit::network::{BlackHole, unresponsive};
 use detcd_testkit::{Cluster, PATIENCE, detcd, dns_server, eventually, free_port, output};
 use rustix::process::{Pid, Signal, kill_process};
 use std::os::fd::OwnedFd;
@@ -236,4 +237,24 @@ async fn a_command_without_ctl_is_told_where_it_is() {
     command.args(["put", "a", "b"]);
     let expected = "\"put\" is not a valid flag\ndid you mean `detcd ctl put`?\n";
     assert_eq!(said(command).await, (1, expected.to_owned()));
+}
+
+#[tokio::test]
+async fn silent_endpoints_do_not_use_up_the_command_timeout() {
+    let (cluster, hole, (frozen, _listener)) =
+        (Cluster::alone(&[]).await, BlackHole::new().await, unresponsive());
+    let endpoints = [hole.url(), frozen, cluster.members[0].client_url.clone()].join(",");
+    let mut command = detcd();
+    command.args([
+        "ctl",
+        "--endpoints",
+        &endpoints,
+        "--dial-timeout=1m",
+        "--keepalive-timeout=1m",
+        "--command-timeout=30s",
+        "put",
+        "a",
+        "1",
+    ]);
+    assert_eq!(said(command).await, (0, "OK\n".to_owned()));
 }

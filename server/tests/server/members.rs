@@ -7,6 +7,7 @@ mod changes;
 mod joining;
 mod learner;
 mod leaving;
+mod network_faults;
 mod survivor;
 
 use detcd::pb;

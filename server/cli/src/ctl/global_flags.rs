@@ -13,12 +13,7 @@ pub(super) const FLAGS: &[Flag] = &[
     Flag::text("cert", "", "Client certificate file for mTLS"),
     Flag::new(Kind::Duration, "command-timeout", "5s", "Maximum time to wait for a response"),
     Flag::switch("debug", "Print the effective settings, except secrets"),
-    Flag::new(
-        Kind::Duration,
-        "dial-timeout",
-        "2s",
-        "Time to wait for an endpoint before trying the next one",
-    ),
+    Flag::new(Kind::Duration, "dial-timeout", "2s", "Time to connect to an endpoint, including DNS and TLS"),
     Flag::text("discovery-srv", "", "Discover endpoints from the DNS SRV records of this domain").letter('d'),
     Flag::text("discovery-srv-name", "", "Suffix of the SRV service name"),
     Flag::new(

@@ -1,4 +1,4 @@
-//! A client session with failover. Endpoints are tried in order until one responds or the timeout expires, and idempotent
+//! A client session with failover. It uses the first endpoint that responds before the timeout expires, and idempotent
 //! requests are retried on another member.
 //!
 //! Other requests are sent at most once, because a member may have applied a request without responding.
@@ -262,7 +262,8 @@ impl Session {
     pub(super) async fn fetch(&self, path: &str, bytes_max: usize) -> Result<Bytes, Failure> {
         let url = &self.urls[0];
         let asked = async {
-            let connection = dial::connect(url.clone(), Arc::clone(&self.tls), None, HTTP1).await?;
+            let connector = dial::Connector::new(Arc::clone(&self.tls), self.settings.connect_max);
+            let connection = connector.connect(url, HTTP1).await?;
             fetch(connection, url, path, bytes_max).await
         };
         let failed = |reason: String| Failure::error(format!("fetch error: {url}{path}: {reason}"));

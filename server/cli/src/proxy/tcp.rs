@@ -2,9 +2,13 @@
 
 use crate::signals::asked_to_stop;
 use crate::systemd;
+use detcd_member::clock::RealClock;
+use detcd_member::peer::race::first_success;
 use detcd_member::url::Url;
+use detcd_net::dial::DIAL_TIMEOUT;
 use detcd_net::listen::{self, Acceptor, Bound};
 use detcd_net::stream::Socket;
+use detcd_net::tcp;
 use std::net::SocketAddr;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex};
@@ -12,11 +16,7 @@ use std::time::{Duration, Instant};
 use tokio::io::copy_bidirectional;
 use tokio::net::{TcpStream, lookup_host};
 use tokio::sync::watch;
-use tokio::time::timeout;
 use tracing::{info, warn};
-
-/// For an endpoint that does not say whether it is there.
-const CONNECT_MAX: Duration = Duration::from_secs(5);
 
 /// See the module.
 pub(crate) struct Settings {
@@ -28,7 +28,7 @@ pub(crate) struct Settings {
 }
 
 struct Gateway {
-    endpoints: Vec<Endpoint>,
+    endpoints: Vec<Arc<Endpoint>>,
     next: AtomicUsize,
     retry_delay: Duration,
 }
@@ -46,7 +46,7 @@ pub(crate) async fn serve(settings: Settings) -> Result<(), String> {
     let bound = listen::bind("listen-addr", &[listen], false).await.map_err(|error| error.to_string())?;
     info!(?endpoints, "ready to proxy client requests");
     systemd::ready();
-    let endpoint = |address| Endpoint { address, failed: Mutex::new(None) };
+    let endpoint = |address| Arc::new(Endpoint { address, failed: Mutex::new(None) });
     let endpoints = endpoints.into_iter().map(endpoint).collect();
     let gateway = Arc::new(Gateway { endpoints, next: AtomicUsize::new(0), retry_delay });
     // Kept for as long as connections are taken.
@@ -94,35 +94,33 @@ impl Gateway {
     async fn reach(&self) -> Option<TcpStream> {
         let first = self.next.fetch_add(1, Ordering::Relaxed);
         let count = self.endpoints.len();
-        let in_turn = (0..count).map(|number| &self.endpoints[first.wrapping_add(number) % count]);
+        let in_turn =
+            (0..count).map(|number| Arc::clone(&self.endpoints[first.wrapping_add(number) % count]));
         let (well, failed): (Vec<_>, Vec<_>) =
             in_turn.partition(|endpoint| !endpoint.has_failed_within(self.retry_delay));
-        for endpoint in well.into_iter().chain(failed) {
-            let reason = match timeout(CONNECT_MAX, TcpStream::connect(&endpoint.address)).await {
-                Ok(Ok(member)) => {
-                    endpoint.note(None);
-                    // Small answers must not wait for the next ones. Without it they do, and no more.
-                    _ = member.set_nodelay(true);
-                    return Some(member);
-                }
-                Ok(Err(error)) => error.to_string(),
-                Err(_) => format!("connection timed out after {CONNECT_MAX:?}"),
-            };
-            if endpoint.note(Some(Instant::now())) {
-                let (address, interval) = (&endpoint.address, self.retry_delay);
-                warn!(address, ?interval, error = reason, "deactivated endpoint");
-            }
-        }
-        None
+        let attempt = |endpoint: Arc<Endpoint>| async move {
+            // A task of its own, so that an attempt that loses the race still deactivates its endpoint when it times out.
+            tokio::spawn(endpoint.connect(self.retry_delay)).await.ok().flatten().ok_or(())
+        };
+        first_success(&RealClock::start(), well.into_iter().chain(failed).map(attempt).collect()).await.ok()
     }
 }
 
 impl Endpoint {
+    async fn connect(self: Arc<Endpoint>, retry_delay: Duration) -> Option<TcpStream> {
+        let connected = tcp::connect(&self.address, DIAL_TIMEOUT).await;
+        let was_active = self.note(connected.is_err().then(Instant::now));
+        if was_active && let Err(error) = &connected {
+            warn!(address = self.address, interval = ?retry_delay, %error, "deactivated endpoint");
+        }
+        connected.ok()
+    }
+
     fn has_failed_within(&self, time: Duration) -> bool {
         self.failed.lock().expect("no panic while it is held").is_some_and(|at| at.elapsed() < time)
     }
 
-    /// Whether it is news that it failed.
+    /// Records the outcome of an attempt. Returns whether the endpoint was active before it.
     fn note(&self, failed: Option<Instant>) -> bool {
         let before = std::mem::replace(&mut *self.failed.lock().expect("no panic while it is held"), failed);
         before.is_none()

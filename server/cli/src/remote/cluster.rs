@@ -16,14 +16,13 @@ use detcd_member::pb::{
 use detcd_member::url::Url;
 use detcd_member::wire::KeyValue;
 use detcd_net::client::{Token, reach};
-use detcd_net::dial::{self, Pings};
+use detcd_net::dial::{self, DIAL_TIMEOUT, Pings};
 use detcd_net::fetch::{HTTP1, fetch};
 use detcd_net::tls::Tls;
 use futures_util::{StreamExt, TryStreamExt, stream};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
-use std::time::Duration;
 use tokio::time::timeout;
 use tonic::metadata::MetadataValue;
 use tonic::service::Interceptor;
@@ -33,8 +32,6 @@ use tonic::{Request, Status};
 
 /// The least key. As a range end, it means "no end".
 pub(crate) const ZERO: Bytes = Bytes::from_static(b"\0");
-/// Per member, including the TLS handshake.
-const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
 const CONCURRENT_READS: usize = 64;
 
 /// The members of a cluster and the credentials for them.
@@ -64,7 +61,7 @@ impl Endpoints {
         let mut urls = urls.clone();
         let first = attempts.fetch_add(1, Ordering::Relaxed) % urls.len();
         urls.rotate_left(first);
-        let reached = reach(&urls, tls, Pings::default(), CONNECT_TIMEOUT).await;
+        let reached = reach(&urls, tls, Pings::default(), DIAL_TIMEOUT).await;
         let (url, channel) =
             reached.map_err(|reasons| Error::Unreachable(format!("{name} cannot be reached: {reasons}")))?;
         let mut token = Token::default();
@@ -85,7 +82,7 @@ impl Endpoints {
             let connection = dial::connect(url.clone(), Arc::clone(&self.tls), None, HTTP1).await.ok()?;
             fetch(connection, url, path, 64 << 20).await.ok()
         };
-        Some(timeout(CONNECT_TIMEOUT, get).await.ok()??.1)
+        Some(timeout(DIAL_TIMEOUT, get).await.ok()??.1)
     }
 }
 

@@ -1,18 +1,16 @@
 //! The client for the discovery service. It tries each endpoint with a timeout and retries while none responds.
 
 use crate::client::reason;
-use crate::dial::{connect, endpoint, log_in};
+use crate::dial::{Connector, endpoint, log_in};
 use crate::tls::{Tls, TlsError};
 use detcd_flags::DiscoveryService;
 use detcd_member::url::Url;
-use http::Uri;
-use std::io;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 use tokio::time::{sleep, timeout};
 use tonic::transport::Channel;
 use tonic::{Code, Request, Status};
-use tower::service_fn;
 use tracing::warn;
 
 /// Before each further attempt: half a minute in all, a restart of the service and more.
@@ -28,6 +26,8 @@ const NO_AUTH: &str = "etcdserver: authentication is not enabled";
 pub(super) struct Service<'a> {
     settings: &'a DiscoveryService,
     endpoints: Vec<(&'a Url, Channel)>,
+    /// The index of the endpoint that responded last. It is tried first, so that a silent one delays only one call.
+    preferred: AtomicUsize,
     waits: &'static [Duration],
 }
 
@@ -51,7 +51,7 @@ impl<'a> Service<'a> {
     ) -> Result<Service<'a>, TlsError> {
         let tls = Arc::new(Tls::new(settings.tls.clone())?);
         let endpoints = settings.endpoints.iter().map(|url| (url, channel(url, settings, &tls))).collect();
-        Ok(Service { settings, endpoints, waits })
+        Ok(Service { settings, endpoints, preferred: AtomicUsize::new(0), waits })
     }
 
     /// The answer of the first endpoint that has one.
@@ -64,13 +64,18 @@ impl<'a> Service<'a> {
         let mut waits = self.waits.iter();
         loop {
             let mut last = None;
-            for (url, channel) in &self.endpoints {
+            let (first, count) = (self.preferred.load(Ordering::Relaxed), self.endpoints.len());
+            for index in (first..count).chain(0..first) {
+                let (url, channel) = &self.endpoints[index];
                 let attempt = async {
                     let question = self.signed(channel, question.clone()).await?;
                     call(channel.clone(), question).await
                 };
                 let status = match timeout(answer_max, attempt).await {
-                    Ok(Ok(answer)) => return Ok(answer),
+                    Ok(Ok(answer)) => {
+                        self.preferred.store(index, Ordering::Relaxed);
+                        return Ok(answer);
+                    }
                     Ok(Err(status)) => status,
                     Err(_) => Status::deadline_exceeded(format!("no response within {answer_max:?}")),
                 };
@@ -111,11 +116,8 @@ fn channel(url: &Url, settings: &DiscoveryService, tls: &Arc<Tls>) -> Channel {
             .http2_keep_alive_interval(every.max(PING_EVERY_MIN))
             .keep_alive_timeout(settings.ping_answer_max),
     };
-    let (url, tls, dial_max) = (url.clone(), Arc::clone(tls), settings.dial_max);
-    endpoint.connect_with_connector_lazy(service_fn(move |_: Uri| {
-        let connected = timeout(dial_max, connect(url.clone(), Arc::clone(&tls), None, b"h2"));
-        async { connected.await.map_err(io::Error::from)? }
-    }))
+    endpoint
+        .connect_with_connector_lazy(Connector::new(Arc::clone(tls), settings.dial_max).service(url.clone()))
 }
 
 /// Whether the same call would be refused again.

@@ -43,7 +43,9 @@ const CODES: [&str; 17] = [
 #[derive(Debug)]
 pub(super) struct Collector {
     address: String,
-    channel: Channel,
+    endpoint: Endpoint,
+    /// Kept only while exports succeed. A connection that went silent would otherwise be used until TCP gives up.
+    channel: Option<Channel>,
     resource: Resource,
 }
 
@@ -53,11 +55,16 @@ impl Collector {
         let address = settings.address.address();
         let endpoint =
             Endpoint::from_shared(format!("http://{address}")).expect("a URL's address is an authority");
-        let channel = endpoint.connect_timeout(ANSWER_MAX).timeout(ANSWER_MAX).connect_lazy();
+        let endpoint = endpoint.connect_timeout(ANSWER_MAX).timeout(ANSWER_MAX);
         let mut attributes = vec![attribute("service.name", &settings.service)];
         attributes
             .extend(settings.instance.iter().map(|instance| attribute("service.instance.id", instance)));
-        Collector { address, channel, resource: Resource { attributes, ..Default::default() } }
+        Collector {
+            address,
+            endpoint,
+            channel: None,
+            resource: Resource { attributes, ..Default::default() },
+        }
     }
 
     pub(super) fn address(&self) -> &str {
@@ -65,15 +72,17 @@ impl Collector {
     }
 
     /// Hands a batch over. The error says why it was not taken, or not all of it.
-    pub(super) async fn take(&self, batch: Vec<Ended>) -> Result<(), String> {
+    pub(super) async fn take(&mut self, batch: Vec<Ended>) -> Result<(), String> {
         let (name, version) = ("detcd".to_owned(), env!("CARGO_PKG_VERSION").to_owned());
         let scope = Some(InstrumentationScope { name, version, ..Default::default() });
         let spans = batch.into_iter().map(span).collect();
         let scope_spans = vec![ScopeSpans { scope, spans, ..Default::default() }];
         let resource = Some(self.resource.clone());
         let resource_spans = vec![ResourceSpans { resource, scope_spans, ..Default::default() }];
-        let mut client = TraceServiceClient::new(self.channel.clone());
+        let channel = self.channel.take().unwrap_or_else(|| self.endpoint.connect_lazy());
+        let mut client = TraceServiceClient::new(channel.clone());
         let response = client.export(ExportTraceServiceRequest { resource_spans }).await;
+        self.channel = response.is_ok().then_some(channel);
         match response.map_err(|status| status.message().to_owned())?.into_inner().partial_success {
             Some(ExportTracePartialSuccess { rejected_spans: 1.., error_message }) => Err(error_message),
             _ => Ok(()),
