@@ -7,9 +7,12 @@ use detcd::pb::kv_client::KvClient;
 use detcd::pb::watch_client::WatchClient;
 use detcd::pb::watch_request::RequestUnion;
 use detcd_testkit::certificates::{Authority, write};
-use detcd_testkit::{Cluster, channel, detcd, eventually, free_port, output, put};
+use detcd_testkit::{Cluster, channel, detcd, eventually, free_port, local_range, output, put};
+use rustix::process::Signal;
 use std::process::{Child, Command, Stdio};
+use std::time::Duration;
 use tokio::net::TcpStream;
+use tokio::time::timeout;
 use tonic::transport::Channel;
 use tonic::{Code, Streaming};
 
@@ -112,6 +115,30 @@ async fn members_that_are_gone_are_passed_over() {
         }
     }
     assert_eq!(lost, [Code::Unavailable]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_frozen_member_is_avoided_until_it_responds_again() {
+    let mut cluster = Cluster::of_three(&[]).await;
+    let proxy = Proxy::start("grpc-proxy", &cluster, &[]);
+    let frozen = cluster.members.remove(0);
+    let id = frozen.inspect().await.unwrap().member;
+    // The IDs of the members that serve two rounds of reads, if all of them succeed.
+    let responders = async || {
+        let (mut kv, mut ids) = (proxy.kv(), Vec::new());
+        for _ in 0..6 {
+            let response = timeout(Duration::from_secs(1), kv.range(local_range("a"))).await.ok()?.ok()?;
+            ids.push(response.into_inner().header?.member_id);
+        }
+        Some(ids)
+    };
+    let serves = async || responders().await.filter(|ids| ids.contains(&id));
+    eventually("the member to serve", serves).await;
+    frozen.signal(Signal::STOP);
+    eventually("all reads to succeed", responders).await;
+    assert_eq!(proxy.page("/metrics").await.status, 200);
+    frozen.signal(Signal::CONT);
+    eventually("the member to serve again", serves).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]

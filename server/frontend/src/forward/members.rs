@@ -1,33 +1,16 @@
-//! The proxy's endpoints, each with one connection that is opened on demand. Calls are distributed round-robin. An
-//! unreachable endpoint is skipped and retried after a short delay.
+//! The proxy's endpoints. Calls are distributed round-robin among those that pass their health checks.
 
+use super::endpoint::{self, Keeping, State};
+use detcd_member::clock::RealClock;
+use detcd_member::peer::race::first_success;
 use detcd_member::url::Url;
-use detcd_net::dial::{self, Pings};
 use detcd_net::tls::Tls;
-use hyper::client::conn::http2::{Builder, SendRequest};
-use hyper_util::rt::{TokioExecutor, TokioTimer};
-use std::error::Error;
+use hyper::client::conn::http2::SendRequest;
 use std::sync::atomic::{AtomicUsize, Ordering};
-use std::sync::{Arc, RwLock};
-use std::time::{Duration, Instant};
-use tokio::sync::Mutex;
+use std::sync::{Arc, OnceLock, RwLock};
+use tokio::sync::watch;
 use tonic::body::Body;
-use tracing::{debug, info, warn};
-
-/// Before one that could not be reached is tried again.
-const PAUSE: Duration = Duration::from_secs(1);
-/// Of one answer that its client does not read yet.
-const STREAM_WINDOW_BYTES: u32 = 1024 * 1024;
-/// HTTP/2's largest: clients that do not read are not to hold up the others.
-const CONNECTION_WINDOW_BYTES: u32 = (1 << 31) - 1;
-
-/// How members are called.
-#[derive(Clone, Copy, Debug)]
-pub struct Keeping {
-    pub pings: Pings,
-    /// `--permit-without-stream`: also while there are no calls.
-    pub is_pinged_idle: bool,
-}
+use tracing::info;
 
 /// See the module.
 #[derive(Debug)]
@@ -41,15 +24,11 @@ pub(super) struct Members {
 #[derive(Debug)]
 pub(super) struct Member {
     pub(super) url: Url,
-    connection: Mutex<Connection>,
+    /// Set by the first call, so that the connection runs on that call's worker thread.
+    state: OnceLock<watch::Receiver<State>>,
 }
 
-#[derive(Debug)]
-enum Connection {
-    None,
-    Open(SendRequest<Body>),
-    Failed(Instant),
-}
+type Connected = (Arc<Member>, SendRequest<Body>);
 
 impl Members {
     pub(super) fn new(urls: Vec<Url>, tls: Arc<Tls>, keeping: Keeping) -> Members {
@@ -68,7 +47,7 @@ impl Members {
         info!(?endpoints, "forwarding requests to these endpoints");
         let member = |url: Url| {
             let known = all.iter().find(|member| member.url == url).cloned();
-            known.unwrap_or_else(|| Arc::new(Member { url, connection: Mutex::new(Connection::None) }))
+            known.unwrap_or_else(|| Arc::new(Member { url, state: OnceLock::new() }))
         };
         let members: Vec<Arc<Member>> = urls.into_iter().map(member).collect();
         *all = members.into();
@@ -81,60 +60,22 @@ impl Members {
         (0..all.len()).map(move |number| Arc::clone(&all[first.wrapping_add(number) % all.len()]))
     }
 
-    /// The next one that can be reached, and the connection to it.
-    pub(super) async fn reached(&self) -> Option<(Arc<Member>, SendRequest<Body>)> {
-        for member in self.in_turn() {
-            if let Some(connection) = member.connected(&self.tls, self.keeping).await {
-                return Some((member, connection));
-            }
-        }
-        None
+    /// The next healthy endpoint and its connection. If none is healthy, one that is connected but slow.
+    pub(super) async fn reached(&self) -> Option<Connected> {
+        let attempts = self.in_turn().map(|member| self.healthy(member)).collect();
+        let healthy = first_success(&RealClock::start(), attempts).await;
+        healthy.map_or_else(|slow| slow.into_iter().flatten().next(), Some)
     }
-}
 
-impl Member {
-    /// Whoever comes while a connection is being made waits for the same one.
-    async fn connected(&self, tls: &Arc<Tls>, keeping: Keeping) -> Option<SendRequest<Body>> {
-        let mut connection = self.connection.lock().await;
-        match &*connection {
-            Connection::Open(open) if !open.is_closed() => return Some(open.clone()),
-            Connection::Failed(at) if at.elapsed() < PAUSE => return None,
-            Connection::None | Connection::Open(_) | Connection::Failed(_) => {}
-        }
-        match open(&self.url, tls, keeping).await {
-            Ok(open) => {
-                *connection = Connection::Open(open.clone());
-                Some(open)
-            }
-            Err(error) => {
-                warn!(endpoint = %self.url, %error, "failed to connect to an endpoint");
-                *connection = Connection::Failed(Instant::now());
-                None
-            }
+    /// Waits if the endpoint is connecting. The error has the connection of a slow endpoint.
+    async fn healthy(&self, member: Arc<Member>) -> Result<Connected, Option<Connected>> {
+        let start = || endpoint::maintain(member.url.clone(), Arc::clone(&self.tls), self.keeping);
+        let mut states = member.state.get_or_init(start).clone();
+        let state = states.wait_for(State::is_settled).await.map(|state| state.clone());
+        match state {
+            Ok(State::Healthy(connection)) => Ok((member, connection)),
+            Ok(State::Slow(connection)) => Err(Some((member, connection))),
+            Ok(State::Connecting | State::Down) | Err(_) => Err(None),
         }
     }
-}
-
-async fn open(
-    url: &Url,
-    tls: &Arc<Tls>,
-    keeping: Keeping,
-) -> Result<SendRequest<Body>, Box<dyn Error + Send + Sync>> {
-    let socket = dial::connect(url.clone(), Arc::clone(tls), None, dial::HTTP2).await?;
-    let mut settings = Builder::new(TokioExecutor::new());
-    settings
-        .timer(TokioTimer::new())
-        .initial_stream_window_size(STREAM_WINDOW_BYTES)
-        .initial_connection_window_size(CONNECTION_WINDOW_BYTES)
-        .keep_alive_interval(keeping.pings.after)
-        .keep_alive_timeout(keeping.pings.answer_max)
-        .keep_alive_while_idle(keeping.is_pinged_idle);
-    let (calls, connection) = settings.handshake(socket).await?;
-    let endpoint = url.text.clone();
-    tokio::spawn(async move {
-        // Its calls have failed, and say so.
-        let ended = connection.await;
-        debug!(endpoint, ?ended, "connection to an endpoint closed");
-    });
-    Ok(calls)
 }

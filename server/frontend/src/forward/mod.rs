@@ -9,25 +9,27 @@
 //! A call that was not sent because its connection had closed is retried on another member. A call that may have
 //! been executed is never retried: the client gets the error and decides.
 
+mod endpoint;
 mod members;
 mod messages;
 mod namespace;
 mod neighbours;
 
-pub use members::Keeping;
+pub use endpoint::Keeping;
 pub use namespace::Namespace;
 pub use neighbours::{Advertised, Registered};
 
 use bytes::Bytes;
-use detcd_member::clock::BoxFuture;
+use detcd_member::clock::{BoxFuture, RealClock};
 use detcd_member::pb::MemberListRequest;
 use detcd_member::pb::cluster_client::ClusterClient;
+use detcd_member::peer::race::first_success;
 use detcd_member::url::Url;
 use detcd_net::dial;
 use detcd_net::fetch::{HTTP1, fetch};
 use detcd_net::tls::Tls;
 use http::header::{CONTENT_TYPE, TE};
-use http::{HeaderValue, Method, Request, Response, Uri, Version};
+use http::{HeaderValue, Method, Request, Response, Version};
 use http_body_util::BodyExt;
 use members::{Member, Members};
 use messages::{Answer, Messages, Upload};
@@ -107,7 +109,7 @@ impl Forward {
         request.headers_mut().insert(TE, HeaderValue::from_static("trailers"));
         for _ in 0..ATTEMPTS_MAX {
             let Some((member, mut connection)) = self.0.members.reached().await else { break };
-            *request.uri_mut() = uri(&member, path)?;
+            *request.uri_mut() = endpoint::uri(&member.url, path)?;
             let answered = upload.during(connection.try_send_request(request)).await?;
             let mut failure = match answered {
                 Ok(answer) => {
@@ -126,22 +128,19 @@ impl Forward {
         Err(Status::unavailable(UNREACHABLE))
     }
 
-    /// What a member says at a path over HTTP.
+    /// The body of an HTTP GET from the first member that responds.
     pub async fn fetch(&self, path: &str) -> Result<Bytes, String> {
-        let mut failure = "no endpoints are available".to_owned();
-        for member in self.0.members.in_turn() {
+        let get = |member: Arc<Member>| async move {
             let url = &member.url;
-            let asked = async {
-                let tls = Arc::clone(&self.0.members.tls);
-                let connection = dial::connect(url.clone(), tls, None, HTTP1).await?;
+            let page = async {
+                let connection =
+                    dial::connect(url.clone(), Arc::clone(&self.0.members.tls), None, HTTP1).await?;
                 fetch(connection, url, path, PAGE_BYTES_MAX).await
             };
-            match asked.await {
-                Ok((_, page)) => return Ok(page),
-                Err(error) => failure = format!("{url}: {error}"),
-            }
-        }
-        Err(failure)
+            page.await.map(|(_, page)| page).map_err(|error| format!("{url}: {error}"))
+        };
+        let page = first_success(&RealClock::start(), self.0.members.in_turn().map(get).collect()).await;
+        page.map_err(|mut errors| errors.pop().unwrap_or_else(|| "no endpoints are available".to_owned()))
     }
 
     /// Asks the cluster again and again who its members are, and calls those.
@@ -189,12 +188,6 @@ impl tower::Service<Request<Body>> for Forward {
         let forward = self.clone();
         Box::pin(async move { Ok(forward.relay(request).await) })
     }
-}
-
-fn uri(member: &Member, path: &str) -> Result<Uri, Status> {
-    let authority = dial::authority(&member.url);
-    let uri = authority.and_then(|authority| Uri::try_from(format!("http://{authority}{path}")).ok());
-    uri.ok_or_else(|| Status::internal(format!("invalid endpoint URL {}", member.url)))
 }
 
 /// The member may have done what was asked or not.
