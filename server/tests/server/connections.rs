@@ -8,6 +8,7 @@ mod odd_calls;
 mod peers;
 mod pings;
 mod profiles;
+mod rejected;
 mod small_messages;
 mod tls;
 mod web_sockets;

@@ -18,6 +18,7 @@ mod head;
 mod http2_debug;
 mod keepalive;
 mod limits;
+mod malformed;
 mod messages;
 mod paced;
 mod pings;
@@ -39,6 +40,7 @@ use limits::{
     CANCELLED_UNSEEN_MAX, CONNECTION_WINDOW_BYTES, ENDED_STREAMS_KEPT, ENDED_STREAMS_KEPT_MAX,
     FAULTY_STREAMS_MAX, HANDSHAKE_MAX, HEADER_LIST_BYTES_MAX, SMALL_FRAMES_BUDGET_BYTES, STREAM_WINDOW_BYTES,
 };
+use malformed::MalformedRequests;
 use paced::{Paced, Turn};
 use std::future::{Future, poll_fn};
 use std::net::SocketAddr;
@@ -82,8 +84,9 @@ async fn drive(
     unread: Unread,
     stop: impl Future<Output = ()>,
 ) {
-    let turn = Turn::first();
-    let handshake = settings(&limits).handshake::<_, Bytes>(Paced::new(socket, turn.clone()));
+    let (turn, malformed) = (Turn::first(), MalformedRequests::new(answers.remote));
+    let handshake =
+        settings(&limits).handshake::<_, Bytes>(Paced::new(socket, turn.clone(), malformed.clone()));
     let Ok(Ok(mut connection)) = timeout(HANDSHAKE_MAX, handshake).await else {
         return;
     };
@@ -104,6 +107,7 @@ async fn drive(
         turn.begin();
         while let Poll::Ready(accepted) = connection.poll_accept(cx) {
             let Some(Ok((request, respond))) = accepted else { return Poll::Ready(()) };
+            malformed.stop();
             let method = answers.audited.as_ref().map_or(String::new(), |_| request.uri().path().to_owned());
             // Boxed first, because each wrapper would copy its kilobytes.
             let call = Box::pin(call::serve(answers.clone(), request, respond, unread.clone()));

@@ -6,6 +6,7 @@
 //! connections.
 
 use super::limits::TURN_BYTES;
+use super::malformed::MalformedRequests;
 use std::io;
 use std::pin::Pin;
 use std::sync::Arc;
@@ -18,6 +19,7 @@ use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 pub(super) struct Paced<S> {
     socket: S,
     turn: Turn,
+    malformed: MalformedRequests,
 }
 
 /// What may still be read in the present turn.
@@ -39,8 +41,8 @@ impl Turn {
 }
 
 impl<S> Paced<S> {
-    pub(super) fn new(socket: S, turn: Turn) -> Paced<S> {
-        Paced { socket, turn }
+    pub(super) fn new(socket: S, turn: Turn, malformed: MalformedRequests) -> Paced<S> {
+        Paced { socket, turn, malformed }
     }
 }
 
@@ -65,6 +67,7 @@ impl<S: AsyncRead + Unpin> AsyncRead for Paced<S> {
 
 impl<S: AsyncWrite + Unpin> AsyncWrite for Paced<S> {
     fn poll_write(mut self: Pin<&mut Self>, cx: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
+        self.malformed.inspect(bytes);
         Pin::new(&mut self.socket).poll_write(cx, bytes)
     }
 
@@ -73,6 +76,7 @@ impl<S: AsyncWrite + Unpin> AsyncWrite for Paced<S> {
         cx: &mut Context<'_>,
         pieces: &[io::IoSlice<'_>],
     ) -> Poll<io::Result<usize>> {
+        pieces.iter().for_each(|piece| self.malformed.inspect(piece));
         Pin::new(&mut self.socket).poll_write_vectored(cx, pieces)
     }
 
@@ -125,7 +129,7 @@ mod tests {
     #[test]
     fn a_turn_ends_however_much_there_is_to_read() {
         let turn = Turn::first();
-        let mut socket = Paced::new(Endless, turn.clone());
+        let mut socket = Paced::new(Endless, turn.clone(), MalformedRequests::default());
         assert_eq!(read_all(&mut socket), TURN_BYTES);
         assert_eq!(read_all(&mut socket), 0);
         turn.begin();

@@ -1,7 +1,7 @@
 //! Describes a handshake failure. Alerts from the remote side use Go's wording, such as `remote error: tls: bad
 //! certificate`, because operators search for it.
 
-use rustls::{AlertDescription, CertificateError, Error};
+use rustls::{AlertDescription, CertificateError, Error, PeerMisbehaved};
 use std::io;
 
 /// A certificate that is good, and is not among those that the flags allow. To the other side it is a bad one, as etcd has it:
@@ -16,6 +16,11 @@ pub fn reason(error: &io::Error) -> String {
         Some(error) if *error == NOT_ALLOWED => "client certificate authentication failed".to_owned(),
         Some(Error::InvalidCertificate(CertificateError::Other(cause))) => {
             format!("invalid peer certificate: {cause}")
+        }
+        Some(Error::PeerMisbehaved(PeerMisbehaved::ServerNameMustContainOneHostName)) => {
+            "the client's TLS server name (SNI) is not a valid host name, probably because it includes a port; set the \
+             client's server name to the host alone, or upgrade the client"
+                .to_owned()
         }
         _ => error.to_string(),
     }

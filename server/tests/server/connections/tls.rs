@@ -103,7 +103,7 @@ impl Site {
 }
 
 /// A member with these flags that serves clients in both ways on one address, so that a test can ask whether it is ready.
-async fn with_tls_and_without(flags: &[String]) -> (Cluster, String) {
+pub(super) async fn with_tls_and_without(flags: &[String]) -> (Cluster, String) {
     let mut cluster = Cluster::of(1, &borrowed(flags));
     let member = &mut cluster.members[0];
     let url = member.client_url.clone();
