@@ -31,6 +31,8 @@ pub(super) struct DiskFaults {
     slow_syncs: (Duration, Duration),
     /// Whatever is done to a snapshot takes so long, until then.
     slow_snapshots: (Duration, Duration),
+    /// Reads or syncs below a directory take so long.
+    delays: Vec<(&'static str, OperationKind, Duration)>,
     /// What failed in this boot, when and where; and whether for lack of room.
     failed: Vec<(Duration, PathBuf, bool)>,
 }
@@ -38,6 +40,11 @@ pub(super) struct DiskFaults {
 impl DiskFaults {
     pub(super) fn begin_boot(&mut self) {
         self.failed.clear();
+    }
+
+    fn delay(&self, kind: OperationKind, path: &Path) -> Option<Duration> {
+        let is_below = |dir| path.components().any(|part| part.as_os_str() == dir);
+        self.delays.iter().find(|(dir, slow, _)| *slow == kind && is_below(*dir)).map(|(.., takes)| *takes)
     }
 
     pub(super) fn ends(&mut self) {
@@ -66,6 +73,11 @@ impl Machine {
     /// Everything done to a snapshot takes this long, until then.
     pub fn slow_snapshots(&self, takes: Duration, until: Duration) {
         self.lock().faults.slow_snapshots = (takes, until);
+    }
+
+    /// Reads or syncs of files below a directory with this name take this long, until the faults end.
+    pub(crate) fn delay(&self, dir: &'static str, kind: OperationKind, takes: Duration) {
+        self.lock().faults.delays.push((dir, kind, takes));
     }
 
     /// Whether the present boot received an error.
@@ -112,6 +124,9 @@ impl State {
 
     /// How long an operation other than a sync takes.
     pub(super) fn takes(&mut self, kind: OperationKind, path: &Path) -> Duration {
+        if let Some(takes) = self.faults.delay(kind, path) {
+            return takes;
+        }
         if !is_snapshot(path) {
             return Duration::ZERO;
         }
@@ -128,6 +143,9 @@ impl State {
     }
 
     pub(super) fn sync_takes(&mut self, path: &Path) -> Duration {
+        if let Some(takes) = self.faults.delay(OperationKind::Sync, path) {
+            return takes;
+        }
         let DiskFaults { slow_syncs, slow_snapshots, .. } = &self.faults;
         let (slow, until) = if is_snapshot(path) { *slow_snapshots } else { *slow_syncs };
         if simulated_now() < until {

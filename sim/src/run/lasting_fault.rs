@@ -30,15 +30,18 @@ const NORMAL_LATENCY: Duration = Duration::from_millis(50);
 const THINK_TIME: Duration = Duration::from_millis(150);
 /// Disk operations, clock stalls and frames of the earlier phases end within this.
 const QUIET: Duration = Duration::from_secs(6);
+/// In entries: more than the clients write during a handover.
+const APPLY_LAG_MAX: u64 = 30;
 /// A supervisor gives up on a member that fails this often.
 const RESTARTS_MAX: u32 = 10;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Lasting {
     HungWal,
-    /// Checkpoints and value reads.
-    HungStore,
-    SlowDisk,
+    HungCheckpoints,
+    HungValueReads,
+    HungDisk,
+    SlowWal,
     FullDisk,
     FailingDisk,
     KilledProcess,
@@ -52,10 +55,12 @@ enum Lasting {
 }
 
 impl Lasting {
-    const ALL: [Lasting; 12] = [
+    const ALL: [Lasting; 14] = [
         Lasting::HungWal,
-        Lasting::HungStore,
-        Lasting::SlowDisk,
+        Lasting::HungCheckpoints,
+        Lasting::HungValueReads,
+        Lasting::HungDisk,
+        Lasting::SlowWal,
         Lasting::FullDisk,
         Lasting::FailingDisk,
         Lasting::KilledProcess,
@@ -94,10 +99,10 @@ impl Run {
         self.trace.event("nemesis", format_args!("{fault:?} on {broken:?} for ever"), &[]);
         self.inject_lasting(fault, &broken, &mut stream);
 
-        let timeout = self.swarm.knobs.election_timeout();
+        let measured = (self.swarm.knobs.election_timeout() * 5).max(Duration::from_secs(6));
         let (grace, outage_max, elections_max) = self.bounds(fault, broken.len());
         let from = simulated_now() + grace;
-        let clients = healthy[..2].iter().map(|place| self.outage(*place, from, from + timeout * 8));
+        let clients = healthy[..2].iter().map(|place| self.outage(*place, from, from + measured));
         let outage = join_all(clients).await.into_iter().max().unwrap_or_default();
         if outage > outage_max {
             let how = format!("{what} requests to the others were slow for {outage:?}, not {outage_max:?}");
@@ -107,7 +112,14 @@ impl Run {
         if last_term - term > elections_max {
             return Err(Promise::Progress.broken(format!("{what} the term went from {term} to {last_term}")));
         }
-        if matches!(fault, Lasting::HungWal | Lasting::SlowDisk) && broken.contains(&last_leader) {
+        // Clients do not wait for a leader that cannot apply, but lease expiry does.
+        let lag = self
+            .cluster
+            .handle(last_leader)
+            .map(|leader| leader.status())
+            .map(|is| is.committed - is.applied);
+        let is_unfit = matches!(fault, Lasting::HungWal | Lasting::SlowWal) || lag > Some(APPLY_LAG_MAX);
+        if is_unfit && fault != Lasting::EquallySlowDisks && broken.contains(&last_leader) {
             return Err(Promise::Progress.broken(format!("{what} member {last_leader} leads in the end")));
         }
         Ok(())
@@ -128,11 +140,13 @@ impl Run {
             Lasting::EquallySlowDisks => (Duration::ZERO, NEVER, 0),
             Lasting::RefusedConnections => (Duration::ZERO, Duration::ZERO, 0),
             Lasting::KilledProcess => (Duration::ZERO, timeout / 2 + NORMAL_LATENCY * 2, 1),
-            Lasting::HungWal | Lasting::SlowDisk => (Duration::ZERO, Duration::ZERO, u64::from(count)),
+            Lasting::HungWal | Lasting::SlowWal => (Duration::ZERO, Duration::ZERO, u64::from(count)),
             // A member whose fault has not shown yet may be chosen, and has to hand over again.
-            Lasting::HungStore | Lasting::FullDisk | Lasting::FailingDisk => {
-                (Duration::ZERO, handover * count, u64::from(count))
-            }
+            Lasting::HungCheckpoints
+            | Lasting::HungValueReads
+            | Lasting::HungDisk
+            | Lasting::FullDisk
+            | Lasting::FailingDisk => (Duration::ZERO, handover * count, u64::from(count)),
             // Elections by timeout can split the vote.
             _ => (timeout * 10 + Duration::from_secs(10), Duration::ZERO, 6 * u64::from(count)),
         }
@@ -165,9 +179,14 @@ impl Run {
             let others = (0..cluster.size()).filter(|place| *place != member).map(|place| cluster.id(place));
             let links = others.clone().flat_map(|other| [(me, other), (other, me)]);
             match fault {
-                Lasting::HungWal => machine.slow_syncs(HUNG, NEVER),
-                Lasting::HungStore => machine.slow_snapshots(HUNG, NEVER),
-                Lasting::SlowDisk => machine.slow_syncs(slow, NEVER),
+                Lasting::HungWal => machine.delay("wal", OperationKind::Sync, HUNG),
+                Lasting::HungCheckpoints => machine.delay("snap", OperationKind::Sync, HUNG),
+                Lasting::HungValueReads => machine.delay("values", OperationKind::Read, HUNG),
+                Lasting::HungDisk => {
+                    machine.delay("member", OperationKind::Sync, HUNG);
+                    machine.delay("member", OperationKind::Read, HUNG);
+                }
+                Lasting::SlowWal => machine.delay("wal", OperationKind::Sync, slow),
                 Lasting::FullDisk => machine.fill(NEVER),
                 Lasting::FailingDisk => drop(madsim::task::spawn(keep_failing(cluster.clone(), member))),
                 Lasting::KilledProcess => drop(cluster.abort(member)),

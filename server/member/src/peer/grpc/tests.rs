@@ -3,6 +3,7 @@
 use super::*;
 use crate::clock::RealClock;
 use crate::clock::tests::{Hasty, Standing, in_time};
+use crate::peer::Delivered;
 use crate::peer::pb::PingRequest;
 use crate::peer::pb::peer_server::PeerServer;
 use crate::peer::pb::probe_server::{Probe, ProbeServer};
@@ -88,7 +89,8 @@ fn unreachable(told: &mut Arrived) -> Option<MemberId> {
 }
 
 fn number(arrived: &mut Arrived) -> Option<u64> {
-    match arrived.messages.try_recv().ok()?.message.body {
+    let Delivered::Message { message, .. } = arrived.messages.try_recv().ok()? else { return None };
+    match message.body {
         PeerBody::ReadIndex { attempt } => Some(attempt),
         other => panic!("{other:?} was never sent"),
     }
@@ -306,7 +308,7 @@ async fn only_a_prompt_refusal_without_a_subscription_shows_that_a_process_is_go
         let prober =
             Prober { peer: MemberId(2), inbox, dialer: Arc::new(Failing(Mutex::new(errors.clone()))) };
         assert!(in_time(prober.redial(DEAD)).await.is_err());
-        let found = (!told.inputs.is_empty()).then(|| clock.now().as_ms());
+        let found = (!told.messages.is_empty()).then(|| clock.now().as_ms());
         assert_eq!(found, reported_at_ms, "{errors:?}, subscribed: {is_subscribed}");
     }
 }
