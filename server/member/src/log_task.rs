@@ -70,7 +70,7 @@ pub(crate) struct Room {
     /// A durable snapshot covers everything up to here.
     covered: u64,
     retention: Retention,
-    /// One of the two has changed since segments were last removed.
+    /// The oldest segment may have become removable.
     may_remove: bool,
 }
 
@@ -189,11 +189,16 @@ impl LogTask {
         }
     }
 
+    /// Gigabytes can become obsolete at once, so waiting writes go first after each segment.
     async fn remove_covered(&mut self) -> Result<(), DiskError> {
-        match std::mem::take(&mut self.room.may_remove) {
-            true => self.wal.remove_unneeded(self.room.covered, self.room.retention).await,
-            false => Ok(()),
+        while self.room.may_remove {
+            self.room.may_remove =
+                self.wal.remove_if_unneeded(self.room.covered, self.room.retention).await?;
+            if !self.jobs.is_empty() {
+                break;
+            }
         }
+        Ok(())
     }
 
     /// Waits for room where there is none. Meanwhile this member acknowledges nothing, and the others go on without it.

@@ -162,7 +162,7 @@ impl MainLoop {
             self.outlets.elections.note(&status, &effects, || self.clock.now());
             self.outlets.releases.note(&status);
             self.outlets.status.send_replace(status);
-            self.update_retention();
+            self.update_retention(effects.checkpoint.is_some());
             self.dispatch(effects);
             self.dispatch_storage();
             self.note_turn(inputs, began.elapsed());
@@ -264,9 +264,10 @@ impl MainLoop {
         }
     }
 
-    fn update_retention(&mut self) {
+    /// A checkpoint is followed by the removal of segments, which should not wait for the next update.
+    fn update_retention(&mut self, has_checkpoint: bool) {
         let ((sent, due_at), now) = (self.retention, self.clock.now());
-        if now < due_at {
+        if now < due_at && !has_checkpoint {
             return;
         }
         self.engine.wal_truncated(self.outlets.wal.removed_index());

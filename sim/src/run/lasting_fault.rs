@@ -11,6 +11,7 @@ use crate::cluster::Cluster;
 use crate::disk::OperationKind;
 use crate::network::FrameKind;
 use crate::random::Stream;
+use crate::swarm::Knobs;
 use crate::workload::client::put;
 use bytes::Bytes;
 use detcd_engine::key_range::KeyRange;
@@ -32,6 +33,8 @@ const THINK_TIME: Duration = Duration::from_millis(150);
 const QUIET: Duration = Duration::from_secs(6);
 /// In entries: more than the clients write during a handover.
 const APPLY_LAG_MAX: u64 = 30;
+/// More than the clients write during a handover.
+const LARGE_LOG_BYTES: usize = 1024 * 1024;
 /// A supervisor gives up on a member that fails this often.
 const RESTARTS_MAX: u32 = 10;
 
@@ -136,13 +139,20 @@ impl Run {
         let timeout = self.swarm.knobs.election_timeout();
         let count = u32::try_from(broken).expect("a few members");
         let handover = (timeout / 2).max(Duration::from_millis(600)) + NORMAL_LATENCY * 2;
+        // raft-rs bounds by this the entries that a leader has proposed and not yet applied.
+        let has_room = |knobs: Knobs| knobs.log_bytes_max.max(knobs.entry_bytes_max) >= LARGE_LOG_BYTES;
+        let has_room = (0..self.cluster.size()).all(|place| has_room(self.swarm.knobs_of(place)));
         match fault {
             Lasting::EquallySlowDisks => (Duration::ZERO, NEVER, 0),
             Lasting::RefusedConnections => (Duration::ZERO, Duration::ZERO, 0),
             Lasting::KilledProcess => (Duration::ZERO, timeout / 2 + NORMAL_LATENCY * 2, 1),
-            Lasting::HungWal | Lasting::SlowWal => (Duration::ZERO, Duration::ZERO, u64::from(count)),
+            Lasting::HungWal | Lasting::SlowWal if has_room => {
+                (Duration::ZERO, Duration::ZERO, u64::from(count))
+            }
+            Lasting::SlowWal => (Duration::from_secs(5), Duration::ZERO, u64::from(count)),
             // A member whose fault has not shown yet may be chosen, and has to hand over again.
-            Lasting::HungCheckpoints
+            Lasting::HungWal
+            | Lasting::HungCheckpoints
             | Lasting::HungValueReads
             | Lasting::HungDisk
             | Lasting::FullDisk

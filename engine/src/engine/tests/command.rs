@@ -47,6 +47,8 @@ pub(super) enum Command {
     /// Writes wait, in `run` and `go` too.
     Stall(u64),
     Unstall(u64),
+    /// The first member learns that the second one's process is gone.
+    Gone(u64, u64),
     /// Delivers what is queued now, to one member or all.
     Deliver(#[arg(optional)] Option<u64>),
     Drop(#[arg(optional)] Option<u64>),

@@ -206,6 +206,11 @@ impl Cluster {
             }
             Command::Stall(id) => self.node(*id).boot.is_stalled = true,
             Command::Unstall(id) => self.node(*id).boot.is_stalled = false,
+            Command::Gone(id, other) => {
+                let now = self.now;
+                self.engine(*id).member_gone(now, MemberId(*other));
+                self.handle(*id);
+            }
             Command::Deliver(to) => {
                 let queue = std::mem::take(&mut self.queue);
                 let (now, later): (Vec<_>, Vec<_>) =

@@ -15,6 +15,7 @@ use raft::ProgressState;
 const BACKLOG_BYTES_MAX: usize = 64 * 1024 * 1024;
 /// With this many writes in flight, a follower drops the messages that would wait behind them.
 const WRITES_IN_FLIGHT_MAX: usize = 1024;
+const WRITES_PILED_UP: usize = 8;
 
 impl Driver {
     /// The writes in flight that a leader's next entry should wait for. A write that the followers have committed delays
@@ -63,13 +64,15 @@ impl Driver {
         result
     }
 
-    /// Whether an outgoing message is a heartbeat response that may overtake the writes in flight. If so, it is marked.
+    /// Marks an outgoing heartbeat response, and returns whether it may overtake the writes in flight.
     pub(super) fn overtakes_writes(&self, message: &mut RaftMessage, has_writes: bool) -> bool {
-        let overtakes =
-            message.kind == RaftMessageKind::HeartbeatResponse && message.term <= self.persisted_term;
-        if overtakes {
-            message.reject = has_writes || self.refuses_entries();
+        if message.kind != RaftMessageKind::HeartbeatResponse {
+            return false;
         }
+        let overtakes = message.term <= self.persisted_term;
+        // Responses that pile up behind a hung disk arrive together, and each would cause an append.
+        let is_pending = if overtakes { has_writes } else { self.in_flight.len() >= WRITES_PILED_UP };
+        message.reject = is_pending || self.refuses_entries();
         overtakes
     }
 

@@ -103,7 +103,7 @@ func (f fault) measure(s server) (gapMs, quietMs, brokenMs float64) {
 	if f.onFollower {
 		broken, healthy = memberAt(c.endpoints[2]), c.endpoints[:2]
 	}
-	_, quietMs = putFor(c, healthy, 2*time.Second, 0)
+	_, quietMs = putInTurn(c, healthy, 2*time.Second, 0)
 	process := c.members[broken].Process
 	switch {
 	case f.delay != nil:
@@ -120,13 +120,13 @@ func (f fault) measure(s server) (gapMs, quietMs, brokenMs float64) {
 	default:
 		check(process.Signal(f.signal))
 	}
-	gapMs, brokenMs = putFor(c, healthy, faultTime, settleTime)
+	gapMs, brokenMs = putInTurn(c, healthy, faultTime, settleTime)
 	return gapMs, quietMs, brokenMs
 }
 
-// putFor writes through the endpoints in turn. It returns the longest time between two successes, and the mean time per
+// putInTurn writes through the endpoints in turn. It returns the longest time between two successes, and the mean time per
 // success after `skip`.
-func putFor(c *cluster, endpoints []string, total, skip time.Duration) (gapMs, meanMs float64) {
+func putInTurn(c *cluster, endpoints []string, total, skip time.Duration) (gapMs, meanMs float64) {
 	first, second := c.connect(endpoints[0]), c.connect(endpoints[1])
 	began, count := time.Now(), 0
 	last, gap, patience := began, time.Duration(0), attemptTime

@@ -213,40 +213,44 @@ impl Wal {
     /// Removes the segments that hold nothing but entries up to `index`, which a durable snapshot covers.
     pub async fn remove_up_to(&mut self, index: u64) -> Result<(), DiskError> {
         while self.segments.len() > 1 && self.segments[0].highest_index <= index {
-            let path = segment_path(&self.config.dir, self.segments[0].number);
-            probe!("segment_removed");
-            self.spans.remove_segment(self.segments[0].number, self.segments[0].highest_index);
-            self.disk.remove(&path).await.context("remove", &path)?;
-            // One at a time: of several removals a crash could keep the later ones alone, which looks like a loss.
-            self.disk.sync_dir(&self.config.dir).await.context("sync", &self.config.dir)?;
-            self.segments.pop_front();
+            self.remove_oldest().await?;
         }
         Ok(())
     }
 
-    /// Like `remove_up_to`, but keeps what other members need. That may take at most half of the free space.
-    pub(crate) async fn remove_unneeded(
+    /// Removes the oldest segment if a snapshot at `covered` has its entries and it is not retained for other members.
+    /// Returns whether it did. Retained segments may take at most half of the free space.
+    pub(crate) async fn remove_if_unneeded(
         &mut self,
         covered: u64,
         retention: Retention,
-    ) -> Result<(), DiskError> {
-        self.remove_up_to(covered.min(retention.after_index)).await?;
+    ) -> Result<bool, DiskError> {
         let closed = self.segments.range(..self.segments.len() - 1);
-        let retained = closed.take_while(|segment| segment.highest_index <= covered).count();
-        if retained == 0 {
-            return Ok(());
+        let count = closed.take_while(|segment| segment.highest_index <= covered).count();
+        if count == 0 {
+            return Ok(false);
         }
-        probe!("segment_retained");
-        let (dir, segment_bytes) = (&self.config.dir, self.config.segment_bytes);
-        let free_bytes = self.disk.free_bytes(dir).await.context("measure the free space of", dir)?;
-        let available_bytes = free_bytes.unwrap_or(u64::MAX).saturating_add(retained as u64 * segment_bytes);
-        let allowed = retention.bytes_max.min(available_bytes / 2) / segment_bytes;
-        let Some(last_excess) = (retained - 1).checked_sub(usize::try_from(allowed).unwrap_or(usize::MAX))
-        else {
-            return Ok(());
-        };
-        probe!("retention_exceeded");
-        self.remove_up_to(self.segments[last_excess].highest_index).await
+        if self.segments[0].highest_index > retention.after_index {
+            let (dir, retained_bytes) = (&self.config.dir, count as u64 * self.config.segment_bytes);
+            let free_bytes = self.disk.free_bytes(dir).await.context("measure the free space of", dir)?;
+            if retained_bytes <= retention.bytes_max.min(free_bytes.unwrap_or(u64::MAX)) {
+                probe!("segment_retained");
+                return Ok(false);
+            }
+            probe!("retention_exceeded");
+        }
+        self.remove_oldest().await.map(|()| true)
+    }
+
+    async fn remove_oldest(&mut self) -> Result<(), DiskError> {
+        let path = segment_path(&self.config.dir, self.segments[0].number);
+        probe!("segment_removed");
+        self.spans.remove_segment(self.segments[0].number, self.segments[0].highest_index);
+        self.disk.remove(&path).await.context("remove", &path)?;
+        // One at a time: of several removals a crash could keep the later ones alone, which looks like a loss.
+        self.disk.sync_dir(&self.config.dir).await.context("sync", &self.config.dir)?;
+        self.segments.pop_front();
+        Ok(())
     }
 
     pub(crate) fn reader(&self) -> WalReader {
