@@ -91,11 +91,17 @@ impl Run {
         if !is_drawn || is_disruptive || !self.can_lose_a_member() {
             return Ok(());
         }
+        // A member that handed over during the earlier faults would still be resting.
+        for place in 0..size {
+            self.cluster.abort(place);
+            self.cluster.start(place);
+        }
         let (leader, term) = self.make_steady().await?;
         let mut healthy: Vec<usize> = (0..size).collect();
         stream.shuffle(&mut healthy);
         if stream.happens(700_000) {
-            healthy.sort_by_key(|place| *place == leader);
+            // Only a follower acts on refused connections.
+            healthy.sort_by_key(|place| (*place == leader) != (fault == Lasting::RefusedConnections));
         }
         let broken = healthy.split_off(size - 1 - stream.index((size - 1) / 2));
         let what = format!("with {fault:?} on members {broken:?}, of which {leader} led,");

@@ -149,7 +149,8 @@ impl Engine {
         };
         self.raft.best_transferee_by(|member| {
             let fitness = self.fitness(member);
-            (better.contains(&member) && (is_emergency || fitness == [true; 3])).then_some(fitness)
+            let is_able = better.contains(&member) && !self.raft.is_far_behind(member);
+            (is_able && (is_emergency || fitness == [true; 3])).then_some(fitness)
         })
     }
 

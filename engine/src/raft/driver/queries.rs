@@ -103,6 +103,11 @@ impl Driver {
             .map(|(.., Reverse(id))| MemberId(id))
     }
 
+    /// Whether a follower lacks entries that have left memory. A transfer would hold up writes until it has them.
+    pub(crate) fn is_far_behind(&self, member: MemberId) -> bool {
+        self.has_of_log(member).is_none_or(|(theirs, _)| theirs + 1 < self.raw.store().first())
+    }
+
     /// How many entries of the log each other member has not acknowledged, by their ids. Empty where this member does not lead.
     pub fn unacknowledged(&self) -> Vec<(MemberId, u64)> {
         if !self.is_leader() {
