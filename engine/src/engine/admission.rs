@@ -18,7 +18,7 @@ const PUT_COST_BYTES: u64 = 256;
 impl Engine {
     /// Some clients would rather not be answered by a member without a leader (`hasleader`).
     pub(super) fn admit_caller(&self, require_leader: bool) -> Result<(), RequestError> {
-        let is_refused = require_leader && self.raft.leader().is_none();
+        let is_refused = require_leader && (self.raft.leader().is_none() || self.is_left_behind());
         if is_refused { Err(RequestError::NoLeader) } else { Ok(()) }
     }
 

@@ -29,6 +29,8 @@ const SLOW_WAL_MS: u64 = 50;
 const MEASURE_TIMEOUTS: u64 = 5;
 /// In election timeouts: how long a checkpoint may take while nothing waits for it.
 const CHECKPOINT_TIMEOUTS: u64 = 5;
+/// In election timeouts: how long a read for a follower may take.
+const CATCH_UP_TIMEOUTS: u64 = 2;
 /// In election timeouts: how long a WAL write may take on a member that is ready.
 const HUNG_TIMEOUTS: u64 = 3;
 
@@ -40,17 +42,20 @@ pub enum DiskWork {
     Checkpoint,
     /// Reading the values that apply needs.
     Load,
+    /// Reading entries or a snapshot for a follower.
+    CatchUp,
 }
 
 impl DiskWork {
     #[doc(hidden)]
-    pub const ALL: [DiskWork; 3] = [DiskWork::Wal, DiskWork::Checkpoint, DiskWork::Load];
+    pub const ALL: [DiskWork; 4] = [DiskWork::Wal, DiskWork::Checkpoint, DiskWork::Load, DiskWork::CatchUp];
 }
 
 #[derive(Debug, Default)]
 pub(super) struct Health {
     /// Indexed by `DiskWork`.
-    latency: [Latency; 3],
+    latency: [Latency; 4],
+    catch_up_read: Option<u64>,
     /// The writes in flight that have records. The others only order messages.
     writes: VecDeque<PersistId>,
     ticks: u64,
@@ -103,6 +108,22 @@ impl Engine {
     #[doc(hidden)]
     pub fn is_wal_hung(&self) -> bool {
         self.disk_wait_ms(DiskWork::Wal) >= self.timeouts_ms(HUNG_TIMEOUTS)
+    }
+
+    /// Whether the cluster has gone on without this member. Clients that require a leader should use another one.
+    pub(super) fn is_left_behind(&self) -> bool {
+        self.is_wal_hung() && self.raft.committed() > self.raft.persisted_index()
+    }
+
+    /// Identifies the oldest read that is in progress for a follower, from the WAL or for a snapshot.
+    #[doc(hidden)]
+    pub fn note_catch_up_read(&mut self, oldest: Option<u64>) {
+        if std::mem::replace(&mut self.health.catch_up_read, oldest) != oldest {
+            self.health.of(DiskWork::CatchUp).end(self.now);
+        }
+        if oldest.is_some() {
+            self.health.of(DiskWork::CatchUp).begin(self.now);
+        }
     }
 
     /// A connection to this member was reset, and the next one was refused: its process is gone.
@@ -205,6 +226,7 @@ impl Engine {
     fn overdue_ms(&self, work: DiskWork) -> u64 {
         match work {
             DiskWork::Checkpoint if !self.are_buffers_full() => self.timeouts_ms(CHECKPOINT_TIMEOUTS),
+            DiskWork::CatchUp => self.timeouts_ms(CATCH_UP_TIMEOUTS),
             _ => (self.config.election_timeout_ms * 3 / 10).max(3 * CHECK_MS_MIN),
         }
     }

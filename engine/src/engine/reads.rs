@@ -2,7 +2,8 @@
 //!
 //! A round is one question to a quorum ("do I still lead?") by the leader, or one question to the leader by a
 //! follower. One is under way at a time; what comes meanwhile waits for the next (raft §8, thesis 6.4). A question
-//! that gets no answer is asked again under a new number: numbers are never used twice (etcd-io/raft #397).
+//! that gets no answer is asked again under a new number: numbers are never used twice (etcd-io/raft #397). The answer to
+//! any of a round's questions confirms it, because a round trip may take longer than the interval between retries.
 
 use super::Engine;
 use crate::effects::ReadQuery;
@@ -74,7 +75,7 @@ struct Round {
 enum Question {
     /// The leader's, to a quorum.
     Quorum(ReadTicket),
-    /// A follower's, to the leader.
+    /// A follower's, to the leader: the number of the first attempt.
     Leader(u64),
 }
 
@@ -174,12 +175,15 @@ fn is_for_leader(read: &WaitingRead) -> bool {
 impl Engine {
     /// Begins a round for what waits, unless one is under way.
     pub(super) fn ask_for_read_index(&mut self) {
-        let retry_after_ms = self.config.election_timeout_ms / 2;
-        if self.reads.round.as_ref().is_some_and(|round| {
-            matches!(round.question, Question::Leader(_)) && self.now.ms_since(round.since) >= retry_after_ms
-        }) {
+        if self.next_read_retry_at().is_some_and(|at| self.now >= at) {
             probe!("read_index_retried");
-            self.reads.give_up_round();
+            match self.raft.leader().zip(self.reads.round.as_mut()) {
+                Some((leader, round)) => {
+                    round.since = self.now;
+                    self.send_read_index(leader);
+                }
+                None => self.reads.give_up_round(),
+            }
         }
         if self.reads.round.is_some() || self.reads.waiting.is_empty() {
             return;
@@ -191,11 +195,7 @@ impl Engine {
             };
             Question::Quorum(ticket)
         } else if let Some(leader) = self.raft.leader() {
-            self.reads.last_attempt += 1;
-            let attempt = self.reads.last_attempt;
-            let message = self.address(leader, PeerBody::ReadIndex { attempt });
-            self.effects.send.push(message);
-            Question::Leader(attempt)
+            Question::Leader(self.send_read_index(leader))
         } else {
             return;
         };
@@ -203,6 +203,15 @@ impl Engine {
         probe!("reads_shared_a_round", reads.len() >= 5);
         let (since, applied) = (self.now, self.state.applied().0);
         self.reads.round = Some(Round { question, since, applied, reads });
+    }
+
+    /// Returns the attempt's number.
+    fn send_read_index(&mut self, leader: MemberId) -> u64 {
+        self.reads.last_attempt += 1;
+        let attempt = self.reads.last_attempt;
+        let message = self.address(leader, PeerBody::ReadIndex { attempt });
+        self.effects.send.push(message);
+        attempt
     }
 
     /// When a question to the leader is asked again.
@@ -231,11 +240,12 @@ impl Engine {
             probe!("read_index_sent_to_non_leader");
             return;
         };
-        probe!(
-            "late_read_index_response_ignored",
-            self.reads.round.as_ref().is_none_or(|round| round.question != Question::Leader(attempt))
+        let last = self.reads.last_attempt;
+        let round = self.reads.round.take_if(
+            |round| matches!(round.question, Question::Leader(first) if (first..=last).contains(&attempt)),
         );
-        if let Some(round) = self.reads.take_round(Question::Leader(attempt)) {
+        probe!("late_read_index_response_ignored", round.is_none());
+        if let Some(round) = round {
             self.confirm(index, round.reads);
         }
     }

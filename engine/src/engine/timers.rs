@@ -33,7 +33,7 @@ impl Engine {
         self.ask_whether_removed();
         self.note_quiet();
         self.tell_own_hash();
-        let has_leader = self.raft.leader().is_some();
+        let has_leader = self.raft.leader().is_some() && !self.is_left_behind();
         self.watches.leader_seen(self.now, has_leader, self.config.election_timeout_ms);
         let compact_to = self.auto_compaction.due(self.now, self.state.mvcc.revision());
         if let Some(revision) = compact_to

@@ -51,6 +51,9 @@ use raft::eraftpb::{Entry, Message, MessageType};
 use raft::{RawNode, SnapshotStatus};
 use std::collections::{BTreeSet, VecDeque};
 
+/// In election timeouts: the longest wait for slow votes, which bounds the delay after a disk has hung.
+const VOTE_TIMEOUTS_MAX: usize = 10;
+
 /// A read that waits for a quorum's confirmation. Never used twice by one boot of a member: raft-rs matches heartbeat
 /// answers with reads by it, and a late answer to an old read must not confirm a new one (etcd-io/raft #397).
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -83,6 +86,8 @@ pub struct Driver {
     /// This member lets the others campaign first.
     is_reluctant: bool,
     is_congested: bool,
+    /// How much longer the election timer waits for slow votes.
+    vote_ticks: usize,
     pinned: Pinned,
     next_tick_at: Time,
     /// In order of id.
@@ -143,7 +148,7 @@ impl Driver {
             true => now.plus_ms(interval),
             false => self.next_tick_at.plus_ms(interval),
         };
-        if !self.can_campaign() {
+        if self.waits_for_slow_votes() || !self.can_campaign() {
             return;
         }
         // raft-rs draws from the operating system whenever it resets the elapsed time. Its number is replaced by
@@ -330,6 +335,22 @@ impl Driver {
     /// A reluctant member waits one more election timeout before it campaigns.
     pub(crate) fn set_reluctant(&mut self, is_reluctant: bool) {
         self.is_reluctant = is_reluctant;
+    }
+
+    /// Stops the election timer while a new term is being synced, and for twice as long afterwards, because the other
+    /// members' syncs may be as slow. Otherwise no election could finish on disks that are slower than the timeout.
+    fn waits_for_slow_votes(&mut self) -> bool {
+        if self.leader().is_some() {
+            self.vote_ticks = 0;
+            return false;
+        }
+        let is_syncing = self.persisted_term < self.last_hard_state.term;
+        let waits = is_syncing || self.vote_ticks > 0;
+        self.vote_ticks = match is_syncing {
+            true => (self.vote_ticks + 2).min(VOTE_TIMEOUTS_MAX * self.election_ticks),
+            false => self.vote_ticks.saturating_sub(1),
+        };
+        waits
     }
 
     /// Every write of the log that was handed out is persisted.

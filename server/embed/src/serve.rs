@@ -40,6 +40,8 @@ use tracing::{info, warn};
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(5);
 /// How long the member keeps running for requests that were sent before their client received GOAWAY.
 const FINISH_TIMEOUT: Duration = Duration::from_secs(2);
+/// How long a stopping member waits for its disk. Giving up is as safe as a crash.
+const DISK_TIMEOUT: Duration = Duration::from_secs(15);
 /// How long no request must be running before it stops. This covers requests that are still in the network.
 const QUIET: Duration = Duration::from_millis(25);
 
@@ -190,7 +192,11 @@ where
     // Clients do not retry a write that fails, so they are sent away while the member can still respond.
     stop_clients.send_replace(true);
     _ = tokio::time::timeout(FINISH_TIMEOUT, requests_finished(&ports.services)).await;
-    stop.await;
+    let stop_timeout = Duration::from_millis(settings.server.engine().election_timeout_ms) + DISK_TIMEOUT;
+    tokio::time::timeout(stop_timeout, stop).await.map_err(|_| {
+        let dir = settings.server.data_dir.display();
+        format!("writes to {dir} did not complete within {stop_timeout:?} of the shutdown; check the disk")
+    })?;
     stop_peers.send_replace(true);
     drain(clients, peers).await?;
     if let Some(exporter) = exporter {

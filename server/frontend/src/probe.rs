@@ -5,7 +5,28 @@ use detcd_engine::key_range::KeyRange;
 use detcd_engine::mvcc::RangeRequest;
 use detcd_engine::request::{Call, RequestError};
 use detcd_member::callers::Proof;
+use detcd_member::grpc::Service;
 use detcd_member::handle::MemberHandle;
+use std::sync::Weak;
+use std::time::Duration;
+use tonic_health::ServingStatus;
+use tonic_health::server::HealthReporter;
+
+const REPORT_INTERVAL: Duration = Duration::from_secs(1);
+
+/// Makes the gRPC health service report `NOT_SERVING` while the WAL hangs, so that proxies avoid the member.
+pub(crate) async fn report_health(service: Weak<Service>, health: HealthReporter) {
+    let mut was_hung = false;
+    while let Some(is_hung) =
+        service.upgrade().map(|service| service.member().metrics().tasks.wal_hung_for().is_some())
+    {
+        if std::mem::replace(&mut was_hung, is_hung) != is_hung {
+            let status = if is_hung { ServingStatus::NotServing } else { ServingStatus::Serving };
+            health.set_service_status("", status).await;
+        }
+        tokio::time::sleep(REPORT_INTERVAL).await;
+    }
+}
 
 /// Reads this member's own state, or, not `serializable`, what the cluster agrees on.
 pub async fn read(member: &MemberHandle, serializable: bool) -> Result<(), RequestError> {

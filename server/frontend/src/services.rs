@@ -4,6 +4,7 @@
 //! unimplemented method is rejected with grpc-go's message, because clients show it to users.
 
 use crate::forward::Forward;
+use crate::probe;
 use crate::standby::Standby;
 use bytes::Bytes;
 use detcd_codec::frame::Framed;
@@ -232,6 +233,8 @@ impl Services {
         metrics.resolve_users_with(&service);
         let (health, health_service) = tonic_health::server::health_reporter();
         health.set_service_status("", ServingStatus::Serving).await;
+        let direct = Arc::new(service.clone());
+        tokio::spawn(probe::report_health(Arc::downgrade(&direct), health));
         let mut routes = Routes::builder();
         // The size of a message is bounded before tonic sees it.
         routes
@@ -250,7 +253,7 @@ impl Services {
         Services {
             methods: CLIENT_METHODS,
             standby: None,
-            direct: Some(Arc::new(service)),
+            direct: Some(direct),
             others: Others::Here(routes.routes().prepare()),
             message_bytes_max: request_bytes_max + OVERHEAD_BYTES,
             metrics: counted_methods(CLIENT_METHODS, metrics),

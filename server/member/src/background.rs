@@ -7,6 +7,7 @@ pub(crate) use maintenance::{Maintenance, StorageEvent};
 
 use crate::clock::{Clock, Stopwatch};
 use crate::disk::Disk;
+use crate::disk::pending_reads::PendingReads;
 use crate::disk::snapshot_file::{self, SnapshotWriter};
 use crate::disk::value_store::{Caching, ValueStore, WriteError};
 use crate::disk::wal::WalReader;
@@ -185,7 +186,7 @@ impl Background {
     /// Sends the state to a member in pieces, then tells the engine whether it arrived. Of one that was begun in an earlier term
     /// it is told nothing: it would take that for the end of this one and send a third, which would take the place of this one at
     /// the member, and so on for ever.
-    pub(crate) fn send_snapshot(&mut self, outgoing: OutgoingSnapshot) {
+    pub(crate) fn send_snapshot(&mut self, outgoing: OutgoingSnapshot, pending: PendingReads) {
         let (to, snapshot_index) = (outgoing.message.to, outgoing.meta.index);
         let (sending, replaced) = oneshot::channel();
         self.sending.insert(to, sending);
@@ -193,7 +194,7 @@ impl Background {
         let (cluster, transport, clock) =
             (self.cluster, Arc::clone(&self.transport), Arc::clone(&self.clock));
         let (metrics, held) = (Arc::clone(&self.metrics.peers), self.metrics.views.hold());
-        let loader = self.store.loader(outgoing.state.store().values(), Caching::Bypass);
+        let loader = self.store.loader(outgoing.state.store().values(), Caching::Bypass).tracked_in(pending);
         self.spawn(async move {
             metrics.sending.begin(to);
             let (began, remote_peer_id) = (Stopwatch::start(), to.to_string());

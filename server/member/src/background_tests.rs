@@ -97,7 +97,7 @@ impl Working {
             body: PeerBody::Raft(RaftMessage { term, ..RaftMessage::default() }),
         };
         let (meta, state) = (meta_of(&state), state.view());
-        self.background.send_snapshot(OutgoingSnapshot { message, meta, state });
+        self.background.send_snapshot(OutgoingSnapshot { message, meta, state }, PendingReads::default());
     }
 
     /// Whether this is among what was measured.

@@ -5,7 +5,7 @@ use crate::line_limit::LineLimit;
 use crate::metrics::TaskMetrics;
 use detcd_engine::engine::{DiskWork, Engine, Handover, HandoverCause};
 use detcd_engine::time::Time;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 use tracing::warn;
 
@@ -16,27 +16,28 @@ const SLOW_CHECKPOINT: Duration = Duration::from_secs(10);
 
 #[derive(Debug)]
 pub(crate) struct HealthLog {
-    wal_dir: PathBuf,
-    snap_dir: PathBuf,
-    lines: [LineLimit; 3],
+    /// The directory that contains `wal`, `snap` and `values`.
+    dir: PathBuf,
+    lines: [LineLimit; 4],
 }
 
 impl HealthLog {
-    pub(crate) fn new(wal_dir: PathBuf, snap_dir: PathBuf) -> HealthLog {
-        HealthLog { wal_dir, snap_dir, lines: Default::default() }
+    pub(crate) fn new(wal_dir: &Path) -> HealthLog {
+        HealthLog { dir: wal_dir.parent().unwrap_or(wal_dir).to_owned(), lines: Default::default() }
     }
 
     pub(crate) fn note(&self, engine: &mut Engine, now: Time, metrics: &TaskMetrics) {
         for (work, lines) in DiskWork::ALL.into_iter().zip(&self.lines) {
             let took = Duration::from_millis(engine.disk_wait_ms(work));
             let (message, dir, expected) = match work {
-                DiskWork::Wal => ("slow fdatasync", &self.wal_dir, SLOW_SYNC),
-                DiskWork::Checkpoint => ("slow snapshot write", &self.snap_dir, SLOW_CHECKPOINT),
-                DiskWork::Load => ("slow value read", &self.snap_dir, SLOW_SYNC),
+                DiskWork::Wal => ("slow fdatasync", "wal", SLOW_SYNC),
+                DiskWork::Checkpoint => ("slow snapshot write", "", SLOW_CHECKPOINT),
+                DiskWork::Load => ("slow value read", "values", SLOW_SYNC),
+                DiskWork::CatchUp => ("slow read for a follower", "", SLOW_SYNC),
             };
             metrics.disk_waits(work, took);
             if took >= expected && lines.due_every(now, REPEAT_MS).is_some() {
-                warn!(?took, expected_duration = ?expected, path = %dir.display(), in_progress = true, "{message}");
+                warn!(?took, expected_duration = ?expected, path = %self.dir.join(dir).display(), in_progress = true, "{message}");
             }
         }
         metrics.set_wal_hung(engine.is_wal_hung());

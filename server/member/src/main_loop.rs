@@ -59,7 +59,7 @@ use watch_output::WatchOutput;
 
 /// The longest sleep, also where the engine asked for no wake-up: one turn a second costs next to nothing.
 const IDLE_MS: u64 = 1000;
-/// How often the WAL retention is recomputed.
+/// How often the WAL retention is recomputed, and the reads for followers are checked.
 const RETENTION_MS: u64 = 500;
 /// A reply with more values than this is loaded by a task, even if they are in memory.
 const STUBS_HERE_MAX: usize = 1000;
@@ -162,7 +162,7 @@ impl MainLoop {
             self.outlets.elections.note(&status, &effects, || self.clock.now());
             self.outlets.releases.note(&status);
             self.outlets.status.send_replace(status);
-            self.update_retention(effects.checkpoint.is_some());
+            self.update_catch_up(effects.checkpoint.is_some());
             self.dispatch(effects);
             self.dispatch_storage();
             self.note_turn(inputs, began.elapsed());
@@ -265,12 +265,13 @@ impl MainLoop {
     }
 
     /// A checkpoint is followed by the removal of segments, which should not wait for the next update.
-    fn update_retention(&mut self, has_checkpoint: bool) {
+    fn update_catch_up(&mut self, has_checkpoint: bool) {
         let ((sent, due_at), now) = (self.retention, self.clock.now());
         if now < due_at && !has_checkpoint {
             return;
         }
         self.engine.wal_truncated(self.outlets.wal.removed_index());
+        self.engine.note_catch_up_read(self.outlets.wal.pending.oldest());
         let retention = self.engine.retention();
         self.retention = (retention, now.plus_ms(RETENTION_MS));
         if retention != sent {
@@ -416,7 +417,7 @@ impl MainLoop {
             self.outlets.background.write_checkpoint(checkpoint);
         }
         for snapshot in send_snapshots {
-            self.outlets.background.send_snapshot(snapshot);
+            self.outlets.background.send_snapshot(snapshot, self.outlets.wal.pending.clone());
         }
         for (member, reason) in refused {
             log_refusal(&self.outlets.refusals, self.clock.now(), &format!("from member {member}: {reason}"));

@@ -321,7 +321,7 @@ async fn open_and_start(
         refusals: LineLimit::new(),
         membership: MembershipLog::new(cluster, me, membership.clone()),
         elections: ElectionLog::new(me),
-        health: HealthLog::new(data_dir.wal(), data_dir.snap()),
+        health: HealthLog::new(&data_dir.wal()),
         releases: ReleaseLog::new(cluster, me, engine.state().cluster_version()),
         compaction_hashes: compaction_hashes.clone(),
         readers: Arc::clone(&deps.readers),

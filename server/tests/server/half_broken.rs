@@ -97,3 +97,29 @@ async fn a_killed_leader_is_replaced_without_an_election_timeout() {
     let successor = tokio::time::timeout(Duration::from_secs(40), cluster.leader()).await.unwrap();
     cluster.members[successor].kv().put(put("key", "value")).await.unwrap();
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_proxy_avoids_a_member_whose_disk_hangs_and_sigterm_ends_it() {
+    let mut cluster = start_with_switches(3).await;
+    let leader = cluster.leader().await;
+    let hung = (leader + 1) % 3;
+    let endpoints: Vec<&str> = cluster.members.iter().map(|member| member.client_url.as_str()).collect();
+    let mut proxy = Cluster::of(1, &[]);
+    let proxy = &mut proxy.members[0];
+    proxy.remove_flags("--");
+    let listen = format!("--listen-addr={}", &proxy.client_url["http://".len()..]);
+    for argument in ["grpc-proxy", "start", &listen, &format!("--endpoints={}", endpoints.join(","))] {
+        proxy.add_flag(argument);
+    }
+    proxy.start();
+    std::fs::write(switch(&cluster.members[hung]), "").unwrap();
+    cluster.members[leader].kv().put(put("key", "value")).await.unwrap();
+    proxy.has_logged("NOT_SERVING").await;
+    let mut kv = proxy.kv();
+    for _ in 0..9 {
+        kv.put(put("key", "value")).await.unwrap();
+    }
+    cluster.members[hung].ask_to_stop();
+    assert_eq!(cluster.members[hung].ended().await.code(), Some(1));
+    cluster.members[hung].has_logged("of the shutdown; check the disk").await;
+}

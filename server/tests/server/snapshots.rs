@@ -108,3 +108,28 @@ async fn a_member_catches_up_from_the_wal_of_a_later_leader() {
     let is_released = || async { (!first_segment(&cluster.members[other]).exists()).then_some(()) };
     eventually("the retained WAL to be removed", is_released).await;
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_corrupt_segment_that_is_retained_for_another_member_does_not_prevent_a_start() {
+    let mut cluster = Cluster::of_three(&["--snapshot-count=50"]).await;
+    let leader = cluster.leader().await;
+    let (late, other) = ((leader + 1) % 3, (leader + 2) % 3);
+    cluster.agreed().await;
+    cluster.members[late].kill();
+    for _ in 0..3 {
+        write_much(&cluster, leader).await;
+        compact(&cluster, leader).await;
+    }
+    let saved_twice =
+        || async { (cluster.members[other].log().matches("saved snapshot").count() > 1).then_some(()) };
+    eventually("two checkpoints", saved_twice).await;
+    cluster.members[other].kill();
+    let path = cluster.members[other].data_dir.join("member/wal/0000000000000001.wal");
+    let mut bytes = std::fs::read(&path).unwrap();
+    bytes[150] ^= 1;
+    std::fs::write(&path, bytes).unwrap();
+    cluster.start_all();
+    cluster.agreed().await;
+    cluster.members[other].has_logged("discarding a corrupt WAL segment").await;
+    assert!(!path.exists());
+}

@@ -1,8 +1,11 @@
-//! A member that was away catches up from the WAL, even if the others restarted and wrote checkpoints meanwhile.
+//! A member that was away catches up from the WAL, even if the others restarted and wrote checkpoints meanwhile, or the
+//! leader's reads hang.
 
 use super::Run;
+use super::lasting_fault::HUNG;
 use crate::check::Promise;
 use crate::clock::simulated_now;
+use crate::disk::{Machine, OperationKind};
 use detcd_engine::simulation::{Tunable, retune};
 use std::time::Duration;
 
@@ -26,9 +29,13 @@ impl Run {
             cluster.start(leader);
         }
         self.outage(writer, simulated_now(), simulated_now() + WRITES_FOR).await;
+        let hung =
+            cluster.leader().filter(|_| stream.happens(300_000)).map(|(place, _)| cluster.machine(place));
+        hung.iter().for_each(|machine| machine.delay("wal", OperationKind::Read, HUNG));
         cluster.release(absent);
         cluster.start(absent);
         self.until(Promise::Converges, || self.diverging()).await?;
+        hung.iter().for_each(Machine::end_faults);
         if cluster.agreement().snapshots_sent() > sent {
             return Err(
                 Promise::Converges.broken(format!("member {absent} needed a snapshot after a short absence"))

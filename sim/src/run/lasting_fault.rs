@@ -1,4 +1,4 @@
-//! The last phase of a run: a fault that never ends, on a minority of the members or, in `EquallySlowDisks`, on all.
+//! The last phase of a run: a fault that never ends, on a minority of the members or equally on all.
 //! Clients of the healthy members must see normal latency after a bounded outage, with a bounded number of elections.
 //!
 //! The disks and links are made steady first, so that any delay is caused by the fault.
@@ -9,7 +9,7 @@ use crate::check::Promise;
 use crate::clock::simulated_now;
 use crate::cluster::Cluster;
 use crate::disk::OperationKind;
-use crate::network::FrameKind;
+use crate::network::{Delay, FrameKind, Shape};
 use crate::random::Stream;
 use crate::swarm::Knobs;
 use crate::workload::client::put;
@@ -24,7 +24,7 @@ use std::time::Duration;
 const RUNS_PER_MILLION: u32 = 250_000;
 const NEVER: Duration = Duration::MAX;
 /// Longer than any run.
-const HUNG: Duration = Duration::from_secs(100_000);
+pub(super) const HUNG: Duration = Duration::from_secs(100_000);
 const STEADY_SYNC: Duration = Duration::from_millis(1);
 /// Requests that take longer count as an outage.
 const NORMAL_LATENCY: Duration = Duration::from_millis(50);
@@ -55,10 +55,12 @@ enum Lasting {
     EquallySlowDisks,
     /// A firewall refuses the member's new connections, but its old ones work.
     RefusedConnections,
+    /// Every round trip takes 0.4 election timeouts. Requests are slow, but must succeed.
+    EquallySlowLinks,
 }
 
 impl Lasting {
-    const ALL: [Lasting; 14] = [
+    const ALL: [Lasting; 15] = [
         Lasting::HungWal,
         Lasting::HungCheckpoints,
         Lasting::HungValueReads,
@@ -73,6 +75,7 @@ impl Lasting {
         Lasting::SlowLinks,
         Lasting::EquallySlowDisks,
         Lasting::RefusedConnections,
+        Lasting::EquallySlowLinks,
     ];
 
     fn is_of_links(self) -> bool {
@@ -131,6 +134,19 @@ impl Run {
         if is_unfit && fault != Lasting::EquallySlowDisks && broken.contains(&last_leader) {
             return Err(Promise::Progress.broken(format!("{what} member {last_leader} leads in the end")));
         }
+        if fault == Lasting::EquallySlowLinks {
+            let follower = self.cluster.handle((leader + 1) % size).expect("no member has failed");
+            let read = Request::Range(RangeRequest::of(KeyRange::One("lasting".into())));
+            let failed =
+                |error| Promise::Progress.broken(format!("{what} a follower's read failed: {error}"));
+            follower.request(read, false).await.map_err(failed)?;
+        }
+        if fault == Lasting::EquallySlowDisks {
+            self.cluster.abort(leader);
+            let missing =
+                || self.cluster.leader().is_none().then(|| format!("{what} no successor was elected"));
+            self.until(Promise::Progress, missing).await?;
+        }
         Ok(())
     }
 
@@ -149,7 +165,7 @@ impl Run {
         let has_room = |knobs: Knobs| knobs.log_bytes_max.max(knobs.entry_bytes_max) >= LARGE_LOG_BYTES;
         let has_room = (0..self.cluster.size()).all(|place| has_room(self.swarm.knobs_of(place)));
         match fault {
-            Lasting::EquallySlowDisks => (Duration::ZERO, NEVER, 0),
+            Lasting::EquallySlowDisks | Lasting::EquallySlowLinks => (Duration::ZERO, NEVER, 0),
             Lasting::RefusedConnections => (Duration::ZERO, Duration::ZERO, 0),
             Lasting::KilledProcess => (Duration::ZERO, timeout / 2 + NORMAL_LATENCY * 2, 1),
             Lasting::HungWal | Lasting::SlowWal if has_room => {
@@ -208,6 +224,13 @@ impl Run {
                 Lasting::KilledProcess => drop(cluster.abort(member)),
                 Lasting::RefusedConnections => {
                     drop(madsim::task::spawn(keep_refusing(cluster.clone(), member)))
+                }
+                Lasting::EquallySlowLinks => {
+                    let mut profile = baseline::steady_network();
+                    let median_us =
+                        u64::try_from(self.swarm.knobs.election_timeout().as_micros()).expect("seconds") / 5;
+                    profile.usual.delay = Delay { median_us, shape: Shape::Fixed };
+                    network.set_profile(profile);
                 }
                 Lasting::CannotSend => others.for_each(|other| network.cut(me, other, NEVER)),
                 Lasting::CannotReceive => others.for_each(|other| network.cut(other, me, NEVER)),

@@ -32,10 +32,11 @@ pub enum HandoverCause {
 
 impl HandoverCause {
     /// In order of urgency.
-    pub const ALL: [HandoverCause; 6] = [
+    pub const ALL: [HandoverCause; 7] = [
         HandoverCause::Stalled(DiskWork::Wal),
         HandoverCause::Stalled(DiskWork::Checkpoint),
         HandoverCause::Stalled(DiskWork::Load),
+        HandoverCause::Stalled(DiskWork::CatchUp),
         HandoverCause::DiskFull,
         HandoverCause::SlowWal,
         HandoverCause::BadLinks,
@@ -47,6 +48,7 @@ impl HandoverCause {
             HandoverCause::Stalled(DiskWork::Wal) => "wal_stalled",
             HandoverCause::Stalled(DiskWork::Checkpoint) => "snapshot_stalled",
             HandoverCause::Stalled(DiskWork::Load) => "value_read_stalled",
+            HandoverCause::Stalled(DiskWork::CatchUp) => "catch_up_stalled",
             HandoverCause::DiskFull => "disk_full",
             HandoverCause::SlowWal => "wal_slow",
             HandoverCause::BadLinks => "network_slow",

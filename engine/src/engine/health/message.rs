@@ -30,7 +30,7 @@ pub(super) struct Report {
     /// The probe's `sent_at`.
     pub(super) probed_at: Time,
     /// Pessimistic latencies, indexed by `DiskWork`.
-    pub(super) latency_ms: [u64; 3],
+    pub(super) latency_ms: [u64; 4],
     pub(super) is_full: bool,
     /// A disk operation is overdue.
     pub(super) is_stalled: bool,
@@ -63,10 +63,10 @@ impl Message {
                 needed_after,
                 wants_links: wants_links != 0,
             })),
-            [REPORT, probed_at, wal, checkpoint, load, full, stalled, resting, links, ..] => {
+            [REPORT, probed_at, wal, checkpoint, load, catch_up, full, stalled, resting, links, ..] => {
                 Some(Message::Report(Report {
                     probed_at: Time::from_ms(probed_at),
-                    latency_ms: [wal, checkpoint, load],
+                    latency_ms: [wal, checkpoint, load, catch_up],
                     is_full: full != 0,
                     is_stalled: stalled != 0,
                     is_resting: resting != 0,
@@ -88,7 +88,7 @@ mod tests {
         let probe = Probe { sent_at: at, needed_after: 40, wants_links: true };
         let report = Report {
             probed_at: at,
-            latency_ms: [3, 4, 5],
+            latency_ms: [3, 4, 5, 6],
             is_full: true,
             is_stalled: false,
             is_resting: false,
@@ -96,7 +96,7 @@ mod tests {
         };
         for (message, numbers) in [
             (Message::Probe(probe), vec![1, 7, 40, 1]),
-            (Message::Report(report), vec![2, 7, 3, 4, 5, 1, 0, 0, 1]),
+            (Message::Report(report), vec![2, 7, 3, 4, 5, 6, 1, 0, 0, 1]),
         ] {
             assert_eq!(
                 message.encode(),

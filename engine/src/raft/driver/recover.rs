@@ -50,6 +50,7 @@ impl Driver {
             failover: None,
             is_reluctant: false,
             is_congested: false,
+            vote_ticks: 0,
             pinned: Pinned::default(),
             next_tick_at: now.plus_ms(config.heartbeat_interval_ms),
             in_flight: VecDeque::new(),

@@ -29,6 +29,8 @@ const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 const CHECK_TIMEOUT: Duration = Duration::from_secs(1);
 /// An empty `HealthCheckRequest` in gRPC's framing.
 const CHECK_REQUEST: &[u8] = &[0; 5];
+/// A `HealthCheckResponse` with that status, in gRPC's framing.
+const NOT_SERVING: &[u8] = &[0, 0, 0, 0, 2, 0x08, 2];
 /// How much of a response is buffered for a client that does not read it.
 const STREAM_WINDOW_BYTES: u32 = 1024 * 1024;
 /// HTTP/2's maximum, so that clients that do not read cannot block the others.
@@ -49,7 +51,7 @@ pub(super) enum State {
     /// Calls wait for the outcome. Retries after a failed attempt stay `Down`.
     Connecting,
     Healthy(SendRequest<Body>),
-    /// A health check is overdue. Open calls continue until the keepalive closes the connection.
+    /// A health check is overdue or has failed. Open calls continue until the keepalive closes the connection.
     Slow(SendRequest<Body>),
     Down,
 }
@@ -111,15 +113,20 @@ async fn serve(
     let checks = async {
         loop {
             let mut response = pin!(check(url, calls.clone()));
-            if let Ok(response) = timeout(CHECK_TIMEOUT, &mut response).await {
-                response?;
+            let is_serving = if let Ok(response) = timeout(CHECK_TIMEOUT, &mut response).await {
+                response?
             } else {
                 warn!(endpoint = %url, timeout = ?CHECK_TIMEOUT, "avoiding an endpoint whose health check timed out");
                 state.send_replace(State::Slow(calls.clone()));
-                response.await?;
-            }
-            if matches!(state.send_replace(State::Healthy(calls.clone())), State::Slow(_) | State::Down) {
-                info!(endpoint = %url, "endpoint is responding again");
+                response.await?
+            };
+            let next = if is_serving { State::Healthy(calls.clone()) } else { State::Slow(calls.clone()) };
+            match (state.send_replace(next), is_serving) {
+                (State::Slow(_) | State::Down, true) => {
+                    info!(endpoint = %url, "endpoint is responding again")
+                }
+                (State::Slow(_), false) | (_, true) => {}
+                (_, false) => warn!(endpoint = %url, "avoiding an endpoint that reports NOT_SERVING"),
             }
             sleep(CHECK_INTERVAL).await;
         }
@@ -135,16 +142,20 @@ async fn serve(
     }
 }
 
-/// Any status counts as a response, because not every server implements the health service.
-async fn check(url: &Url, mut calls: SendRequest<Body>) -> Result<(), BoxError> {
+/// Whether the endpoint serves. Any status counts as yes, because not every server implements the health service.
+async fn check(url: &Url, mut calls: SendRequest<Body>) -> Result<bool, BoxError> {
     let request = Request::post(uri(url, "/grpc.health.v1.Health/Check")?)
         .header(CONTENT_TYPE, "application/grpc")
         .header(TE, "trailers")
         .body(Body::new(Full::new(bytes::Bytes::from_static(CHECK_REQUEST))))?;
     let mut body = calls.send_request(request).await?.into_body();
     // Dropping an unfinished body would reset the stream.
-    while let Some(Ok(_)) = body.frame().await {}
-    Ok(())
+    let mut message: Vec<u8> = Vec::new();
+    while let Some(Ok(frame)) = body.frame().await {
+        let room = (NOT_SERVING.len() + 1).saturating_sub(message.len());
+        message.extend(frame.data_ref().into_iter().flatten().take(room));
+    }
+    Ok(message != NOT_SERVING)
 }
 
 /// The URI of a call to an endpoint.

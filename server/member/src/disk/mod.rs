@@ -28,6 +28,7 @@ pub mod data_dir;
 pub mod downgrade;
 mod held_dir;
 pub mod log_dir;
+pub(crate) mod pending_reads;
 pub mod real;
 pub mod snapshot_file;
 pub(crate) mod upgrade;

@@ -87,6 +87,12 @@ fn refused(refusal: Refusal) -> Status {
 }
 
 impl Service {
+    /// The member that it serves.
+    #[doc(hidden)]
+    pub fn member(&self) -> &MemberHandle {
+        &self.member
+    }
+
     #[doc(hidden)]
     pub fn activity(&self) -> &Activity {
         &self.activity

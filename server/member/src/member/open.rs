@@ -171,6 +171,7 @@ pub(super) async fn open(
         RereadError::Replay(error) => rejected(error),
     })?;
     let (mut recovered, replayed) = replay.finish().map_err(rejected)?;
+    wal.remove_skipped().await?;
     let has_flushed = recovered.state.values().run_numbers().count() > runs;
     let checkpoints_wanted = if is_converted { 2 } else { u8::from(needs_cleanup || has_flushed) };
     for damaged in damaged {
@@ -257,10 +258,13 @@ async fn newest_whole(
     wal_config: &WalConfig,
     opening: &Opening,
 ) -> Result<Whole, StartError> {
-    let open_after = |index| {
-        wal::open_with(disk, wal_config.clone(), LogReplay::bounded(index, opening.engine.log_bytes_max))
-    };
     let mut names = snapshot_file::list(&**disk, snap).await?;
+    // A start may fall back to the older snapshot.
+    let obsolete = names.iter().rev().nth(1).map_or(0, |name| name.index);
+    let open_after = |index| {
+        let replay = LogReplay::bounded(index, opening.engine.log_bytes_max);
+        wal::open_with(disk, wal_config.clone(), replay, obsolete)
+    };
     let newest_file = names.last().map_or(0, |name| name.index);
     let mut opened = open_after(newest_file).await?;
     // Where the log knows none of them, it says of the newest what is missing.

@@ -23,7 +23,7 @@ pub struct TaskMetrics {
     checkpoint: Histogram,
     damaged_files: IntCounter,
     /// Indexed by `DiskWork`.
-    disk_waits: [Gauge; 3],
+    disk_waits: [Gauge; 4],
     is_wal_hung: AtomicBool,
     handovers: IntCounterVec,
     /// In milliseconds, as etcd has it.
@@ -55,7 +55,7 @@ impl TaskMetrics {
             handovers.with_label_values(&[cause.name()]).reset();
         }
         TaskMetrics {
-            disk_waits: ["wal", "snapshot", "value_read"].map(|name| disk_waits.with_label_values(&[name])),
+            disk_waits: ["wal", "snapshot", "value_read", "catch_up_read"].map(|name| disk_waits.with_label_values(&[name])),
             is_wal_hung: AtomicBool::new(false),
             handovers,
             turn: turn.with_label_values(&["v3", "Turn", "true"]),

@@ -2,6 +2,7 @@
 //! is verified against the hash in its stub.
 
 use super::{Dir, Kind, ValueStore, lock};
+use crate::disk::pending_reads::PendingReads;
 use crate::disk::{Disk, DiskError, NEXT_STEP_OF_A_LOSS};
 use detcd_engine::mvcc::RecordRef;
 use detcd_engine::raft::LogEntry;
@@ -36,6 +37,7 @@ pub(crate) struct Loader {
     store: Arc<ValueStore>,
     values: Values,
     caching: Caching,
+    pending: Option<PendingReads>,
 }
 
 /// One read, and the stubs that it serves.
@@ -58,7 +60,7 @@ fn window_len<'a>(records: impl Iterator<Item = &'a RecordRef>) -> usize {
 
 impl ValueStore {
     pub(crate) fn loader(self: &Arc<Self>, values: &Values, caching: Caching) -> Loader {
-        Loader { store: Arc::clone(self), values: values.clone(), caching }
+        Loader { store: Arc::clone(self), values: values.clone(), caching, pending: None }
     }
 
     /// Loads a record without I/O, and returns whether that was possible.
@@ -99,6 +101,10 @@ impl ValueStore {
 }
 
 impl Loader {
+    pub(crate) fn tracked_in(self, pending: PendingReads) -> Loader {
+        Loader { pending: Some(pending), ..self }
+    }
+
     /// Loads the first records, about a megabyte of them, and returns how many.
     pub(crate) async fn load_window(&self, records: &mut [RecordRef]) -> Result<usize, DiskError> {
         let length = window_len(records.iter());
@@ -114,6 +120,7 @@ impl Loader {
                 lock(&self.store.cache).insert(record.position(), record.clone());
             }
         };
+        let _pending = self.pending.as_ref().map(PendingReads::begin);
         read_values(&*self.store.disk, &self.store.dir, &self.values, records, cache).await
     }
 

@@ -2,6 +2,7 @@
 //!
 //! The WAL has no index on disk. Its writer and its recovery note *spans* instead: runs of whole, durable records.
 
+use super::super::pending_reads::PendingReads;
 use super::super::{Context, Disk, DiskError};
 use super::segment_path;
 use detcd_engine::raft::LogRead;
@@ -79,6 +80,7 @@ pub(crate) struct WalReader {
     pub(super) disk: Arc<dyn Disk>,
     pub(super) dir: PathBuf,
     pub(super) spans: Spans,
+    pub(crate) pending: PendingReads,
 }
 
 impl WalReader {
@@ -94,6 +96,7 @@ impl WalReader {
             && let Some(span) = self.spans.find(read.next_index(), previous)
         {
             previous = Some(span);
+            let _pending = self.pending.begin();
             let (path, offset) = (segment_path(&self.dir, span.segment), span.start.end_offset());
             let length = usize::try_from(span.end.end_offset() - offset).expect("a span fits in memory");
             let bytes = self.disk.read_ranges(vec![(path.clone(), offset, length)]).await.remove(0);

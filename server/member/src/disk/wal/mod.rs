@@ -17,6 +17,7 @@ pub(crate) use recover::open_with;
 pub use recover::{OpenError, Opened, open};
 pub(crate) use reread::{RereadError, reread};
 
+use super::pending_reads::PendingReads;
 use super::{Context, Disk, DiskError, File};
 use catch_up::Spans;
 use detcd_engine::engine::Retention;
@@ -64,6 +65,8 @@ pub struct Wal {
     /// All on disk, oldest first; the last one is written to.
     segments: VecDeque<Segment>,
     spans: Spans,
+    /// Obsolete segments that recovery left out, because one of them is corrupt.
+    skipped: Vec<u64>,
     path: PathBuf,
     file: Arc<dyn File>,
     /// How long the file of the newest segment is.
@@ -102,6 +105,7 @@ impl Wal {
             config,
             segments,
             spans,
+            skipped: Vec::new(),
             path,
             file,
             length,
@@ -238,23 +242,46 @@ impl Wal {
                 return Ok(false);
             }
             probe!("retention_exceeded");
+            tracing::warn!(
+                retained_bytes,
+                limit_bytes = retention.bytes_max,
+                free_bytes,
+                "no longer retaining the WAL for a member that is behind; it will need a snapshot"
+            );
         }
         self.remove_oldest().await.map(|()| true)
     }
 
     async fn remove_oldest(&mut self) -> Result<(), DiskError> {
-        let path = segment_path(&self.config.dir, self.segments[0].number);
         probe!("segment_removed");
         self.spans.remove_segment(self.segments[0].number, self.segments[0].highest_index);
-        self.disk.remove(&path).await.context("remove", &path)?;
-        // One at a time: of several removals a crash could keep the later ones alone, which looks like a loss.
-        self.disk.sync_dir(&self.config.dir).await.context("sync", &self.config.dir)?;
+        self.remove_file(self.segments[0].number).await?;
         self.segments.pop_front();
         Ok(())
     }
 
+    /// Call it once the state has been recovered without those segments.
+    pub(crate) async fn remove_skipped(&mut self) -> Result<(), DiskError> {
+        for number in std::mem::take(&mut self.skipped) {
+            self.remove_file(number).await?;
+        }
+        Ok(())
+    }
+
+    async fn remove_file(&self, number: u64) -> Result<(), DiskError> {
+        let path = segment_path(&self.config.dir, number);
+        self.disk.remove(&path).await.context("remove", &path)?;
+        // One at a time: of several removals a crash could keep the later ones alone, which looks like a loss.
+        self.disk.sync_dir(&self.config.dir).await.context("sync", &self.config.dir)
+    }
+
     pub(crate) fn reader(&self) -> WalReader {
-        WalReader { disk: Arc::clone(&self.disk), dir: self.config.dir.clone(), spans: self.spans.clone() }
+        WalReader {
+            disk: Arc::clone(&self.disk),
+            dir: self.config.dir.clone(),
+            spans: self.spans.clone(),
+            pending: PendingReads::default(),
+        }
     }
 
     /// Where it is and whose.

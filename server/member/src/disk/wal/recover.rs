@@ -5,8 +5,8 @@ use super::{Segment, Spans, Wal, WalConfig, segment_numbers, segment_path};
 use detcd_engine::probe;
 use detcd_engine::raft::LogRecord;
 use detcd_engine::wal::{
-    Chain, ExpectedSegment, LogReplay, ReplayError, SegmentContents, SegmentHeader, SegmentReader, WalError,
-    encode_header,
+    Chain, ExpectedSegment, HEADER_BYTES, LogReplay, ReplayError, SegmentContents, SegmentHeader,
+    SegmentReader, WalError, encode_header,
 };
 use std::collections::VecDeque;
 use std::io;
@@ -81,16 +81,61 @@ pub struct Opened {
 
 /// Reads all segments, and cuts a torn tail off durably. What a snapshot at `covered` has is not kept.
 pub async fn open(disk: &Arc<dyn Disk>, config: WalConfig, covered: u64) -> Result<Opened, OpenError> {
-    open_with(disk, config, LogReplay::after(covered)).await
+    open_with(disk, config, LogReplay::after(covered), 0).await
 }
 
 /// Like `open`, with an empty `replay` that decides which entries are kept.
+///
+/// Segments up to the index `obsolete` are retained only for other members. If one of them is corrupt, it is skipped with
+/// those before it (`Wal::remove_skipped`).
 pub(crate) async fn open_with(
     disk: &Arc<dyn Disk>,
     config: WalConfig,
     replay: LogReplay,
+    obsolete: u64,
 ) -> Result<Opened, OpenError> {
-    let numbers = numbers(&**disk, &config).await?;
+    let (numbers, mut first) = (numbers(&**disk, &config).await?, 0);
+    loop {
+        let (path, cause) = match open_segments(disk, config.clone(), replay.clone(), &numbers[first..]).await
+        {
+            Ok(mut opened) => {
+                opened.wal.skipped = numbers[..first].to_vec();
+                return Ok(opened);
+            }
+            Err(OpenError::Segment { path, cause }) => (path, cause),
+            Err(error) => return Err(error),
+        };
+        let is_corrupt = !matches!(cause, WalError::Version { .. } | WalError::Identity { .. });
+        let next =
+            numbers.windows(2).position(|pair| segment_path(&config.dir, pair[0]) == path).map(|at| at + 1);
+        match next {
+            Some(next) if is_corrupt && begins_by(&**disk, &config, numbers[next], obsolete).await? => {
+                first = next
+            }
+            _ => return Err(OpenError::Segment { path, cause }),
+        }
+        probe!("corrupt_obsolete_segment_skipped");
+        tracing::warn!(file = %path.display(), problem = %cause, "discarding a corrupt WAL segment that snapshots cover");
+    }
+}
+
+/// Whether a segment has a valid header, and the log before it ends at `index` or earlier.
+async fn begins_by(disk: &dyn Disk, config: &WalConfig, number: u64, index: u64) -> Result<bool, DiskError> {
+    let (path, WalConfig { cluster, member, incarnation, .. }) = (segment_path(&config.dir, number), config);
+    let file = disk.open(&path).await.context("open", &path)?;
+    let header = file.read_at(0, HEADER_BYTES).await.context("read", &path)?;
+    let (cluster, member, incarnation) = (*cluster, *member, *incarnation);
+    let expected = ExpectedSegment { cluster, member, incarnation, number, previous: None };
+    let mut reader = SegmentReader::new(expected, false, HEADER_BYTES);
+    Ok(reader.push(&header).is_ok() && reader.header().is_some_and(|header| header.tail.last_index <= index))
+}
+
+async fn open_segments(
+    disk: &Arc<dyn Disk>,
+    config: WalConfig,
+    replay: LogReplay,
+    numbers: &[u64],
+) -> Result<Opened, OpenError> {
     // The newest segment's name may come from a rename whose sync failed; what is appended to it must not go with it.
     disk.sync_dir(&config.dir).await.context("sync", &config.dir)?;
     let mut added = Added { replay, highest_index: 0, spans: Spans::default() };
@@ -138,6 +183,7 @@ pub(crate) async fn open_with(
         config,
         segments,
         spans,
+        skipped: Vec::new(),
         path,
         file,
         length,
