@@ -66,9 +66,13 @@ impl Engine {
         }
     }
 
-    fn on_raft(&mut self, from: MemberId, message: RaftMessage) {
+    fn on_raft(&mut self, from: MemberId, mut message: RaftMessage) {
         if let Err(too_new) = self.check_readable(&message.entries) {
-            return self.refuse(from, too_new.to_string());
+            if message.index <= self.raft.last_index() {
+                return self.refuse(from, too_new.to_string());
+            }
+            // Raft rejects an append beyond the log. A member that joins during a downgrade gets its snapshot that way.
+            message.entries.clear();
         }
         let is_of_the_leader = message.kind == RaftMessageKind::Heartbeat && message.term >= self.raft.term();
         match self.raft.step(from, message) {

@@ -150,10 +150,12 @@ impl Run {
         Ok(())
     }
 
-    /// Whether all of at least three members are alive, with room for more data.
+    /// Whether all of at least three members are intact, with room for more data.
     pub(super) fn can_lose_a_member(&self) -> bool {
         let size = self.cluster.size();
-        size >= 3 && self.cluster.living().len() == size && !self.swarm.load.frees_space
+        // Corruption may show only at the next start.
+        let is_damaged = self.swarm.plan.faults.iter().any(|planned| planned.fault.is_final());
+        size >= 3 && !is_damaged && !self.swarm.load.frees_space
     }
 
     /// The time that is not measured, the longest outage after it, and the most elections.
