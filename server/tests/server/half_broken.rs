@@ -112,8 +112,10 @@ async fn the_proxy_avoids_a_member_whose_disk_hangs_and_sigterm_ends_it() {
         proxy.add_flag(argument);
     }
     proxy.start();
-    // It connects to the members on its first request.
-    eventually("the proxy to serve", || async { proxy.kv().put(put("key", "value")).await.ok() }).await;
+    // It connects to a member on that member's first request.
+    for _ in 0..3 {
+        eventually("the proxy to serve", || async { proxy.kv().put(put("key", "value")).await.ok() }).await;
+    }
     std::fs::write(switch(&cluster.members[hung]), "").unwrap();
     cluster.members[leader].kv().put(put("key", "value")).await.unwrap();
     proxy.has_logged("NOT_SERVING").await;

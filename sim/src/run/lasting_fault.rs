@@ -35,6 +35,8 @@ const QUIET: Duration = Duration::from_secs(6);
 const APPLY_LAG_MAX: u64 = 30;
 /// More than the clients write during a handover.
 const LARGE_LOG_BYTES: usize = 1024 * 1024;
+/// More than a run writes.
+const QUOTA_BYTES_MIN: u64 = 16 * 1024 * 1024;
 /// A supervisor gives up on a member that fails this often.
 const RESTARTS_MAX: u32 = 10;
 
@@ -155,7 +157,12 @@ impl Run {
         let size = self.cluster.size();
         // Corruption may show only at the next start.
         let is_damaged = self.swarm.plan.faults.iter().any(|planned| planned.fault.is_final());
-        size >= 3 && !is_damaged && !self.swarm.load.frees_space
+        // Shrinking can reset the common settings and leave those of single members.
+        let is_usual = |knobs: Knobs| {
+            knobs.quota_bytes >= QUOTA_BYTES_MIN
+                && knobs.election_timeout() == self.swarm.knobs.election_timeout()
+        };
+        size >= 3 && !is_damaged && (0..size).all(|place| is_usual(self.swarm.knobs_of(place)))
     }
 
     /// The time that is not measured, the longest outage after it, and the most elections.
