@@ -32,7 +32,7 @@ use http::HeaderMap;
 use prometheus::Registry;
 use prost::Message;
 use std::net::SocketAddr;
-use std::sync::Arc;
+use std::sync::{Arc, LazyLock};
 use std::time::Duration;
 use tonic::Status;
 use tonic::body::Body;
@@ -247,9 +247,7 @@ impl Services {
             .add_service(LockServer::new(service.clone()).max_decoding_message_size(usize::MAX))
             .add_service(ElectionServer::new(service.clone()).max_decoding_message_size(usize::MAX))
             .add_service(OperationsServer::new(service.clone()).max_decoding_message_size(usize::MAX))
-            .add_service(health_service)
-            .add_service(reflection().build_v1().expect("our own descriptors are well formed"))
-            .add_service(reflection().build_v1alpha().expect("our own descriptors are well formed"));
+            .add_service(health_service);
         Services {
             methods: CLIENT_METHODS,
             standby: None,
@@ -381,6 +379,8 @@ impl Services {
         }
         let response = match &self.others {
             Others::Here(routes) => {
+                let is_reflection = request.uri().path().starts_with("/grpc.reflection.");
+                let routes = if is_reflection { &*REFLECTION } else { routes };
                 let Ok(response) = tower::Service::call(&mut routes.clone(), request).await;
                 response
             }
@@ -408,11 +408,17 @@ pub(crate) fn decoded<M: Message + Default>(message: Bytes) -> Result<M, Status>
     })
 }
 
-fn reflection() -> tonic_reflection::server::Builder<'static> {
-    tonic_reflection::server::Builder::configure()
-        .register_encoded_file_descriptor_set(pb::DESCRIPTORS)
-        .register_encoded_file_descriptor_set(tonic_health::pb::FILE_DESCRIPTOR_SET)
-}
+/// Built on first use: few clients ask for it, and the decoded descriptors are a large part of an idle member's memory.
+static REFLECTION: LazyLock<Routes> = LazyLock::new(|| {
+    let builder = || {
+        tonic_reflection::server::Builder::configure()
+            .register_encoded_file_descriptor_set(pb::DESCRIPTORS)
+            .register_encoded_file_descriptor_set(tonic_health::pb::FILE_DESCRIPTOR_SET)
+    };
+    Routes::new(builder().build_v1().expect("the descriptors are well formed"))
+        .add_service(builder().build_v1alpha().expect("the descriptors are well formed"))
+        .prepare()
+});
 
 #[cfg(test)]
 mod tests;
