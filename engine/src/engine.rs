@@ -34,6 +34,7 @@ mod reads;
 mod releases;
 mod requests;
 mod retention;
+mod standby;
 mod state_replay;
 mod status;
 #[cfg(test)]
@@ -66,6 +67,7 @@ use pending::Pending;
 use proposals::Proposals;
 use reads::Reads;
 use retention::CatchUpLimit;
+use standby::Standby;
 use std::collections::BTreeMap;
 
 #[doc(hidden)]
@@ -112,6 +114,8 @@ pub struct Engine {
     /// States that hold the write buffers that were flushed since the last turn.
     flushed: Vec<State>,
     deadlines: Deadlines,
+    /// Present while a restored cluster holds its leases.
+    standby: Option<Standby>,
     auto_compaction: AutoCompactor,
     watches: Hub,
     pending: Pending,
@@ -184,6 +188,7 @@ impl Engine {
             garbage: Vec::new(),
             flushed: Vec::new(),
             deadlines: Deadlines::new(),
+            standby: None,
             auto_compaction: AutoCompactor::new(config.auto_compaction, now),
             watches,
             pending: Pending::default(),

@@ -43,6 +43,7 @@ use server_sim::readers::OnTheSpot;
 use server_sim::scrub;
 use server_sim::wire;
 use std::path::{Path, PathBuf};
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 use supervise::{End, Ended};
@@ -79,6 +80,8 @@ struct Inner {
     saved_files: Mutex<Vec<SavedFile>>,
     /// Where its members are founded from a backup.
     restoration: Option<Restoration>,
+    /// Every start finds the marker of the standby.
+    is_on_standby: AtomicBool,
 }
 
 /// One member's machine.
@@ -190,6 +193,7 @@ impl Cluster {
             releases: Mutex::default(),
             saved_files: Mutex::default(),
             restoration,
+            is_on_standby: AtomicBool::new(false),
         }));
         madsim::task::spawn(cluster.clone().supervise(ended));
         cluster
@@ -273,6 +277,12 @@ impl Cluster {
     /// What the members reported of their states.
     pub fn agreement(&self) -> &ReplicasAgree {
         &self.0.agreement
+    }
+
+    /// From now on, members start on standby.
+    #[doc(hidden)]
+    pub fn start_on_standby(&self) {
+        self.0.is_on_standby.store(true, Ordering::Relaxed);
     }
 
     /// Starts a member that is down.
@@ -359,6 +369,7 @@ impl Cluster {
         }
         let mut options = Options::default();
         options.catch_up_entries = self.0.limits_catch_up.then(|| self.0.knobs[place].catch_up_entries());
+        options.is_on_standby = self.0.is_on_standby.load(Ordering::Relaxed);
         let started = match joins {
             true => options.join(config, deps, seed).await,
             false => options.start(config, deps, seed).await,

@@ -189,7 +189,10 @@ impl Engine {
             probe!("lease_expired");
             self.propose_own(Command::LeaseExpire(due));
         }
-        let left = self.deadlines.take_checkpoints(self.now, leases_per_command());
+        let mut left = self.deadlines.take_checkpoints(self.now, leases_per_command());
+        if let Some(standby) = &self.standby {
+            left.retain(|(grant, _)| !standby.holds(grant.lease));
+        }
         if !left.is_empty() {
             probe!("remaining_recorded");
             let notes = left.into_iter().map(|(grant, secs)| (grant, Some(secs))).collect();

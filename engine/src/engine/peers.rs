@@ -36,7 +36,11 @@ impl Engine {
         let is_health = message.body.is_health();
         match message.body {
             PeerBody::Raft(message) => self.on_raft(from, message),
-            PeerBody::CancelForward { numbers, .. } if is_health => self.on_health_message(from, &numbers),
+            PeerBody::CancelForward { numbers, .. } if is_health => {
+                if !self.on_standby_message(from, &numbers) {
+                    self.on_health_message(from, &numbers);
+                }
+            }
             PeerBody::Forward(commands) => self.on_forward(from, commands),
             PeerBody::CancelForward { boot, numbers } => {
                 for number in numbers {

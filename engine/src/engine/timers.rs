@@ -25,6 +25,7 @@ impl Engine {
             self.counters.reads_failed += u64::from(matches!(late.what, WaitsFor::Read(_)));
             self.push_reply(late.id, Err(error));
         }
+        self.run_standby_timers();
         self.run_lease_timers();
         self.repeat_forwards();
         self.publish_attributes();

@@ -56,6 +56,8 @@ struct Deadline {
     is_recorded: bool,
     /// It was proposed to forget the remaining TTL. A checkpoint would come after that in the log and undo it.
     is_clearing: bool,
+    /// The standby has kept it beyond its TTL.
+    is_held: bool,
 }
 
 impl Deadlines {
@@ -182,6 +184,25 @@ impl Deadlines {
         due
     }
 
+    /// Gives the due leases that the standby holds another TTL.
+    pub(crate) fn hold_due(&mut self, now: Time, holds: impl Fn(LeaseId) -> bool) {
+        for (_, id) in self.ends.iter().take_while(|(at, _)| *at <= now).filter(|(_, id)| holds(*id)) {
+            let deadline = self.leases.get_mut(id).expect("a filed lease has a deadline");
+            if deadline.end_at <= now {
+                probe!("standby_lease_held");
+                (deadline.end_at, deadline.is_held) = (now.plus_ms(deadline.ttl_ms), true);
+            }
+        }
+    }
+
+    /// A lease that was held beyond its TTL gets a full one, in which its holder can renew it.
+    pub(crate) fn release(&mut self, id: LeaseId, now: Time) {
+        let Some(deadline) = self.leases.get_mut(&id).filter(|deadline| deadline.is_held) else { return };
+        (deadline.end_at, deadline.is_held) = (now.plus_ms(deadline.ttl_ms), false);
+        deadline.checkpoint_at = now.plus_ms(deadline.ttl_ms / 2);
+        self.file_checkpoint(id);
+    }
+
     /// The end of this lease was refused when it was applied: it is due again a little later.
     pub fn refused(&mut self, grant: Grant, now: Time) {
         if let Some(deadline) = self.leases.get_mut(&grant.lease)
@@ -287,6 +308,7 @@ impl Deadline {
             is_expiring: false,
             is_recorded: false,
             is_clearing: false,
+            is_held: false,
         }
     }
 }

@@ -68,7 +68,7 @@ impl State {
         Ok(())
     }
 
-    fn authorize_put(&self, caller: &Caller, put: &PutRequest) -> Decision {
+    pub(crate) fn authorize_put(&self, caller: &Caller, put: &PutRequest) -> Decision {
         if !self.auth.is_enabled() {
             return Ok(());
         }
@@ -80,7 +80,7 @@ impl State {
         if put.prev_kv { self.auth.decide(caller, Asked::Read(&key)) } else { Ok(()) }
     }
 
-    fn authorize_delete(&self, caller: &Caller, delete: &DeleteRangeRequest) -> Decision {
+    pub(crate) fn authorize_delete(&self, caller: &Caller, delete: &DeleteRangeRequest) -> Decision {
         self.auth.decide(caller, Asked::Write(&delete.range))?;
         if delete.prev_kv { self.auth.decide(caller, Asked::Read(&delete.range)) } else { Ok(()) }
     }

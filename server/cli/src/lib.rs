@@ -2,6 +2,7 @@
 
 mod backup;
 mod check_config;
+mod client;
 mod convert;
 mod ctl;
 mod migrate;

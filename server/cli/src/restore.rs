@@ -1,6 +1,6 @@
 //! The command line of `detcd restore`: a snapshot file or an archive, restore options and the server's bootstrap flags.
 
-use crate::backup::{self, Rebuilt, Source};
+use crate::backup::{self, Source};
 use crate::subcommand::{self, is_set, option, switch};
 use clap::{Arg, ArgMatches, Command, value_parser};
 use detcd_embed::restore::{self, Arguments};
@@ -30,7 +30,7 @@ fn command() -> Command {
             Arg::new("file")
                 .value_name("FILE")
                 .required_unless_present("archive")
-                .conflicts_with_all(["archive", "to-revision", "to-time"])
+                .conflicts_with_all(["archive", "to-revision", "to-time", "identity"])
                 .help("Snapshot file to restore"),
         )
         .args(backup::source_flags())
@@ -47,6 +47,10 @@ fn command() -> Command {
                 "skip-hash-check",
                 "Accept a missing or wrong checksum, as for member/snap/db of a stopped etcd",
             ),
+            switch(
+                "standby",
+                "Hold restored leases until a client uses them, for `detcd migrate` [default: true]",
+            ),
             // Accepted for compatibility with etcdutl, and ignored.
             option("initial-memory-map-size", "BYTES", "").hide(true),
         ])
@@ -62,16 +66,23 @@ pub(crate) fn run_for(arguments: impl IntoIterator<Item = String>, seed: u64) ->
     restore(read(arguments)?, seed)
 }
 
-fn restore((mut arguments, source): (Arguments, Option<Source>), seed: u64) -> Result<String, String> {
-    let Some(source) = source else { return restore::restore(arguments, seed) };
-    restore::check_destination(&arguments.settings.server)?;
-    let Rebuilt { file, description, .. } = backup::rebuild(&source, &std::env::temp_dir())?;
-    arguments.file = file.path().to_owned();
-    let name_source = |text: String| text.replace(&file.path().display().to_string(), &description);
-    restore::restore(arguments, seed).map(name_source).map_err(name_source)
+struct Restore {
+    arguments: Arguments,
+    source: Option<Source>,
+    has_standby: bool,
 }
 
-fn read(arguments: impl IntoIterator<Item = String>) -> Result<(Arguments, Option<Source>), String> {
+fn restore(Restore { mut arguments, source, has_standby }: Restore, seed: u64) -> Result<String, String> {
+    let Some(source) = source else { return restore::restore_with_standby(arguments, seed, has_standby) };
+    restore::check_destination(&arguments.settings.server)?;
+    let rebuilt = backup::rebuild(&source, &std::env::temp_dir())?;
+    arguments.file = rebuilt.file.path().to_owned();
+    let (path, description) = (arguments.file.display().to_string(), source.describe(&rebuilt));
+    let name_source = |text: String| text.replace(&path, &description);
+    restore::restore_with_standby(arguments, seed, has_standby).map(name_source).map_err(name_source)
+}
+
+fn read(arguments: impl IntoIterator<Item = String>) -> Result<Restore, String> {
     let matches = subcommand::parse(command(), arguments).map_err(|error| {
         // The caller adds its own prefix, and has a different usage.
         let text = error.to_string();
@@ -80,7 +91,7 @@ fn read(arguments: impl IntoIterator<Item = String>) -> Result<(Arguments, Optio
     validate(&matches)
 }
 
-fn validate(matches: &ArgMatches) -> Result<(Arguments, Option<Source>), String> {
+fn validate(matches: &ArgMatches) -> Result<Restore, String> {
     let file = matches.get_one::<String>("file").map(Into::into).unwrap_or_default();
     let bump_revision = matches.get_one("bump-revision").copied().unwrap_or(0);
     // As in etcdutl: with only one of the two, clients could mistake new revisions for old ones.
@@ -94,7 +105,9 @@ fn validate(matches: &ArgMatches) -> Result<(Arguments, Option<Source>), String>
     match flags::parse(server_flags, [], no_config_file).map_err(|error| error.to_string())? {
         Invocation::Run(settings) => {
             let skips_hash_check = is_set(matches, "skip-hash-check");
-            Ok((Arguments { file, bump_revision, skips_hash_check, settings }, Source::of(matches)))
+            let arguments = Arguments { file, bump_revision, skips_hash_check, settings };
+            let has_standby = matches.get_one("standby").copied().unwrap_or(true);
+            Ok(Restore { arguments, source: Source::of(matches), has_standby })
         }
         _ => unreachable!("no flag in SERVER_FLAGS selects another action"),
     }
@@ -106,7 +119,7 @@ mod tests {
     use std::path::PathBuf;
 
     fn given(line: &str) -> Result<Arguments, String> {
-        read(line.split_whitespace().map(str::to_owned)).map(|(arguments, _)| arguments)
+        read(line.split_whitespace().map(str::to_owned)).map(|restore| restore.arguments)
     }
 
     #[test]

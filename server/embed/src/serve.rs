@@ -157,11 +157,8 @@ where
     tell_gates(handle.metrics().registry(), &settings.gates);
     let http = Http::new(Paths::Peers, Access::default(), handle.clone(), Arc::clone(&metrics), None);
     let standby = Standby::start(&settings.server.data_dir, &handle, &dialer);
-    let peer_ports =
-        peer_ports(listeners.peers, &encryption, peer_service, http.with_standby(Arc::clone(&standby)));
-    let ports =
-        ClientPorts::start(settings, encryption.clients, (handle, dialer, standby), metrics, stopping)
-            .await?;
+    let peer_ports = peer_ports(listeners.peers, &encryption, peer_service, http.with_standby(standby));
+    let ports = ClientPorts::start(settings, encryption.clients, (handle, dialer), metrics, stopping).await?;
     let limits = ConnectionLimits::of_process();
     let peers = tokio::spawn(peers::serve(peer_ports, limits.peers, peers_stopping));
     ports.accept(listeners.metrics, Traffic::Monitoring, &Arc::new(Semaphore::new(limits.monitoring)));
@@ -275,14 +272,13 @@ impl<'a> ClientPorts<'a> {
     async fn start(
         settings: &'a Settings,
         tls: Arc<Tls>,
-        (handle, dialer, standby): (MemberHandle, Arc<DialPeers>, Arc<Standby>),
+        (handle, dialer): (MemberHandle, Arc<DialPeers>),
         metrics: Arc<ServingMetrics>,
         stopping: watch::Receiver<bool>,
     ) -> io::Result<ClientPorts<'a>> {
         let ServerConfig { txn_ops_max, learner_serves_reads, request_bytes_max, .. } = settings.server;
         let service = grpc::service(handle.clone(), ServiceConfig { txn_ops_max, learner_serves_reads });
-        let services = Services::of_clients(service, request_bytes_max, &metrics.calls).await;
-        let services = Arc::new(services.with_standby(standby));
+        let services = Arc::new(Services::of_clients(service, request_bytes_max, &metrics.calls).await);
         let (workers, others) = (Workers::start(&stopping)?, Arc::new(Others::new(dialer)));
         tell_tasks(handle.metrics().registry(), workers.runtimes());
         Ok(ClientPorts { services, handle, others, metrics, settings, tls, workers, stopping })

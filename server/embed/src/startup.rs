@@ -94,6 +94,7 @@ fn member_options(settings: &Settings) -> Options {
     options.memory_budget_bytes = budget_bytes.or(available_bytes);
     options.catch_up_entries =
         settings.flags_given.contains("snapshot-catchup-entries").then_some(settings.catchup_entries);
+    options.is_on_standby = detcd_frontend::standby::is_marked(&settings.server.data_dir);
     info!(budget_bytes = options.memory_budget_bytes, "set the memory budget");
     options
 }

@@ -186,7 +186,6 @@ pub struct Services {
     message_bytes_max: usize,
     /// Of each service's methods, in the order of `methods`.
     metrics: Vec<Vec<Arc<MethodMetrics>>>,
-    standby: Option<Arc<Standby>>,
 }
 
 /// Who answers the methods that are not direct.
@@ -250,7 +249,6 @@ impl Services {
             .add_service(health_service);
         Services {
             methods: CLIENT_METHODS,
-            standby: None,
             direct: Some(direct),
             others: Others::Here(routes.routes().prepare()),
             message_bytes_max: request_bytes_max + OVERHEAD_BYTES,
@@ -262,7 +260,6 @@ impl Services {
     pub fn of_cluster(cluster: Forward, message_bytes_max: usize, metrics: &Arc<CallMetrics>) -> Services {
         Services {
             methods: PROXY_METHODS,
-            standby: None,
             direct: None,
             others: Others::Cluster(cluster),
             message_bytes_max,
@@ -280,7 +277,6 @@ impl Services {
         routes.add_service(PeerServer::new(service).max_decoding_message_size(usize::MAX));
         Services {
             methods: PEER_METHODS,
-            standby: None,
             direct: None,
             others: Others::Here(routes.routes().prepare()),
             message_bytes_max: FRAME_BYTES_MAX,
@@ -301,8 +297,9 @@ impl Services {
         })
     }
 
-    pub fn with_standby(self, standby: Arc<Standby>) -> Services {
-        Services { standby: Some(standby), ..self }
+    /// Kept for programs written against release bfecb36e. The member now notes its requests itself.
+    pub fn with_standby(self, _: Arc<Standby>) -> Services {
+        self
     }
 
     /// Records the start of a call of `path`.
@@ -313,9 +310,6 @@ impl Services {
         remote: Option<SocketAddr>,
     ) -> Result<(Method, Arc<Call>), Status> {
         let Found { method, metrics } = self.find(path)?;
-        if let Some(standby) = &self.standby {
-            standby.note(path, metadata);
-        }
         Ok((method, metrics.begin(metadata, remote)))
     }
 
@@ -410,15 +404,16 @@ pub(crate) fn decoded<M: Message + Default>(message: Bytes) -> Result<M, Status>
 
 /// Built on first use: few clients ask for it, and the decoded descriptors are a large part of an idle member's memory.
 static REFLECTION: LazyLock<Routes> = LazyLock::new(|| {
-    let builder = || {
-        tonic_reflection::server::Builder::configure()
-            .register_encoded_file_descriptor_set(pb::DESCRIPTORS)
-            .register_encoded_file_descriptor_set(tonic_health::pb::FILE_DESCRIPTOR_SET)
-    };
-    Routes::new(builder().build_v1().expect("the descriptors are well formed"))
-        .add_service(builder().build_v1alpha().expect("the descriptors are well formed"))
+    Routes::new(reflection().build_v1().expect("the descriptors are well formed"))
+        .add_service(reflection().build_v1alpha().expect("the descriptors are well formed"))
         .prepare()
 });
+
+fn reflection() -> tonic_reflection::server::Builder<'static> {
+    tonic_reflection::server::Builder::configure()
+        .register_encoded_file_descriptor_set(pb::DESCRIPTORS)
+        .register_encoded_file_descriptor_set(tonic_health::pb::FILE_DESCRIPTOR_SET)
+}
 
 #[cfg(test)]
 mod tests;

@@ -20,7 +20,12 @@ pub trait Clock: Send + Sync + fmt::Debug {
 
 /// Seconds since 1970, by the machine's calendar. It may be wrong, and go back: nothing is measured by it.
 pub fn unix_secs() -> u64 {
-    SystemTime::now().duration_since(UNIX_EPOCH).map_or(0, |since| since.as_secs())
+    unix_ms().cast_unsigned() / 1000
+}
+
+/// Likewise, in milliseconds.
+pub(crate) fn unix_ms() -> i64 {
+    SystemTime::now().duration_since(UNIX_EPOCH).map_or(0, |since| since.as_millis() as i64)
 }
 
 /// How long something took, finer than the clock tells: for metrics alone.

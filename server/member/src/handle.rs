@@ -46,6 +46,7 @@ pub struct MemberHandle {
     pub(crate) status: watch::Receiver<Status>,
     /// As the status says, for every call to look at: that takes no lock.
     pub(crate) is_learner: Arc<AtomicBool>,
+    pub(crate) is_on_standby: Arc<AtomicBool>,
     pub(crate) abandoned: Arc<AtomicBool>,
     /// Counts the watch streams opened so far.
     pub(crate) streams: Arc<AtomicU64>,
@@ -60,6 +61,8 @@ pub struct MemberHandle {
     pub(crate) compaction_hashes: CompactionHashes,
     /// On whose behalf everything is asked.
     pub(crate) proof: Proof,
+    /// False for a migration or a backup, whose requests release no lease of the standby.
+    pub(crate) is_application: bool,
 }
 
 /// What waited for the main loop when it looked.
@@ -84,6 +87,7 @@ pub(crate) struct RequestCall {
     pub(crate) request: Request,
     pub(crate) require_leader: bool,
     pub(crate) caller: Caller,
+    pub(crate) is_application: bool,
     pub(crate) client: oneshot::Sender<Answer>,
 }
 
@@ -204,6 +208,18 @@ impl MemberHandle {
         MemberHandle { proof, ..self.clone() }
     }
 
+    /// The same member, for requests that release no lease of the standby.
+    #[doc(hidden)]
+    pub fn for_migration(&self) -> MemberHandle {
+        MemberHandle { is_application: false, ..self.clone() }
+    }
+
+    /// Whether the member is on standby; `None` once it has stopped.
+    #[doc(hidden)]
+    pub fn standby(&self) -> Option<bool> {
+        (!self.watches.is_closed()).then(|| self.is_on_standby.load(Ordering::Relaxed))
+    }
+
     /// Who asks by this proof. A token that this member has not heard of yet is waited for.
     ///
     /// # Errors
@@ -267,7 +283,8 @@ impl MemberHandle {
         // Dropped in reverse order: the client's end is closed before the main loop is told to look.
         let mut waiting = AbandonGuard { abandoned: &self.abandoned, is_answered: false };
         let (client, answer) = oneshot::channel();
-        let call = RequestCall { request, require_leader, caller, client };
+        let call =
+            RequestCall { request, require_leader, caller, is_application: self.is_application, client };
         let answer = match self.requests.send(call).await {
             Ok(()) => answer.await.unwrap_or(Answer::Done(Err(RequestError::Stopped))),
             Err(_) => Answer::Done(Err(RequestError::Stopped)),
@@ -301,6 +318,7 @@ impl MemberHandle {
             metrics,
             callers,
             proof,
+            is_application: self.is_application,
             status,
         };
         stream.call(WatchCall::Open { require_leader, responses: sender });
@@ -384,7 +402,7 @@ pub(crate) enum WatchCall {
     /// It begins.
     Open { require_leader: bool, responses: mpsc::UnboundedSender<SizedResponse> },
     /// It asks for a watcher.
-    Create(Result<Caller, RequestError>, WatchCreate),
+    Create { caller: Result<Caller, RequestError>, create: WatchCreate, is_application: bool },
     /// It was dropped, after asking for this many watchers.
     Close { watchers: usize },
     /// Anything else.
@@ -407,6 +425,7 @@ pub struct WatchStream {
     callers: Arc<Callers>,
     /// On whose behalf watchers are asked for: looked up for each.
     proof: Proof,
+    is_application: bool,
     status: watch::Receiver<Status>,
 }
 
@@ -422,7 +441,8 @@ impl WatchStream {
                 self.creates.fetch_add(1, Ordering::Relaxed);
                 // Before the token is looked up: see `callers`.
                 let status = self.status.borrow().clone();
-                WatchCall::Create(self.callers.caller(&self.proof, &status), create)
+                let caller = self.callers.caller(&self.proof, &status);
+                WatchCall::Create { caller, create, is_application: self.is_application }
             }
             input => WatchCall::Input(input),
         });

@@ -84,6 +84,7 @@ pub(crate) struct Outlets {
     pub(crate) callers: Arc<Callers>,
     pub(crate) status: watch::Sender<Status>,
     pub(crate) is_learner: Arc<AtomicBool>,
+    pub(crate) is_on_standby: Arc<AtomicBool>,
     pub(crate) may_stop: watch::Sender<bool>,
     pub(crate) refusals: LineLimit,
     pub(crate) membership: MembershipLog,
@@ -159,6 +160,7 @@ impl MainLoop {
             self.outlets.callers.on_changes(std::mem::take(&mut effects.tokens));
             // Before the answers go out: a client that has its answer must not read an older status.
             self.outlets.is_learner.store(status.is_learner, Ordering::Relaxed);
+            self.outlets.is_on_standby.store(self.engine.is_on_standby(), Ordering::Relaxed);
             self.outlets.elections.note(&status, &effects, || self.clock.now());
             self.outlets.releases.note(&status);
             self.outlets.status.send_replace(status);
@@ -205,7 +207,10 @@ impl MainLoop {
                     self.streams.insert(stream, responses);
                     WatchInput::Open { require_leader }
                 }
-                WatchCall::Create(caller, create) => {
+                WatchCall::Create { caller, create, is_application } => {
+                    if is_application && let Ok(caller) = &caller {
+                        self.engine.note_application_watch(now, caller, &create.range);
+                    }
                     self.engine.step(now, Input::WatchAs(stream, caller, create));
                     continue;
                 }
@@ -217,9 +222,13 @@ impl MainLoop {
             }
             self.engine.step(now, Input::Watch(stream, input));
         }
-        for RequestCall { request, require_leader, caller, client } in turn.requests.drain(..) {
+        for RequestCall { request, require_leader, caller, is_application, client } in turn.requests.drain(..)
+        {
             if client.is_closed() {
                 continue;
+            }
+            if is_application {
+                self.engine.note_application_request(now, &caller, &request);
             }
             let id = self.replies.expect(client);
             self.engine.step(now, Input::Request { id, require_leader, caller, request });

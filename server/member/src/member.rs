@@ -220,6 +220,9 @@ async fn open_and_start(
     };
     engine.set_limits(opening.limits);
     engine.read_from_wal(options.catch_up_entries);
+    if options.is_on_standby {
+        engine.begin_standby();
+    }
     engine.step(deps.clock.now(), Input::CheckpointsWanted(checkpoints_wanted));
     // What the log says is committed is applied now, and with it who the members are.
     let first_effects = engine.take_effects();
@@ -238,6 +241,7 @@ async fn open_and_start(
     let (log, jobs) = mpsc::unbounded_channel();
     let (failures, failed) = mpsc::unbounded_channel();
     let is_learner = Arc::new(AtomicBool::new(engine.status().is_learner));
+    let is_on_standby = Arc::new(AtomicBool::new(engine.is_on_standby()));
     let (status, status_seen) = watch::channel(engine.status());
     let (may_stop_told, may_stop) = watch::channel(false);
     let (stop, stopped) = oneshot::channel();
@@ -317,6 +321,7 @@ async fn open_and_start(
         callers,
         status,
         is_learner: Arc::clone(&is_learner),
+        is_on_standby: Arc::clone(&is_on_standby),
         may_stop: may_stop_told,
         refusals: LineLimit::new(),
         membership: MembershipLog::new(cluster, me, membership.clone()),
@@ -368,6 +373,7 @@ async fn open_and_start(
         inputs: inputs.clone(),
         status,
         is_learner,
+        is_on_standby,
         abandoned,
         streams,
         readers,
@@ -381,6 +387,7 @@ async fn open_and_start(
         callers,
         compaction_hashes,
         proof,
+        is_application: true,
     };
     Ok(Member {
         handle,

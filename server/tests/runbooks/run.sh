@@ -4,6 +4,8 @@
 #
 #   run.sh BINARIES DETCD
 #
+# Blocks run without `set -e`, as when they are pasted. failing.sh checks what each does after a step has failed.
+#
 # BINARIES has etcd, etcdctl and etcdutl (see ../go).
 set -Eeuo pipefail
 root=$(realpath "$(dirname "$0")/../../..") work=$(mktemp -d)
@@ -25,13 +27,14 @@ block() {
 run() {
   local commands
   commands=$(block "$1")
-  eval "$commands"
+  # In a condition, bash ignores `set -e`.
+  eval "$commands" || return
 }
 # background PID_NAME BLOCK: the block's last command keeps running.
 background() {
   local commands
   commands=$(block "$2" | sed -e ':join; /\\$/ { N; s/\\\n//; b join }' | sed '$s/^ */exec /')
-  bash -ec "$commands" >"$1.log" 2>&1 &
+  bash -c "$commands" >"$1.log" 2>&1 &
   echo $! >"$1.pid"
 }
 stop() {
@@ -133,6 +136,11 @@ backups() {
   stop trial
   etcdctl --endpoints="$HOST:2379" del greeting
   for n in 1 2 3; do member "$n" && systemctl stop detcd; done
+  mv backup.db intact.db
+  head -c 5000 intact.db >backup.db
+  if run restore-cluster; then false; fi
+  [ ! -e "$NAME.pid" ] && [ -e "$DATA_DIR/member/meta" ] && [ ! -e "$DATA_DIR/member.old" ] || false
+  mv intact.db backup.db
   for n in 1 2 3; do member "$n" && run restore-cluster; done
   eventually serves "$HOST:2379" 3
 }
@@ -140,7 +148,7 @@ backups() {
 on_call() {
   member 1
   run archive-variables
-  export ARCHIVE=$work/archive REVISION PREVIEW TIME
+  export ARCHIVE=$work/archive REVISION PLAN PREVIEW TIME
   background archiver archive-start
   eventually run archive-list
   for name in a b; do etcdctl put "/app/config/$name" "$name"; done
@@ -148,17 +156,21 @@ on_call() {
   run top | grep 'Total on 3 members'
   etcdctl del --prefix /app/
   REVISION=$(($(run history | awk '$2 == "DELETE" { print $1; exit }') - 1))
-  PREVIEW=$(run revert-preview | sed -n 's/.*--confirm //p')
+  read -r PLAN PREVIEW < <(run revert-preview | sed -n 's/.*--plan \([^ ]*\) .*--confirm /\1 /p')
   run revert-confirm | grep '2 to create: reverted'
   [ "$(etcdctl get /app/config/b --print-value-only)" = b ]
   sleep 2
-  TIME=$(date +%FT%T%:z)
+  TIME=$(date)
   etcdctl del greeting
+  etcdctl del /app/config/a
   stop archiver
+  eval "$(run revert-archive | tail -n 1)" | grep '1 to create: reverted'
+  run archive-keygen
+  [[ $PUBLIC_KEY = age1* ]]
   run archive-verify
   run archive-export
   [ "$(etcdutl snapshot status before.db -w fields | sed -n 's/"Revision" : //p')" = "$REVISION" ]
-  for n in 1 2 3; do member "$n" && systemctl stop detcd && rm -r "$DATA_DIR/member.old"; done
+  for n in 1 2 3; do member "$n" && systemctl stop detcd; done
   for n in 1 2 3; do member "$n" && run archive-restore; done
   unset ETCDCTL_ENDPOINTS
   eventually serves "$HOST:2379" 3
@@ -178,6 +190,7 @@ quorum_loss() {
   eventually serves "$SURVIVOR" 3
 }
 
+"$root/server/tests/runbooks/failing.sh" >&3 2>&3
 for runbook in readme there_and_back backups on_call quorum_loss; do
   "$runbook"
   echo "ok $runbook" >&3

@@ -2,9 +2,12 @@
 //! do not touch an archive's files use that bucket.
 
 mod damage;
+mod encryption;
 mod property;
+mod s3_faults;
 
-use crate::on_call::{ctl, ctl_json, run};
+use crate::on_call::{ctl, ctl_json, paste, run};
+use detcd_testkit::certificates::{Authority, Issued, write};
 use detcd_testkit::{Cluster, Process, detcd, eventually, free_port, output_of};
 use rustix::process::{Pid, Signal, kill_process};
 use serde_json::Value;
@@ -20,6 +23,7 @@ struct Archive {
     dir: TempDir,
     metrics_port: u16,
     archiver: Option<Child>,
+    environment: Vec<(&'static str, String)>,
 }
 
 impl Archive {
@@ -30,6 +34,7 @@ impl Archive {
             dir,
             metrics_port: free_port(),
             archiver: None,
+            environment: Vec::new(),
         }
     }
 
@@ -44,6 +49,7 @@ impl Archive {
     fn start(&mut self, cluster: &Cluster, flags: &[&str]) {
         let urls: Vec<&str> = cluster.members.iter().map(|member| member.client_url.as_str()).collect();
         let mut command = detcd();
+        command.envs(self.environment.clone());
         command.args(["backup", "--archive", &self.location, "--from", &urls.join(","), "--interval=50ms"]);
         command.arg(format!("--listen-metrics-address=127.0.0.1:{}", self.metrics_port)).args(flags);
         let log = File::options().create(true).append(true).open(self.dir.path().join("log")).unwrap();
@@ -93,7 +99,7 @@ impl Archive {
     }
 
     fn command(&self, words: &[&str]) -> Result<String, String> {
-        run(detcd().args(words).args(["--archive", &self.location]))
+        run(detcd().envs(self.environment.clone()).args(words).args(["--archive", &self.location]))
     }
 
     fn ranges(&self) -> Vec<Value> {
@@ -257,4 +263,92 @@ async fn retention_deletes_old_snapshots_and_keeps_a_restorable_one() {
     archive.command(&["backup", "verify"]).unwrap();
     archive.assert_restore_fails(&["--to-revision=1"], "the target is too old");
     assert_eq!(value(&archive.restored(&[]).await, "key"), "kept");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_archive_stores_its_retention_and_only_a_flag_shortens_it() {
+    let (source, mut archive) = (Cluster::alone(&[]).await, Archive::anywhere());
+    archive.start(&source, &["--snapshot-interval=10ms", "--retention=7d"]);
+    archive.has_logged("archived a snapshot", 4).await;
+    archive.stop();
+    let first_time = |archive: &Archive| archive.ranges()[0]["first_time"].clone();
+    let oldest = first_time(&archive);
+    for flag in ["--retention=10ms", "--shorten-retention"] {
+        let snapshots = archive.log().matches("archived a snapshot").count();
+        archive.start(&source, &["--snapshot-interval=10ms", flag]);
+        archive.has_logged("archived a snapshot", snapshots + 3).await;
+        archive.stop();
+        assert_eq!(first_time(&archive), oldest);
+    }
+    assert!(archive.log().contains("the archive keeps 7days; add --shorten-retention"));
+    archive.start(&source, &["--retention=10ms", "--retention-count=3", "--shorten-retention"]);
+    let count = |archive: &Archive| archive.ranges()[0]["snapshots"].as_array().unwrap().len();
+    eventually("three snapshots", async || (count(&archive) == 3).then_some(())).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn revert_brings_a_prefix_back_after_a_compaction() {
+    let (source, mut archive) = (Cluster::alone(&[]).await, Archive::anywhere());
+    archive.start(&source, &[]);
+    archive.reaches(1).await;
+    for line in ["put p/a 1", "put p/b 1", "put p/gone 1", "del p/gone", "put q 1"] {
+        ctl(&source, line).unwrap();
+    }
+    archive.reaches(6).await;
+    let before = now();
+    for line in ["del p/a", "put p/b 2", "put p/new 2", "put q 2"] {
+        ctl(&source, line).unwrap();
+    }
+    archive.reaches(10).await;
+    ctl(&source, "compaction 10").unwrap();
+    assert!(ctl(&source, "revert --prefix p/ --to-rev 6").unwrap_err().contains("revert --archive"));
+    let preview =
+        ctl(&source, &format!("revert --prefix p/ --archive {} --to-time {before}", archive.location))
+            .unwrap();
+    paste(preview.lines().last().unwrap()).unwrap();
+    assert_eq!(ctl(&source, "get p --from-key").unwrap().replace('\n', " "), "p/a 1 p/b 1 q 2 ");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_restore_reports_the_standby_and_can_disable_it() {
+    let (source, mut archive) = (Cluster::alone(&[]).await, Archive::anywhere());
+    archive.start(&source, &[]);
+    archive.reaches(1).await;
+    for (flag, has_standby) in [("--standby", true), ("--standby=false", false)] {
+        let dir = archive.dir.path().join(flag);
+        let report = archive.command(&["restore", flag, "--data-dir", dir.to_str().unwrap()]).unwrap();
+        assert_eq!(
+            (report.contains("will start on standby"), dir.join("standby").exists()),
+            (has_standby, has_standby)
+        );
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_renewed_certificate_is_used_without_a_restart() {
+    let (mut archive, authority) = (Archive::anywhere(), Authority::new("ca"));
+    let dir = archive.dir.path().to_owned();
+    let flag = |flag: &str, name: &str, text: &str| format!("--{flag}={}", write(&dir, name, text).display());
+    let issued = authority.issue("member", &["127.0.0.1"], 1);
+    let server_flags = [
+        flag("trusted-ca-file", "ca.pem", &authority.certificate),
+        flag("cert-file", "member.pem", &issued.certificate),
+        flag("key-file", "member-key.pem", &issued.key),
+    ];
+    let mut source = Cluster::of(1, &server_flags.each_ref().map(String::as_str));
+    let (member, url) = (&mut source.members[0], format!("https://127.0.0.1:{}", free_port()));
+    member.add_flag(&format!("--listen-client-urls={},{url}", member.client_url));
+    member.start();
+    member.ready().await;
+    let install = |issued: Issued| {
+        [flag("cert", "client.pem", &issued.certificate), flag("key", "client-key.pem", &issued.key)]
+    };
+    let [certificate, key] = install(Authority::new("retired").issue("archiver", &[], 2));
+    archive.start(
+        &source,
+        &["--from", &url, &flag("cacert", "ca.pem", &authority.certificate), &certificate, &key],
+    );
+    archive.has_logged("cannot be reached", 1).await;
+    install(authority.issue("archiver", &[], 3));
+    archive.reaches(1).await;
 }

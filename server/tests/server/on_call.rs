@@ -25,6 +25,12 @@ pub(crate) fn ctl(cluster: &Cluster, line: &str) -> Result<String, String> {
     run(detcd().args(["ctl", "--endpoints", &urls.join(",")]).args(line.split(' ')))
 }
 
+/// Runs a command line that `detcd` has printed.
+pub(crate) fn paste(line: &str) -> Result<String, String> {
+    let script = format!("detcd() {{ \"$0\" \"$@\"; }}; {line}");
+    run(Command::new("bash").args(["-c", &script]).arg(detcd().get_program()))
+}
+
 pub(crate) fn ctl_json(cluster: &Cluster, line: &str) -> Value {
     serde_json::from_str(&ctl(cluster, &format!("{line} -w json")).unwrap()).unwrap()
 }

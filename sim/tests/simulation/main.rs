@@ -1,6 +1,8 @@
 //! The simulator's integration tests, in one binary because each binary takes seconds to link.
 
 #[cfg(madsim)]
+mod archive;
+#[cfg(madsim)]
 mod bad_input;
 #[cfg(madsim)]
 mod fairness;
@@ -11,3 +13,5 @@ mod guard;
 mod seeds;
 #[cfg(madsim)]
 mod sources;
+#[cfg(madsim)]
+mod standby;

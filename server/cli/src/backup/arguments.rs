@@ -1,10 +1,12 @@
 //! The command lines of `detcd backup`, and the archive flags of `detcd restore`.
 
-use super::plan::Target;
-use super::time;
-use crate::remote::settings::{ClusterSettings, cluster_settings};
-use crate::subcommand::option;
+use super::storage::Location;
+use crate::client;
+use crate::remote::settings::cluster_settings;
+use crate::subcommand::{is_set, option, switch};
 use clap::{Arg, ArgMatches, Command, value_parser};
+use detcd_archive::{Recipients, RetentionFlags, Settings, Target, time};
+use detcd_embed::lifecycle::seed;
 use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::time::Duration;
@@ -16,26 +18,33 @@ Related commands:
   detcd backup list      show the revisions and times that can be restored
   detcd backup verify    check every object, and test a restore
   detcd backup export    write a revision or time as a snapshot file
+  detcd backup keygen    create a key for an encrypted archive
   detcd restore          create a member from a revision or time";
 
 const S3_HELP: &str =
     "S3 is configured with AWS_ACCESS_KEY_ID, AWS_SECRET_ACCESS_KEY, AWS_REGION and AWS_ENDPOINT_URL.";
 const INTERVAL_MIN: Duration = Duration::from_millis(10);
 
-pub(super) struct Settings {
-    pub(super) location: String,
-    pub(super) cluster: ClusterSettings,
-    pub(super) interval: Duration,
-    pub(super) snapshot_interval: Duration,
-    pub(super) retention: Duration,
+pub(super) struct Archiving {
+    pub(super) location: Location,
+    pub(super) cluster: client::Settings,
+    pub(super) settings: Settings,
     pub(super) metrics_address: Option<SocketAddr>,
+}
+
+pub(super) struct Inspection {
+    pub(super) location: Location,
+    pub(super) is_json: bool,
+    pub(super) identity_file: Option<PathBuf>,
+    pub(super) skips_rebuild: bool,
 }
 
 /// A state in an archive.
 #[derive(Debug)]
 pub(crate) struct Source {
-    pub(super) location: String,
-    pub(super) target: Target,
+    pub(crate) location: Location,
+    pub(crate) target: Target,
+    pub(crate) identity_file: Option<PathBuf>,
 }
 
 impl Source {
@@ -44,7 +53,8 @@ impl Source {
         let revision = matches.get_one("to-revision").copied().map(Target::Revision);
         let target = revision.or(matches.get_one("to-time").copied().map(Target::TimeMs));
         Some(Source {
-            location: matches.get_one::<String>("archive")?.clone(),
+            location: matches.get_one::<Location>("archive")?.clone(),
+            identity_file: identity_file(matches),
             target: target.unwrap_or(Target::Latest),
         })
     }
@@ -52,37 +62,71 @@ impl Source {
 
 fn archive_flag() -> Arg {
     option("archive", "LOCATION", "The archive: a directory, or s3://BUCKET/PREFIX")
+        .value_parser(Location::parse)
 }
 
-pub(crate) fn source_flags() -> [Arg; 3] {
+fn identity_flag() -> Arg {
+    option("identity", "FILE", "Private keys of an encrypted archive").requires("archive")
+}
+
+fn identity_file(matches: &ArgMatches) -> Option<PathBuf> {
+    matches.try_get_one::<String>("identity").ok().flatten().map(Into::into)
+}
+
+pub(crate) fn parse_time(text: &str) -> Result<i64, String> {
+    time::parse(text, &chrono::Local::now())
+}
+
+pub(crate) fn source_flags() -> [Arg; 4] {
     [
         archive_flag(),
         option("to-revision", "N", "Use the archive's state at this revision [default: the newest]")
             .value_parser(value_parser!(i64).range(1..))
             .requires("archive")
             .conflicts_with("to-time"),
-        option("to-time", "TIME", "Use the archive's state at this time: RFC 3339, or local as in 14:05")
-            .value_parser(time::parse)
-            .requires("archive"),
+        option(
+            "to-time",
+            "TIME",
+            "Use the archive's state at this time, as in 2026-03-01T14:05Z, 14:05 or \"10m ago\"",
+        )
+        .value_parser(parse_time)
+        .requires("archive"),
+        identity_flag(),
     ]
 }
 
 pub(super) fn archive() -> Command {
-    let duration = |name, default, help| {
+    let duration = |name, help| {
         let parse = |text: &str| match humantime::parse_duration(text).map_err(|error| error.to_string())? {
             duration if duration < INTERVAL_MIN => Err(format!("the minimum is {INTERVAL_MIN:?}")),
             duration if u32::try_from(duration.as_secs()).is_err() => {
                 Err("the maximum is 136 years".to_owned())
             }
-            duration => Ok(duration),
+            duration => Ok(duration.as_millis() as i64),
         };
-        option(name, "DURATION", help).default_value(default).value_parser(parse)
+        option(name, "DURATION", help).value_parser(parse)
     };
     Command::new("detcd backup").about(ABOUT).after_help(S3_HELP).args([
         archive_flag().required(true),
-        duration("interval", "1s", "How often changes are written, and the precision of --to-time"),
-        duration("snapshot-interval", "1h", "The longest time between snapshots"),
-        duration("retention", "24h", "How far back the archive can be restored"),
+        duration("interval", "How often changes are written, and the precision of --to-time [default: 1s]"),
+        duration("snapshot-interval", "The longest time between snapshots [default: 1h]"),
+        duration(
+            "retention",
+            "How far back the archive can be restored [default: the archive's; 24h for a new one]",
+        ),
+        option(
+            "retention-count",
+            "N",
+            "Keep at least this many snapshots [default: the archive's; 0 for a new one]",
+        )
+        .value_parser(value_parser!(u32)),
+        switch("shorten-retention", "Allow --retention and --retention-count to be below the archive's"),
+        option("encrypt-to", "KEY,...", "Encrypt to these age public keys; see `detcd backup keygen`")
+            .action(clap::ArgAction::Append),
+        duration(
+            "max-clock-skew",
+            "Date no backup if this clock and the cluster's differ by more [default: 10s]",
+        ),
         option("listen-metrics-address", "IP:PORT", "Serve Prometheus metrics on /metrics")
             .value_parser(value_parser!(SocketAddr)),
         option("from", "URL,...", "Client URLs of the cluster")
@@ -100,20 +144,34 @@ pub(super) fn archive() -> Command {
     ])
 }
 
-pub(super) fn settings(matches: &ArgMatches) -> Result<Settings, String> {
-    let duration = |name| *matches.get_one(name).expect("it has a default");
-    Ok(Settings {
+pub(super) fn archiving(matches: &ArgMatches) -> Result<Archiving, String> {
+    let (duration_ms, mut settings) =
+        (|name| matches.get_one::<i64>(name).copied(), Settings::new(seed() | 1));
+    settings.interval_ms = duration_ms("interval").unwrap_or(settings.interval_ms);
+    settings.snapshot_interval_ms = duration_ms("snapshot-interval").unwrap_or(settings.snapshot_interval_ms);
+    settings.clock_skew_max_ms = duration_ms("max-clock-skew").unwrap_or(settings.clock_skew_max_ms);
+    settings.retention = RetentionFlags {
+        period_ms: duration_ms("retention"),
+        snapshots: matches.get_one("retention-count").copied(),
+        may_shorten: is_set(matches, "shorten-retention"),
+    };
+    // Not a clap value parser, whose error would echo what may be a private key.
+    let keys =
+        matches.get_many::<String>("encrypt-to").map(|keys| keys.cloned().collect::<Vec<_>>().join(","));
+    let recipients = keys.map(|keys| Recipients::parse(&keys)).transpose();
+    settings.recipients = recipients.map_err(|problem| format!("--encrypt-to: {problem}"))?;
+    let cluster = cluster_settings(matches, "from", std::env::var("DETCD_FROM_USER").ok())?;
+    Ok(Archiving {
         location: location(matches),
-        cluster: cluster_settings(matches, "from", std::env::var("DETCD_FROM_USER").ok())?,
-        interval: duration("interval"),
-        snapshot_interval: duration("snapshot-interval"),
-        retention: duration("retention"),
+        // The archiver outlasts enabling and disabling auth.
+        cluster: client::Settings { is_auth_optional: true, ..cluster },
+        settings,
         metrics_address: matches.get_one("listen-metrics-address").copied(),
     })
 }
 
-fn location(matches: &ArgMatches) -> String {
-    matches.get_one::<String>("archive").expect("it is required").clone()
+fn location(matches: &ArgMatches) -> Location {
+    matches.get_one::<Location>("archive").expect("it is required").clone()
 }
 
 fn reporting(name: &'static str, about: &'static str) -> Command {
@@ -131,12 +189,27 @@ pub(super) fn list() -> Command {
 pub(super) fn verify() -> Command {
     let about = "Check every object of an archive, and rebuild its newest state in a temporary file.\n\n\
                  Exit status 0 means that nothing is missing or corrupt, and that the rebuilt keys have the cluster's hash.";
-    reporting("detcd backup verify", about)
+    let skip_rebuild = switch("skip-rebuild", "Check only the checksums, which needs no private key");
+    reporting("detcd backup verify", about).args([identity_flag(), skip_rebuild])
 }
 
-/// The location, and whether the output is JSON.
-pub(super) fn report(matches: &ArgMatches) -> Result<(String, bool), String> {
-    Ok((location(matches), matches.get_one::<String>("write-out").is_some_and(|format| format == "json")))
+pub(super) fn inspection(matches: &ArgMatches) -> Result<Inspection, String> {
+    Ok(Inspection {
+        location: location(matches),
+        is_json: matches.get_one::<String>("write-out").is_some_and(|format| format == "json"),
+        identity_file: identity_file(matches),
+        skips_rebuild: is_set(matches, "skip-rebuild"),
+    })
+}
+
+pub(super) fn keygen() -> Command {
+    Command::new("detcd backup keygen")
+        .about("Write a new private key in the age format, and print its public key for --encrypt-to.")
+        .arg(Arg::new("file").value_name("FILE").required(true).help("Key file to create"))
+}
+
+pub(super) fn file(matches: &ArgMatches) -> Result<PathBuf, String> {
+    Ok(matches.get_one::<String>("file").expect("it is required").into())
 }
 
 pub(super) fn export() -> Command {
@@ -148,6 +221,5 @@ pub(super) fn export() -> Command {
 }
 
 pub(super) fn export_to(matches: &ArgMatches) -> Result<(Source, PathBuf), String> {
-    let file = matches.get_one::<String>("file").expect("it is required").into();
-    Ok((Source::of(matches).ok_or("--archive is required")?, file))
+    Ok((Source::of(matches).ok_or("--archive is required")?, file(matches)?))
 }

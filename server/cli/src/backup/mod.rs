@@ -1,78 +1,191 @@
-//! `detcd backup`: a continuous archive of a cluster, and point-in-time restore from it.
-//!
-//! An archive consists of *chains*. A chain is an unbroken log of *segments*, with snapshots that point into it. A new chain
-//! begins only if the cluster compacted changes before they were archived. Most segments end in a *cut*: a consistent sample
-//! of the time, the leases and the auth state. docs/data-format.md specifies the objects.
-//!
-//! `archiver` appends to an archive, and `retention` trims it. `plan` finds the state for a revision or time, and `rebuild`
-//! writes that state as an ordinary snapshot file.
+//! `detcd backup`: the commands, storage and cluster client around the `detcd-archive` library.
 
-mod archive;
-mod archiver;
 mod arguments;
-mod format;
+mod host;
 mod inspect;
-mod log_reader;
-mod log_writer;
 mod metrics;
-mod plan;
-mod rebuild;
-mod retention;
-mod sampler;
-mod snapshot;
-mod time;
+mod source;
+mod storage;
 
-pub(crate) use arguments::{Source, source_flags};
-pub(crate) use rebuild::Rebuilt;
+pub(crate) use arguments::{Source, parse_time, source_flags};
+pub(crate) use storage::Location;
 
-use crate::remote::error::Error;
+use crate::remote::cluster::Endpoints;
+use crate::remote::error::SOURCE;
+use crate::signals::asked_to_stop;
 use crate::subcommand;
-use archive::Archive;
+use arguments::{Archiving, Inspection};
+use detcd_archive::{Archive, Archiver, Clock, Identities, Storage, Target, time};
+use host::{Host, TempFiles};
+use std::io::Write;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
+use std::sync::Arc;
+use std::time::Duration;
+use tempfile::NamedTempFile;
+
+/// For the last cut, after a signal.
+const STOP_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// Its file is removed when it is dropped.
+pub(crate) type Rebuilt = detcd_archive::Rebuilt<NamedTempFile>;
 
 /// Runs `detcd backup` with the arguments after its name.
 pub(crate) fn run(arguments: impl Iterator<Item = String>) -> ExitCode {
     let mut arguments = arguments.peekable();
-    match arguments.next_if(|word| ["list", "verify", "export"].contains(&word.as_str())).as_deref() {
-        Some("list") => {
-            subcommand::run(arguments::list(), arguments, arguments::report, |(location, is_json)| {
-                block_on(async { inspect::list(&Archive::open(&location)?, is_json).await })
-            })
-        }
-        Some("verify") => {
-            subcommand::run(arguments::verify(), arguments, arguments::report, |(location, is_json)| {
-                block_on(async { inspect::verify(&Archive::open(&location)?, is_json).await })
-            })
-        }
-        Some(_) => subcommand::run(arguments::export(), arguments, arguments::export_to, export),
-        None => subcommand::run(arguments::archive(), arguments, arguments::settings, |settings| {
-            block_on(archiver::run(settings))
+    match arguments.next_if(|word| ["list", "verify", "export", "keygen"].contains(&word.as_str())).as_deref()
+    {
+        Some("list") => subcommand::run(arguments::list(), arguments, arguments::inspection, list),
+        Some("verify") => subcommand::run(arguments::verify(), arguments, arguments::inspection, verify),
+        Some("export") => subcommand::run(arguments::export(), arguments, arguments::export_to, export),
+        Some(_) => subcommand::run(arguments::keygen(), arguments, arguments::file, keygen),
+        None => subcommand::run(arguments::archive(), arguments, arguments::archiving, |settings| {
+            block_on(archive(settings))
         }),
     }
 }
 
+fn assemble(
+    location: &Location,
+    storage: Arc<dyn Storage>,
+    identities: Identities,
+    host: Arc<Host>,
+) -> Archive {
+    Archive {
+        location: location.text.clone(),
+        storage,
+        identities,
+        clock: Arc::clone(&host) as _,
+        reporter: host,
+    }
+}
+
+fn open(location: &Location, identity_file: Option<&Path>) -> Result<Archive, String> {
+    let identities = identity_file.map(|path| {
+        let text = std::fs::read_to_string(path).map_err(|error| error.to_string());
+        text.and_then(|text| Identities::parse(&text))
+            .map_err(|cause| format!("cannot use --identity {}: {cause}", path.display()))
+    });
+    Ok(assemble(
+        location,
+        location.open()?,
+        identities.transpose()?.unwrap_or_default(),
+        Arc::new(Host::new()),
+    ))
+}
+
+/// Archives until a signal or a fatal error.
+async fn archive(
+    Archiving { location, cluster, settings, metrics_address }: Archiving,
+) -> Result<String, String> {
+    let (endpoints, host) = (Endpoints::new(SOURCE, cluster)?, Arc::new(Host::new()));
+    let archive = assemble(
+        &location,
+        location.open_for_writing(&*host).await?,
+        Identities::default(),
+        Arc::clone(&host),
+    );
+    let archiver = Arc::new(Archiver::new(archive, Arc::new(endpoints), settings));
+    if let Some(address) = metrics_address {
+        metrics::listen(address, Arc::clone(&archiver), host as Arc<dyn Clock>).await?;
+    }
+    let stopped = async {
+        asked_to_stop().await.map_err(|error| format!("cannot handle signals: {error}"))?;
+        archiver.stop();
+        tokio::time::sleep(STOP_TIMEOUT).await;
+        Ok::<(), String>(())
+    };
+    tokio::select! {
+        biased;
+        ended = stopped => ended?,
+        ended = archiver.run() => ended.map_err(|error| error.to_string())?,
+    }
+    Ok(match archiver.status().restorable {
+        Some((revision, _)) => format!("stopped; the archive reaches revision {revision}"),
+        None => "stopped before a backup was complete".to_owned(),
+    })
+}
+
+fn list(Inspection { location, is_json, .. }: Inspection) -> Result<String, String> {
+    let survey = block_on(async {
+        detcd_archive::survey(&open(&location, None)?, false).await.map_err(|error| error.to_string())
+    });
+    inspect::conclude(&survey?, false, is_json)
+}
+
+fn verify(
+    Inspection { location, is_json, identity_file, skips_rebuild }: Inspection,
+) -> Result<String, String> {
+    let survey = block_on(async {
+        let archive = open(&location, identity_file.as_deref())?;
+        let survey = match skips_rebuild {
+            true => detcd_archive::survey(&archive, true).await,
+            false => detcd_archive::verify(&archive, &TempFiles(&std::env::temp_dir())).await,
+        };
+        survey.map_err(|error| error.to_string())
+    });
+    inspect::conclude(&survey?, true, is_json)
+}
+
 /// Writes the requested state to a temporary snapshot file in `dir`.
 pub(crate) fn rebuild(source: &Source, dir: &Path) -> Result<Rebuilt, String> {
-    let rebuilt =
-        block_on(async { rebuild::rebuild(&Archive::open(&source.location)?, source.target, dir).await });
+    if let Target::TimeMs(time_ms) = source.target {
+        eprintln!("--to-time is {}", time::format(time_ms));
+    }
+    let rebuilt = block_on(async {
+        let archive = open(&source.location, source.identity_file.as_deref())?;
+        detcd_archive::rebuild(&archive, source.target, &TempFiles(dir))
+            .await
+            .map_err(|error| error.to_string())
+    });
     rebuilt.map_err(|error| format!("{error}; nothing was written"))
 }
 
-fn export((source, path): (Source, PathBuf)) -> Result<String, String> {
+impl Source {
+    pub(crate) fn describe(&self, rebuilt: &Rebuilt) -> String {
+        let time =
+            rebuilt.time_ms.map(|time_ms| format!(" (leases and auth as of {})", time::format(time_ms)));
+        format!("revision {} of {}{}", rebuilt.revision, self.location.text, time.unwrap_or_default())
+    }
+}
+
+/// The directory in which a new file will be.
+fn check_new(path: &Path) -> Result<&Path, String> {
     if path.exists() {
         return Err(format!("{} already exists; choose another name", path.display()));
     }
-    let dir = path.parent().filter(|dir| !dir.as_os_str().is_empty()).unwrap_or(Path::new("."));
-    let Rebuilt { file, description, .. } = rebuild(&source, dir)?;
-    let saved = file.as_file().sync_all().and_then(|()| Ok(file.persist_noclobber(&path)?));
-    saved.map_err(|error| format!("cannot write {}: {error}", path.display()))?;
+    Ok(path.parent().filter(|dir| !dir.as_os_str().is_empty()).unwrap_or(Path::new(".")))
+}
+
+fn persist(file: NamedTempFile, path: &Path, dir: &Path) -> std::io::Result<()> {
+    file.as_file().sync_all()?;
+    file.persist_noclobber(path)?;
+    std::fs::File::open(dir)?.sync_all()
+}
+
+fn export((source, path): (Source, PathBuf)) -> Result<String, String> {
+    let dir = check_new(&path)?;
+    let rebuilt = rebuild(&source, dir)?;
+    let description = source.describe(&rebuilt);
+    persist(rebuilt.file, &path, dir).map_err(|error| format!("cannot write {}: {error}", path.display()))?;
     Ok(format!("exported {description} to {}", path.display()))
 }
 
-fn block_on<T>(work: impl Future<Output = Result<T, Error>>) -> Result<T, String> {
-    // The worker checksums and uploads snapshots, so that they do not delay the log.
+fn keygen(path: PathBuf) -> Result<String, String> {
+    let (dir, (contents, public_key)) = (check_new(&path)?, detcd_archive::generate_key());
+    let written = NamedTempFile::new_in(dir).and_then(|mut file| {
+        file.write_all(contents.as_bytes())?;
+        persist(file, &path, dir)
+    });
+    written.map(|()| public_key).map_err(|error| format!("cannot write {}: {error}", path.display()))
+}
+
+fn block_on<T>(work: impl Future<Output = Result<T, String>>) -> Result<T, String> {
+    // The worker serves the connections while this thread compresses and checksums.
     let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(1).enable_all().build();
     let runtime = runtime.map_err(|error| format!("failed to start a runtime: {error}"))?;
-    runtime.block_on(work).map_err(|error| error.to_string())
+    let result = runtime.block_on(work);
+    // A write to a hung volume must not keep the process from exiting.
+    runtime.shutdown_timeout(Duration::from_secs(1));
+    result
 }

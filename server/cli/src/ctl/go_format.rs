@@ -111,21 +111,6 @@ fn unescape<'a>(text: &'a [u8], found: &mut Vec<u8>) -> Option<&'a [u8]> {
     Some(&text[digits..])
 }
 
-/// `7.6 kB`: two digits at least, in thousands.
-pub(crate) fn bytes_for_people(bytes: u64) -> String {
-    if bytes < 10 {
-        return format!("{bytes} B");
-    }
-    let (mut unit, mut size) = (0, 1_u64);
-    while bytes / size >= 1000 {
-        (unit, size) = (unit + 1, size * 1000);
-    }
-    let tenths = (bytes as f64 / size as f64 * 10.0 + 0.5).floor();
-    let unit = ["B", "kB", "MB", "GB", "TB", "PB", "EB"][unit];
-    let value = tenths / 10.0;
-    if value < 10.0 { format!("{value:.1} {unit}") } else { format!("{value:.0} {unit}") }
-}
-
 /// `1m2.5s`, `7.25ms`.
 pub(super) fn duration(duration: Duration) -> String {
     let nanos = duration.as_nanos();
@@ -164,6 +149,7 @@ pub(super) fn system_error(error: &io::Error) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::table::bytes_for_people;
 
     #[test]
     fn strings_are_quoted_as_go_does_it_and_read_again() {

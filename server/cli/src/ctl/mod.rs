@@ -34,8 +34,6 @@ mod session;
 mod settings;
 mod tls_hints;
 
-pub(crate) use go_format::bytes_for_people;
-
 use args::{Stop, Word, parse};
 use command::{Call, Command, Does, Found, Path, find};
 use failure::Failure;

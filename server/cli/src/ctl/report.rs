@@ -78,7 +78,7 @@ pub(super) fn cell(bytes: &[u8]) -> String {
 
 /// A word that a POSIX shell with `$'...'` reads back as `bytes`.
 pub(super) fn shell_word(bytes: &[u8]) -> String {
-    let is_plain = |byte: &u8| byte.is_ascii_alphanumeric() || b"/._-:".contains(byte);
+    let is_plain = |byte: &u8| byte.is_ascii_alphanumeric() || b"/._-:,".contains(byte);
     if !bytes.is_empty() && bytes.iter().all(is_plain) {
         return String::from_utf8_lossy(bytes).into_owned();
     }

@@ -8,39 +8,23 @@ use super::failure::{BAD_CONNECTION, Failure};
 use super::formats::{Answer, rendered};
 use super::settings::Settings;
 use super::{global_flags, output, tls_hints};
+use crate::client::{self, ConnectError, Dialer, OLD_AUTH_REVISION, is_stale_token};
 use bytes::Bytes;
-use detcd_member::pb::auth_client::AuthClient;
-use detcd_member::pb::cluster_client::ClusterClient;
-use detcd_member::pb::detcdpb::operations_client::OperationsClient;
-use detcd_member::pb::kv_client::KvClient;
-use detcd_member::pb::lease_client::LeaseClient;
-use detcd_member::pb::maintenance_client::MaintenanceClient;
-use detcd_member::pb::v3electionpb::election_client::ElectionClient;
-use detcd_member::pb::v3lockpb::lock_client::LockClient;
-use detcd_member::pb::watch_client::WatchClient;
-use detcd_member::url::Url;
-use detcd_net::client::{Calls, Token, reach, reason};
-use detcd_net::dial;
-use detcd_net::fetch::{HTTP1, fetch};
-use detcd_net::tls::Tls;
+use detcd_net::client::reason;
 use std::error::Error;
 use std::os::unix::ffi::OsStringExt;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::{Instant, sleep, timeout};
 use tonic::metadata::MetadataValue;
-use tonic::transport::Channel;
 use tonic::{Code, Response, Status};
 
-/// Before members are tried again that could not be reached, or could not answer.
+pub(super) use crate::client::Member;
+
+/// The delay before the next attempt to reach a member.
 const PAUSE: Duration = Duration::from_millis(50);
-/// A token that is refused this often is not void by chance.
+/// A token that is rejected this often is not stale by chance.
 const LOG_INS_MAX: u32 = 3;
-/// What a member says that wants no password.
-const NO_AUTH: &str = "etcdserver: authentication is not enabled";
-const TOKEN_IS_VOID: [&str; 2] = ["etcdserver: invalid auth token", PROOF_IS_OLD];
-/// Users changed between the proof and the request: nothing was done. A certificate proves anew with each call.
-const PROOF_IS_OLD: &str = "etcdserver: revision of auth store is old";
 
 /// Whether a call can be made twice.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -49,27 +33,13 @@ pub(super) enum Times {
     Once,
 }
 
-/// The services of one member.
-#[derive(Clone)]
-pub(super) struct Member {
-    pub(super) kv: KvClient<Calls>,
-    pub(super) watch: WatchClient<Calls>,
-    pub(super) lease: LeaseClient<Calls>,
-    pub(super) cluster: ClusterClient<Calls>,
-    pub(super) maintenance: MaintenanceClient<Calls>,
-    pub(super) auth: AuthClient<Calls>,
-    pub(super) lock: LockClient<Calls>,
-    pub(super) election: ElectionClient<Calls>,
-    pub(super) operations: OperationsClient<Calls>,
-}
-
 /// See the module. A clone has a connection of its own, unless there is one already.
 #[derive(Clone)]
 pub(super) struct Session {
     pub(super) settings: Arc<Settings>,
-    tls: Arc<Tls>,
-    /// The one to try first stands first.
-    urls: Vec<Url>,
+    dialer: Arc<Dialer>,
+    /// The index of the endpoint to try first.
+    first: usize,
     member: Option<Member>,
     /// Why nobody could be reached or answer, when it was last tried.
     trouble: String,
@@ -97,12 +67,19 @@ impl Session {
             // Nothing is read for nothing.
             false => detcd_flags::TlsSettings::default(),
         };
-        let tls = Tls::new(tls).map_err(|error| Failure::bad_arguments(error.to_string()))?;
-        if let Some(name) = &settings.server_name {
-            tls.expect_name(name);
-        }
-        let (settings, tls) = (Arc::new(settings), Arc::new(tls));
-        Ok(Session { settings, tls, urls, member: None, trouble: String::new() })
+        let token = settings.token.as_ref().map(MetadataValue::try_from).transpose();
+        let dialer = Dialer::new(client::Settings {
+            server_name: settings.server_name.clone(),
+            user: settings.user.clone().filter(|(_, password)| !password.is_empty()),
+            token: token.map_err(|_| Failure::error("--auth-jwt-token contains invalid characters"))?,
+            is_auth_optional: true,
+            pings: settings.pings,
+            dial_timeout: settings.connect_max,
+            receive_max_bytes: settings.receive_max,
+            ..client::Settings::new(urls, tls)
+        });
+        let dialer = Arc::new(dialer.map_err(Failure::bad_arguments)?);
+        Ok(Session { settings: Arc::new(settings), dialer, first: 0, member: None, trouble: String::new() })
     }
 
     /// For one member alone.
@@ -117,18 +94,17 @@ impl Session {
             if let Some(member) = &self.member {
                 return Ok(member.clone());
             }
-            let Settings { pings, connect_max, .. } = *self.settings;
-            match reach(&self.urls, &self.tls, pings, connect_max).await {
-                Ok((url, channel)) => {
-                    let first = self.urls.iter().position(|known| *known == url).unwrap_or_default();
-                    self.urls.rotate_left(first);
+            match self.dialer.connect(self.first).await {
+                Ok(member) => {
+                    self.first =
+                        self.dialer.urls().iter().position(|url| *url == member.url).unwrap_or_default();
                     if self.has_wrong_tls() {
                         self.trouble.clear();
                     }
-                    let token = self.log_in(&channel).await?;
-                    self.member = Some(self.services(&Calls::new(channel, token)));
+                    self.member = Some(member);
                 }
-                Err(reasons) => {
+                Err(ConnectError::LogIn(status)) => return Err(Failure::from(status).code(BAD_CONNECTION)),
+                Err(ConnectError::Unreachable(reasons)) => {
                     // Of a refused certificate there is now and then only a closed connection to be seen.
                     if !self.has_wrong_tls() || tls_hints::advice(&reasons).is_some() {
                         self.trouble = reasons;
@@ -147,43 +123,11 @@ impl Session {
         tls_hints::advice(&self.trouble).is_some()
     }
 
-    async fn log_in(&self, channel: &Channel) -> Result<Token, Failure> {
-        if let Some(token) = &self.settings.token {
-            let token = MetadataValue::try_from(token)
-                .map_err(|_| Failure::error("--auth-jwt-token contains invalid characters"))?;
-            return Ok(Token(Some(token)));
-        }
-        let Some((user, password)) = &self.settings.user else { return Ok(Token::default()) };
-        if password.is_empty() {
-            return Ok(Token::default());
-        }
-        match dial::log_in(channel.clone(), user, password).await {
-            Ok(token) => Ok(Token(Some(token))),
-            Err(status) if status.message() == NO_AUTH => Ok(Token::default()),
-            Err(status) => Err(Failure::from(status).code(BAD_CONNECTION)),
-        }
-    }
-
-    fn services(&self, calls: &Calls) -> Member {
-        let max = self.settings.receive_max;
-        Member {
-            kv: KvClient::new(calls.clone()).max_decoding_message_size(max),
-            watch: WatchClient::new(calls.clone()).max_decoding_message_size(max),
-            lease: LeaseClient::new(calls.clone()).max_decoding_message_size(max),
-            cluster: ClusterClient::new(calls.clone()).max_decoding_message_size(max),
-            maintenance: MaintenanceClient::new(calls.clone()).max_decoding_message_size(max),
-            auth: AuthClient::new(calls.clone()).max_decoding_message_size(max),
-            lock: LockClient::new(calls.clone()),
-            election: ElectionClient::new(calls.clone()),
-            operations: OperationsClient::new(calls.clone()).max_decoding_message_size(max),
-        }
-    }
-
     /// The next call goes to another member, where there is one.
     pub(super) async fn leave(&mut self, status: &Status) {
-        self.trouble = format!("{}: {}", self.urls[0], reason(status));
+        self.trouble = format!("{}: {}", self.dialer.urls()[self.first], reason(status));
         self.member = None;
-        self.urls.rotate_left(1);
+        self.first = (self.first + 1) % self.dialer.urls().len();
         sleep(PAUSE).await;
     }
 
@@ -248,8 +192,8 @@ impl Session {
     /// Whether a call was refused for its token alone, which ends with a member's process or with its time: the next call logs
     /// in again. `log_ins` counts them for one question.
     pub(super) fn forgets_token(&mut self, status: &Status, log_ins: &mut u32) -> bool {
-        let is_void = TOKEN_IS_VOID.contains(&status.message())
-            && (self.settings.user.is_some() || status.message() == PROOF_IS_OLD)
+        let is_void = is_stale_token(status.message())
+            && (self.settings.user.is_some() || status.message() == OLD_AUTH_REVISION)
             && *log_ins < LOG_INS_MAX;
         if is_void {
             *log_ins += 1;
@@ -260,17 +204,9 @@ impl Session {
 
     /// What the first of the members says over HTTP at a path.
     pub(super) async fn fetch(&self, path: &str, bytes_max: usize) -> Result<Bytes, Failure> {
-        let url = &self.urls[0];
-        let asked = async {
-            let connector = dial::Connector::new(Arc::clone(&self.tls), self.settings.connect_max);
-            let connection = connector.connect(url, HTTP1).await?;
-            fetch(connection, url, path, bytes_max).await
-        };
-        let failed = |reason: String| Failure::error(format!("fetch error: {url}{path}: {reason}"));
-        match timeout(self.settings.answer_max, asked).await {
-            Ok(answer) => Ok(answer.map_err(|error| failed(error.to_string()))?.1),
-            Err(_) => Err(failed("timed out".to_owned())),
-        }
+        let url = &self.dialer.urls()[self.first];
+        let body = self.dialer.get(url, path, bytes_max, self.settings.answer_max).await;
+        body.map_err(|reason| Failure::error(format!("fetch error: {url}{path}: {reason}")))
     }
 
     /// Prints an answer as it is wanted.

@@ -1,6 +1,7 @@
 //! The command lines of `detcd migrate` and `detcd verify`.
 
-use crate::remote::settings::{ClusterSettings, cluster_settings};
+use crate::client::Settings;
+use crate::remote::settings::cluster_settings;
 use crate::subcommand::{is_set, option, switch};
 use clap::{ArgMatches, Command};
 
@@ -61,8 +62,8 @@ pub(super) fn command(mode: Mode) -> Command {
 }
 
 pub(super) struct Arguments {
-    pub(super) from: ClusterSettings,
-    pub(super) to: ClusterSettings,
+    pub(super) from: Settings,
+    pub(super) to: Settings,
     pub(super) mode: Mode,
     /// `--wait`.
     pub(super) waits: bool,

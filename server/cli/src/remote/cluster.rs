@@ -1,9 +1,8 @@
-//! A connection to one member of a cluster, and the reads that several steps share.
+//! A cluster as long-running commands use it: errors are classified, and requests do not count as an application's.
 
 use super::error::{self, At, Error};
-use super::settings::ClusterSettings;
+use crate::client::{Calls, ConnectError, Dialer, Member, Settings};
 use bytes::Bytes;
-use detcd_frontend::standby;
 use detcd_member::pb::auth_client::AuthClient;
 use detcd_member::pb::detcdpb::operations_client::OperationsClient;
 use detcd_member::pb::kv_client::KvClient;
@@ -15,20 +14,12 @@ use detcd_member::pb::{
 };
 use detcd_member::url::Url;
 use detcd_member::wire::KeyValue;
-use detcd_net::client::{Token, reach};
-use detcd_net::dial::{self, DIAL_TIMEOUT, Pings};
-use detcd_net::fetch::{HTTP1, fetch};
-use detcd_net::tls::Tls;
+use detcd_net::dial::DIAL_TIMEOUT;
 use futures_util::{StreamExt, TryStreamExt, stream};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
-use tokio::time::timeout;
-use tonic::metadata::MetadataValue;
-use tonic::service::Interceptor;
-use tonic::service::interceptor::InterceptedService;
-use tonic::transport::Channel;
-use tonic::{Request, Status};
+use tonic::Status;
 
 /// The least key. As a range end, it means "no end".
 pub(crate) const ZERO: Bytes = Bytes::from_static(b"\0");
@@ -37,115 +28,70 @@ const CONCURRENT_READS: usize = 64;
 /// The members of a cluster and the credentials for them.
 pub(crate) struct Endpoints {
     name: &'static str,
-    settings: ClusterSettings,
-    tls: Arc<Tls>,
+    dialer: Dialer,
     attempts: AtomicUsize,
-    is_auth_optional: bool,
 }
 
 impl Endpoints {
-    pub(crate) fn new(name: &'static str, settings: ClusterSettings) -> Result<Endpoints, String> {
-        let tls = Arc::new(Tls::new(settings.tls.clone()).map_err(|error| format!("{name}: {error}"))?);
-        Ok(Endpoints { name, settings, tls, attempts: AtomicUsize::new(0), is_auth_optional: false })
-    }
-
-    /// Ignores the credentials while the cluster has auth disabled, so that a long-running client outlasts that change.
-    pub(crate) fn with_optional_auth(self) -> Endpoints {
-        Endpoints { is_auth_optional: true, ..self }
+    pub(crate) fn new(name: &'static str, settings: Settings) -> Result<Endpoints, String> {
+        let dialer = Dialer::new(settings).map_err(|error| format!("{name}: {error}"))?;
+        Ok(Endpoints { name, dialer, attempts: AtomicUsize::new(0) })
     }
 
     /// Each call starts with the next URL, because a member can accept connections while it is cut off from its cluster.
     pub(crate) async fn connect(&self) -> Result<Cluster, Error> {
-        let Endpoints { name, settings: ClusterSettings { urls, user, .. }, tls, attempts, is_auth_optional } =
-            self;
-        let mut urls = urls.clone();
-        let first = attempts.fetch_add(1, Ordering::Relaxed) % urls.len();
-        urls.rotate_left(first);
-        let reached = reach(&urls, tls, Pings::default(), DIAL_TIMEOUT).await;
-        let (url, channel) =
-            reached.map_err(|reasons| Error::Unreachable(format!("{name} cannot be reached: {reasons}")))?;
-        let mut token = Token::default();
-        if let Some((user, password)) = user {
-            match dial::log_in(channel.clone(), user, password).await {
-                Ok(issued) => token = Token(Some(issued)),
-                Err(status)
-                    if *is_auth_optional && status.message().ends_with("authentication is not enabled") => {}
-                Err(status) => return Err(Error::of(name, &status)),
+        let name = self.name;
+        match self.dialer.connect(self.attempts.fetch_add(1, Ordering::Relaxed)).await {
+            Ok(member) => Ok(Cluster { name, url: member.url.clone(), member: Arc::new(member) }),
+            Err(ConnectError::Unreachable(reasons)) => {
+                Err(Error::Unreachable(format!("{name} cannot be reached: {reasons}")))
             }
+            Err(ConnectError::LogIn(status)) => Err(Error::of(name, &status)),
         }
-        Ok(Cluster { name, url, channel, metadata: Metadata { token, is_migration: true } })
     }
 
     /// The body of a successful HTTP GET.
     pub(crate) async fn get(&self, url: &Url, path: &str) -> Option<Bytes> {
-        let get = async {
-            let connection = dial::connect(url.clone(), Arc::clone(&self.tls), None, HTTP1).await.ok()?;
-            fetch(connection, url, path, 64 << 20).await.ok()
-        };
-        Some(timeout(DIAL_TIMEOUT, get).await.ok()??.1)
+        self.dialer.get(url, path, 64 << 20, DIAL_TIMEOUT).await.ok()
     }
 }
-
-#[derive(Clone)]
-pub(crate) struct Metadata {
-    token: Token,
-    is_migration: bool,
-}
-
-impl Interceptor for Metadata {
-    fn call(&mut self, mut request: Request<()>) -> Result<Request<()>, Status> {
-        // Without it, a watch on a member that lost its leader would stall silently.
-        request.metadata_mut().insert("hasleader", MetadataValue::from_static("true"));
-        if self.is_migration {
-            request.metadata_mut().insert(standby::MIGRATION, MetadataValue::from_static("true"));
-        }
-        self.token.call(request)
-    }
-}
-
-type Calls = InterceptedService<Channel, Metadata>;
 
 #[derive(Clone)]
 pub(crate) struct Cluster {
     /// `error::SOURCE` or `error::TARGET`.
     pub(crate) name: &'static str,
     pub(crate) url: Url,
-    channel: Channel,
-    metadata: Metadata,
+    member: Arc<Member>,
 }
 
 impl Cluster {
     /// The same connection, with calls that end a restored cluster's standby.
     pub(crate) fn ending_standby(&self) -> Cluster {
-        Cluster { metadata: Metadata { is_migration: false, ..self.metadata.clone() }, ..self.clone() }
-    }
-
-    fn calls(&self) -> Calls {
-        Calls::new(self.channel.clone(), self.metadata.clone())
+        Cluster { member: Arc::new(self.member.as_application()), ..self.clone() }
     }
 
     pub(crate) fn kv(&self) -> KvClient<Calls> {
-        KvClient::new(self.calls()).max_decoding_message_size(usize::MAX)
+        self.member.kv.clone()
     }
 
     pub(crate) fn watch(&self) -> WatchClient<Calls> {
-        WatchClient::new(self.calls())
+        self.member.watch.clone()
     }
 
     pub(crate) fn lease(&self) -> LeaseClient<Calls> {
-        LeaseClient::new(self.calls()).max_decoding_message_size(usize::MAX)
+        self.member.lease.clone()
     }
 
     pub(crate) fn auth(&self) -> AuthClient<Calls> {
-        AuthClient::new(self.calls()).max_decoding_message_size(usize::MAX)
+        self.member.auth.clone()
     }
 
     pub(crate) fn maintenance(&self) -> MaintenanceClient<Calls> {
-        MaintenanceClient::new(self.calls())
+        self.member.maintenance.clone()
     }
 
     pub(crate) fn operations(&self) -> OperationsClient<Calls> {
-        OperationsClient::new(self.calls()).max_decoding_message_size(usize::MAX)
+        self.member.operations.clone()
     }
 
     pub(crate) async fn status(&self) -> Result<StatusResponse, Error> {

@@ -1,5 +1,6 @@
 //! Classifies failures by whether and when to retry.
 
+use crate::client::is_stale_token;
 use std::time::Duration;
 use tonic::{Code, Status};
 
@@ -70,11 +71,6 @@ pub(crate) fn is_compacted(status: &Status) -> bool {
 /// A response was rejected for its size, by this client or by the server at gRPC's limit of 2 GiB.
 pub(crate) fn is_oversized(status: &Status) -> bool {
     matches!(status.code(), Code::OutOfRange | Code::ResourceExhausted) && status.message().contains("large")
-}
-
-/// Whether logging in again helps.
-pub(crate) fn is_stale_token(message: &str) -> bool {
-    message.contains("revision of auth store is old") || message.contains("invalid auth token")
 }
 
 fn classify(cluster: &str, status: &Status, delay: Duration) -> Error {

@@ -2,6 +2,7 @@
 
 use super::cluster::{Cluster, ZERO};
 use super::error::{self, At, Error, SOURCE};
+use crate::client::is_stale_token;
 use detcd_member::pb::watch_request::RequestUnion;
 use detcd_member::pb::{WatchCreateRequest, WatchRequest, WatchResponse};
 use detcd_member::wire::KeyValue;
@@ -112,11 +113,7 @@ impl Feed {
         }
         if response.canceled {
             let text = format!("the source canceled the watch: {}", response.cancel_reason);
-            return Err(if error::is_stale_token(&text) {
-                Error::transient(text)
-            } else {
-                Error::Fatal(text)
-            });
+            return Err(if is_stale_token(&text) { Error::transient(text) } else { Error::Fatal(text) });
         }
         self.newest = self.newest.max(response.header.unwrap_or_default().revision);
         self.is_fragment = response.fragment;

@@ -1,24 +1,17 @@
 //! The flags that say how to reach a cluster.
 
+use crate::client::Settings;
 use clap::ArgMatches;
 use detcd_flags::{KeyPair, TlsSettings};
 use detcd_member::url::Url;
 use std::path::PathBuf;
-
-/// How to reach a cluster. It can hold a password: it is never shown.
-pub(crate) struct ClusterSettings {
-    pub(crate) urls: Vec<Url>,
-    /// Name and password.
-    pub(crate) user: Option<(String, String)>,
-    pub(crate) tls: TlsSettings,
-}
 
 /// `side` is `from` or `to`.
 pub(crate) fn cluster_settings(
     matches: &ArgMatches,
     side: &str,
     default_user: Option<String>,
-) -> Result<ClusterSettings, String> {
+) -> Result<Settings, String> {
     let value = |suffix: &str| matches.get_one::<String>(&format!("{side}{suffix}")).cloned();
     let urls = value("").expect("the flag is required");
     let urls = urls.split(',').map(Url::parse).collect::<Result<Vec<Url>, _>>();
@@ -40,5 +33,5 @@ pub(crate) fn cluster_settings(
         trusted_ca: ca,
         ..TlsSettings::default()
     };
-    Ok(ClusterSettings { urls, user: user.transpose()?, tls })
+    Ok(Settings { user: user.transpose()?, is_long_running: true, ..Settings::new(urls, tls) })
 }

@@ -103,9 +103,11 @@ backup:
     archive: ""
     # A Secret with AWS_ACCESS_KEY_ID, AWS_SECRET_ACCESS_KEY and AWS_REGION, and AWS_ENDPOINT_URL for a service other than AWS.
     s3SecretName: ""
-    # How far back the archive can be restored.
+    # How far back the archive can be restored. Lowering it needs --shorten-retention in extraArgs.
     retention: 24h
     snapshotInterval: 1h
+    # More flags of `detcd backup`, such as --encrypt-to=KEY or --retention-count=N.
+    extraArgs: []
     resources: {}
 
 # Requires the Prometheus Operator's CRDs. Without the operator, scrape /metrics on port 2381 of every member.

@@ -29,6 +29,9 @@ use std::sync::Arc;
 
 pub use take_over::take_over;
 
+const STANDBY_NOTICE: &str = "the cluster will start on standby: a restored lease does not expire until a client uses it, \
+                              or for 30 minutes; `detcd restore --standby=false` disables that\n";
+
 /// What to restore, and where.
 #[derive(Debug)]
 pub struct Arguments {
@@ -57,6 +60,11 @@ pub fn check_destination(server: &ServerConfig) -> Result<(InitialCluster, Membe
 
 /// Creates the data directory and returns a report.
 pub fn restore(arguments: Arguments, seed: u64) -> Result<String, String> {
+    restore_with_standby(arguments, seed, true)
+}
+
+/// Like [`restore`], but the member starts on standby only if `has_standby`.
+pub fn restore_with_standby(arguments: Arguments, seed: u64, has_standby: bool) -> Result<String, String> {
     let Arguments { file: path, bump_revision, skips_hash_check, settings } = arguments;
     let Settings { server, .. } = *settings;
     let dir = server.data_dir.clone();
@@ -90,7 +98,10 @@ pub fn restore(arguments: Arguments, seed: u64) -> Result<String, String> {
         status.set_message(format!("writing {}", dir.display()));
     }
     runtime.block_on(found(&server, (initial_cluster, me), (state, values), seed))?;
-    standby::mark(&dir).map_err(|error| format!("{}: {error}", dir.display()))?;
+    if has_standby {
+        standby::mark(&dir).map_err(|error| format!("{}: {error}", dir.display()))?;
+        told += STANDBY_NOTICE;
+    }
     drop(status);
     told += &format!(
         "restored {} to {}: member {me} of cluster {cluster}, revision {revision}, compacted {compacted}, {versions} \

@@ -60,7 +60,6 @@ fn a_proxy_forwards_all_but_the_operations_service() {
 fn what_is_not_built_is_named() {
     const METHODS: Methods = &[("a.B", &[("C", Unary), ("D", Streaming)])];
     let services = Services {
-        standby: None,
         methods: METHODS,
         direct: None,
         others: Others::Here(Routes::default()),

@@ -11,6 +11,8 @@ pub(super) struct CallMetadata {
     pub(super) require_leader: bool,
     /// Who it is from.
     pub(super) proof: Proof,
+    /// See `MIGRATION`.
+    pub(super) is_migration: bool,
 }
 
 /// Reads a call's metadata.
@@ -21,7 +23,11 @@ pub(super) fn read(metadata: &MetadataMap) -> Result<CallMetadata, RequestError>
         return Err(RequestError::InvalidClientApiVersion);
     }
     let require_leader = metadata.get("hasleader").is_some_and(|value| value.as_bytes() == b"true");
-    Ok(CallMetadata { require_leader, proof: proof(metadata) })
+    Ok(CallMetadata {
+        require_leader,
+        proof: proof(metadata),
+        is_migration: metadata.contains_key(super::MIGRATION),
+    })
 }
 
 /// A token, as clients send it, or as HTTP has it; else the certificate.

@@ -88,11 +88,14 @@ impl Service {
             let Reply { revision, term, response } = reply.to::<RangeRequest>();
             of_found(headers.at(revision, term), response)
         };
-        let read =
-            match self.member.ask_by(&metadata.proof, range.into_request(), metadata.require_leader).await {
-                Answer::Done(reply) => return Ok((reply.map(of_reply).map_err(status)?, Values::default())),
-                Answer::Read(read) => read,
-            };
+        let read = match self
+            .handle_for(&metadata)
+            .ask_by(&metadata.proof, range.into_request(), metadata.require_leader)
+            .await
+        {
+            Answer::Done(reply) => return Ok((reply.map(of_reply).map_err(status)?, Values::default())),
+            Answer::Read(read) => read,
+        };
         let values = read.view.values().clone();
         if let Some(reply) = self.member.evaluate_here(&read) {
             return Ok((reply.map(of_reply).map_err(status)?, values));
@@ -143,17 +146,20 @@ impl Service {
             self.refuse_at_learner()?;
         }
         let headers = self.headers;
-        let reply =
-            match self.member.ask_by(&metadata.proof, txn.into_request(), metadata.require_leader).await {
-                Answer::Done(reply) => reply,
-                Answer::Read(read) => match Box::pin(self.member.evaluate(read)).await {
-                    Ok((reply, true)) => {
-                        let encoded = self.member.elsewhere(move || encode(txn_answer(headers, reply)));
-                        return encoded.await.map_err(status);
-                    }
-                    evaluated => evaluated.map(|(reply, _)| reply),
-                },
-            };
+        let reply = match self
+            .handle_for(&metadata)
+            .ask_by(&metadata.proof, txn.into_request(), metadata.require_leader)
+            .await
+        {
+            Answer::Done(reply) => reply,
+            Answer::Read(read) => match Box::pin(self.member.evaluate(read)).await {
+                Ok((reply, true)) => {
+                    let encoded = self.member.elsewhere(move || encode(txn_answer(headers, reply)));
+                    return encoded.await.map_err(status);
+                }
+                evaluated => evaluated.map(|(reply, _)| reply),
+            },
+        };
         reply.map(|reply| encode(txn_answer(headers, reply))).map_err(status)
     }
 }

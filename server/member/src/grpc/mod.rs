@@ -35,6 +35,10 @@ use tonic::metadata::MetadataMap;
 /// no client do so.
 pub const CERTIFICATE_NAME: &str = "x-detcd-certificate-name";
 
+/// Metadata of the calls of `detcd migrate`, `verify` and `backup`, which release no lease of the standby.
+#[doc(hidden)]
+pub const MIGRATION: &str = "detcd-migration";
+
 /// What the services are told once.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ServiceConfig {
@@ -64,6 +68,7 @@ impl From<Limits> for ServiceConfig {
 #[derive(Clone, Debug)]
 pub struct Service {
     member: MemberHandle,
+    member_for_migration: Arc<MemberHandle>,
     headers: Headers,
     config: ServiceConfig,
     activity: Arc<Activity>,
@@ -72,7 +77,8 @@ pub struct Service {
 /// The services of this member.
 pub fn service(member: MemberHandle, config: impl Into<ServiceConfig>) -> Service {
     let headers = Headers { cluster: member.cluster_id(), member: member.member_id() };
-    Service { member, headers, config: config.into(), activity: Arc::default() }
+    let member_for_migration = Arc::new(member.for_migration());
+    Service { member, member_for_migration, headers, config: config.into(), activity: Arc::default() }
 }
 
 /// A recipe's refusal, as etcd sends it: its recipes are a client of its own, whose errors carry no code. Where the
@@ -140,6 +146,11 @@ impl Service {
         Ok(metadata)
     }
 
+    /// The handle that takes a call's requests.
+    fn handle_for(&self, metadata: &CallMetadata) -> &MemberHandle {
+        if metadata.is_migration { &self.member_for_migration } else { &self.member }
+    }
+
     /// The member, asked on behalf of a caller.
     fn member_for(&self, metadata: &MetadataMap) -> Result<MemberHandle, Status> {
         Ok(self.member.on_behalf_of(self.call_metadata(metadata)?.proof))
@@ -147,8 +158,8 @@ impl Service {
 
     /// One unary request: the caller's metadata has been looked at, the request is well formed.
     async fn call<C: Call>(&self, metadata: CallMetadata, call: C) -> Result<Reply<C::Response>, Status> {
-        let CallMetadata { require_leader, proof } = metadata;
-        let reply = self.member.request_by(&proof, call.into_request(), require_leader).await;
+        let member = self.handle_for(&metadata);
+        let reply = member.request_by(&metadata.proof, call.into_request(), metadata.require_leader).await;
         reply.map(Reply::to::<C>).map_err(wire::error::status)
     }
 

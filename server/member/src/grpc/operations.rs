@@ -2,6 +2,7 @@
 
 use super::{CallMetadata, Service};
 use crate::activity::{RECORDINGS_MAX, ROWS_MAX};
+use crate::clock::unix_ms;
 use crate::handle::load_failed;
 use crate::key_scan::history::HistoryScan;
 use crate::key_scan::usage::UsageScan;
@@ -103,6 +104,7 @@ impl Service {
         self.administrator(metadata.clone()).await?;
         self.read_barrier(metadata, KeyRange::One(Bytes::from_static(b"\0"))).await?;
         let (state, cluster_id) = (self.member.state().await.map_err(status)?, self.member.cluster_id().0);
+        let time_ms = unix_ms();
         let sample = move || {
             let after = Metadata::of(&state);
             let entries =
@@ -123,6 +125,7 @@ impl Service {
                 compacted_revision: state.store().compacted_revision(),
                 store_hash: state.store_hash().to_le_bytes().to_vec().into(),
                 entries: entries.collect(),
+                time_ms,
             };
             (response, after)
         };

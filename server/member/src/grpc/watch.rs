@@ -36,7 +36,7 @@ impl pb::watch_server::Watch for Service {
     ) -> Result<Response<Self::WatchStream>, Status> {
         let metadata = self.read_metadata(request.metadata(), true)?;
         // Its token is looked up for each watcher; one that this member has not heard of yet is waited for here.
-        let member = self.member.on_behalf_of(metadata.proof);
+        let member = self.handle_for(&metadata).on_behalf_of(metadata.proof);
         member.heard_of_caller().await;
         let member = member.open_watch(metadata.require_leader);
         let address = request.metadata().get(CLIENT_ADDRESS).and_then(|address| address.to_str().ok());

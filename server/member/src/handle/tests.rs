@@ -49,6 +49,8 @@ fn member(status: Status) -> (MemberHandle, MainLoop) {
         measurements,
         lag_queries: mpsc::channel(1).0,
         proof: Proof::None,
+        is_application: true,
+        is_on_standby: Arc::default(),
     };
     (handle, MainLoop { requests: requested, watches: watched, status: told, clock, _views, _measurements })
 }

@@ -185,7 +185,8 @@ mod tests {
             }
             for _ in 0..requests {
                 let (request, client) = (Request::MemberList { linearizable: true }, oneshot::channel().0);
-                let call = RequestCall { request, require_leader: false, caller: Caller::Anonymous, client };
+                let (require_leader, caller, is_application) = (false, Caller::Anonymous, true);
+                let call = RequestCall { request, require_leader, caller, is_application, client };
                 self.requests.try_send(call).expect("there is room");
             }
         }

@@ -16,6 +16,8 @@ pub struct Options {
     /// `--snapshot-catchup-entries`: a follower that is more commands behind gets a snapshot. With `None`, the WAL is
     /// retained for it up to a size that depends on the state.
     pub catch_up_entries: Option<u64>,
+    /// The member was restored, and holds its leases until applications use them.
+    pub is_on_standby: bool,
 }
 
 impl Options {

@@ -80,7 +80,7 @@ impl Tls {
     }
 
     /// Reloads changed files now.
-    pub(super) fn look(&self) {
+    pub fn look(&self) {
         if self.sources.reload() {
             let configs =
                 self.sources.configs(&self.settings).expect("only the settings can be invalid here");

@@ -4,6 +4,7 @@ use super::{Archive, value};
 use crate::on_call::ctl;
 use detcd_testkit::Cluster;
 use std::fs;
+use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 
 impl Archive {
@@ -19,7 +20,7 @@ impl Archive {
         archive
     }
 
-    fn files(&self, dir: &str) -> Vec<PathBuf> {
+    pub(super) fn files(&self, dir: &str) -> Vec<PathBuf> {
         let entries = fs::read_dir(Path::new(&self.location).join("chains/000001").join(dir)).unwrap();
         let mut files: Vec<PathBuf> = entries.map(|entry| entry.unwrap().path()).collect();
         files.sort();
@@ -110,7 +111,7 @@ async fn another_cluster_cannot_continue_an_archive() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn retention_keeps_the_old_snapshot_while_the_newest_is_corrupt() {
+async fn a_corrupt_snapshot_is_passed_over_and_replaced() {
     let source = Cluster::alone(&[]).await;
     let mut archive = Archive::of(&source).await;
     archive.start(&source, &["--snapshot-interval=10ms"]);
@@ -121,22 +122,77 @@ async fn retention_keeps_the_old_snapshot_while_the_newest_is_corrupt() {
         &snapshots.iter().rfind(|file| file.extension().unwrap() == "manifest").unwrap().with_extension("db"),
     );
 
-    archive.start(&source, &["--retention=10ms"]);
-    archive.has_logged("retention stopped", 1).await;
+    assert_eq!(value(&archive.restored(&[]).await, "key"), "4");
+
+    let count = archive.log().matches("archived a snapshot").count();
+    archive.start(&source, &["--retention=10ms", "--shorten-retention"]);
+    archive.has_logged("is corrupt: checksum mismatch; taking a new snapshot", 1).await;
+    archive.has_logged("archived a snapshot", count + 1).await;
     archive.kill();
-    assert_eq!(archive.files("snapshots")[..2], snapshots[..2]);
     assert_eq!(value(&archive.restored(&[]).await, "key"), "4");
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn an_archive_of_format_1_restores() {
-    let archive = Archive::local();
-    let fixture = &include_bytes!("../../releases/archive-1.tar.gz")[..];
+async fn an_archive_that_vanishes_is_written_again() {
+    let (source, mut archive) = (Cluster::alone(&[]).await, Archive::local());
+    archive.start(&source, &[]);
+    ctl(&source, "put key kept").unwrap();
+    archive.reaches(2).await;
+    fs::rename(&archive.location, archive.dir.path().join("moved")).unwrap();
+    archive.has_logged("archived a snapshot", 2).await;
+    assert!(archive.metric("detcd_backup_failures_total").unwrap() > 0);
+    assert_eq!(value(&archive.restored(&[]).await, "key"), "kept");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_directory_is_private_and_has_one_archiver() {
+    let (source, mut archive) = (Cluster::alone(&[]).await, Archive::local());
+    let earlier = Path::new(&archive.location).join("chains/000001/snapshots");
+    fs::create_dir_all(&earlier).unwrap();
+    for name in ["000000000001.db", "000000000001.db#1"] {
+        fs::write(earlier.join(name), "left by a crash").unwrap();
+        fs::set_permissions(earlier.join(name), fs::Permissions::from_mode(0o644)).unwrap();
+    }
+    archive.start(&source, &[]);
+    archive.reaches(1).await;
+    let error = archive.command(&["backup", "--from", &source.members[0].client_url]).unwrap_err();
+    assert!(error.contains("another archiver is running"), "{error}");
+    archive.stop();
+    assert!(!earlier.join("000000000001.db#1").exists());
+    for file in [archive.files("log"), archive.files("snapshots")].concat() {
+        assert_eq!(fs::metadata(&file).unwrap().permissions().mode() & 0o777, 0o600, "{}", file.display());
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_archive_of_each_format_restores() {
+    let fixtures: [&[u8]; 2] = [
+        include_bytes!("../../releases/archive-1.tar.gz"),
+        include_bytes!("../../releases/archive-2.tar.gz"),
+    ];
+    for fixture in fixtures {
+        let archive = Archive::local();
+        tar::Archive::new(flate2::read::GzDecoder::new(fixture)).unpack(archive.dir.path()).unwrap();
+        // The later objects of format 2 are encrypted.
+        let key = archive.dir.path().join("key");
+        let identity = format!("--identity={}", key.display());
+        let flags: &[&str] = if key.exists() { &[&identity] } else { &[] };
+        archive.command(&[&["backup", "verify"], flags].concat()).unwrap();
+        assert_eq!(value(&archive.restored(&[&["--to-revision=3"], flags].concat()).await, "key"), "second");
+        let latest = archive.restored(flags).await;
+        assert_eq!((value(&latest, "key"), value(&latest, "leased")), (String::new(), "held".to_owned()));
+        assert_eq!(ctl(&latest, "user list").unwrap(), "ann\n");
+        assert!(ctl(&latest, "lease list").unwrap().starts_with("found 1 leases"));
+    }
+}
+
+/// Release bfecb36e wrote this archive with its clock a day ahead for three seconds, between revisions 2 and 3.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_clock_step_in_format_1_fails_a_restore_by_time() {
+    let (archive, fixture) =
+        (Archive::local(), &include_bytes!("../../releases/archive-1-clock-step.tar.gz")[..]);
     tar::Archive::new(flate2::read::GzDecoder::new(fixture)).unpack(archive.dir.path()).unwrap();
-    archive.command(&["backup", "verify"]).unwrap();
-    assert_eq!(value(&archive.restored(&["--to-revision=3"]).await, "key"), "second");
-    let latest = archive.restored(&[]).await;
-    assert_eq!((value(&latest, "key"), value(&latest, "leased")), (String::new(), "held".to_owned()));
-    assert_eq!(ctl(&latest, "user list").unwrap(), "ann\n");
-    assert!(ctl(&latest, "lease list").unwrap().starts_with("found 1 leases"));
+    let after_revision_3 = fs::read_to_string(archive.dir.path().join("time")).unwrap();
+    archive.assert_restore_fails(&["--to-time", &after_revision_3], "its clock was ahead");
+    assert_eq!(value(&archive.restored(&[]).await, "key"), "after");
 }

@@ -1,8 +1,9 @@
 //! `ctl revert`.
 
-use super::{ctl, ctl_json, fields};
+use super::{ctl, ctl_json, fields, paste};
 use detcd_engine::random::Random;
 use detcd_testkit::{Cluster, local_range, put};
+use serde_json::Value;
 use std::collections::BTreeMap;
 
 #[tokio::test(flavor = "multi_thread")]
@@ -27,11 +28,13 @@ async fn a_revert_skips_later_writes_and_lost_leases_and_can_be_repeated() {
         "put p/same 1",
         &format!("lease revoke {lost}"),
     ]);
+    // Skipping a key fails the command, after its report.
     let statuses = |line: &str| {
-        fields(
-            &ctl_json(&cluster, &format!("revert --prefix p/ --to-rev 9{line}"))["keys"],
-            &["key", "action", "status"],
-        )
+        let output = ctl(&cluster, &format!("revert --prefix p/ --to-rev 9{line} -w json"));
+        assert_eq!(output.is_err(), line.contains("--confirm"), "{output:?}");
+        let output = output.unwrap_or_else(|output| output);
+        let report: Value = serde_json::from_str(output.lines().next().unwrap()).unwrap();
+        fields(&report["keys"], &["key", "action", "status"])
     };
     assert_eq!(
         statuses("")[..3],
@@ -64,6 +67,31 @@ async fn a_revert_skips_later_writes_and_lost_leases_and_can_be_repeated() {
     assert!(
         statuses(" --confirm 13 --without-expired-leases").contains(&"p/lost create reverted".to_owned())
     );
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_printed_command_applies_only_its_own_preview() {
+    let clusters = [Cluster::alone(&[]).await, Cluster::alone(&[]).await];
+    for (cluster, line) in clusters
+        .iter()
+        .flat_map(|cluster| ["put p/$a 1", "put q/a 1", "del p --from-key"].map(|line| (cluster, line)))
+    {
+        ctl(cluster, line).unwrap();
+    }
+    let preview = ctl(&clusters[0], "revert --prefix p/$ --to-rev 3").unwrap();
+    let (command, [url, other]) =
+        (preview.lines().last().unwrap(), clusters.each_ref().map(|cluster| &cluster.members[0].client_url));
+    for (from, to) in [
+        (url.as_str(), other.as_str()),
+        ("$'p/$'", "q/"),
+        ("--to-rev 3", "--to-rev 2"),
+        ("--confirm 4", "--confirm 9"),
+    ] {
+        let error = paste(&command.replace(from, to)).unwrap_err();
+        assert!(error.contains("nothing was changed"), "{to}: {error}");
+    }
+    assert!(paste(command).unwrap().contains("1 to create: reverted"));
+    assert_eq!((clusters[0].members[0].revision().await, clusters[1].members[0].revision().await), (5, 4));
 }
 
 /// The member's small limit on operations makes the command split its batches.
@@ -99,7 +127,9 @@ async fn a_revert_equals_the_model() {
         let [(target, mut expected), (preview, _), _] = states.try_into().unwrap();
         expected.retain(|key, _| !touched.contains(key));
         expected.extend(keys.into_iter().filter(|(key, _)| touched.contains(key)));
-        ctl(&cluster, &format!("revert --prefix {prefix} --to-rev {target} --confirm {preview}")).unwrap();
+        let reverted =
+            ctl(&cluster, &format!("revert --prefix {prefix} --to-rev {target} --confirm {preview}"));
+        assert!(reverted.unwrap_err().contains("keys were skipped"));
         let text = |bytes: &[u8]| String::from_utf8(bytes.to_vec()).unwrap();
         let found = kv.range(local_range(&prefix)).await.unwrap().into_inner().kvs;
         let found: BTreeMap<_, _> = found.iter().map(|kv| (text(kv.key()), text(kv.value()))).collect();

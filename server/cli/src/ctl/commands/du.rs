@@ -3,9 +3,9 @@
 use crate::ctl::command::{Call, Command, Does, PLAIN};
 use crate::ctl::failure::Failure;
 use crate::ctl::flag::{Flag, Kind};
-use crate::ctl::go_format::bytes_for_people as size;
 use crate::ctl::report::{Report, bounded, cell, text};
 use crate::ctl::session::{Session, Times};
+use crate::table::bytes_for_people as size;
 use detcd_member::pb::detcdpb::{UsageRequest, UsageResponse, UsageRow};
 use serde_json::{Value, json};
 

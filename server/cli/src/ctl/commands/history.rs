@@ -28,7 +28,8 @@ pub(in crate::ctl) const COMMAND: Command = Command {
 /// The error for a revision before the last compaction.
 pub(super) fn compacted(revision: i64) -> Failure {
     Failure::error("etcdserver: mvcc: required revision has been compacted").hint(format!(
-        "if `detcd backup` archives this cluster, `detcd restore --archive LOCATION --to-revision {revision}` recovers it"
+        "if `detcd backup` archives this cluster, `detcd ctl revert --archive LOCATION` brings a prefix back, and \
+         `detcd restore --archive LOCATION --to-revision {revision}` the whole cluster"
     ))
 }
 

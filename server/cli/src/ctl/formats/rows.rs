@@ -1,6 +1,7 @@
 //! Tabular results: members, endpoints and snapshot files.
 
-use crate::ctl::go_format::{bytes_for_people, duration};
+use crate::ctl::go_format::duration;
+use crate::table::bytes_for_people;
 use detcd_member::pb;
 use std::time::Duration;
 

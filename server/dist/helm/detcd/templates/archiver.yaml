@@ -47,6 +47,9 @@ spec:
             - --from-cert=/etc/detcd/clients/tls.crt
             - --from-key=/etc/detcd/clients/tls.key
             {{- end }}
+            {{- range $settings.extraArgs }}
+            - {{ quote . }}
+            {{- end }}
           {{- with .Values.backup.userSecretName }}
           env:
             - name: USERNAME

@@ -1,4 +1,4 @@
-//! Streams the difference between two revisions of a range.
+//! Streams the difference between two states of a range.
 
 use crate::ctl::failure::Failure;
 use crate::ctl::session::{Session, Times};
@@ -32,7 +32,8 @@ impl Step {
 }
 
 struct Keys {
-    chunks: Streaming<RangeStreamResponse>,
+    /// `None` if all keys are in `received`.
+    chunks: Option<Streaming<RangeStreamResponse>>,
     received: VecDeque<KeyValue>,
     timeout: Duration,
 }
@@ -42,17 +43,30 @@ impl Keys {
         let request = RangeRequest { revision, ..range.clone() };
         let chunks = session
             .ask(Times::Any, request, async |mut member, request| member.kv.range_stream(request).await);
-        Ok(Keys { chunks: chunks.await?, received: VecDeque::new(), timeout: session.settings.answer_max })
+        Ok(Keys {
+            chunks: Some(chunks.await?),
+            received: VecDeque::new(),
+            timeout: session.settings.answer_max,
+        })
     }
 
     async fn peek(&mut self) -> Result<Option<&[u8]>, Failure> {
-        while self.received.is_empty() {
-            let chunk = timeout(self.timeout, self.chunks.message()).await;
+        while self.received.is_empty()
+            && let Some(chunks) = &mut self.chunks
+        {
+            let chunk = timeout(self.timeout, chunks.message()).await;
             let Some(chunk) = chunk.map_err(|_| Failure::error("context deadline exceeded"))?? else { break };
             self.received = chunk.range_response.unwrap_or_default().kvs.into();
         }
         Ok(self.received.front().map(KeyValue::key))
     }
+}
+
+/// The state to return to.
+pub(super) enum Target {
+    Revision(i64),
+    /// From an archive, in key order.
+    Keys(Vec<KeyValue>),
 }
 
 pub(super) struct Diff {
@@ -64,13 +78,16 @@ impl Diff {
     pub(super) async fn open(
         session: &mut Session,
         range: &RangeRequest,
-        target: i64,
+        target: &Target,
         preview: i64,
     ) -> Result<Diff, Failure> {
-        Ok(Diff {
-            target: Keys::open(session, range, target).await?,
-            preview: Keys::open(session, range, preview).await?,
-        })
+        let target = match target {
+            Target::Revision(revision) => Keys::open(session, range, *revision).await?,
+            Target::Keys(keys) => {
+                Keys { chunks: None, received: keys.clone().into(), timeout: Duration::ZERO }
+            }
+        };
+        Ok(Diff { target, preview: Keys::open(session, range, preview).await? })
     }
 
     /// In key order.

@@ -1,0 +1,192 @@
+//! Holds the leases of a restored cluster until applications use them.
+//!
+//! During a migration the holders of those leases still renew them at the source. If one expired here, its keys would be
+//! deleted in a revision that the source does not have, and the clusters could never become equal. A lease only promises to
+//! last at least its TTL, so holding it is safe.
+//!
+//! An authorized request of an application *releases* the leases that it names or whose keys it reads. One that writes ends the
+//! standby, so no lease that an application grants is ever held. A released lease expires normally.
+//!
+//! This state only grows towards "ended", so members merge it instead of replicating it. A member on standby sends its state to
+//! the others when it changes and each election timeout. A member that is not on standby answers that it has ended.
+
+use super::Engine;
+use crate::ids::{LeaseId, MemberId};
+use crate::key_range::KeyRange;
+use crate::peer_message::PeerBody;
+use crate::request::{Caller, Request, Txn, TxnOp};
+use crate::time::Time;
+use crate::txn;
+use std::collections::BTreeSet;
+
+const DURATION_MAX_MS: u64 = 30 * 60_000;
+/// Releasing more leases than this ends the standby, which bounds its messages.
+const RELEASED_MAX: usize = 256;
+/// The leases of a larger range are found through the leases instead of the keys.
+const SCANNED_RECORDS_MAX: usize = 1024;
+
+/// Continue the numbers of `health::message`, whose carrier they share. `HOLDING` is followed by the released leases.
+const HOLDING: u64 = 3;
+const ENDED: u64 = 4;
+
+#[derive(Debug)]
+pub(super) struct Standby {
+    ends_at: Time,
+    announce_at: Time,
+    released: BTreeSet<LeaseId>,
+}
+
+impl Standby {
+    pub(super) fn holds(&self, id: LeaseId) -> bool {
+        !self.released.contains(&id)
+    }
+}
+
+#[doc(hidden)]
+impl Engine {
+    /// Call it before the first input.
+    pub fn begin_standby(&mut self) {
+        let (ends_at, announce_at) = (self.now.plus_ms(DURATION_MAX_MS), self.now);
+        self.standby = Some(Standby { ends_at, announce_at, released: BTreeSet::new() });
+    }
+
+    pub fn is_on_standby(&self) -> bool {
+        self.standby.is_some()
+    }
+
+    /// Call it before the `Input::Request` of an application, and not for one of a migration or a backup.
+    pub fn note_application_request(&mut self, now: Time, caller: &Caller, request: &Request) {
+        self.now = self.now.max(now);
+        if self.standby.is_none() || matches!(caller, Caller::Member) {
+            return;
+        }
+        let state = &self.state;
+        let ends = match request {
+            Request::Range(range) if state.authorize_range(caller, range).is_ok() => {
+                return self.release_range(&range.range);
+            }
+            Request::Txn(txn) if state.authorize_txn(caller, txn).is_ok() => match txn::is_read_only(txn) {
+                true => return self.release_read_by(txn),
+                false => Ok(()),
+            },
+            Request::LeaseKeepAlive(id) if state.authorize_renewal(caller, *id).is_ok() => {
+                return self.release([*id]);
+            }
+            Request::LeaseTimeToLive(asked)
+                if state.authorize_time_to_live(caller, asked.id, asked.keys).is_ok() =>
+            {
+                return self.release([asked.id]);
+            }
+            Request::Put(put) => state.authorize_put(caller, put),
+            Request::DeleteRange(delete) => state.authorize_delete(caller, delete),
+            Request::LeaseGrant(_) => state.authorize_somebody(caller),
+            Request::LeaseRevoke(id) => state.authorize_renewal(caller, *id),
+            Request::LeaseLeases => state.authorize_lease_list(caller),
+            Request::Compact(_) => state.authorize_administrator(caller),
+            _ => return,
+        };
+        if ends.is_ok() {
+            self.end_standby();
+        }
+    }
+
+    /// Likewise, before an `Input::WatchAs`.
+    pub fn note_application_watch(&mut self, now: Time, caller: &Caller, range: &KeyRange) {
+        self.now = self.now.max(now);
+        if self.standby.is_some() && self.state.authorize_watch(caller, range).is_ok() {
+            self.release_range(range);
+        }
+    }
+}
+
+impl Engine {
+    fn release_read_by(&mut self, txn: &Txn) {
+        txn.compares.iter().for_each(|compare| self.release_range(&compare.range));
+        for operation in txn.success.iter().chain(&txn.failure) {
+            match operation {
+                TxnOp::Range(range) => self.release_range(&range.range),
+                TxnOp::Txn(nested) => self.release_read_by(nested),
+                TxnOp::Put(_) | TxnOp::DeleteRange(_) => unreachable!("the transaction is read-only"),
+            }
+        }
+    }
+
+    fn release_range(&mut self, range: &KeyRange) {
+        if self.standby.is_none() {
+            return;
+        }
+        let (store, leases) = (self.state.mvcc.current(), &self.state.leases);
+        let mut records = store.records_from(range.start()).take_while(|record| range.contains(record.key()));
+        let live = records.by_ref().take(SCANNED_RECORDS_MAX).filter_map(|record| store.get(record.key()));
+        let mut seen: Vec<LeaseId> = live.map(|record| record.lease()).collect();
+        if records.next().is_some() {
+            let has_key = |id: &LeaseId| {
+                let first = leases.attached(*id).and_then(|keys| keys.iter_from(range.start()).next());
+                first.is_some_and(|key| range.contains(key))
+            };
+            seen = leases.iter().map(|lease| lease.id).filter(has_key).take(RELEASED_MAX + 1).collect();
+        }
+        drop(records);
+        self.release(seen);
+    }
+
+    fn release(&mut self, ids: impl IntoIterator<Item = LeaseId>) {
+        let Some(standby) = &mut self.standby else { return };
+        let (leases, count_before) = (&self.state.leases, standby.released.len());
+        for id in ids.into_iter().filter(|id| leases.contains(*id)) {
+            if standby.released.insert(id) {
+                probe!("standby_lease_released");
+                self.deadlines.release(id, self.now);
+            }
+        }
+        if standby.released.len() == count_before {
+            return;
+        }
+        standby.announce_at = self.now;
+        if standby.released.len() > RELEASED_MAX || !leases.iter().any(|lease| standby.holds(lease.id)) {
+            self.end_standby();
+        }
+    }
+
+    fn end_standby(&mut self) {
+        if self.standby.take().is_some() {
+            self.state.leases.iter().for_each(|lease| self.deadlines.release(lease.id, self.now));
+            self.tell_others(&[ENDED]);
+        }
+    }
+
+    fn tell_others(&mut self, numbers: &[u64]) {
+        let others = self.state.members().keys().filter(|id| **id != self.config.member);
+        let messages: Vec<_> =
+            others.map(|id| self.address(*id, PeerBody::health(numbers.to_vec()))).collect();
+        self.effects.send.extend(messages);
+    }
+
+    pub(super) fn run_standby_timers(&mut self) {
+        let Some(standby) = &mut self.standby else { return };
+        if self.now >= standby.ends_at {
+            return self.end_standby();
+        }
+        self.deadlines.hold_due(self.now, |id| standby.holds(id));
+        if self.now >= standby.announce_at {
+            standby.announce_at = self.now.plus_ms(self.config.election_timeout_ms);
+            let released = standby.released.iter().map(|id| id.0.cast_unsigned());
+            let numbers: Vec<u64> = [HOLDING].into_iter().chain(released).collect();
+            self.tell_others(&numbers);
+        }
+    }
+
+    /// Returns whether the message was about the standby.
+    pub(super) fn on_standby_message(&mut self, from: MemberId, numbers: &[u64]) -> bool {
+        match numbers {
+            [HOLDING, ..] if self.standby.is_none() => {
+                let ended = self.address(from, PeerBody::health(vec![ENDED]));
+                self.effects.send.push(ended);
+            }
+            [HOLDING, released @ ..] => self.release(released.iter().map(|id| LeaseId(id.cast_signed()))),
+            [ENDED, ..] => self.end_standby(),
+            _ => return false,
+        }
+        true
+    }
+}

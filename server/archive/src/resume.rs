@@ -1,0 +1,205 @@
+//! Finds where an archive ends, and checks that a cluster continues it. Nothing is written or deleted before that.
+
+use crate::archive::{Archive, Kind, Manifests};
+use crate::error::{Error, split_damage};
+use crate::format::{Checksum, Identity, Manifest, Position, Revision, Segment};
+use crate::host::in_time;
+use crate::log_writer::{ends_with, lists_a_member, revision_checksum, successor};
+use crate::source::{Connection, Feed, Sample};
+use std::collections::VecDeque;
+
+const USE_ANOTHER: &str = "keep this archive for restores, and use an empty location for this cluster";
+
+/// The end of an archive.
+pub(crate) struct Tail {
+    pub(crate) manifests: Manifests,
+    pub(crate) newest_chain: Option<u64>,
+    /// The position of the newest segment that was written.
+    pub(crate) end: Option<Position>,
+    /// The newest segment that can be read.
+    pub(crate) last: Option<(Segment, Checksum)>,
+    /// What is wrong with a later one.
+    pub(crate) damage: Option<String>,
+}
+
+impl Tail {
+    pub(crate) async fn read(archive: &Archive) -> Result<Tail, Error> {
+        let manifests = archive.manifests().await?;
+        let newest_chain = archive.newest_chain(&manifests).await?;
+        let mut tail = Tail { manifests, newest_chain, end: None, last: None, damage: None };
+        for chain in archive.chains().await?.into_iter().rev().filter(|chain| Some(*chain) <= newest_chain) {
+            let newest = tail.manifests.values().flatten().rfind(|manifest| manifest.position.chain == chain);
+            let start = Position { chain, number: 0 };
+            // Listing from the newest snapshot saves reading a long listing.
+            let mut listed =
+                archive.list(Kind::Segment, newest.map_or(start, |newest| newest.ready())).await?;
+            if let Some(newest) = newest.filter(|_| listed.is_empty()) {
+                tail.damage
+                    .get_or_insert(archive.damaged(Kind::Segment, newest.ready(), "is missing").to_string());
+                listed = archive.list(Kind::Segment, start).await?;
+            }
+            tail.end = tail.end.max(listed.keys().next_back().copied()).max(newest.map(Manifest::ready));
+            for position in listed.into_keys().rev() {
+                match split_damage(archive.segment(position).await)? {
+                    Ok(last) => return Ok(Tail { last: Some(last), ..tail }),
+                    Err((_, problem)) => _ = tail.damage.get_or_insert(problem),
+                }
+            }
+        }
+        Ok(tail)
+    }
+
+    pub(crate) fn segment(&self) -> Option<&Segment> {
+        self.last.as_ref().map(|(segment, _)| segment)
+    }
+
+    pub(crate) fn is_encrypted(&self) -> bool {
+        let manifest = self.manifests.values().flatten().next_back();
+        self.segment().is_some_and(Segment::is_encrypted)
+            || manifest.is_some_and(|manifest| manifest.is_encrypted)
+    }
+
+    /// The archive's identity, if the sample is of the archive's cluster.
+    fn identity(&self, archive: &Archive, sample: &Sample, new_id: u64) -> Result<Identity, Error> {
+        let first = self.manifests.values().flatten().next().map(|manifest| manifest.identity);
+        let identity = first.or(self.segment().map(|last| last.identity));
+        let identity = identity.unwrap_or(Identity { archive_id: new_id, cluster_id: sample.cluster_id });
+        if let Some(last) = self.segment() {
+            let checked = archive.check_identity(Kind::Segment, last.position, last.identity, identity);
+            checked.map_err(|error| Error::Fatal(error.to_string()))?;
+        }
+        let archived = identity.cluster_id;
+        let problem = match self.segment() {
+            _ if archived != sample.cluster_id => {
+                format!("belongs to cluster {archived:x}, not to cluster {:x}", sample.cluster_id)
+            }
+            Some(last) if !lists_a_member(last, &sample.fingerprints) => {
+                format!(
+                    "belongs to an earlier cluster with ID {archived:x}: this one was restored or recreated"
+                )
+            }
+            Some(last) if last.last_revision() > sample.revision => format!(
+                "reaches revision {}, but the cluster has gone back to {}",
+                last.last_revision(),
+                sample.revision
+            ),
+            _ => return Ok(identity),
+        };
+        Err(Error::Fatal(format!("archive {} {problem}; {USE_ANOTHER}", archive.location)))
+    }
+}
+
+/// The cluster's revisions after the end of the log.
+pub(crate) struct Changes {
+    pub(crate) feed: Box<dyn Feed>,
+    pub(crate) received: VecDeque<Revision>,
+}
+
+impl Changes {
+    /// With `reads_last`, it also returns the checksum of revision `last`, which must exist.
+    async fn after(
+        archive: &Archive,
+        connection: &dyn Connection,
+        last: i64,
+        reads_last: bool,
+    ) -> Result<(Changes, Vec<u8>), Error> {
+        if !reads_last {
+            return Ok((Changes { feed: connection.feed(last), received: VecDeque::new() }, Vec::new()));
+        }
+        let mut feed = connection.feed(last - 1);
+        let mut received = VecDeque::from(in_time(&*archive.clock, feed.next_batch()).await?);
+        let checksum = revision_checksum(&received.pop_front().expect("a batch is not empty"));
+        Ok((Changes { feed, received }, checksum))
+    }
+}
+
+pub(crate) struct Resumed {
+    /// The next segment to write.
+    pub(crate) segment: Segment,
+    pub(crate) changes: Changes,
+    /// Why it begins a new chain in an archive that was not empty.
+    pub(crate) gap: Option<String>,
+    /// Must be written before the new chain.
+    pub(crate) closing: Option<Segment>,
+}
+
+/// Continues the newest chain, or begins a new one at `sample`, which must have been taken after `tail` was read. `head` is
+/// the position after the last segment that this process has written.
+pub(crate) async fn resume(
+    archive: &Archive,
+    (connection, sample): (&dyn Connection, &Sample),
+    tail: &Tail,
+    (writer_id, head): (u64, Option<Position>),
+) -> Result<Resumed, Error> {
+    let (identity, compacted) = (tail.identity(archive, sample, writer_id)?, sample.compacted_revision);
+    let fingerprints = sample.fingerprints.clone();
+    let mut next = tail.last.as_ref().map(|(last, checksum)| successor(last, checksum));
+    let mut gap = tail.damage.clone();
+    if head > next.as_ref().map(|next| next.position) {
+        gap.get_or_insert(format!("the newest segments of archive {} have disappeared", archive.location));
+    }
+    if tail.segment().is_some_and(|last| last.is_closing) {
+        gap.get_or_insert("the newest chain has ended".to_owned());
+    } else if let Some(last) = tail.segment() {
+        let revision = last.last_revision();
+        let was_compacted = || {
+            format!(
+                "the cluster has compacted up to revision {compacted}, but the archive ends at {revision}"
+            )
+        };
+        if compacted > revision {
+            gap.get_or_insert_with(was_compacted);
+        } else {
+            // Comparing the last revision detects a cluster whose history was replaced.
+            let is_known = !last.revision_checksum.is_empty();
+            let reads_last = is_known || revision > compacted.max(1);
+            let (changes, revision_checksum) =
+                Changes::after(archive, connection, revision, reads_last).await?;
+            match is_known && !ends_with(last, &fingerprints, &revision_checksum) {
+                // A compaction removes a version that the same revision superseded.
+                true if compacted == revision => _ = gap.get_or_insert_with(was_compacted),
+                true => {
+                    return Err(Error::Fatal(format!(
+                        "archive {} and the cluster differ at revision {revision}; {USE_ANOTHER}",
+                        archive.location
+                    )));
+                }
+                false => {}
+            }
+            if let Some(next) = next.take_if(|_| gap.is_none()) {
+                let segment = Segment { writer_id, fingerprints, revision_checksum, ..next };
+                return Ok(Resumed { segment, changes, gap, closing: None });
+            }
+        }
+    }
+    let is_closed = tail.segment().is_some_and(|last| last.is_closing && Some(last.position) == tail.end);
+    let after_end = tail.end.map(|end| Position { number: end.number + 1, ..end }).max(head);
+    let closing = next.clone().zip(after_end).filter(|_| !is_closed).map(|(next, position)| Segment {
+        position,
+        writer_id,
+        fingerprints: fingerprints.clone(),
+        is_closing: true,
+        ..next
+    });
+    let reads_last = sample.revision > compacted.max(1);
+    let (changes, revision_checksum) =
+        Changes::after(archive, connection, sample.revision, reads_last).await?;
+    let mut segment = Segment {
+        identity,
+        position: Position {
+            chain: tail.newest_chain.max(head.map(|head| head.chain)).unwrap_or(0) + 1,
+            number: 1,
+        },
+        previous: Vec::new(),
+        after_revision: sample.revision,
+        writer_id,
+        fingerprints,
+        revision_checksum,
+        ..next.unwrap_or_default()
+    };
+    for manifest in tail.manifests.values().flatten() {
+        segment.time_ms = segment.time_ms.max(manifest.time_ms);
+        segment.elapsed_ms = segment.elapsed_ms.max(manifest.elapsed_ms);
+    }
+    Ok(Resumed { segment, changes, gap, closing })
+}

@@ -1,0 +1,50 @@
+#!/usr/bin/env bash
+# Pastes each runbook block into a shell without `set -e`, once for each of its steps, with mocks that make that step fail.
+# No later step may run, apart from the cleanups and read-only checks in HARMLESS. Nothing may change before a restore has succeeded.
+set -euo pipefail
+root=$(realpath "$(dirname "$0")/../../..") work=$(mktemp -d)
+trap 'rm -rf "$work"' EXIT
+HARMLESS='^(sed -i /\^ETCD_FORCE_NEW_CLUSTER=/d |detcd ctl .* endpoint status)'
+
+mkdir -p "$work"/{bin,target/release,data/member}
+cat >"$work/mock" <<'MOCK'
+#!/bin/bash
+echo "${0##*/} $*" >>steps
+[ "$(wc -l <steps)" != "$FAILING_STEP" ] || exit 1
+echo ETCD_MOCK=1
+MOCK
+chmod +x "$work/mock"
+for program in cargo cp curl detcd etcd etcdctl etcdutl ls mv rm rmdir sed systemctl; do ln -s ../mock "$work/bin/$program"; done
+ln -s ../../mock "$work/target/release/detcd"
+cat "$root/README.md" "$root"/docs/*.md >"$work/manual"
+cd "$work"
+
+# paste_block COMMANDS FAILING_STEP
+paste_block() {
+  : >steps
+  PATH=$work/bin:$PATH DATA_DIR=data FAILING_STEP=$2 bash -c "$1"$'\nwait' >/dev/null || true
+}
+
+for name in $(sed -n 's/.*<!-- runbook: \(.*\) -->/\1/p' manual); do
+  # Members that are started in the background are independent of each other, so only the steps before them can fail.
+  commands=$(sed -n "/<!-- runbook: $name -->/,/^ *\`\`\`\$/p" manual | sed '1,2d; $d; s#/etc/default/detcd#settings#g')
+  paste_block "$commands" 0
+  count=$(wc -l <steps)
+  if grep -q ' &$' <<<"$commands"; then count=1; fi
+  if grep -Eq '^(detcd|etcdutl snapshot) restore' <(tail -n +2 steps); then
+    echo "FAILED: runbook $name runs \`$(head -n 1 steps)\` before its restore"
+    exit 1
+  fi
+  for ((step = 1; step <= count; step++)); do
+    paste_block "$commands" "$step"
+    if later=$(tail -n +$((step + 1)) steps | grep -Ev "$HARMLESS"); then
+      printf 'FAILED: after `%s` fails, runbook %s runs\n%s\n' "$(sed -n "${step}p" steps)" "$name" "$later"
+      exit 1
+    fi
+  done
+  if grep -Eq '^(detcd|etcd) --name' <(head -n 1 steps); then
+    echo "FAILED: runbook $name starts a member without checking that it was restored"
+    exit 1
+  fi
+done
+echo "ok failing steps"

@@ -1,0 +1,261 @@
+//! Runs the archiver and restores against a simulated cluster, storage and clocks.
+//!
+//! `ARCHIVE_SEEDS=FIRST..END` selects the seeds.
+
+mod check;
+mod source;
+mod storage;
+mod world;
+
+use check::{Memory, Restore, restore};
+use detcd_archive::{Error, Reporter, RetentionFlags, Target, verify};
+use detcd_engine::request::Request;
+use detcd_sim::check::reference_history::ReferenceHistory;
+use detcd_sim::clock::simulated_now;
+use detcd_sim::cluster::{Cluster, Restoration};
+use detcd_sim::random::Seed;
+use detcd_sim::runner::{Simulator, on_new_thread};
+use detcd_sim::swarm::Swarm;
+use detcd_sim::trace::Trace;
+use detcd_sim::workload::client::put;
+use madsim::task::spawn;
+use madsim::time::{sleep, timeout};
+use source::Host;
+use std::ops::Range;
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+use world::{Fault, SNAPSHOT_INTERVAL_MS, World, ask, start_cluster};
+
+/// The true wall clock at the start of a run.
+const EPOCH_MS: i64 = 1_800_000_000_000;
+const FAULTS_MS: i64 = 80_000;
+/// Long enough to replace a damaged snapshot, and for the damage to expire.
+const RECOVERY_MS: i64 = 75_000;
+
+fn now_ms() -> i64 {
+    simulated_now().as_millis() as i64
+}
+
+pub(crate) async fn sleep_ms(duration_ms: i64) {
+    sleep(Duration::from_millis(duration_ms.unsigned_abs())).await;
+}
+
+pub(crate) fn seeds(variable: &str, default: Range<u64>) -> Range<u64> {
+    let Ok(text) = std::env::var(variable) else { return default };
+    let (first, end) = text.split_once("..").expect("FIRST..END");
+    first.parse().unwrap()..end.parse().unwrap()
+}
+
+/// Returns the scenario's result and the archivers' output.
+fn simulate<T: Send + 'static, F: Future<Output = T> + Send + 'static>(
+    seed: u64,
+    faults: Option<&'static [Fault]>,
+    scenario: fn(Arc<World>) -> F,
+) -> (T, Vec<String>) {
+    let (host, test) =
+        (Arc::new(Host::default()), std::thread::current().name().unwrap_or_default().to_owned());
+    let result = on_new_thread(seed, || {
+        let (simulator, host) = (Simulator::new(seed, Duration::from_secs(3600)), Arc::clone(&host));
+        let cluster = Arc::new(Mutex::new(None));
+        let started = Arc::clone(&cluster);
+        let result = simulator.run(async move {
+            let world = World::start(Seed(seed), faults, host);
+            *started.lock().unwrap() = Some(world.cluster.clone());
+            Ok(scenario(world).await)
+        });
+        simulator.clear(|| cluster.lock().unwrap().iter().for_each(Cluster::clear));
+        result
+    });
+    let lines = host.lines.lock().unwrap().clone();
+    let replay = format!("ARCHIVE_SEEDS={seed}..{} cargo test --test simulation {test}", seed + 1);
+    (result.unwrap_or_else(|failure| panic!("{}\n{failure}\nreplay: {replay}", lines.join("\n"))), lines)
+}
+
+/// How often each check had something to check: restores of the three kinds of target, claims and deletions.
+type Counts = [usize; 5];
+
+async fn faults_and_recovery(world: Arc<World>) -> Counts {
+    let (operator, auditor) =
+        (spawn(check::operate(Arc::clone(&world))), spawn(check::audit_claims(Arc::clone(&world))));
+    let groups: [(&str, fn(&Fault) -> bool); 4] = [
+        ("processes", |fault| {
+            matches!(fault, Fault::Kill | Fault::Gap | Fault::Rival | Fault::MemberDown | Fault::AuthChange)
+        }),
+        ("clocks", |fault| matches!(fault, Fault::OwnClock | Fault::MemberClock | Fault::BothClocks)),
+        ("storage", |fault| matches!(fault, Fault::Storage(_) | Fault::Full)),
+        ("damage", |fault| matches!(fault, Fault::Corrupt | Fault::Lose)),
+    ];
+    let injectors = groups.map(|(name, is_selected)| spawn(Arc::clone(&world).inject(name, is_selected)));
+    sleep_ms(FAULTS_MS).await;
+    world.phase.recover();
+    for injector in injectors {
+        injector.await.unwrap();
+    }
+    let has_been_full = world.storage.state().has_been_full;
+    sleep_ms(RECOVERY_MS + if world.has_had(&[Fault::Kill, Fault::Gap]) { 25_000 } else { 0 }).await;
+    world.phase.quiet();
+    let (mut restores, claims) = (operator.await.unwrap(), auditor.await.unwrap());
+    // The last leases expire.
+    sleep_ms(18_000).await;
+    restores.extend(has_recovered(&world).await);
+    world.kill_archivers(3_600_000);
+    let deletions = std::mem::take(&mut world.storage.state().deletions);
+    let count =
+        |is_kind: fn(&Target) -> bool| restores.iter().filter(|restore| is_kind(&restore.target)).count();
+    let counts = [
+        count(|target| matches!(target, Target::Latest)),
+        count(|target| matches!(target, Target::Revision(_))),
+        count(|target| matches!(target, Target::TimeMs(_))),
+        claims,
+        deletions.len(),
+    ];
+    for deletion in deletions {
+        check::check_deletion(&world, deletion, has_been_full).await;
+    }
+    let reference = ReferenceHistory::new(world.event_log.revisions()).unwrap();
+    restores.iter().for_each(|restore| restore.check(&world, &reference));
+    counts
+}
+
+/// One archiver runs, the archive is intact, current and bounded, and no archiver has exited without a reason.
+async fn has_recovered(world: &World) -> Vec<Restore> {
+    let (head, objects) = (world.revision_by(now_ms()), world.storage.state().objects.clone());
+    {
+        let state = world.state();
+        let claims: Vec<_> =
+            state.processes.iter().map(|process| process.archiver.status().restorable).collect();
+        assert!(
+            matches!(claims[..], [Some((revision, at_ms))] if revision == head && now_ms() - at_ms < 2000),
+            "{claims:?}"
+        );
+        let has_reason = |error: &Error| match error {
+            // A write that failed may still arrive.
+            Error::Conflict(_) => world.has_had(&[Fault::Rival, Fault::Storage(storage::Health::Flaky)]),
+            Error::Transient(text) => text.starts_with("cannot list"),
+            _ => false,
+        };
+        assert!(state.exits.iter().all(has_reason), "{:?}", state.exits);
+    }
+    let needed = (world.retention.period_ms.unwrap() / SNAPSHOT_INTERVAL_MS) as usize
+        + world.retention.snapshots.unwrap_or(0) as usize;
+    let snapshots = objects.keys().filter(|path| path.ends_with(".db")).count();
+    assert!(snapshots <= needed + 5, "the archive has {snapshots} snapshots");
+    let archive = world.frozen(objects);
+    let survey = verify(&archive, &Memory).await.unwrap();
+    assert_eq!((survey.problems, survey.rebuilt_revision), (Vec::new(), Some(head)));
+    // A step of both clocks takes minutes to settle.
+    let by_time =
+        (!world.has_had(&[Fault::BothClocks])).then_some(Target::TimeMs(EPOCH_MS + now_ms() - 11_000));
+    let mut restores = Vec::new();
+    for target in [Target::Latest].into_iter().chain(by_time) {
+        restores.push(restore(&archive, target).await.unwrap_or_else(|error| panic!("{target:?}: {error}")));
+    }
+    restores
+}
+
+#[test]
+fn restores_metrics_and_retention_keep_their_promises_under_faults() {
+    let mut totals = Counts::default();
+    for seed in seeds("ARCHIVE_SEEDS", 0..40) {
+        let (counts, _) = simulate(seed, None, faults_and_recovery);
+        totals = std::array::from_fn(|index| totals[index] + counts[index]);
+    }
+    println!("restores of the newest state, a revision and a time; claims; deletions: {totals:?}");
+    assert!(!totals.contains(&0), "{totals:?}");
+}
+
+#[test]
+fn a_seed_gives_the_same_run_again() {
+    for seed in seeds("ARCHIVE_SEEDS", 0..3) {
+        assert_eq!(
+            simulate(seed, None, faults_and_recovery),
+            simulate(seed, None, faults_and_recovery),
+            "seed {seed}"
+        );
+    }
+}
+
+#[test]
+fn of_two_archivers_the_later_one_exits() {
+    for seed in seeds("ARCHIVE_SEEDS", 0..10) {
+        simulate(seed, Some(&[]), |world| async move {
+            // The supervisor starts another at the same moment.
+            sleep_ms(1).await;
+            let mut incumbent = None;
+            for count in 1..=2 {
+                world.start_archiver();
+                sleep_ms(60_000).await;
+                let state = world.state();
+                assert!(
+                    state.exits.len() == count && matches!(state.exits[count - 1], Error::Conflict(_)),
+                    "{:?}",
+                    state.exits
+                );
+                let [process] = &state.processes[..] else { panic!("both still run") };
+                assert!(Arc::ptr_eq(
+                    incumbent.get_or_insert(Arc::clone(&process.archiver)),
+                    &process.archiver
+                ));
+            }
+            let objects = world.storage.state().objects.clone();
+            assert_eq!(verify(&world.frozen(objects), &Memory).await.unwrap().problems, [""; 0]);
+        });
+    }
+}
+
+#[test]
+fn a_full_storage_loses_its_oldest_backups_and_not_the_newest() {
+    for seed in seeds("ARCHIVE_SEEDS", 0..6) {
+        simulate(seed, Some(&[]), |world| async move {
+            world.kill_archivers(3_600_000);
+            let week = RetentionFlags { period_ms: Some(604_800_000), snapshots: None, may_shorten: false };
+            let archiver = world.archiver(&world.cluster, week);
+            world.storage.state().capacity_bytes = Some(300_000);
+            let observe = async {
+                for _ in 0..15 {
+                    sleep_ms(10_000).await;
+                    let restorable = archiver.status().restorable;
+                    assert!(restorable.is_some_and(|(_, at_ms)| now_ms() - at_ms < 5000), "{restorable:?}");
+                }
+            };
+            tokio::select! {
+                biased;
+                ended = archiver.run() => panic!("{ended:?}"),
+                () = observe => assert!(archiver.status().evictions > 0),
+            }
+        });
+    }
+}
+
+#[test]
+fn another_cluster_neither_writes_nor_deletes() {
+    for seed in seeds("ARCHIVE_SEEDS", 0..4) {
+        simulate(seed, Some(&[]), |world| async move {
+            sleep_ms(30_000).await;
+            world.kill_archivers(3_600_000);
+            let (swarm, trace, objects) =
+                (&world.swarm, Trace::default(), world.storage.state().objects.clone());
+            let Restore { file, revision, .. } =
+                restore(&world.frozen(objects.clone()), Target::Latest).await.unwrap();
+            let recreated = Swarm { seed: Seed(!swarm.seed.0), ..swarm.clone() };
+            // With the same seed, the members have the same data directories, as after a rollback.
+            for (cluster, puts, problem) in [
+                (Cluster::restored(Restoration { file, bump: 0 }, &recreated, &trace), 1, "not to cluster"),
+                (Cluster::new(&recreated, &trace), revision, "restored or recreated"),
+                (Cluster::new(swarm, &trace), 0, "has gone back"),
+                (Cluster::new(swarm, &trace), revision, "differ at revision"),
+            ] {
+                let cluster = start_cluster(cluster);
+                for _ in 0..puts {
+                    ask(&cluster, Request::Put(put(&"key".into(), "another history".into()))).await;
+                }
+                world.host.say(problem);
+                let retention = RetentionFlags { period_ms: Some(10), snapshots: Some(0), may_shorten: true };
+                let ended = timeout(Duration::from_secs(60), world.archiver(&cluster, retention).run()).await;
+                assert!(matches!(&ended, Ok(Err(Error::Fatal(text))) if text.contains(problem)), "{ended:?}");
+                assert!(world.storage.state().objects == objects, "it changed the archive");
+                cluster.clear();
+            }
+        });
+    }
+}
