@@ -73,7 +73,8 @@ impl Tail {
             _ if archived != sample.cluster_id => {
                 format!("belongs to cluster {archived:x}, not to cluster {:x}", sample.cluster_id)
             }
-            Some(last) if !lists_a_member(last, &sample.fingerprints) => {
+            // Release bfecb36e listed no members if it sampled a cluster that was still starting.
+            Some(last) if !last.fingerprints.is_empty() && !lists_a_member(last, &sample.fingerprints) => {
                 format!(
                     "belongs to an earlier cluster with ID {archived:x}: this one was restored or recreated"
                 )

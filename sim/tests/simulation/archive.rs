@@ -209,10 +209,13 @@ fn a_full_storage_loses_its_oldest_backups_and_not_the_newest() {
         simulate(seed, Some(&[]), |world| async move {
             world.kill_archivers(3_600_000);
             let week = RetentionFlags { period_ms: Some(604_800_000), snapshots: None, may_shorten: false };
-            let archiver = world.archiver(&world.cluster, week);
-            world.storage.state().capacity_bytes = Some(300_000);
+            // Snapshots fill the storage, or the log of the only one does.
+            let (interval_ms, capacity_bytes) =
+                [(SNAPSHOT_INTERVAL_MS, 300_000), (3_600_000, 180_000)][world.seed.0 as usize % 2];
+            let archiver = world.archiver(&world.cluster, week, interval_ms);
+            world.storage.state().capacity_bytes = Some(capacity_bytes);
             let observe = async {
-                for _ in 0..15 {
+                for _ in 0..40 {
                     sleep_ms(10_000).await;
                     let restorable = archiver.status().restorable;
                     assert!(restorable.is_some_and(|(_, at_ms)| now_ms() - at_ms < 5000), "{restorable:?}");
@@ -222,6 +225,53 @@ fn a_full_storage_loses_its_oldest_backups_and_not_the_newest() {
                 biased;
                 ended = archiver.run() => panic!("{ended:?}"),
                 () = observe => assert!(archiver.status().evictions > 0),
+            }
+        });
+    }
+}
+
+#[test]
+fn an_outage_in_which_only_auth_changed_has_no_times() {
+    simulate(0, Some(&[]), |world| async move {
+        world.phase.quiet();
+        sleep_ms(20_000).await;
+        for changes_auth in [false, true] {
+            world.kill_archivers(20_000);
+            if changes_auth {
+                world.replace_user().await;
+            }
+            sleep_ms(21_000).await;
+            let objects = world.storage.state().objects.clone();
+            let restored = restore(&world.frozen(objects), Target::TimeMs(EPOCH_MS + now_ms() - 5000)).await;
+            assert_eq!(
+                restored.err().map(|error| error.to_string().contains("auth have no times")),
+                changes_auth.then_some(true)
+            );
+        }
+    });
+}
+
+#[test]
+fn retention_keeps_the_predecessor_of_a_corrupt_snapshot() {
+    for seed in seeds("ARCHIVE_SEEDS", 0..4) {
+        simulate(seed, Some(&[]), |world| async move {
+            sleep_ms(20_000).await;
+            let snapshots: Vec<_> = world
+                .storage
+                .state()
+                .objects
+                .clone()
+                .into_iter()
+                .filter(|(path, _)| path.ends_with(".db"))
+                .collect();
+            let (path, (bytes, _)) = &snapshots[snapshots.len() - 2];
+            world.storage.state().replace(path, vec![0; bytes.len()].into());
+            world.storage.state().deletions.clear();
+            sleep_ms(50_000).await;
+            let deletions = std::mem::take(&mut world.storage.state().deletions);
+            assert!(!deletions.is_empty());
+            for deletion in deletions {
+                check::check_deletion(&world, deletion, false).await;
             }
         });
     }
@@ -251,7 +301,11 @@ fn another_cluster_neither_writes_nor_deletes() {
                 }
                 world.host.say(problem);
                 let retention = RetentionFlags { period_ms: Some(10), snapshots: Some(0), may_shorten: true };
-                let ended = timeout(Duration::from_secs(60), world.archiver(&cluster, retention).run()).await;
+                let ended = timeout(
+                    Duration::from_secs(60),
+                    world.archiver(&cluster, retention, SNAPSHOT_INTERVAL_MS).run(),
+                )
+                .await;
                 assert!(matches!(&ended, Ok(Err(Error::Fatal(text))) if text.contains(problem)), "{ended:?}");
                 assert!(world.storage.state().objects == objects, "it changed the archive");
                 cluster.clear();

@@ -19,8 +19,9 @@ const RETRY_DELAY_MS: i64 = 1000;
 /// A snapshot is taken early once the log after the last one exceeds both this and that snapshot. That bounds the time and
 /// memory of a restore.
 const LOG_BYTES_MIN: u64 = 256 << 20;
-/// An archiver that has been the only one for this long resumes after one conflict, so that a newcomer is the one to exit.
+/// An archiver that has been the only one for this long resumes after a few conflicts, so that a newcomer is the one to exit.
 const SENIORITY_MS: i64 = 30_000;
+const SENIOR_RETRIES: u32 = 5;
 /// Of a longer time between two samples, only an interval plus this much counts towards retention.
 const PAUSE_MAX_MS: i64 = 60_000;
 /// After its clock has disagreed with a member's for this long, the archiver tries another member. It doubles each time.
@@ -32,6 +33,7 @@ struct Session {
     sampled_at_ms: Option<i64>,
     /// When this process first wrote a cut after its last conflict.
     alone_since_ms: Option<i64>,
+    conflict_retries: u32,
     /// Whether the current connection has written a cut.
     has_archived: bool,
     disputed_since_ms: Option<i64>,
@@ -45,6 +47,7 @@ impl Archiver {
             timekeeper: Timekeeper::new(self.settings.clock_skew_max_ms),
             sampled_at_ms: None,
             alone_since_ms: None,
+            conflict_retries: 0,
             has_archived: false,
             disputed_since_ms: None,
             dispute_max_ms: DISPUTE_MAX_MS,
@@ -58,9 +61,13 @@ impl Archiver {
                 Error::Fatal(_) if !session.has_archived => return Err(error),
                 Error::Conflict(text) => {
                     let since_ms = session.alone_since_ms.take();
-                    if since_ms.is_none_or(|since_ms| self.now_ms() - since_ms < SENIORITY_MS) {
+                    if since_ms.is_some_and(|since_ms| self.now_ms() - since_ms >= SENIORITY_MS) {
+                        session.conflict_retries = SENIOR_RETRIES;
+                    }
+                    if session.conflict_retries == 0 {
                         return Err(Error::Conflict(format!("{text}; run one archiver for each archive")));
                     }
+                    session.conflict_retries -= 1;
                     // The other archiver may have deleted the upload.
                     self.shared().next_snapshot = NextSnapshot::None;
                 }
@@ -127,6 +134,9 @@ impl Archiver {
     ) -> Result<(TimedSample, i64), Error> {
         let (clock, asked_at_ms) = (&*self.archive.clock, self.now_ms());
         let state = in_time(clock, connection.sample(is_full)).await?;
+        if state.fingerprints.is_empty() {
+            return Err(Error::Transient("the cluster is still starting".to_owned()));
+        }
         let (wall_ms, monotonic_ms) = (clock.wall_ms(), clock.monotonic_ms());
         // Both readings are rounded down.
         let round_trip_ms = monotonic_ms - asked_at_ms + 1;

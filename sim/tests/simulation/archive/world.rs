@@ -194,11 +194,16 @@ impl World {
         self.open(SimStorage::new(objects, Health::Instant, self.seed))
     }
 
-    pub(super) fn archiver(&self, cluster: &Cluster, retention: RetentionFlags) -> Archiver {
+    pub(super) fn archiver(
+        &self,
+        cluster: &Cluster,
+        retention: RetentionFlags,
+        snapshot_interval_ms: i64,
+    ) -> Archiver {
         let mut state = self.state();
         state.started += 1;
         let mut settings = Settings::new(state.started);
-        (settings.interval_ms, settings.snapshot_interval_ms) = (INTERVAL_MS, SNAPSHOT_INTERVAL_MS);
+        (settings.interval_ms, settings.snapshot_interval_ms) = (INTERVAL_MS, snapshot_interval_ms);
         (settings.segment_bytes, settings.part_bytes, settings.retention) = (600, 20_000, retention);
         settings.recipients = self.keys.clone().map(|(_, recipients)| recipients);
         let (host, attempts) = (Arc::clone(&self.host), AtomicUsize::new(state.started as usize));
@@ -218,7 +223,7 @@ impl World {
         let shorter = RetentionFlags { period_ms: Some(10), snapshots: Some(0), may_shorten: false };
         let choices = [RetentionFlags::default(), shorter, self.retention];
         let retention = if has_stored { choices[self.state().started as usize % 3] } else { self.retention };
-        let archiver = Arc::new(self.archiver(&self.cluster, retention));
+        let archiver = Arc::new(self.archiver(&self.cluster, retention, SNAPSHOT_INTERVAL_MS));
         let (world, running) = (Arc::clone(self), Arc::clone(&archiver));
         let task = spawn(async move {
             let error = running.run().await.expect_err("it is never stopped");
@@ -287,7 +292,13 @@ impl World {
             let request = match random.index(40) {
                 _ if self.phase.is_quiet() => return,
                 0 => {
-                    sleep_ms(random.pick(&[2000, 12_000])).await;
+                    // Only the auth state changes, if anything.
+                    for _ in 0..random.pick(&[1, 4]) {
+                        sleep_ms(3000).await;
+                        if random.happens(200_000) {
+                            self.replace_user().await;
+                        }
+                    }
                     continue;
                 }
                 1 | 2 => {
@@ -315,7 +326,7 @@ impl World {
     }
 
     /// Users are numbered, and only the newest one stays.
-    async fn replace_user(&self) {
+    pub(super) async fn replace_user(&self) {
         let number = self.state().users.len();
         self.state().users.push((now_ms(), None));
         let change = |change| Request::Auth(AuthRequest::Change(change));
