@@ -124,6 +124,33 @@ pub(crate) struct Resumed {
     pub(crate) closing: Option<Segment>,
 }
 
+/// Compares the archive's last revision with the cluster's, which detects a history that was replaced. Returns the later
+/// changes and that revision's checksum, or `None` if the cluster has compacted it.
+async fn follow_on(
+    archive: &Archive,
+    (connection, sample): (&dyn Connection, &Sample),
+    last: &Segment,
+) -> Result<Option<(Changes, Vec<u8>)>, Error> {
+    let (revision, compacted) = (last.last_revision(), sample.compacted_revision);
+    if compacted > revision {
+        return Ok(None);
+    }
+    let is_known = !last.revision_checksum.is_empty();
+    let reads_last = is_known || revision > compacted.max(1);
+    let (changes, checksum) = Changes::after(archive, connection, revision, reads_last).await?;
+    if !is_known || ends_with(last, &sample.fingerprints, &checksum) {
+        return Ok(Some((changes, checksum)));
+    }
+    // A compaction removes a version that the same revision superseded.
+    if compacted == revision {
+        return Ok(None);
+    }
+    let location = &archive.location;
+    Err(Error::Fatal(format!(
+        "archive {location} and the cluster differ at revision {revision}; {USE_ANOTHER}"
+    )))
+}
+
 /// Continues the newest chain, or begins a new one at `sample`, which must have been taken after `tail` was read. `head` is
 /// the position after the last segment that this process has written.
 pub(crate) async fn resume(
@@ -132,72 +159,54 @@ pub(crate) async fn resume(
     tail: &Tail,
     (writer_id, head): (u64, Option<Position>),
 ) -> Result<Resumed, Error> {
-    let (identity, compacted) = (tail.identity(archive, sample, writer_id)?, sample.compacted_revision);
-    let fingerprints = sample.fingerprints.clone();
-    let mut next = tail.last.as_ref().map(|(last, checksum)| successor(last, checksum));
+    let identity = tail.identity(archive, sample, writer_id)?;
+    let after_last = tail.last.as_ref().map(|(last, checksum)| successor(last, checksum));
     let mut gap = tail.damage.clone();
-    if head > next.as_ref().map(|next| next.position) {
+    if head > after_last.as_ref().map(|next| next.position) {
         gap.get_or_insert(format!("the newest segments of archive {} have disappeared", archive.location));
     }
-    if tail.segment().is_some_and(|last| last.is_closing) {
-        gap.get_or_insert("the newest chain has ended".to_owned());
-    } else if let Some(last) = tail.segment() {
-        let revision = last.last_revision();
-        let was_compacted = || {
-            format!(
-                "the cluster has compacted up to revision {compacted}, but the archive ends at {revision}"
-            )
-        };
-        if compacted > revision {
-            gap.get_or_insert_with(was_compacted);
-        } else {
-            // Comparing the last revision detects a cluster whose history was replaced.
-            let is_known = !last.revision_checksum.is_empty();
-            let reads_last = is_known || revision > compacted.max(1);
-            let (changes, revision_checksum) =
-                Changes::after(archive, connection, revision, reads_last).await?;
-            match is_known && !ends_with(last, &fingerprints, &revision_checksum) {
-                // A compaction removes a version that the same revision superseded.
-                true if compacted == revision => _ = gap.get_or_insert_with(was_compacted),
-                true => {
-                    return Err(Error::Fatal(format!(
-                        "archive {} and the cluster differ at revision {revision}; {USE_ANOTHER}",
-                        archive.location
-                    )));
+    let next = Segment {
+        identity,
+        writer_id,
+        fingerprints: sample.fingerprints.clone(),
+        ..after_last.unwrap_or_default()
+    };
+    let compacted = sample.compacted_revision;
+    match tail.segment() {
+        Some(last) if last.is_closing => _ = gap.get_or_insert("the newest chain has ended".to_owned()),
+        Some(last) => {
+            match follow_on(archive, (connection, sample), last).await? {
+                Some((changes, revision_checksum)) if gap.is_none() => {
+                    return Ok(Resumed {
+                        segment: Segment { revision_checksum, ..next },
+                        changes,
+                        gap,
+                        closing: None,
+                    });
                 }
-                false => {}
-            }
-            if let Some(next) = next.take_if(|_| gap.is_none()) {
-                let segment = Segment { writer_id, fingerprints, revision_checksum, ..next };
-                return Ok(Resumed { segment, changes, gap, closing: None });
+                Some(_) => {}
+                None => {
+                    let revision = last.last_revision();
+                    gap.get_or_insert(format!("the cluster has compacted up to revision {compacted}, but the archive ends at {revision}"));
+                }
             }
         }
+        None => {}
     }
-    let is_closed = tail.segment().is_some_and(|last| last.is_closing && Some(last.position) == tail.end);
+    let needs_closing =
+        tail.segment().is_some_and(|last| !last.is_closing || Some(last.position) != tail.end);
     let after_end = tail.end.map(|end| Position { number: end.number + 1, ..end }).max(head);
-    let closing = next.clone().zip(after_end).filter(|_| !is_closed).map(|(next, position)| Segment {
+    let closing = after_end.filter(|_| needs_closing).map(|position| Segment {
         position,
-        writer_id,
-        fingerprints: fingerprints.clone(),
         is_closing: true,
-        ..next
+        ..next.clone()
     });
-    let reads_last = sample.revision > compacted.max(1);
+    let (after_revision, reads_last) = (sample.revision, sample.revision > compacted.max(1));
     let (changes, revision_checksum) =
-        Changes::after(archive, connection, sample.revision, reads_last).await?;
-    let mut segment = Segment {
-        identity,
-        position: Position {
-            chain: tail.newest_chain.max(head.map(|head| head.chain)).unwrap_or(0) + 1,
-            number: 1,
-        },
-        previous: Vec::new(),
-        after_revision: sample.revision,
-        writer_id,
-        fingerprints,
-        revision_checksum,
-        ..next.unwrap_or_default()
-    };
+        Changes::after(archive, connection, after_revision, reads_last).await?;
+    let position =
+        Position { chain: tail.newest_chain.max(head.map(|head| head.chain)).unwrap_or(0) + 1, number: 1 };
+    let mut segment = Segment { position, previous: Vec::new(), after_revision, revision_checksum, ..next };
     for manifest in tail.manifests.values().flatten() {
         segment.time_ms = segment.time_ms.max(manifest.time_ms);
         segment.elapsed_ms = segment.elapsed_ms.max(manifest.elapsed_ms);

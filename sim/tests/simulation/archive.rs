@@ -1,6 +1,7 @@
 //! Runs the archiver and restores against a simulated cluster, storage and clocks.
 //!
 //! `ARCHIVE_SEEDS=FIRST..END` selects the seeds.
+#![allow(clippy::unwrap_used, reason = "a test")]
 
 mod check;
 mod source;
@@ -77,15 +78,7 @@ type Counts = [usize; 5];
 async fn faults_and_recovery(world: Arc<World>) -> Counts {
     let (operator, auditor) =
         (spawn(check::operate(Arc::clone(&world))), spawn(check::audit_claims(Arc::clone(&world))));
-    let groups: [(&str, fn(&Fault) -> bool); 4] = [
-        ("processes", |fault| {
-            matches!(fault, Fault::Kill | Fault::Gap | Fault::Rival | Fault::MemberDown | Fault::AuthChange)
-        }),
-        ("clocks", |fault| matches!(fault, Fault::OwnClock | Fault::MemberClock | Fault::BothClocks)),
-        ("storage", |fault| matches!(fault, Fault::Storage(_) | Fault::Full)),
-        ("damage", |fault| matches!(fault, Fault::Corrupt | Fault::Lose)),
-    ];
-    let injectors = groups.map(|(name, is_selected)| spawn(Arc::clone(&world).inject(name, is_selected)));
+    let injectors = world::FAULT_GROUPS.map(|(name, group)| spawn(Arc::clone(&world).inject(name, group)));
     sleep_ms(FAULTS_MS).await;
     world.phase.recover();
     for injector in injectors {

@@ -1,6 +1,7 @@
 //! The leases of a cluster on standby: held while only a migration uses them, and expiring normally once an application has.
 //!
 //! `STANDBY_SEEDS=FIRST..END` selects the seeds.
+#![allow(clippy::unwrap_used, reason = "a test")]
 
 use crate::archive::{seeds, sleep_ms};
 use bytes::Bytes;

@@ -10,10 +10,11 @@ use detcd_archive::{
 use detcd_engine::key_range::KeyRange;
 use detcd_engine::request::{
     AuthChange, AuthRequest, CompactRequest, DeleteRangeRequest, LeaseGrantRequest, LeaseId, PutLease,
-    PutRequest, Request, RequestError,
+    PutRequest, Request,
 };
 use detcd_sim::case::Case;
 use detcd_sim::check::event_log::{self, EventLog};
+use detcd_sim::client_transport::Loss;
 use detcd_sim::client_transport::in_process::InProcess;
 use detcd_sim::cluster::Cluster;
 use detcd_sim::phase::Phase;
@@ -50,21 +51,20 @@ pub(super) enum Fault {
     Lose,
 }
 
-const FAULTS: [Fault; 14] = [
-    Fault::Kill,
-    Fault::Gap,
-    Fault::Rival,
-    Fault::MemberDown,
-    Fault::AuthChange,
-    Fault::OwnClock,
-    Fault::MemberClock,
-    Fault::BothClocks,
-    Fault::Storage(Health::Slow),
-    Fault::Storage(Health::Flaky),
-    Fault::Storage(Health::Down),
-    Fault::Full,
-    Fault::Corrupt,
-    Fault::Lose,
+/// The faults of one group follow each other, and those of different groups overlap.
+pub(super) const FAULT_GROUPS: [(&str, &[Fault]); 4] = [
+    ("processes", &[Fault::Kill, Fault::Gap, Fault::Rival, Fault::MemberDown, Fault::AuthChange]),
+    ("clocks", &[Fault::OwnClock, Fault::MemberClock, Fault::BothClocks]),
+    (
+        "storage",
+        &[
+            Fault::Storage(Health::Slow),
+            Fault::Storage(Health::Flaky),
+            Fault::Storage(Health::Down),
+            Fault::Full,
+        ],
+    ),
+    ("damage", &[Fault::Corrupt, Fault::Lose]),
 ];
 
 pub(super) struct Process {
@@ -112,11 +112,7 @@ pub(super) async fn ask(cluster: &Cluster, request: Request) {
     for place in (0..cluster.size()).cycle() {
         if let Some(member) = cluster.handle(place) {
             let error = member.request(request.clone(), true).await.err();
-            let is_unknown = |error| {
-                detcd_sim::client_transport::Loss::of(error)
-                    != detcd_sim::client_transport::Loss::Refused(error)
-            };
-            if !error.is_some_and(|error: RequestError| is_unknown(error)) {
+            if error.is_none_or(|error| Loss::of(error) == Loss::Refused(error)) {
                 return;
             }
         }
@@ -130,7 +126,12 @@ impl World {
         let mut random = seed.stream("world");
         let swarm = Swarm { members: random.pick(&[1, 1, 3]), ..Case::standard(seed.0, 0).swarm };
         let share = random.pick(&[100_000, 250_000, 600_000]);
-        let mut drawn: Vec<Fault> = FAULTS.into_iter().filter(|_| random.happens(share)).collect();
+        let mut drawn: Vec<Fault> = FAULT_GROUPS
+            .iter()
+            .flat_map(|(_, group)| *group)
+            .copied()
+            .filter(|_| random.happens(share))
+            .collect();
         // Nothing can tell an archiver that all clocks are wrong if the archive has no earlier time either.
         if drawn.contains(&Fault::BothClocks) {
             drawn.retain(|fault| ![Fault::Lose, Fault::Corrupt].contains(fault));
@@ -336,10 +337,10 @@ impl World {
         ask(&self.cluster, change(AuthChange::UserDelete(format!("{:04}", number.wrapping_sub(1))))).await;
     }
 
-    /// Injects the faults that `is_selected`, one after the other, until the time of faults ends.
-    pub(super) async fn inject(self: Arc<World>, name: &'static str, is_selected: fn(&Fault) -> bool) {
+    /// Injects this run's faults of a group, one after the other, until the time of faults ends.
+    pub(super) async fn inject(self: Arc<World>, name: &'static str, group: &'static [Fault]) {
         let mut random = self.seed.stream(name);
-        let faults: Vec<Fault> = self.faults.iter().copied().filter(is_selected).collect();
+        let faults: Vec<Fault> = self.faults.iter().copied().filter(|fault| group.contains(fault)).collect();
         while !faults.is_empty() {
             sleep_ms(random.within(0..20_000) as i64).await;
             if !self.phase.has_faults() {
