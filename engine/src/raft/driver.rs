@@ -51,8 +51,10 @@ use raft::eraftpb::{Entry, Message, MessageType};
 use raft::{RawNode, SnapshotStatus};
 use std::collections::{BTreeSet, VecDeque};
 
-/// In election timeouts: the longest wait for slow votes, which bounds the delay after a disk has hung.
+/// In election timeouts: the longest wait for slow votes, which bounds the delay after a disk has hung. It doubles
+/// with each further term that finds no leader, up to `VOTE_DOUBLINGS_MAX` times.
 const VOTE_TIMEOUTS_MAX: usize = 10;
+const VOTE_DOUBLINGS_MAX: u64 = 6;
 
 /// A read that waits for a quorum's confirmation. Never used twice by one boot of a member: raft-rs matches heartbeat
 /// answers with reads by it, and a late answer to an old read must not confirm a new one (etcd-io/raft #397).
@@ -88,6 +90,8 @@ pub struct Driver {
     is_congested: bool,
     /// How much longer the election timer waits for slow votes.
     vote_ticks: usize,
+    /// The first term since the last one with a leader.
+    leaderless_term: Option<u64>,
     pinned: Pinned,
     next_tick_at: Time,
     /// In order of id.
@@ -342,12 +346,17 @@ impl Driver {
     fn waits_for_slow_votes(&mut self) -> bool {
         if self.leader().is_some() {
             self.vote_ticks = 0;
+            self.leaderless_term = Some(self.term() + 1);
             return false;
         }
+        let term = self.term();
+        let failed_terms = term.saturating_sub(*self.leaderless_term.get_or_insert(term + 1));
+        let ticks_max = (VOTE_TIMEOUTS_MAX * self.election_ticks) << failed_terms.min(VOTE_DOUBLINGS_MAX);
         let is_syncing = self.persisted_term < self.last_hard_state.term;
+        probe!("vote_wait_extended", self.vote_ticks > VOTE_TIMEOUTS_MAX * self.election_ticks);
         let waits = is_syncing || self.vote_ticks > 0;
         self.vote_ticks = match is_syncing {
-            true => (self.vote_ticks + 2).min(VOTE_TIMEOUTS_MAX * self.election_ticks),
+            true => (self.vote_ticks + 2).min(ticks_max),
             false => self.vote_ticks.saturating_sub(1),
         };
         waits

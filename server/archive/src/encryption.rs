@@ -2,6 +2,7 @@
 #![expect(deprecated, reason = "most existing age keys and installations know only X25519")]
 
 use crate::error::Error;
+use crate::format::checksum;
 use age::secrecy::ExposeSecret;
 use age::stream::StreamWriter;
 use age::{DecryptError, Decryptor, Encryptor, Identity, Recipient, pq, x25519};
@@ -17,7 +18,10 @@ pub fn generate_key() -> (String, String) {
 
 /// The public keys that an archive is encrypted to. Each of their private keys can decrypt it.
 #[derive(Clone)]
-pub struct Recipients(Vec<Arc<dyn Recipient + Send + Sync>>);
+pub struct Recipients {
+    keys: Vec<Arc<dyn Recipient + Send + Sync>>,
+    digest: u64,
+}
 
 impl Recipients {
     /// Parses comma-separated keys. The error does not repeat the text, which may be a private key.
@@ -27,14 +31,22 @@ impl Recipients {
             classic.or_else(|| key.parse().map(|key: pq::Recipient| Arc::new(key) as _).ok())
         };
         let keys = text.split(',').map(str::trim).map(parse).collect::<Option<_>>();
-        let recipients =
-            Recipients(keys.ok_or("expected public keys that start with age1, separated by commas")?);
+        let digest =
+            u64::from_le_bytes(*checksum(text.as_bytes()).first_chunk().expect("SHA-256 has 32 bytes"));
+        let recipients = Recipients {
+            keys: keys.ok_or("expected public keys that start with age1, separated by commas")?,
+            digest,
+        };
         recipients.encryptor().ok_or("post-quantum keys cannot be combined with others")?;
         Ok(recipients)
     }
 
+    pub(crate) fn digest(&self) -> u64 {
+        self.digest
+    }
+
     fn encryptor(&self) -> Option<Encryptor> {
-        Encryptor::with_recipients(self.0.iter().map(|key| &**key as _)).ok()
+        Encryptor::with_recipients(self.keys.iter().map(|key| &**key as _)).ok()
     }
 
     pub(crate) fn begin(&self) -> Encryption {

@@ -219,6 +219,9 @@ pub(crate) struct Manifest {
     pub(crate) is_undated: bool,
     #[prost(bool, tag = "11")]
     pub(crate) is_encrypted: bool,
+    /// A digest of the public keys, or 0. A change of keys makes a snapshot due.
+    #[prost(fixed64, tag = "12")]
+    pub(crate) recipients: u64,
 }
 
 impl Manifest {

@@ -67,13 +67,10 @@ impl<'a> LogReader<'a> {
         Ok(Some(segment))
     }
 
-    /// Checks the remaining segments.
-    pub(crate) async fn read_to_end(mut self) -> Result<(), Error> {
+    /// Checks the remaining segments, and passes each position to `on_read`.
+    pub(crate) async fn read_to_end(mut self, on_read: impl Fn(Position)) -> Result<(), Error> {
         while let Some(segment) = self.next().await? {
-            let archive = self.archive;
-            archive
-                .reporter
-                .progress(&|| format!("verifying {}", archive.name(Kind::Segment, segment.position)));
+            on_read(segment.position);
         }
         Ok(())
     }

@@ -5,7 +5,7 @@ use crate::encryption::Recipients;
 use crate::error::Error;
 use crate::format::{self, Checksum, Cut, Position, Repeat, Revision, Secrets, Segment};
 use crate::source::Sample;
-use crate::timekeeper::STEP_MIN_MS;
+use crate::timekeeper::SKEW_MAX_MS;
 use flate2::Compression;
 use prost::Message;
 use std::mem::take;
@@ -112,9 +112,9 @@ impl LogWriter {
         if self.segment_bytes >= self.settings.segment_bytes { self.write().await } else { Ok(()) }
     }
 
-    /// Whether the clocks show a time that the archive has already passed.
+    /// Whether the clocks show a time that the archive has already passed. An earlier cut may have had a member's time.
     pub(crate) fn is_behind(&self, time_ms: i64) -> bool {
-        time_ms + STEP_MIN_MS < self.segment.time_ms
+        time_ms + SKEW_MAX_MS < self.segment.time_ms
     }
 
     pub(crate) fn is_dated(&self) -> bool {

@@ -74,10 +74,10 @@ async fn try_rebuild<S: Scratch>(
     roll_forward(archive, &manifest, base, &mut plan, &mut file).await?;
     let Plan { revision, time_ms, .. } = plan;
     check(archive, &mut file, &plan).map_err(|problem| {
-        Error::Fatal(format!(
-            "archive {} is inconsistent at revision {revision}: {problem}",
-            archive.location
-        ))
+        Error::Damaged(
+            manifest.position,
+            format!("archive {} is inconsistent at revision {revision}: {problem}", archive.location),
+        )
     })?;
     Ok(Rebuilt { file, cluster_id: manifest.identity.cluster_id, revision, time_ms })
 }

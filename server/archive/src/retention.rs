@@ -104,7 +104,7 @@ fn expired_count(snapshots: &[&Manifest], retention: Retention, elapsed_ms: i64)
 /// Whether a snapshot can replace all older ones. They would need the same later segments.
 async fn is_intact(archive: &Archive, manifest: &Manifest) -> Result<bool, Error> {
     let read = async {
-        LogReader::until(archive, manifest, manifest.ready_number).read_to_end().await?;
+        LogReader::until(archive, manifest, manifest.ready_number).read_to_end(drop).await?;
         snapshot::download(archive, manifest, std::io::sink()).await
     };
     let damage = split_damage(read.await)?.err();

@@ -14,6 +14,8 @@ use sha2::{Digest, Sha256};
 use std::io::Write;
 
 const READ_BYTES: u64 = 8 << 20;
+/// A smaller transfer shows no progress, which keeps routine work out of the archiver's log.
+const QUIET_BYTES: u64 = 16 << 20;
 const CONCURRENT_PARTS: usize = 3;
 /// S3 allows 10,000.
 const PARTS_MAX: u64 = 9000;
@@ -136,7 +138,9 @@ async fn send(
         |(index, part): (usize, Bytes)| async move {
             let offset = index as u64 * part_bytes;
             archive.with_retries(|| upload.put_part(index, offset, part.clone())).await.map_err(failed)?;
-            archive.reporter.progress(&|| format!("writing a snapshot: {offset} of {size_bytes} bytes"));
+            if offset >= QUIET_BYTES {
+                archive.reporter.progress(&|| format!("writing a snapshot: {offset} of {size_bytes} bytes"));
+            }
             Ok(())
         },
     );
@@ -183,9 +187,11 @@ pub(crate) async fn download(
     {
         hasher.update(&chunk);
         out.write_all(&chunk).map_err(|error| temporary_file_failed(&error))?;
-        archive
-            .reporter
-            .progress(&|| format!("reading a snapshot: {} of {size_bytes} bytes", hasher.size_bytes));
+        if size_bytes >= QUIET_BYTES {
+            archive
+                .reporter
+                .progress(&|| format!("reading a snapshot: {} of {size_bytes} bytes", hasher.size_bytes));
+        }
     }
     match hasher.finish() {
         Some(checksum) if checksum == manifest.snapshot_checksum => Ok(()),
@@ -196,6 +202,6 @@ pub(crate) async fn download(
 
 pub(crate) fn temporary_file_failed(error: &std::io::Error) -> Error {
     Error::Transient(format!(
-        "cannot write a temporary file: {error}; TMPDIR needs room for twice the snapshot"
+        "cannot write a temporary file: {error}; TMPDIR, or the directory of an export, must be writable and have room for twice the snapshot"
     ))
 }

@@ -45,6 +45,8 @@ pub struct Survey {
     pub retention: Option<String>,
     /// Whether the newest state is encrypted.
     pub is_encrypted: bool,
+    /// The number of snapshots that are not.
+    pub plaintext_snapshots: usize,
     /// Missing and corrupt objects.
     pub problems: Vec<String>,
     /// The revision that `verify` rebuilt.
@@ -147,6 +149,7 @@ pub async fn survey(archive: &Archive, reads_all: bool) -> Result<Survey, Error>
             cluster_id: last.map(|last| last.identity.cluster_id),
             retention: last.and_then(|last| last.retention).map(|retention| retention.describe()),
             is_encrypted: last.is_some_and(Segment::is_encrypted),
+            plaintext_snapshots: inventory.usable().iter().filter(|manifest| !manifest.is_encrypted).count(),
             spans: spans.iter().map(summarize).collect(),
             problems,
             rebuilt_revision: None,
@@ -155,12 +158,15 @@ pub async fn survey(archive: &Archive, reads_all: bool) -> Result<Survey, Error>
 }
 
 async fn read_all(archive: &Archive, span: &Objects, problems: &mut Problems) -> Result<(), Error> {
+    let show = |position| {
+        archive.reporter.progress(&|| format!("verifying {}", archive.name(Kind::Segment, position)))
+    };
     for (index, manifest) in span.snapshots.iter().enumerate() {
         problems.extend(split_damage(snapshot::download(archive, manifest, std::io::sink()).await)?.err());
         // Each part of the log overlaps the next, so that their link is checked.
         let last = span.snapshots.get(index + 1).map_or(span.last.position, |next| next.position);
         problems.extend(
-            split_damage(LogReader::until(archive, manifest, last.number).read_to_end().await)?.err(),
+            split_damage(LogReader::until(archive, manifest, last.number).read_to_end(show).await)?.err(),
         );
     }
     Ok(())
@@ -189,7 +195,7 @@ pub async fn verify(archive: &Archive, scratch: &impl Scratch) -> Result<Survey,
         }
         match rebuild(archive, Target::Latest, scratch).await {
             Ok(rebuilt) => survey.rebuilt_revision = Some(rebuilt.revision),
-            Err(Error::Damaged(_, problem) | Error::Fatal(problem)) => survey.problems.push(problem),
+            Err(Error::Damaged(_, problem)) => survey.problems.push(problem),
             Err(error) => return Err(error),
         }
     }

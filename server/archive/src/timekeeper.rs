@@ -4,7 +4,9 @@
 use crate::time;
 
 /// A smaller change of the wall clock is an ordinary correction.
-pub(crate) const STEP_MIN_MS: i64 = 1000;
+const STEP_MIN_MS: i64 = 1000;
+/// The default of `--max-clock-skew`. Of two clocks that are this close, either may be the right one.
+pub(crate) const SKEW_MAX_MS: i64 = 3000;
 /// A step that the member's clock confirms is accepted once it has lasted as long as its size, or this long. The two may be
 /// the same clock.
 const SETTLE_MAX_MS: i64 = 10 * 60_000;
@@ -22,6 +24,12 @@ pub(crate) struct Reading {
 }
 
 impl Reading {
+    /// The times between which the sample was taken, whichever clock is right. `time_ms` is that of its arrival.
+    pub(crate) fn bounds_ms(&self, time_ms: i64) -> (i64, i64) {
+        let other_ms = self.member_ms.filter(|_| self.skew_ms(time_ms) <= SKEW_MAX_MS).unwrap_or(time_ms);
+        (time_ms.min(other_ms) - self.round_trip_ms, time_ms.max(other_ms))
+    }
+
     /// How far the member's clock is from a time of arrival, beyond what the round trip explains.
     fn skew_ms(&self, time_ms: i64) -> i64 {
         self.member_ms.map_or(0, |member_ms| {
@@ -37,6 +45,8 @@ impl Reading {
 pub(crate) enum Dating {
     /// By the wall clock.
     Trusted(i64),
+    /// By the wall clock, which has not stepped, although the member's now differs by this much.
+    Skewed { time_ms: i64, skew_ms: i64 },
     /// The wall clock has stepped. This is the time that it would show otherwise.
     Continued { time_ms: i64, step_ms: i64 },
     /// No time: the wall clock has stepped by this much, and may be right.
@@ -48,7 +58,9 @@ pub(crate) enum Dating {
 impl Dating {
     pub(crate) fn time_ms(&self) -> Option<i64> {
         match self {
-            Dating::Trusted(time_ms) | Dating::Continued { time_ms, .. } => Some(*time_ms),
+            Dating::Trusted(time_ms) | Dating::Skewed { time_ms, .. } | Dating::Continued { time_ms, .. } => {
+                Some(*time_ms)
+            }
             Dating::Settling(_) | Dating::Disputed(_) => None,
         }
     }
@@ -59,6 +71,11 @@ impl Dating {
         };
         Some(match *self {
             Dating::Trusted(_) => return None,
+            Dating::Skewed { skew_ms, .. } => format!(
+                "the clocks of this machine and the cluster now differ by {}; backups are dated by this machine's; \
+                 synchronize the clocks",
+                time::format_span(skew_ms)
+            ),
             Dating::Continued { step_ms, .. } => format!(
                 "this machine's clock has stepped {}, and the cluster's has not; the step is ignored; correct the clock",
                 direction(step_ms)
@@ -118,7 +135,10 @@ impl Timekeeper {
 
     fn trust(&mut self, reading: Reading) -> Dating {
         self.offset_ms = Some(reading.wall_ms - reading.monotonic_ms);
-        Dating::Trusted(reading.wall_ms)
+        match reading.skew_ms(reading.wall_ms) {
+            skew_ms if skew_ms > self.skew_max_ms => Dating::Skewed { time_ms: reading.wall_ms, skew_ms },
+            _ => Dating::Trusted(reading.wall_ms),
+        }
     }
 }
 

@@ -22,7 +22,7 @@ cd "$work"
 # paste_block COMMANDS FAILING_STEP
 paste_block() {
   : >steps
-  PATH=$work/bin:$PATH DATA_DIR=data FAILING_STEP=$2 bash -c "$1"$'\nwait' >/dev/null || true
+  PATH=$work/bin:$PATH DATA_DIR=data CLUSTER=m1=url FAILING_STEP=$2 bash -c "$1"$'\nwait' >/dev/null || true
 }
 
 for name in $(sed -n 's/.*<!-- runbook: \(.*\) -->/\1/p' manual); do

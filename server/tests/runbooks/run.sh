@@ -141,7 +141,10 @@ backups() {
   if run restore-cluster; then false; fi
   [ ! -e "$NAME.pid" ] && [ -e "$DATA_DIR/member/meta" ] && [ ! -e "$DATA_DIR/member.old" ] || false
   mv intact.db backup.db
+  if (CLUSTER='' && run restore-cluster); then false; fi
+  touch "$DATA_DIR/standby"
   for n in 1 2 3; do member "$n" && run restore-cluster; done
+  [ ! -e "$DATA_DIR/standby" ]
   eventually serves "$HOST:2379" 3
 }
 

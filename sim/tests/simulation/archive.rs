@@ -172,23 +172,23 @@ fn a_seed_gives_the_same_run_again() {
 fn of_two_archivers_the_later_one_exits() {
     for seed in seeds("ARCHIVE_SEEDS", 0..10) {
         simulate(seed, Some(&[]), |world| async move {
-            // The supervisor starts another at the same moment.
-            sleep_ms(1).await;
-            let mut incumbent = None;
-            for count in 1..=2 {
+            // The supervisor starts the first archiver of each round.
+            for (count, head_start_ms) in [(1, 1), (2, 4000), (3, 40_000)] {
+                sleep_ms(head_start_ms).await;
+                let earlier = Arc::clone(&world.state().processes[0].archiver);
                 world.start_archiver();
-                sleep_ms(60_000).await;
-                let state = world.state();
-                assert!(
-                    state.exits.len() == count && matches!(state.exits[count - 1], Error::Conflict(_)),
-                    "{:?}",
-                    state.exits
-                );
-                let [process] = &state.processes[..] else { panic!("both still run") };
-                assert!(Arc::ptr_eq(
-                    incumbent.get_or_insert(Arc::clone(&process.archiver)),
-                    &process.archiver
-                ));
+                sleep_ms(30_000).await;
+                {
+                    let state = world.state();
+                    assert!(
+                        state.exits.len() == count && matches!(state.exits[count - 1], Error::Conflict(_)),
+                        "{:?}",
+                        state.exits
+                    );
+                    let [process] = &state.processes[..] else { panic!("both still run") };
+                    assert!(count == 1 || Arc::ptr_eq(&earlier, &process.archiver));
+                }
+                world.kill_archivers(0);
             }
             let objects = world.storage.state().objects.clone();
             assert_eq!(verify(&world.frozen(objects), &Memory).await.unwrap().problems, [""; 0]);

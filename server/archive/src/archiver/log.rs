@@ -3,6 +3,7 @@
 use super::{Archiver, Head, NextSnapshot};
 use crate::archive::Kind;
 use crate::audit::Needed;
+use crate::encryption::Recipients;
 use crate::error::{Error, split_damage};
 use crate::format::{self, Manifest, Position};
 use crate::host::in_time;
@@ -16,12 +17,14 @@ use flate2::Compression;
 use std::sync::Arc;
 
 const RETRY_DELAY_MS: i64 = 1000;
+const PROGRESS_REVISIONS_MIN: i64 = 10_000;
 /// A snapshot is taken early once the log after the last one exceeds both this and that snapshot. That bounds the time and
 /// memory of a restore.
 const LOG_BYTES_MIN: u64 = 256 << 20;
-/// An archiver that has been the only one for this long resumes after a few conflicts, so that a newcomer is the one to exit.
-const SENIORITY_MS: i64 = 30_000;
-const SENIOR_RETRIES: u32 = 5;
+/// A conflict is resolved in favor of the earlier archiver. This limit ends one that is not, as among three.
+const CONFLICTS_MAX: u32 = 10;
+/// Conflicts are counted again after this long without one.
+const CONFLICT_MEMORY_MS: i64 = 60_000;
 /// Of a longer time between two samples, only an interval plus this much counts towards retention.
 const PAUSE_MAX_MS: i64 = 60_000;
 /// After its clock has disagreed with a member's for this long, the archiver tries another member. It doubles each time.
@@ -31,9 +34,11 @@ const DISPUTE_MAX_MS: i64 = 10_000;
 struct Session {
     timekeeper: Timekeeper,
     sampled_at_ms: Option<i64>,
-    /// When this process first wrote a cut after its last conflict.
-    alone_since_ms: Option<i64>,
-    conflict_retries: u32,
+    /// The writer of the archive's last segment before this process wrote one.
+    predecessor: Option<u64>,
+    has_written: bool,
+    /// The number of recent conflicts, and the time of the last one.
+    conflicts: (u32, i64),
     /// Whether the current connection has written a cut.
     has_archived: bool,
     disputed_since_ms: Option<i64>,
@@ -46,8 +51,9 @@ impl Archiver {
         let mut session = Session {
             timekeeper: Timekeeper::new(self.settings.clock_skew_max_ms),
             sampled_at_ms: None,
-            alone_since_ms: None,
-            conflict_retries: 0,
+            predecessor: None,
+            has_written: false,
+            conflicts: (0, 0),
             has_archived: false,
             disputed_since_ms: None,
             dispute_max_ms: DISPUTE_MAX_MS,
@@ -60,14 +66,12 @@ impl Archiver {
                 // A new connection may succeed where a working one was rejected, as when auth is enabled.
                 Error::Fatal(_) if !session.has_archived => return Err(error),
                 Error::Conflict(text) => {
-                    let since_ms = session.alone_since_ms.take();
-                    if since_ms.is_some_and(|since_ms| self.now_ms() - since_ms >= SENIORITY_MS) {
-                        session.conflict_retries = SENIOR_RETRIES;
-                    }
-                    if session.conflict_retries == 0 {
+                    let (count, last_ms) = session.conflicts;
+                    let count = if self.now_ms() - last_ms < CONFLICT_MEMORY_MS { count + 1 } else { 1 };
+                    session.conflicts = (count, self.now_ms());
+                    if !session.has_written || count > CONFLICTS_MAX {
                         return Err(Error::Conflict(format!("{text}; run one archiver for each archive")));
                     }
-                    session.conflict_retries -= 1;
                     // The other archiver may have deleted the upload.
                     self.shared().next_snapshot = NextSnapshot::None;
                 }
@@ -85,6 +89,19 @@ impl Archiver {
     async fn follow(&self, session: &mut Session) -> Result<(), Error> {
         let connection = in_time(&*self.archive.clock, self.source.connect()).await?;
         let tail = Tail::read(&self.archive).await?;
+        let last_writer =
+            tail.segment().map(|last| last.writer_id).filter(|id| *id != self.settings.writer_id);
+        if !session.has_written {
+            session.predecessor = last_writer.or(session.predecessor);
+        } else if session.conflicts.0 > 0 && last_writer.is_some() && last_writer == session.predecessor {
+            // The archiver that this one has continued is still running.
+            session.has_written = false;
+            return Err(self.archive.conflict());
+        }
+        if last_writer.is_some() {
+            // The other archiver has counted the time since this one's last sample.
+            session.sampled_at_ms = None;
+        }
         // A full sample can complete the snapshot that was uploaded before it.
         let (mut uploaded, mut is_last) = (self.uploaded(), self.shared().is_stopping);
         let archive_ms = tail.segment().map_or(0, |last| last.time_ms);
@@ -93,8 +110,7 @@ impl Archiver {
         loop {
             let next_at_ms = asked_at_ms + self.settings.interval_ms;
             self.write_cut(&mut log, &mut changes, sample).await?;
-            session.has_archived = true;
-            session.alone_since_ms.get_or_insert(self.now_ms());
+            (session.has_archived, session.has_written) = (true, true);
             if let Some(uploaded) = uploaded {
                 self.complete_snapshot(&mut log, uploaded, asked_at_ms).await?;
             }
@@ -150,7 +166,7 @@ impl Archiver {
         let pause_ms = monotonic_ms - session.sampled_at_ms.replace(monotonic_ms).unwrap_or(monotonic_ms);
         let elapsed_ms = pause_ms.clamp(0, self.settings.interval_ms + PAUSE_MAX_MS);
         let time_ms = dating.time_ms().filter(|_| round_trip_ms <= TOLERANCE_MS);
-        let between_ms = time_ms.map(|time_ms| (time_ms - round_trip_ms, time_ms));
+        let between_ms = time_ms.map(|time_ms| reading.bounds_ms(time_ms));
         Ok((TimedSample { state, is_full, between_ms, elapsed_ms }, asked_at_ms))
     }
 
@@ -238,6 +254,7 @@ impl Archiver {
         sample: TimedSample,
     ) -> Result<(), Error> {
         let wanted = sample.state.revision;
+        let is_far_behind = wanted - log.segment.last_revision() > PROGRESS_REVISIONS_MIN;
         while log.segment.last_revision() < wanted {
             match changes.received.pop_front() {
                 Some(revision) => log.append(revision).await?,
@@ -245,9 +262,11 @@ impl Archiver {
                     changes.received = in_time(&*self.archive.clock, changes.feed.next_batch()).await?.into()
                 }
             }
-            self.archive
-                .reporter
-                .progress(&|| format!("revision {} of {wanted}", log.segment.last_revision()));
+            if is_far_behind {
+                self.archive
+                    .reporter
+                    .progress(&|| format!("revision {} of {wanted}", log.segment.last_revision()));
+            }
         }
         if log.segment.last_revision() > wanted {
             return Err(Error::Transient(format!("the cluster has gone back to revision {wanted}")));
@@ -294,7 +313,9 @@ impl Archiver {
         }
         shared.head =
             Some(Head { position: next.position, elapsed_ms: next.elapsed_ms, retention: next.retention });
-        shared.status.restorable = shared.base.is_some().then_some((next.after_revision, asked_at_ms));
+        if !shared.is_audit_failing && !shared.is_read_back_failing {
+            shared.status.restorable = shared.base.is_some().then_some((next.after_revision, asked_at_ms));
+        }
         Ok(())
     }
 
@@ -304,7 +325,7 @@ impl Archiver {
             (Some(base), Some(at_ms)) => {
                 now_ms - at_ms >= self.settings.snapshot_interval_ms
                     || log.written_bytes > base.snapshot_bytes.max(LOG_BYTES_MIN)
-                    || base.is_encrypted != self.settings.recipients.is_some()
+                    || base.recipients != self.settings.recipients.as_ref().map_or(0, Recipients::digest)
                     || shared.is_space_low
             }
             _ => true,
@@ -339,6 +360,7 @@ impl Archiver {
             elapsed_ms: next.elapsed_ms,
             retention: next.retention,
             is_undated: !log.is_dated(),
+            recipients: self.settings.recipients.as_ref().map_or(0, Recipients::digest),
             ..uploaded
         };
         let (bytes, _) = format::encode(&manifest, Compression::fast());

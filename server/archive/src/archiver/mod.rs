@@ -14,6 +14,7 @@ use crate::error::Error;
 use crate::format::{Manifest, Position, Retention};
 use crate::retention::RetentionFlags;
 use crate::source::{Connection, Source};
+use crate::timekeeper::SKEW_MAX_MS;
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard};
 use tokio::sync::Notify;
@@ -51,7 +52,7 @@ impl Settings {
             writer_id,
             interval_ms: 1000,
             snapshot_interval_ms: 3_600_000,
-            clock_skew_max_ms: 10_000,
+            clock_skew_max_ms: SKEW_MAX_MS,
             retention: RetentionFlags::default(),
             recipients: None,
             segment_bytes: 16 << 20,
@@ -109,6 +110,9 @@ struct Shared {
     snapshot_not_before_ms: Option<i64>,
     /// The only snapshot must be replaced while there is room for another.
     is_space_low: bool,
+    /// While the audit or the read-back fails, the restorable state does not advance.
+    is_audit_failing: bool,
+    is_read_back_failing: bool,
     wants_read_back: bool,
     wants_trim: bool,
     wants_room: bool,

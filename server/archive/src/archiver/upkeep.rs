@@ -63,7 +63,9 @@ impl Archiver {
                 self.look_for_rival(head.position).await?;
                 auditor.audit(&self.archive, &base, head.position).await
             };
-            match audited.await {
+            let audited = audited.await;
+            self.shared().is_audit_failing = matches!(audited, Err(Error::Transient(_) | Error::Fatal(_)));
+            match audited {
                 Ok(false) => {}
                 Ok(true) => {
                     self.shared().wants_read_back = true;
@@ -130,7 +132,9 @@ impl Archiver {
     async fn read_back(&self) {
         let wants_read_back = take(&mut self.shared().wants_read_back);
         let Some((base, _)) = self.base_and_head().filter(|_| wants_read_back) else { return };
-        match snapshot::download(&self.archive, &base, std::io::sink()).await {
+        let read = snapshot::download(&self.archive, &base, std::io::sink()).await;
+        self.shared().is_read_back_failing = matches!(read, Err(Error::Transient(_)));
+        match read {
             Ok(()) => {}
             Err(Error::Damaged(_, problem)) => self.reject_base(&base, &problem),
             Err(error) => {

@@ -125,7 +125,7 @@ pub(super) fn archive() -> Command {
             .action(clap::ArgAction::Append),
         duration(
             "max-clock-skew",
-            "Date no backup if this clock and the cluster's differ by more [default: 10s]",
+            "Date no backup if this clock and the cluster's differ by more [default: 3s]",
         ),
         option("listen-metrics-address", "IP:PORT", "Serve Prometheus metrics on /metrics")
             .value_parser(value_parser!(SocketAddr)),

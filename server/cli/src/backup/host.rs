@@ -59,6 +59,7 @@ impl Scratch for TempFiles<'_> {
 
     fn working(&self) -> io::Result<File> {
         tempfile::tempfile_in(self.0)
+            .map_err(|error| io::Error::other(format!("{}: {error}", self.0.display())))
     }
 
     fn output(&self) -> io::Result<NamedTempFile> {

@@ -61,10 +61,12 @@ fn as_text(survey: &Survey, is_verified: bool) -> String {
         );
     }
     if let Some(retention) = &survey.retention {
-        text += &format!(
-            "\nThe archive keeps {retention}, and is {}encrypted.",
-            if survey.is_encrypted { "" } else { "not " }
-        );
+        let encryption = match (survey.is_encrypted, survey.plaintext_snapshots) {
+            (false, _) => "not encrypted".to_owned(),
+            (true, 0) => "encrypted".to_owned(),
+            (true, count) => format!("encrypted, except for {count} older snapshots and their changes"),
+        };
+        text += &format!("\nThe archive keeps {retention}, and is {encryption}.");
     }
     match survey.rebuilt_revision {
         _ if !is_verified || !survey.problems.is_empty() => text,
@@ -83,5 +85,9 @@ pub(super) fn conclude(survey: &Survey, is_verified: bool, is_json: bool) -> Res
         return Ok(report);
     }
     println!("{report}");
-    Err(format!("the archive is damaged:\n  {}", survey.problems.join("\n  ")))
+    Err(format!(
+        "the archive is damaged:\n  {}\nStates that need these objects cannot be restored. Copy the objects back, or keep the \
+         archiver running: it replaces the newest state, and the damage is reported until it expires.",
+        survey.problems.join("\n  ")
+    ))
 }

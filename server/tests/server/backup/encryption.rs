@@ -21,7 +21,8 @@ fn keygen(archive: &Archive, name: &str) -> (String, String) {
 #[tokio::test(flavor = "multi_thread")]
 async fn only_a_private_key_reads_an_encrypted_archive() {
     let (source, mut archive) = (Cluster::alone(&[]).await, Archive::local());
-    let ((encrypt_to, identity), (_, other_identity)) = (keygen(&archive, "key"), keygen(&archive, "other"));
+    let ((encrypt_to, identity), (other_key, other_identity)) =
+        (keygen(&archive, "key"), keygen(&archive, "other"));
     ctl(&source, &format!("put in-snapshot {SECRET}")).unwrap();
     for revision in [3, 4] {
         archive.start(&source, &[&encrypt_to]);
@@ -44,6 +45,14 @@ async fn only_a_private_key_reads_an_encrypted_archive() {
     archive.assert_restore_fails(&[], "name its private key with --identity");
     archive.assert_restore_fails(&[&other_identity], "is encrypted to another key");
     assert_eq!(value(&archive.restored(&[&identity]).await, "in-log"), format!("{SECRET}-4"));
+
+    let error = archive.command(&["backup", "verify", &other_identity]).unwrap_err();
+    assert!(error.contains("another key") && !error.contains("damaged"), "{error}");
+
+    archive.start(&source, &[&other_key]);
+    archive.has_logged("archived a snapshot", 2).await;
+    archive.stop();
+    assert_eq!(value(&archive.restored(&[&other_identity]).await, "in-snapshot"), SECRET);
 
     archive.start(&source, &[]);
     archive.fails_with("name its public keys with --encrypt-to");

@@ -166,6 +166,8 @@ pub(super) async fn check_deletion(
         return;
     }
     let period_start_ms = at_ms - world.retention.period_ms.unwrap() + POLL_MS;
+    // Samples are dated by the later of two clocks that nearly agree.
+    let skew_ms = if world.has_had(&[Fault::OwnClock, Fault::MemberClock]) { 2500 } else { 0 };
     let count = |objects: &Objects| objects.keys().filter(|path| path.ends_with("manifest")).count();
     let least = count(&before).min(world.retention.snapshots.unwrap_or(1) as usize);
     assert!(
@@ -177,7 +179,7 @@ pub(super) async fn check_deletion(
     let targets = [
         Target::Latest,
         Target::Revision(world.revision_by(period_start_ms)),
-        Target::TimeMs(EPOCH_MS + period_start_ms),
+        Target::TimeMs(EPOCH_MS + period_start_ms + skew_ms),
     ];
     for target in targets.into_iter().take(if may_evict { 1 } else { 3 }) {
         if let Err(error) = restore(&after, target).await {

@@ -22,6 +22,8 @@ pub(super) enum Health {
     /// Requests fail before or after they take effect, or take effect after they have failed.
     Flaky,
     Down,
+    /// Reads of objects fail.
+    WriteOnly,
 }
 
 /// The objects around one call of `delete`.
@@ -145,6 +147,9 @@ impl Storage for SimStorage {
     }
 
     async fn get(&self, path: &str, range: Option<Range<u64>>) -> Result<Bytes, StorageError> {
+        if self.state().health == Health::WriteOnly {
+            return self.request(|_| Err(StorageError::Denied("injected failure".to_owned()))).await;
+        }
         let path = path.to_owned();
         self.request(move |state| {
             let (bytes, _) = state.objects.get(&path).ok_or(StorageError::NotFound)?;

@@ -61,6 +61,7 @@ pub(super) const FAULT_GROUPS: [(&str, &[Fault]); 4] = [
             Fault::Storage(Health::Slow),
             Fault::Storage(Health::Flaky),
             Fault::Storage(Health::Down),
+            Fault::Storage(Health::WriteOnly),
             Fault::Full,
         ],
     ),
@@ -372,7 +373,7 @@ impl World {
             Fault::BothClocks
                 if !self.storage.state().objects.keys().any(|path| path.ends_with("manifest")) => {}
             Fault::OwnClock | Fault::MemberClock | Fault::BothClocks => {
-                let least_ms = if fault == Fault::BothClocks { DAY_MS } else { 20_000 };
+                let least_ms = if fault == Fault::BothClocks { DAY_MS } else { random.pick(&[2500, 8000]) };
                 let step_ms = random.pick(&[least_ms, DAY_MS, 30 * DAY_MS]) * random.pick(&[-1, 1]);
                 self.host.own_error_ms.store(if fault == Fault::MemberClock { 0 } else { step_ms }, Relaxed);
                 self.host.member_error_ms.store(if fault == Fault::OwnClock { 0 } else { step_ms }, Relaxed);
@@ -383,6 +384,15 @@ impl World {
             Fault::Storage(health) => {
                 self.storage.state().health = health;
                 sleep_ms(duration_ms).await;
+                if matches!(health, Health::Down | Health::WriteOnly) {
+                    for process in &self.state().processes {
+                        let age_ms = process.archiver.status().restorable.map(|(_, at_ms)| now_ms() - at_ms);
+                        assert!(
+                            age_ms.is_none_or(|age_ms| age_ms >= duration_ms - DETECTION_MS),
+                            "the age is {age_ms:?}"
+                        );
+                    }
+                }
                 self.storage.state().health = Health::Normal;
             }
             Fault::Full => {
