@@ -12,7 +12,8 @@ use std::path::{Path, PathBuf};
 const REAL: [&str; 2] = ["clock.rs", "disk/real.rs"];
 
 /// The crates under server/ that are shipped.
-const CRATES: [&str; 8] = ["cli", "codec", "embed", "flags", "frontend", "member", "net", "telemetry"];
+const CRATES: [&str; 9] =
+    ["archive", "cli", "codec", "embed", "flags", "frontend", "member", "net", "telemetry"];
 
 /// Directories that hold nothing written by hand, or data.
 const NOT_LOOKED_INTO: [&str; 5] = ["target", ".git", "corpus", "artifacts", "testscripts"];

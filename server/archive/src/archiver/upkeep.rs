@@ -118,12 +118,11 @@ impl Archiver {
                 self.watch_space(&mut free_after_snapshot).await
             };
             if let Err(error) = freed.await {
-                self.report(&format!("retention stopped: {error}; retrying"));
-                self.archive
-                    .clock
-                    .sleep(SNAPSHOT_RETRY_DELAY_MS.min(self.settings.snapshot_interval_ms))
-                    .await;
-                self.shared().wants_trim = true;
+                // Each attempt reads a snapshot, so a storage that rejects deletions must not cause many.
+                self.report(&format!("retention stopped: {error}; retrying after the next snapshot"));
+                if wants_room {
+                    self.archive.clock.sleep(SNAPSHOT_RETRY_DELAY_MS).await;
+                }
             }
             self.read_back().await;
         }
