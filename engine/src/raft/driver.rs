@@ -55,6 +55,9 @@ use std::collections::{BTreeSet, VecDeque};
 /// with each further term that finds no leader, up to `VOTE_DOUBLINGS_MAX` times.
 const VOTE_TIMEOUTS_MAX: usize = 10;
 const VOTE_DOUBLINGS_MAX: u64 = 6;
+/// Repeating more than this at every health check would congest a link that is merely slow.
+const RESENT_ENTRIES_MAX: u64 = 64;
+const RESENT_BYTES_MAX: usize = 16 * 1024;
 
 /// A read that waits for a quorum's confirmation. Never used twice by one boot of a member: raft-rs matches heartbeat
 /// answers with reads by it, and a late answer to an old read must not confirm a new one (etcd-io/raft #397).
@@ -328,11 +331,25 @@ impl Driver {
         }
     }
 
-    /// Repeats the request to campaign, if a transfer to this member has come that far.
-    pub(crate) fn repeat_transfer(&mut self, to: MemberId) {
-        let has_log = self.has_of_log(to).is_some_and(|(theirs, _)| theirs == self.last_index());
-        if self.lead_transferee() == Some(to) && has_log {
-            self.raw.raft.send_timeout_now(to.0);
+    /// Repeats the request to campaign if a transfer to this member has come that far, and otherwise the entries that it lacks.
+    /// raft-rs repeats those only after a heartbeat's round trip, which a lossy link rarely completes.
+    pub(crate) fn repeat_transfer(&mut self, to: MemberId, resends_entries: bool) {
+        let Some((theirs, _)) = self.has_of_log(to) else { return };
+        if theirs == self.last_index() {
+            if self.lead_transferee() == Some(to) {
+                self.raw.raft.send_timeout_now(to.0);
+            }
+        } else if resends_entries
+            && !self.is_far_behind(to)
+            && self.last_index() - theirs <= RESENT_ENTRIES_MAX
+        {
+            let size_bytes: usize = self.entries_from(theirs + 1).iter().map(|entry| entry.data.len()).sum();
+            let progress = self.raw.raft.mut_prs().get_mut(to.0).expect("has_of_log has found it");
+            if size_bytes <= RESENT_BYTES_MAX && progress.state != raft::ProgressState::Snapshot {
+                probe!("transferee_probed_again");
+                progress.become_probe();
+                self.raw.raft.send_append(to.0);
+            }
         }
     }
 

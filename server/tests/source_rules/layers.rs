@@ -46,7 +46,7 @@ const ENGINE: &[Layer] = &[
     ("effects", "time ids release membership mvcc request txn state raft peer_message snapshot watch"),
     (
         "engine",
-        "simulation time random ids codec release config membership mvcc request lease command txn state raft peer_message snapshot storage wal watch input effects",
+        "simulation time random ids codec key_range release config membership mvcc request lease command txn state raft peer_message snapshot storage wal watch input effects",
     ),
     ("survivor", "ids release codec membership state engine"),
     (

@@ -111,7 +111,7 @@ impl Engine {
         handovers.bad_links_since = has_bad_links.then(|| handovers.bad_links_since.unwrap_or(now));
         // Writes wait during a transfer, and the links that caused it may lose its message.
         if let Some((to, _)) = handovers.attempt {
-            self.raft.repeat_transfer(to);
+            self.raft.repeat_transfer(to, has_bad_links);
         }
         self.consider_handover();
     }
