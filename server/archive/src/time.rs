@@ -129,7 +129,7 @@ fn split_zone<Z: TimeZone>(text: &str, now: &DateTime<Z>) -> Result<(String, Opt
 fn parse_zone(word: &str, local: FixedOffset) -> Result<Option<FixedOffset>, String> {
     if word.starts_with(['+', '-']) {
         let padded = if word.len() == 3 { format!("{word}00") } else { word.to_owned() };
-        let zone = padded.parse().ok().filter(|_| padded.len() <= "+00:00".len());
+        let zone = padded.parse().ok().filter(|_| padded.replace(':', "").len() == "+0000".len());
         return zone.map(Some).ok_or(EXPECTED.to_owned());
     }
     let is_named = |(names, _): &&(&str, _)| names.split(' ').any(|name| name.eq_ignore_ascii_case(word));
