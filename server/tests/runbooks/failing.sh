@@ -25,7 +25,8 @@ paste_block() {
   PATH=$work/bin:$PATH DATA_DIR=data CLUSTER=m1=url FAILING_STEP=$2 bash -c "$1"$'\nwait' >/dev/null || true
 }
 
-for name in $(sed -n 's/.*<!-- runbook: \(.*\) -->/\1/p' manual); do
+mapfile -t names < <(sed -n 's/.*<!-- runbook: \(.*\) -->/\1/p' manual)
+for name in "${names[@]}"; do
   # Members that are started in the background are independent of each other, so only the steps before them can fail.
   commands=$(sed -n "/<!-- runbook: $name -->/,/^ *\`\`\`\$/p" manual | sed '1,2d; $d; s#/etc/default/detcd#settings#g')
   paste_block "$commands" 0
@@ -38,7 +39,7 @@ for name in $(sed -n 's/.*<!-- runbook: \(.*\) -->/\1/p' manual); do
   for ((step = 1; step <= count; step++)); do
     paste_block "$commands" "$step"
     if later=$(tail -n +$((step + 1)) steps | grep -Ev "$HARMLESS"); then
-      printf 'FAILED: after `%s` fails, runbook %s runs\n%s\n' "$(sed -n "${step}p" steps)" "$name" "$later"
+      printf 'FAILED: after "%s" fails, runbook %s runs\n%s\n' "$(sed -n "${step}p" steps)" "$name" "$later"
       exit 1
     fi
   done

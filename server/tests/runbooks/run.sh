@@ -139,7 +139,7 @@ backups() {
   mv backup.db intact.db
   head -c 5000 intact.db >backup.db
   if run restore-cluster; then false; fi
-  [ ! -e "$NAME.pid" ] && [ -e "$DATA_DIR/member/meta" ] && [ ! -e "$DATA_DIR/member.old" ] || false
+  [[ ! -e $NAME.pid && -e $DATA_DIR/member/meta && ! -e $DATA_DIR/member.old ]]
   mv intact.db backup.db
   if (CLUSTER='' && run restore-cluster); then false; fi
   touch "$DATA_DIR/standby"
