@@ -70,6 +70,8 @@ pub(super) struct Handovers {
     bad_links_since: Option<Time>,
     /// The successor that was last chosen in this term, and when.
     attempt: Option<(MemberId, Time)>,
+    /// Whether bad links caused that attempt.
+    is_for_links: bool,
     rest_ms: u64,
     rests_until: Time,
     unlogged: Option<Handover>,
@@ -111,7 +113,8 @@ impl Engine {
         handovers.bad_links_since = has_bad_links.then(|| handovers.bad_links_since.unwrap_or(now));
         // Writes wait during a transfer, and the links that caused it may lose its message.
         if let Some((to, _)) = handovers.attempt {
-            self.raft.repeat_transfer(to, has_bad_links);
+            // Repeating entries limits throughput, which only lossy links justify.
+            self.raft.repeat_transfer(to, has_bad_links && handovers.is_for_links);
         }
         self.consider_handover();
     }
@@ -213,6 +216,7 @@ impl Engine {
         }
         handovers.rests_until = self.now.plus_ms(handovers.rest_ms);
         handovers.attempt = Some((handover.to, self.now));
+        handovers.is_for_links = handover.cause == HandoverCause::BadLinks;
         handovers.unlogged = Some(handover);
         self.raft.set_reluctant(true);
         self.raft.transfer_leader(handover.to);
