@@ -62,7 +62,7 @@ pub(crate) struct Segment {
     /// fingerprint, so that it cannot confirm a guessed value.
     #[prost(bytes = "vec", tag = "9")]
     pub(crate) revision_checksum: Vec<u8>,
-    /// The encrypted [`Secrets`]. Empty if the segment is not encrypted.
+    /// The encrypted `Secrets`. Empty if the segment is not encrypted.
     #[prost(bytes = "bytes", tag = "10")]
     pub(crate) sealed: Bytes,
     /// The number of revisions in `sealed`.

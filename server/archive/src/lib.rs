@@ -4,11 +4,11 @@
 //! begins only if the previous one cannot be continued. Most segments end in a *cut*: a consistent sample of the time, the
 //! leases and the auth state. docs/data-format.md specifies the objects.
 //!
-//! The [`Archiver`] appends to an archive, audits it and trims it. [`survey`] and [`verify`] inspect it. [`rebuild`] writes the
+//! The `Archiver` appends to an archive, audits it and trims it. `survey` and `verify` inspect it. `rebuild` writes the
 //! state at a revision or time as an ordinary snapshot file.
 //!
-//! The crate does no I/O of its own and spawns no tasks. It reaches the world through [`Storage`], [`Source`], [`Clock`] and
-//! [`Reporter`], so the simulator runs the same code as `detcd backup`.
+//! The crate does no I/O of its own and spawns no tasks. It reaches the world through `Storage`, `Source`, `Clock` and
+//! `Reporter`, so the simulator runs the same code as `detcd backup`.
 #![doc(hidden)]
 
 mod archive;
