@@ -154,8 +154,7 @@ impl Archive {
     pub(crate) async fn manifests(&self) -> Result<Manifests, Error> {
         loop {
             let positions: Vec<Position> = self.list_all(Kind::Manifest).await?.into_keys().collect();
-            let listed_count = positions.len();
-            let reads = stream::iter(positions).map(|position| async move {
+            let reads = stream::iter(positions.clone()).map(|position| async move {
                 let bytes = match self.storage.get(&Kind::Manifest.path(position), None).await {
                     // Retention has deleted it since the listing.
                     Err(StorageError::NotFound) => return Ok(None),
@@ -166,8 +165,8 @@ impl Archive {
             });
             let read: Vec<Option<_>> = reads.buffered(CONCURRENT_READS).try_collect().await?;
             let manifests: Manifests = read.into_iter().flatten().collect();
-            if manifests.is_empty() && listed_count > 0 && !self.list_all(Kind::Manifest).await?.is_empty() {
-                self.clock.sleep(RETRY_DELAYS_MS[0]).await;
+            // Retention may have replaced all of them. A listing that stays the same is stale, and ends the loop.
+            if manifests.is_empty() && !self.list_all(Kind::Manifest).await?.into_keys().eq(positions) {
                 continue;
             }
             let mut intact = manifests.values().flatten();

@@ -15,7 +15,7 @@ use crate::format::{Manifest, Position, Retention};
 use crate::retention::RetentionFlags;
 use crate::source::{Connection, Source};
 use crate::timekeeper::SKEW_MAX_MS;
-use std::collections::BTreeMap;
+use std::collections::btree_map::{BTreeMap, Entry};
 use std::sync::{Arc, Mutex, MutexGuard};
 use tokio::sync::Notify;
 
@@ -192,8 +192,8 @@ impl Archiver {
         shared.status.failures += 1;
         shared.reported_at_ms.retain(|_, at_ms| now_ms - *at_ms < REPEAT_INTERVAL_MS);
         let kind = failure.replace(|character: char| character.is_ascii_digit(), "");
-        if *shared.reported_at_ms.entry(kind.clone()).or_insert(i64::MAX) == i64::MAX {
-            shared.reported_at_ms.insert(kind, now_ms);
+        if let Entry::Vacant(unreported) = shared.reported_at_ms.entry(kind) {
+            unreported.insert(now_ms);
             drop(shared);
             self.say(&format!("error: {failure}"));
         }
