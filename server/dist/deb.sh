@@ -1,7 +1,7 @@
 #!/usr/bin/env bash
 # Makes packages for Debian, and what is built on it, of a binary that is built:
 #
-#   deb.sh target/release/detcd DIR
+#   deb.sh target/dist/detcd DIR
 #
 # DIR/detcd_VERSION_ARCH.deb is the member as a service, DIR/detcd-etcd-compat_VERSION_all.deb its names `etcd`, `etcdctl` and
 # `etcdutl`, in the place of the distribution's etcd. The same binary and the same SOURCE_DATE_EPOCH (the last commit's time, if
