@@ -133,6 +133,4 @@ impl From<LeaderRefusal> for RequestError {
     }
 }
 
-/// Kept for programs written against release b3f1ceb.
-#[deprecated(note = "use `Release::format`")]
-pub const ENTRY_VERSION: u8 = 1;
+pub use crate::released::command::*;

@@ -34,6 +34,7 @@ pub mod peer_message;
 pub mod raft;
 pub mod random;
 pub mod release;
+mod released;
 pub mod request;
 pub mod snapshot;
 pub mod state;

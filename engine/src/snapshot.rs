@@ -75,6 +75,4 @@ pub struct SnapshotError {
     pub problem: String,
 }
 
-/// Kept for programs written against release b3f1ceb.
-#[deprecated(note = "use `Release::format`")]
-pub const FORMAT_VERSION: u32 = 1;
+pub use crate::released::snapshot::*;

@@ -30,12 +30,6 @@ impl EntryBuilder {
         EntryBuilder { bytes: buffer, count: 0 }
     }
 
-    /// Kept for programs written against release b3f1ceb.
-    #[deprecated(note = "use `EntryBuilder::new`")]
-    pub fn with_capacity(bytes: usize) -> EntryBuilder {
-        EntryBuilder::new(1, bytes)
-    }
-
     /// Adds a command as `encode` wrote it.
     pub fn push(&mut self, command: &[u8]) {
         self.bytes.put_bytes_field(command);

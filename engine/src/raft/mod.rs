@@ -167,30 +167,4 @@ pub struct RecoveredLog {
     pub entries: Vec<LogEntry>,
 }
 
-/// Kept for programs written against release b3f1ceb.
-#[deprecated(note = "use `peer_message::PeerMessage`")]
-pub type PeerMessage = crate::peer_message::PeerMessage;
-
-/// Kept for programs written against release b3f1ceb.
-#[deprecated(note = "use `peer_message::PeerBody`")]
-pub type PeerBody = crate::peer_message::PeerBody;
-
-/// Kept for programs written against release b3f1ceb.
-#[deprecated(note = "use `peer_message::LeaseRequest`")]
-pub type LeaseAsk = crate::peer_message::LeaseRequest;
-
-/// Kept for programs written against release b3f1ceb.
-#[deprecated(note = "use `peer_message::LeaseResponse`")]
-pub type LeaseAnswer = crate::peer_message::LeaseResponse;
-
-/// Kept for programs written against release b3f1ceb.
-#[deprecated(note = "use `snapshot::Checkpoint`")]
-pub type Checkpoint = crate::snapshot::Checkpoint;
-
-/// Kept for programs written against release b3f1ceb.
-#[deprecated(note = "use `snapshot::OutgoingSnapshot`")]
-pub type OutgoingSnapshot = crate::snapshot::OutgoingSnapshot;
-
-/// Kept for programs written against release b3f1ceb.
-#[deprecated(note = "use `snapshot::ReceivedSnapshot`")]
-pub type ReceivedSnapshot = crate::snapshot::ReceivedSnapshot;
+pub use crate::released::raft::*;

@@ -166,12 +166,3 @@ pub enum TxnOpResponse<R = RangeResponse> {
     /// To a nested transaction.
     Txn(TxnResponse<R>),
 }
-
-impl crate::mvcc::Write<'_> {
-    /// Kept for programs written against release b3f1ceb.
-    #[deprecated(note = "use `Write::small_range`")]
-    pub fn range(&self, request: &RangeRequest) -> Result<RangeResponse, super::RequestError> {
-        let mut keys_left = u64::MAX;
-        Ok(self.small_range(request, &mut keys_left).expect("there is no limit")?)
-    }
-}

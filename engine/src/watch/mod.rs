@@ -36,6 +36,4 @@ pub use response::{
     DRAINED_BYTES_DUE, Event, EventBatch, EventRange, WatchEffects, WatchRefusal, WatchResponse,
 };
 
-/// Kept for programs written against release b3f1ceb.
-#[deprecated(note = "use `WatchResponse`")]
-pub type WatchOutput = WatchResponse<EventRange>;
+pub use crate::released::watch::*;

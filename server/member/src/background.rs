@@ -1,22 +1,21 @@
 //! Background work that the engine requests: checkpoints, loading values for apply, and sending snapshots to peers.
 
-pub(crate) mod checkpoint;
 mod maintenance;
 
 pub(crate) use maintenance::{Maintenance, StorageEvent};
 
 use crate::clock::{Clock, Stopwatch};
 use crate::disk::Disk;
-use crate::disk::pending_reads::PendingReads;
-use crate::disk::snapshot_file::{self, SnapshotWriter};
-use crate::disk::value_store::{Caching, ValueStore, WriteError};
-use crate::disk::wal::WalReader;
 use crate::failure::MemberError;
 use crate::log_task::LogJob;
 use crate::metrics::Metrics;
 use crate::peer::{Transport, snapshot};
 use crate::readers::Readers;
-use checkpoint::{CHECKPOINT, clean_up, is_cleanup_due, write_manifest};
+use crate::storage::checkpoint::{CHECKPOINT, clean_up, is_cleanup_due, write_manifest};
+use crate::storage::pending_reads::PendingReads;
+use crate::storage::snapshot_file::{self, SnapshotWriter};
+use crate::storage::value_store::{Caching, ValueStore, WriteError};
+use crate::storage::wal::WalReader;
 use detcd_engine::ids::{ClusterId, MemberId};
 use detcd_engine::input::Input;
 use detcd_engine::probe;

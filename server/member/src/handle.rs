@@ -13,11 +13,11 @@ use crate::background::StorageEvent;
 use crate::callers::{Callers, Proof};
 use crate::clock::{Clock, Stopwatch};
 use crate::compaction_hashes::CompactionHashes;
-use crate::disk::value_store::ValueStore;
 use crate::encoded_events::{EncodedEvents, QueuedEvents, event_count};
 use crate::metrics::{Kind, Metrics, RequestMetrics};
 use crate::readers::{KEYS_HERE_MAX, Readers, answering};
 use crate::replies::{Answer, evaluate_small};
+use crate::storage::value_store::ValueStore;
 use detcd_engine::effects::Read;
 use detcd_engine::engine::{Measurements, Status};
 use detcd_engine::ids::{ClusterId, MemberId, StreamId};
@@ -514,9 +514,7 @@ impl Drop for WatchStream {
     }
 }
 
-/// Kept for programs written against release b3f1ceb.
-#[deprecated(note = "use `WatchResponse<EncodedEvents>`")]
-pub type WatchMessage = WatchResponse<EncodedEvents>;
+pub use crate::released::handle::*;
 
 #[cfg(test)]
 mod tests;

@@ -2,12 +2,12 @@
 
 use crate::clock::{Clock, Stopwatch};
 use crate::disk::DiskError;
-use crate::disk::snapshot_file::{Named, SnapshotName, SnapshotTmp};
-use crate::disk::wal::Wal;
 use crate::failure::MemberError;
 use crate::metrics::TaskMetrics;
 use crate::peer::Transport;
 use crate::peer::snapshot::receiver::Fate;
+use crate::storage::snapshot_file::{Named, SnapshotName, SnapshotTmp};
+use crate::storage::wal::Wal;
 use detcd_engine::effects::Persist;
 use detcd_engine::engine::Retention;
 use detcd_engine::ids::PersistId;

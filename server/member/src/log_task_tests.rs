@@ -3,12 +3,12 @@
 use super::*;
 use crate::clock::BoxFuture;
 use crate::clock::tests::Hasty;
-use crate::disk::snapshot_file::{self, SnapshotWriter};
 use crate::disk::testing::power::{Kept, Machine, Tree};
-use crate::disk::wal::{self, WalConfig};
 use crate::metrics::Metrics;
 use crate::peer::PeerInbox;
 use crate::peer::pb::{SnapshotAck, SnapshotChunk};
+use crate::storage::snapshot_file::{self, SnapshotWriter};
+use crate::storage::wal::{self, WalConfig};
 use bytes::Bytes;
 use detcd_engine::ids::{ClusterId, Incarnation, MemberId, PersistId};
 use detcd_engine::membership::Member;

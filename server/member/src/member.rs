@@ -10,24 +10,25 @@ use crate::callers::{Callers, Proof};
 use crate::clock::Clock;
 use crate::compaction_hashes::CompactionHashes;
 use crate::disk::Disk;
-use crate::disk::at_rest::FilesAtRest;
-use crate::disk::data_dir::DataDir;
-use crate::disk::value_store::ValueChunks;
-use crate::election_log::ElectionLog;
 pub use crate::failure::MemberError;
 use crate::handle::MemberHandle;
-use crate::health_log::HealthLog;
 use crate::line_limit::LineLimit;
 use crate::log_task::{LogTask, Room};
+use crate::logging::ElectionLog;
+use crate::logging::HealthLog;
+use crate::logging::MembershipLog;
+use crate::logging::ReleaseLog;
 pub use crate::main_loop::Observer;
 use crate::main_loop::{Inboxes, MainLoop, Outlets};
-use crate::membership_log::MembershipLog;
 use crate::metrics::Metrics;
 use crate::peer::snapshot::receiver::{Receiver, ReceiverConfig};
 use crate::peer::{Addresses, PeerInbox, Transport, WAITING_BYTES_MAX, WAITING_PIECES_BYTES_MAX};
 use crate::readers::Readers;
-use crate::release_log::ReleaseLog;
+pub use crate::released::member::*;
 use crate::replies::Replies;
+use crate::storage::at_rest::FilesAtRest;
+use crate::storage::data_dir::DataDir;
+use crate::storage::value_store::ValueChunks;
 use bytes::Bytes;
 use detcd_engine::config::Config;
 use detcd_engine::engine::Engine;
@@ -115,48 +116,6 @@ pub struct Member {
     was_removed: bool,
     /// Last: dropped, it ends the use of the disk.
     data_dir: DataDir,
-}
-
-/// Starts a member: recovers what its directory holds, or begins a new one as one of the first members of its cluster.
-///
-/// `seed` feeds election timeouts, lease ids and, on a first start, the incarnation: never the same twice.
-pub async fn start(config: MemberConfig, deps: Deps, seed: u64) -> Result<Member, StartError> {
-    Options::default().start(config, deps, seed).await
-}
-
-/// As `start`, for a member that was added to a running cluster. `config.initial_cluster` is who the members are, as one
-/// of them told it.
-pub async fn join(config: MemberConfig, deps: Deps, seed: u64) -> Result<Member, StartError> {
-    Options::default().join(config, deps, seed).await
-}
-
-/// As `start`, for a member that has a directory.
-///
-/// # Errors
-/// `StartError::NotBegun` where no member ever started in the directory, of which nothing is changed then.
-pub async fn restart(
-    engine: Config,
-    data_dir: PathBuf,
-    wal_segment_bytes: u64,
-    deps: Deps,
-    seed: u64,
-) -> Result<Member, StartError> {
-    Options::default().restart(engine, data_dir, wal_segment_bytes, deps, seed).await
-}
-
-/// As `restart`, for the one member that is left of its cluster: it is a cluster of its own from now on, and the others are
-/// removed for ever. Where it is the only member already, nothing changes.
-///
-/// # Errors
-/// `StartError::NoSurvivor` where it has no state that a cluster could go on from; else as `restart`.
-pub async fn survive(
-    engine: Config,
-    data_dir: PathBuf,
-    wal_segment_bytes: u64,
-    deps: Deps,
-    seed: u64,
-) -> Result<Member, StartError> {
-    Options::default().survive(engine, data_dir, wal_segment_bytes, deps, seed).await
 }
 
 /// Makes the data directory of a member that is to start with this state: the first one of its cluster, the same for all

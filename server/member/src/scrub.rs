@@ -10,10 +10,10 @@
 
 use crate::background::StorageEvent;
 use crate::clock::Stopwatch;
-use crate::disk::at_rest::{DamagedFile, FilesAtRest};
 use crate::failure::MemberError;
 use crate::handle::MemberHandle;
 use crate::readers::LOOKS_AT_ONCE;
+use crate::storage::at_rest::{DamagedFile, FilesAtRest};
 use detcd_engine::mvcc::{RecordRef, Rehash, View};
 use detcd_engine::probe;
 use detcd_engine::request::RequestError;

@@ -130,14 +130,10 @@ fn module(path: &Path) -> Vec<String> {
     names
 }
 
-/// Without comments and without the tests at its end. A deprecated alias keeps a released path and is not a dependency:
-/// the crate cannot use it without a warning.
+/// Without comments and without the tests at its end. A re-export from `released` keeps an old path and is not a dependency.
 fn code(text: &str) -> String {
     let end = text.find("#[cfg(test)]\nmod tests {").unwrap_or(text.len());
-    let pairs = [""].into_iter().chain(text.lines()).zip(text[..end].lines());
-    let is_alias =
-        |(above, line): &(&str, &str)| above.starts_with("#[deprecated") && line.starts_with("pub type ");
-    let lines = pairs.filter(|pair| !is_alias(pair)).map(|(_, line)| line);
+    let lines = text[..end].lines().filter(|line| !line.starts_with("pub use crate::released::"));
     lines.map(|line| line.split("//").next().expect("a first part")).collect::<Vec<_>>().join("\n")
 }
 

@@ -22,18 +22,11 @@
 //! late; `close` ends that. The directory lock is released only afterwards, so the previous member cannot modify files
 //! once the next one holds the lock.
 
-pub mod at_rest;
-pub mod data_dir;
-#[doc(hidden)]
-pub mod downgrade;
 mod held_dir;
 pub mod log_dir;
-pub(crate) mod pending_reads;
 pub mod real;
-pub mod snapshot_file;
-pub(crate) mod upgrade;
-pub(crate) mod value_store;
-pub mod wal;
+
+pub use crate::released::disk::*;
 
 use crate::clock::BoxFuture;
 use std::any::Any;

@@ -4,10 +4,10 @@
 //! chunk at a time, each only after the client has consumed the previous chunk. If the client disconnects, the work is
 //! dropped.
 
-use crate::disk::value_store::Loader;
 use crate::handle::{MemberHandle, load_failed};
 use crate::metrics::HeldView;
 use crate::pb;
+use crate::storage::value_store::Loader;
 use bytes::{Bytes, BytesMut};
 use detcd_engine::etcd_file::Export;
 use detcd_engine::request::RequestError;

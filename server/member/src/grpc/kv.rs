@@ -2,13 +2,14 @@
 //! server can call them without going through tonic.
 
 use super::{CallMetadata, Service};
-use crate::disk::value_store::Loader;
 use crate::handle::{MemberHandle, load_failed};
 use crate::metrics::HeldView;
 use crate::pb;
+use crate::reads::{RangeAnswer, RangeChunks};
 use crate::replies::Answer;
+use crate::storage::value_store::Loader;
 use crate::wire::error::status;
-use crate::wire::{EncodedTxn, Headers, KeyValue, RangeAnswer, RangeChunks, kv, txn};
+use crate::wire::{EncodedTxn, Headers, KeyValue, kv, txn};
 use detcd_engine::effects::ReadQuery;
 use detcd_engine::mvcc::Scan;
 use detcd_engine::request::{Call, RangeRequest, RangeResponse, Reply, RequestError, Txn};

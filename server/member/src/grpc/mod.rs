@@ -16,6 +16,7 @@ mod maintenance;
 mod operations;
 mod watch;
 
+pub use crate::released::grpc::*;
 pub use backup::Backup;
 #[doc(hidden)]
 pub use lease::KeepAliveStream;
@@ -46,21 +47,6 @@ pub struct ServiceConfig {
     pub txn_ops_max: usize,
     /// `--learner-serves-reads`.
     pub learner_serves_reads: bool,
-}
-
-/// Kept for programs written against release b3f1ceb.
-#[deprecated(note = "use `ServiceConfig`")]
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Limits {
-    /// `--max-txn-ops`.
-    pub txn_ops_max: usize,
-}
-
-#[expect(deprecated, reason = "this is its upgrade path")]
-impl From<Limits> for ServiceConfig {
-    fn from(limits: Limits) -> ServiceConfig {
-        ServiceConfig { txn_ops_max: limits.txn_ops_max, learner_serves_reads: false }
-    }
 }
 
 /// All of a member's services: `pb::kv_server::KvServer::new(service.clone())` and its like make them ready to be

@@ -2,7 +2,7 @@
 
 use super::MemberHandle;
 use crate::disk::DiskError;
-use crate::disk::value_store::{Caching, Loader};
+use crate::storage::value_store::{Caching, Loader};
 use detcd_engine::effects::{Read, ReadQuery};
 use detcd_engine::request::{Reply, RequestError};
 use detcd_engine::storage::Values;

@@ -3,9 +3,9 @@
 //! A small batch whose values are in memory is encoded at once. Any other is loaded and encoded one response at a time,
 //! by the first stream that needs the response.
 
-use crate::disk::value_store::{Caching, Loader, ValueStore};
 use crate::encoded_events::{EncodedEvents, LazyEvents, QueuedEvents};
 use crate::readers::{Readers, answering};
+use crate::storage::value_store::{Caching, Loader, ValueStore};
 use bytes::Bytes;
 use detcd_engine::mvcc::RecordRef;
 use detcd_engine::probe;

@@ -5,15 +5,15 @@
 //! member starts empty at index 0, and receives the leader's snapshot before it serves clients.
 
 use super::{MemberConfig, survivor};
-use crate::background::checkpoint::{is_cleanup_due, write_manifest};
 use crate::clock::Clock;
-use crate::disk::data_dir::{DataDir, DataDirError, Meta};
-use crate::disk::snapshot_file::{self, ReadError, SnapshotName};
-use crate::disk::upgrade::upgrade;
-use crate::disk::value_store::{ValueChunks, ValueStore};
-use crate::disk::wal::{self, OpenError, Opened, RereadError, Wal, WalConfig};
 use crate::disk::{Disk, DiskError, NEXT_STEP_OF_A_LOSS};
 use crate::failure::NEXT_STEP_OF_REMOVED;
+use crate::storage::checkpoint::{is_cleanup_due, write_manifest};
+use crate::storage::data_dir::{DataDir, DataDirError, Meta};
+use crate::storage::snapshot_file::{self, ReadError, SnapshotName};
+use crate::storage::upgrade::upgrade;
+use crate::storage::value_store::{ValueChunks, ValueStore};
+use crate::storage::wal::{self, OpenError, Opened, RereadError, Wal, WalConfig};
 use detcd_engine::config::Config;
 use detcd_engine::engine::{Recovered, Replayed, StateReplay, StateReplayError};
 use detcd_engine::ids::{Incarnation, MemberId};

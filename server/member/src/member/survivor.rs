@@ -6,11 +6,11 @@
 //! it.
 
 use super::MembershipLog;
-use crate::background::checkpoint::write_manifest;
-use crate::disk::data_dir::Meta;
-use crate::disk::value_store::ValueStore;
-use crate::disk::wal::Wal;
 use crate::disk::{Disk, DiskError};
+use crate::storage::checkpoint::write_manifest;
+use crate::storage::data_dir::Meta;
+use crate::storage::value_store::ValueStore;
+use crate::storage::wal::Wal;
 use detcd_engine::engine::{Recovered, apply_offline};
 use detcd_engine::ids::MemberId;
 use detcd_engine::membership::Member;

@@ -127,18 +127,7 @@ fn byte_count(bytes: u64) -> i64 {
     i64::try_from(bytes).unwrap_or(i64::MAX)
 }
 
-/// Kept for programs written against release b3f1ceb.
-#[deprecated(note = "use `Status::storage_version`")]
-pub const STORAGE_VERSION: &str = "3.7.0";
-
-/// Kept for programs written against release b3f1ceb.
-#[deprecated(note = "use `wire::cluster::listed`")]
-pub fn member_list_response(
-    header: Option<pb::ResponseHeader>,
-    members: Vec<detcd_engine::membership::Member>,
-) -> pb::MemberListResponse {
-    pb::MemberListResponse { header, members: super::cluster::listed(members) }
-}
+pub use crate::released::maintenance::*;
 
 #[cfg(test)]
 mod tests {

@@ -1,7 +1,7 @@
 //! Converts between etcd's protobuf messages and the engine's types. It makes no decisions.
 //!
 //! `kv`, `txn`, `lease`, `cluster`, `maintenance`, `auth` and `watch` convert requests and responses. `error` maps
-//! errors to gRPC codes. `range_answer` encodes a Range response in chunks, and `range_chunks` splits it into messages.
+//! errors to gRPC codes.
 //! Three messages are hand-written: `key_value` and `event` make up most of the traffic and encode directly from the
 //! engine's data, and `encoded_txn` defers decoding a transaction until its operations are counted.
 
@@ -16,8 +16,6 @@ mod key_value;
 pub mod kv;
 pub mod lease;
 pub mod maintenance;
-mod range_answer;
-mod range_chunks;
 pub mod txn;
 pub mod watch;
 
@@ -25,5 +23,5 @@ pub use encoded_txn::EncodedTxn;
 pub use event::{DecodedEvent, Event, encode_batch};
 pub use header::Headers;
 pub use key_value::KeyValue;
-pub use range_answer::RangeAnswer;
-pub use range_chunks::RangeChunks;
+
+pub use crate::released::wire::*;

@@ -16,13 +16,13 @@
 //! transfer, neither snapshot would complete.
 
 use crate::clock::Clock;
-use crate::disk::snapshot_file::{SnapshotName, SnapshotTmp, SnapshotWriter};
-use crate::disk::value_store::{Import, StateError, ValueStore};
 use crate::disk::{Disk, DiskError};
 use crate::failure::MemberError;
 use crate::line_limit::LineLimit;
 use crate::metrics::{Arriving, PeerMetrics};
 use crate::peer::pb::{SnapshotAck, SnapshotChunk};
+use crate::storage::snapshot_file::{SnapshotName, SnapshotTmp, SnapshotWriter};
+use crate::storage::value_store::{Import, StateError, ValueStore};
 use detcd_engine::ids::MemberId;
 use detcd_engine::peer_message::{PeerBody, PeerMessage};
 use detcd_engine::probe;

@@ -7,12 +7,12 @@
 //! Chunks are encoded on the client's thread, which other clients share. Many deleted or filtered keys can lie between
 //! two results, so a chunk ends after a bounded number of scanned keys, whether they match or not.
 
-use super::key_value::KeyValue;
-use super::kv::count;
 use crate::disk::DiskError;
-use crate::disk::value_store::Loader;
 use crate::metrics::HeldView;
 use crate::pb;
+use crate::storage::value_store::Loader;
+use crate::wire::KeyValue;
+use crate::wire::kv::count;
 use bytes::{BufMut, Bytes, BytesMut};
 use detcd_engine::mvcc::Scan;
 use detcd_engine::request::{RangeResponse, RecordRef};

@@ -3,11 +3,11 @@
 //! Each message carries its own keys. As in etcd, only the last has the header, `more` and `count`. Between messages,
 //! memory holds only a view, a cursor and the keys of one lookahead scan, which tells whether a message is the last.
 
-use super::key_value::KeyValue;
-use super::kv::count;
 use super::range_answer::{Records, field_bytes, key_value};
 use crate::metrics::HeldView;
 use crate::pb;
+use crate::wire::KeyValue;
+use crate::wire::kv::count;
 use detcd_engine::mvcc::Scan;
 use detcd_engine::request::{RangeResponse, RecordRef};
 

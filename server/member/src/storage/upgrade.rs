@@ -11,7 +11,7 @@
 use super::data_dir::DataDirError;
 use super::snapshot_file::{self, ReadError, SnapshotName, SnapshotWriter};
 use super::wal::{WalConfig, segment_numbers, segment_path};
-use super::{Context, Disk, DiskError, read_all};
+use crate::disk::{Context, Disk, DiskError, read_all};
 use detcd_engine::legacy;
 use detcd_engine::raft::{HardState, LogRecord, RecoveredLog, SnapshotMeta};
 use detcd_engine::snapshot::Writer;

@@ -1,9 +1,9 @@
 //! A checkpoint: flush the write buffers, write the manifest, and then rewrite the files that compactions made sparse.
 
-use crate::disk::snapshot_file::{SnapshotName, SnapshotTmp, SnapshotWriter};
-use crate::disk::value_store::{ValueStore, WriteError};
 use crate::disk::{Disk, DiskError};
 use crate::readers::{Readers, answering};
+use crate::storage::snapshot_file::{SnapshotName, SnapshotTmp, SnapshotWriter};
+use crate::storage::value_store::{ValueStore, WriteError};
 use detcd_engine::probe;
 use detcd_engine::snapshot::Checkpoint;
 use detcd_engine::state::StateView;
@@ -13,7 +13,7 @@ use std::path::Path;
 use std::sync::Arc;
 
 /// The temporary name of this member's own manifests.
-pub(super) const CHECKPOINT: &str = "checkpoint";
+pub(crate) const CHECKPOINT: &str = "checkpoint";
 
 /// Writes the manifest of a flushed state, and gives it its name.
 pub(crate) async fn write_manifest(
@@ -33,7 +33,7 @@ pub(crate) fn is_cleanup_due(store: &ValueStore, state: &StateView) -> bool {
 }
 
 /// Rewrites files of a flushed state, and passes on each update as soon as it is durable.
-pub(super) async fn clean_up(
+pub(crate) async fn clean_up(
     store: &Arc<ValueStore>,
     readers: &dyn Readers,
     state: StateView,

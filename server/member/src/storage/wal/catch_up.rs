@@ -2,9 +2,9 @@
 //!
 //! The WAL has no index on disk. Its writer and its recovery note *spans* instead: runs of whole, durable records.
 
-use super::super::pending_reads::PendingReads;
-use super::super::{Context, Disk, DiskError};
 use super::segment_path;
+use crate::disk::{Context, Disk, DiskError};
+use crate::storage::pending_reads::PendingReads;
 use detcd_engine::raft::LogRead;
 use detcd_engine::wal::{Chain, read_records};
 use std::collections::VecDeque;

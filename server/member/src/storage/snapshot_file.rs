@@ -9,7 +9,7 @@
 //! the older one and renames the corrupt file (`set_aside`).
 
 use super::value_store::{StateError, ValueStore};
-use super::{Context, Disk, DiskError, File, NEXT_STEP_OF_A_LOSS};
+use crate::disk::{Context, Disk, DiskError, File, NEXT_STEP_OF_A_LOSS};
 use detcd_engine::probe;
 use detcd_engine::raft::SnapshotMeta;
 use detcd_engine::snapshot::{Checkpoint, MANIFEST_MAGIC, Reader, SnapshotError, Writer};
@@ -295,8 +295,4 @@ pub(super) async fn read_with(
     }
 }
 
-/// Kept for programs written against release b3f1ceb.
-#[deprecated(note = "use `sync_names`")]
-pub async fn settle(disk: &dyn Disk, dir: &Path) -> Result<(), DiskError> {
-    sync_names(disk, dir).await
-}
+pub use crate::released::snapshot_file::*;

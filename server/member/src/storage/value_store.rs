@@ -14,7 +14,7 @@ pub(crate) use load::{Caching, Loader};
 pub(crate) use read::{Import, StateError, ValueChunks};
 pub(crate) use write::WriteError;
 
-use super::{Context, Disk, DiskError};
+use crate::disk::{Context, Disk, DiskError};
 use detcd_engine::mvcc::RecordRef;
 use detcd_engine::storage::{FileId, Limits};
 use quick_cache::Weighter;
@@ -161,7 +161,7 @@ impl fmt::Debug for ValueStore {
 impl ValueStore {
     /// For tests whose states have no files.
     pub(crate) fn unused_by_test() -> Arc<ValueStore> {
-        let disk = super::testing::power::Machine::with(&BTreeMap::new()).boot();
+        let disk = crate::disk::testing::power::Machine::with(&BTreeMap::new()).boot();
         ValueStore::new(&disk, Path::new("/snap"), Limits::of_budget(0))
     }
 }

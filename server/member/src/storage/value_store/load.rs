@@ -2,8 +2,8 @@
 //! is verified against the hash in its stub.
 
 use super::{Dir, Kind, ValueStore, lock};
-use crate::disk::pending_reads::PendingReads;
 use crate::disk::{Disk, DiskError, NEXT_STEP_OF_A_LOSS};
+use crate::storage::pending_reads::PendingReads;
 use detcd_engine::mvcc::RecordRef;
 use detcd_engine::raft::LogEntry;
 use detcd_engine::snapshot::Writer;

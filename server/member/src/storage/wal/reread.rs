@@ -1,10 +1,10 @@
 //! The second pass of WAL recovery: reads the entries that the first pass did not keep, and applies them as they arrive.
 
-use super::super::value_store::ValueStore;
-use super::super::{Context, File};
 use super::recover::{DECODED_BYTES, OpenError, PIECE_BYTES};
 use super::{Wal, WalConfig, segment_path};
 use crate::clock::Clock;
+use crate::disk::{Context, File};
+use crate::storage::value_store::ValueStore;
 use detcd_engine::engine::{StateReplay, StateReplayError};
 use detcd_engine::probe;
 use detcd_engine::raft::LogRecord;

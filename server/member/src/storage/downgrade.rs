@@ -6,7 +6,7 @@
 use super::data_dir::{DataDir, DataDirError};
 use super::snapshot_file::{self, SnapshotName, SnapshotWriter};
 use super::value_store::{Caching, StateError, ValueStore};
-use super::{Context, Disk, DiskError};
+use crate::disk::{Context, Disk, DiskError};
 use detcd_engine::snapshot::{MANIFEST_MAGIC, SnapshotError, Writer};
 use detcd_engine::storage::Limits;
 use std::path::{Path, PathBuf};

@@ -18,7 +18,7 @@ pub use recover::{OpenError, Opened, open};
 pub(crate) use reread::{RereadError, reread};
 
 use super::pending_reads::PendingReads;
-use super::{Context, Disk, DiskError, File};
+use crate::disk::{Context, Disk, DiskError, File};
 use catch_up::Spans;
 use detcd_engine::engine::Retention;
 use detcd_engine::ids::{ClusterId, Incarnation, MemberId};

@@ -5,8 +5,8 @@
 
 use super::snapshot_file::{self, READ_BYTES};
 use super::wal::{WalConfig, segment_numbers, segment_path};
-use super::{Context, Disk, DiskError, File};
 use crate::clock::Clock;
+use crate::disk::{Context, Disk, DiskError, File};
 use detcd_engine::snapshot::SnapshotCheck;
 use detcd_engine::wal::{ExpectedSegment, SegmentReader};
 use std::fmt::Display;

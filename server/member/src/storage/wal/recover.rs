@@ -1,7 +1,7 @@
 //! WAL recovery at startup.
 
-use super::super::{Context, Disk, DiskError, File, NEXT_STEP_OF_A_LOSS};
 use super::{Segment, Spans, Wal, WalConfig, segment_numbers, segment_path};
+use crate::disk::{Context, Disk, DiskError, File, NEXT_STEP_OF_A_LOSS};
 use detcd_engine::probe;
 use detcd_engine::raft::LogRecord;
 use detcd_engine::wal::{

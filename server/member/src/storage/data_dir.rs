@@ -14,8 +14,8 @@
 //! complete, and a missing part means data loss. A member that lost its WAL has lost its votes and must not start (raft
 //! §5.1).
 
-use super::{Context, DirLock, Disk, DiskError, NEXT_STEP_OF_A_LOSS, read_all, replace};
 use crate::clock::BoxFuture;
+use crate::disk::{Context, DirLock, Disk, DiskError, NEXT_STEP_OF_A_LOSS, read_all, replace};
 use detcd_engine::ids::{ClusterId, Incarnation, MemberId};
 use detcd_engine::probe;
 use std::io;

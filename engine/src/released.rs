@@ -1,0 +1,74 @@
+//! Paths and methods that released programs use (docs/rust-api.md). Nothing else in this crate depends on them.
+//!
+//! Each module here is re-exported by the public module of the same name.
+
+use crate::command::EntryBuilder;
+use crate::mvcc::{RangeRequest, RangeResponse, Write};
+use crate::request::RequestError;
+
+impl EntryBuilder {
+    /// Kept for programs written against release b3f1ceb.
+    #[deprecated(note = "use `EntryBuilder::new`")]
+    pub fn with_capacity(bytes: usize) -> EntryBuilder {
+        EntryBuilder::new(1, bytes)
+    }
+}
+
+impl Write<'_> {
+    /// Kept for programs written against release b3f1ceb.
+    #[deprecated(note = "use `Write::small_range`")]
+    pub fn range(&self, request: &RangeRequest) -> Result<RangeResponse, RequestError> {
+        let mut keys_left = u64::MAX;
+        Ok(self.small_range(request, &mut keys_left).expect("there is no limit")?)
+    }
+}
+
+pub(crate) mod command {
+    /// Kept for programs written against release b3f1ceb.
+    #[deprecated(note = "use `Release::format`")]
+    pub const ENTRY_VERSION: u8 = 1;
+}
+
+pub(crate) mod raft {
+    /// Kept for programs written against release b3f1ceb.
+    #[deprecated(note = "use `peer_message::PeerMessage`")]
+    pub type PeerMessage = crate::peer_message::PeerMessage;
+
+    /// Kept for programs written against release b3f1ceb.
+    #[deprecated(note = "use `peer_message::PeerBody`")]
+    pub type PeerBody = crate::peer_message::PeerBody;
+
+    /// Kept for programs written against release b3f1ceb.
+    #[deprecated(note = "use `peer_message::LeaseRequest`")]
+    pub type LeaseAsk = crate::peer_message::LeaseRequest;
+
+    /// Kept for programs written against release b3f1ceb.
+    #[deprecated(note = "use `peer_message::LeaseResponse`")]
+    pub type LeaseAnswer = crate::peer_message::LeaseResponse;
+
+    /// Kept for programs written against release b3f1ceb.
+    #[deprecated(note = "use `snapshot::Checkpoint`")]
+    pub type Checkpoint = crate::snapshot::Checkpoint;
+
+    /// Kept for programs written against release b3f1ceb.
+    #[deprecated(note = "use `snapshot::OutgoingSnapshot`")]
+    pub type OutgoingSnapshot = crate::snapshot::OutgoingSnapshot;
+
+    /// Kept for programs written against release b3f1ceb.
+    #[deprecated(note = "use `snapshot::ReceivedSnapshot`")]
+    pub type ReceivedSnapshot = crate::snapshot::ReceivedSnapshot;
+}
+
+pub(crate) mod snapshot {
+    /// Kept for programs written against release b3f1ceb.
+    #[deprecated(note = "use `Release::format`")]
+    pub const FORMAT_VERSION: u32 = 1;
+}
+
+pub(crate) mod watch {
+    use crate::watch::{EventRange, WatchResponse};
+
+    /// Kept for programs written against release b3f1ceb.
+    #[deprecated(note = "use `WatchResponse`")]
+    pub type WatchOutput = WatchResponse<EventRange>;
+}

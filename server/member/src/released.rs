@@ -1,0 +1,118 @@
+//! Paths and functions that released programs use (docs/rust-api.md). Nothing else in this crate depends on them.
+//!
+//! Each module here is re-exported by the public module of the same name.
+
+pub(crate) mod disk {
+    #[doc(hidden)]
+    pub use crate::storage::downgrade;
+    pub use crate::storage::{at_rest, data_dir, snapshot_file, wal};
+}
+
+pub(crate) mod snapshot_file {
+    use crate::disk::{Disk, DiskError};
+    use crate::storage::snapshot_file::sync_names;
+    use std::path::Path;
+
+    /// Kept for programs written against release b3f1ceb.
+    #[deprecated(note = "use `sync_names`")]
+    pub async fn settle(disk: &dyn Disk, dir: &Path) -> Result<(), DiskError> {
+        sync_names(disk, dir).await
+    }
+}
+
+pub(crate) mod wire {
+    pub use crate::reads::{RangeAnswer, RangeChunks};
+}
+
+pub(crate) mod maintenance {
+    use crate::pb;
+
+    /// Kept for programs written against release b3f1ceb.
+    #[deprecated(note = "use `Status::storage_version`")]
+    pub const STORAGE_VERSION: &str = "3.7.0";
+
+    /// Kept for programs written against release b3f1ceb.
+    #[deprecated(note = "use `wire::cluster::listed`")]
+    pub fn member_list_response(
+        header: Option<pb::ResponseHeader>,
+        members: Vec<detcd_engine::membership::Member>,
+    ) -> pb::MemberListResponse {
+        pb::MemberListResponse { header, members: crate::wire::cluster::listed(members) }
+    }
+}
+
+pub(crate) mod handle {
+    use crate::encoded_events::EncodedEvents;
+    use detcd_engine::watch::WatchResponse;
+
+    /// Kept for programs written against release b3f1ceb.
+    #[deprecated(note = "use `WatchResponse<EncodedEvents>`")]
+    pub type WatchMessage = WatchResponse<EncodedEvents>;
+}
+
+pub(crate) mod grpc {
+    use crate::grpc::ServiceConfig;
+
+    /// Kept for programs written against release b3f1ceb.
+    #[deprecated(note = "use `ServiceConfig`")]
+    #[derive(Clone, Copy, Debug, PartialEq, Eq)]
+    pub struct Limits {
+        /// `--max-txn-ops`.
+        pub txn_ops_max: usize,
+    }
+
+    #[expect(deprecated, reason = "this is its upgrade path")]
+    impl From<Limits> for ServiceConfig {
+        fn from(limits: Limits) -> ServiceConfig {
+            ServiceConfig { txn_ops_max: limits.txn_ops_max, learner_serves_reads: false }
+        }
+    }
+}
+
+pub(crate) mod member {
+    use crate::member::{Deps, Member, MemberConfig, Options, StartError};
+    use detcd_engine::config::Config;
+    use std::path::PathBuf;
+
+    /// Starts a member: recovers what its directory holds, or begins a new one as one of the first members of its cluster.
+    ///
+    /// `seed` feeds election timeouts, lease ids and, on a first start, the incarnation: never the same twice.
+    pub async fn start(config: MemberConfig, deps: Deps, seed: u64) -> Result<Member, StartError> {
+        Options::default().start(config, deps, seed).await
+    }
+
+    /// As `start`, for a member that was added to a running cluster. `config.initial_cluster` is who the members are, as one
+    /// of them told it.
+    pub async fn join(config: MemberConfig, deps: Deps, seed: u64) -> Result<Member, StartError> {
+        Options::default().join(config, deps, seed).await
+    }
+
+    /// As `start`, for a member that has a directory.
+    ///
+    /// # Errors
+    /// `StartError::NotBegun` where no member ever started in the directory, of which nothing is changed then.
+    pub async fn restart(
+        engine: Config,
+        data_dir: PathBuf,
+        wal_segment_bytes: u64,
+        deps: Deps,
+        seed: u64,
+    ) -> Result<Member, StartError> {
+        Options::default().restart(engine, data_dir, wal_segment_bytes, deps, seed).await
+    }
+
+    /// As `restart`, for the one member that is left of its cluster: it is a cluster of its own from now on, and the others are
+    /// removed for ever. Where it is the only member already, nothing changes.
+    ///
+    /// # Errors
+    /// `StartError::NoSurvivor` where it has no state that a cluster could go on from; else as `restart`.
+    pub async fn survive(
+        engine: Config,
+        data_dir: PathBuf,
+        wal_segment_bytes: u64,
+        deps: Deps,
+        seed: u64,
+    ) -> Result<Member, StartError> {
+        Options::default().survive(engine, data_dir, wal_segment_bytes, deps, seed).await
+    }
+}
