@@ -1,9 +1,8 @@
-//! Everything a member can ask of the world, and in which order.
+//! What [`Engine::take_effects`](crate::engine::Engine::take_effects) asks its caller to do.
 //!
-//! The fields of `Effects` are independent of each other: the shell may do them in any order and side by side. All
-//! ordering is inside `Persist`, but for one thing: the file of a snapshot that is `SnapshotVerdict::Installed` has its
-//! name, durably, before the records of `persist` are written. If any effect cannot be done (a write or an fsync fails,
-//! say), the process ends and recovers from its disk; there is no half-done effect to report back.
+//! The fields of [`Effects`] may be carried out in any order and concurrently. There are two ordering rules: the one in
+//! [`Persist`], and the one in [`SnapshotVerdict::Installed`]. If a write or a sync of the log fails, the process must
+//! exit and recover from its disk; no input reports that failure.
 
 use crate::ids::{MemberId, PersistId, RequestId};
 use crate::membership::Member;
@@ -20,57 +19,55 @@ use crate::txn::{self, Unfinished};
 // Release b3f1ceb defined it here.
 pub use crate::watch::WatchEffects;
 
-/// What `Engine::take_effects` returns.
+/// The effects of one turn.
 #[derive(Debug, Default, PartialEq)]
 pub struct Effects {
-    /// To other members, at once.
+    /// Messages to send immediately.
     pub send: Vec<PeerMessage>,
-    /// To the disk, in order of id.
+    /// Records to append to the WAL.
     pub persist: Option<Persist>,
-    /// Answers to clients.
+    /// Replies to clients.
     pub replies: Vec<(RequestId, Result<Reply, RequestError>)>,
-    /// Reads whose view is fixed: to be evaluated on any thread, at leisure, and then answered.
+    /// Reads to evaluate and answer. Their views are immutable, so any thread can do that at any time.
     pub reads: Vec<Read>,
-    /// For watch streams, in order within each stream.
+    /// Responses for watch streams, in order within each stream.
     pub watch: WatchEffects,
-    /// Write a snapshot of the state aside, in the background, then answer `Input::CheckpointWritten`. At most
-    /// one is asked for at a time.
+    /// A state to write to disk in the background, and to answer with `Input::CheckpointWritten`. At most one is
+    /// outstanding.
     pub checkpoint: Option<Checkpoint>,
-    /// Snapshots to stream to members that lag behind the log, in the background; each is answered by
-    /// `Input::SnapshotSent`.
+    /// Snapshots to send in the background to members that lag behind the log. Answer each with `Input::SnapshotSent`.
     pub send_snapshots: Vec<OutgoingSnapshot>,
-    /// What became of the snapshots that arrived whole, in the order of their `Input::SnapshotReceived`.
+    /// One verdict for each `Input::SnapshotReceived`, in order.
     pub received: Vec<SnapshotVerdict>,
-    /// Messages of other members that were not believed, with the reason: for the log, at the shell's pace.
+    /// The senders of rejected messages, with the reasons. Log them with a rate limit.
     pub refused: Vec<(MemberId, String)>,
-    /// This member can never catch up: the process ends.
+    /// This member can never catch up. The process must exit.
     pub log_lost: Option<LogLost>,
-    /// The cluster holds another state than this member: the process ends.
+    /// This member's state differs from the cluster's. The process must exit.
     pub diverged: Option<Diverged>,
-    /// The cluster has left this member's release behind: the process ends.
+    /// The cluster requires a newer release. The process must exit.
     pub too_new: Option<TooNew>,
-    /// Who the members are from now on: where the others are to be reached. `None` where nothing changed.
+    /// The new membership, if it changed. The transport needs its peer URLs.
     pub members: Option<Vec<Member>>,
-    /// This member was removed from the cluster: the process ends, and does not start again from this directory.
+    /// This member was removed from the cluster. The process must exit, and never start from this directory again.
     pub is_removed: bool,
-    /// Compactions whose physical work begins or has ended, in order: for the log, which tells how long it took.
+    /// Compactions whose physical work began or ended, in order.
     pub compactions: Vec<CompactionStep>,
-    /// Of simple tokens, in order: for whoever looks tokens up.
+    /// Changes to the set of simple tokens, in order.
     pub tokens: Vec<TokenChange>,
-    /// A leader's snapshot took the state's place: for the log.
+    /// A snapshot from the leader replaced the state.
     pub installed: Option<Installed>,
     /// Index and state hash after each entry applied and each snapshot installed, in order; empty unless
     /// `Config::reports_hashes`.
     pub applied: Vec<(u64, u128)>,
-    /// Leadership was handed on, or there was nobody to hand it to: an asked-for stop may go ahead.
+    /// `Input::TransferLeadership` has finished or had nothing to do, so the member may stop.
     pub transfer_finished: bool,
-    /// Call `step(Wake)` no later than this.
+    /// Send `Input::Wake` no later than this.
     pub wake_at: Option<Time>,
 }
 
-/// The leader counts on an acknowledgement of this member's for entries that are not here (raft §5.3: what a follower has
-/// acknowledged in a term it holds, durably). It sends nothing older again, so this member stays behind for ever; and
-/// until it stops it votes without what it had promised.
+/// This member lacks entries that it acknowledged, which Raft (§5.3) assumes to be durable. The leader never resends them,
+/// so the member cannot catch up, and its votes could elect a leader that lacks committed entries.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error(
     "acknowledged entries are missing from this member's WAL: leader {leader} expects entry {acknowledged}, but \
@@ -78,80 +75,80 @@ pub struct Effects {
      the WAL"
 )]
 pub struct LogLost {
-    /// Who says so, again and again.
+    /// The leader whose heartbeats show the loss.
     pub leader: MemberId,
-    /// The last entry that it counts on.
+    /// The last index that the leader assumes.
     pub acknowledged: u64,
-    /// The last entry here.
+    /// The last index in this member's log.
     pub last_index: u64,
 }
 
-/// This member's state is not the one that a majority of the voters has: a fault of its memory, of its disk or of this
-/// program. What it would answer is not what the cluster holds.
+/// This member's state differs from that of a majority of the voters, so it would serve wrong data. The cause is its
+/// memory, its disk or a bug.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error(
     "this member's state has diverged from the cluster: its hash at entry {index} is {own:032x}, but {have} of \
      {voters} voters have {majority:032x}"
 )]
 pub struct Diverged {
-    /// The entry that left it so.
+    /// The index at which the hashes were compared.
     pub index: u64,
-    /// This member's hash there.
+    /// This member's hash.
     pub own: u128,
-    /// That of a majority of the voters.
+    /// The majority's hash.
     pub majority: u128,
-    /// How many told it.
+    /// The number of voters that reported `majority`.
     pub have: usize,
-    /// How many there are.
+    /// The number of voters.
     pub voters: usize,
 }
 
-/// How far the physical work of a compaction is: a compaction takes effect at once and forgets slice by slice.
+/// The progress of a compaction, which takes effect at once and then removes old versions in slices.
 #[derive(Clone, Debug, PartialEq)]
 pub enum CompactionStep {
-    /// The store is compacted.
+    /// The compaction has taken effect.
     Begun {
-        /// To here.
+        /// The compacted revision.
         revision: i64,
-        /// As it was until then. Whoever keeps it keeps in memory what the compaction forgets.
+        /// The store before the compaction. Holding it keeps the compacted versions in memory.
         before: View,
     },
-    /// What that forgets is gone.
+    /// The old versions below this revision are gone.
     Finished(i64),
 }
 
-/// What took the place of what.
+/// A snapshot that replaced the state.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Installed {
     /// The last entry in the snapshot.
     pub index: u64,
     /// That entry's term.
     pub term: u64,
-    /// The last entry in the state before.
+    /// The last entry in the replaced state.
     pub applied_before: u64,
 }
 
-/// What became of a snapshot that arrived whole.
+/// The engine's decision on a received snapshot.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum SnapshotVerdict {
-    /// It takes the state's place, and `persist` of the same effects records that. Its file gets its name first: a
-    /// record whose file is not there is a member that cannot start; a file without a record is passed over.
+    /// It replaces the state, and `persist` of the same effects records that. Its file must have its final name, durably,
+    /// before that write: a member cannot start from a record without its file, but ignores a file without a record.
     Installed,
-    /// What is here is as new. Its file is not wanted.
+    /// The state is at least as new. Delete the file.
     NotNeeded,
-    /// `refused` says why. Its file is not wanted.
+    /// `Effects::refused` has the reason. Delete the file.
     Refused,
 }
 
-/// Append these records, make them durable once, send `then_send`, then answer `Input::Persisted(id)`.
+/// Append these records, sync them, send `then_send`, then answer `Input::Persisted(id)`.
 ///
 /// Persists are appended in order of `id`; several may share one fsync. `then_send` must not leave this member
-/// before the records are durable (I4): these are the votes and acknowledgements that others will count (raft §5.1).
+/// before the records are durable (I4): it holds the votes and acknowledgements that peers will count (Raft §5.1).
 #[derive(Debug, PartialEq)]
 pub struct Persist {
-    /// Counts up by one.
+    /// Increases by one with each write.
     pub id: PersistId,
-    /// Written as one batch: after a crash all of them are there, or a prefix.
+    /// Written as one batch. A crash may leave any prefix of them.
     pub records: Vec<LogRecord>,
     /// To be sent once the records are durable.
     pub then_send: Vec<PeerMessage>,
@@ -160,11 +157,11 @@ pub struct Persist {
 /// One read, ready to be evaluated.
 #[derive(Debug, PartialEq)]
 pub struct Read {
-    /// Whose.
+    /// The request to answer.
     pub id: RequestId,
-    /// The state it sees.
+    /// The store to read.
     pub view: View,
-    /// What it reads.
+    /// The range or transaction.
     pub query: ReadQuery,
     /// Raft's term, for the response header.
     pub term: u64,
@@ -196,10 +193,10 @@ impl Read {
         })
     }
 
-    /// Evaluates it, however long that takes.
+    /// Evaluates the read. The time that this takes is not bounded.
     ///
     /// # Errors
-    /// As etcd refuses it.
+    /// etcd's errors for the request, such as a compacted revision.
     pub fn evaluate(self) -> Result<Reply, RequestError> {
         let Read { view, query, term, .. } = self;
         let response = match query {
@@ -218,6 +215,6 @@ pub enum ReadQuery {
     Range(RangeRequest),
     /// A transaction of nothing but ranges.
     Txn(Txn),
-    /// The large ranges of a transaction that wrote; `Read::view` is the state as it left it.
+    /// The large ranges of a writing transaction. `Read::view` is the store after that transaction.
     Rest(Unfinished),
 }

@@ -1,17 +1,18 @@
-//! The member: the only control flow from input to effects.
+//! The engine: one member's control flow, from events to output.
 //!
-//! `step` takes one thing in and decides what it means; `take_effects` runs what time has made due, hands what has
-//! gathered to raft, applies what is committed, and says what the shell is to do. Everything between two calls of
-//! `take_effects` shares one log entry, one read-index round and one write to disk: group commit is nothing but this.
+//! The server works in *turns*. It passes a batch of events to `handle`, and then calls `poll` once. That runs the
+//! timers, hands new commands to Raft, applies committed entries, and returns what the server must do. The requests of
+//! one turn share one log entry, one read-index round and one WAL write, which is all there is to group commit.
 //!
 //! ```text
 //!   Request ──► requests ──┬─ command ─► proposals ─► raft ─ committed ─► applying ─► replies, watches
-//!   Peer ─────► peers ─────┤                                                 │
-//!   Wake ─────► timers ────┴─ read ────► reads ──────► raft ─ confirmed ─────┴─► Effects::reads
+//!   Peer ─────► peers ─────┤                                                 │ ▲
+//!   Wake ─────► timers ────┴─ read ────► reads ──────► raft ─ confirmed ─────┴─┼─► Effects::reads
+//!   Storage ──► storage ───── values, files ───────────────────────────────────┘
 //! ```
 //!
-//! Three kinds of state, and no fourth: replicated (`state`, changed by `applying`, or replaced by a leader's
-//! snapshot), leader-local (`deadlines`, `auto_compaction`), member-local (all else).
+//! There are three kinds of state. Replicated state (`state`) changes only by applying entries or installing a snapshot.
+//! Leader-local state (`deadlines`, `auto_compaction`) is rebuilt after an election. Everything else is member-local.
 
 mod admission;
 mod applying;
@@ -25,7 +26,6 @@ mod leadership;
 mod leases;
 mod measurements;
 mod membership;
-mod paging;
 mod peers;
 mod pending;
 mod proposals;
@@ -37,6 +37,7 @@ mod retention;
 mod standby;
 mod state_replay;
 mod status;
+mod storage;
 #[cfg(test)]
 mod tests;
 mod timers;
@@ -45,14 +46,15 @@ use crate::config::Config;
 use crate::effects::Effects;
 use crate::ids::{MemberId, RequestId};
 use crate::input::Input;
+use crate::interface::{Event, Garbage, Job, Output, Retention, Setup};
 use crate::lease::Deadlines;
 use crate::peer_message::{PeerBody, PeerMessage};
-use crate::raft::{Driver, RecoveredLog, SnapshotMeta, Terms};
+use crate::raft::{Driver, RecoveredLog, SnapshotMeta};
 use crate::random::Random;
 use crate::request::{Caller, Reply, RequestError, Response};
 use crate::snapshot::{ReceivedSnapshot, meta_of};
 use crate::state::State;
-use crate::storage::Limits;
+use crate::storage::{Limits, Scheduler};
 use crate::time::Time;
 use crate::watch::{DRAINED_BYTES_DUE, Hub, WatchInput};
 use auto_compaction::AutoCompactor;
@@ -70,30 +72,25 @@ use retention::CatchUpLimit;
 use standby::Standby;
 use std::collections::BTreeMap;
 
-#[doc(hidden)]
-pub use health::{DiskWork, Handover, HandoverCause};
 pub use measurements::{Counters, LEASE_TTL_CLASSES, LeaseTtls, Measurements};
-#[doc(hidden)]
-pub use retention::Retention;
 #[doc(hidden)]
 pub use state_replay::apply_offline;
 pub use state_replay::{Replayed, StateReplay, StateReplayError};
 pub use status::Status;
 
-/// Events of one revision beyond this are split over several responses for clients that can take it: the largest
-/// request and what etcd allows on top for its frame.
+/// What etcd adds to the largest request for its framing. Above that sum, the events of one revision are split into
+/// several responses for clients that accept fragments.
 const FRAGMENT_OVERHEAD_BYTES: usize = 512 * 1024;
-const _: () =
-    assert!(DRAINED_BYTES_DUE < FRAGMENT_OVERHEAD_BYTES, "a stream that ran full would wait for ever");
+const _: () = assert!(DRAINED_BYTES_DUE < FRAGMENT_OVERHEAD_BYTES, "a full stream would never be drained");
 
 /// What a data directory held when the member started.
 #[derive(Debug)]
 pub struct Recovered {
-    /// The newest snapshot's state (the first state of the cluster, for a new member), which a `StateReplay` may have advanced.
+    /// The state of the newest snapshot, which a `StateReplay` may have advanced. A new member has its cluster's first state.
     pub state: State,
-    /// Where that state stands in the log.
+    /// The position of that state in the log.
     pub meta: SnapshotMeta,
-    /// The log after it.
+    /// The log after that position.
     pub log: RecoveredLog,
 }
 
@@ -101,7 +98,6 @@ pub struct Recovered {
 #[derive(Debug)]
 pub struct Engine {
     config: Config,
-    /// When this member started.
     started_at: Time,
     now: Time,
     random: Random,
@@ -109,10 +105,6 @@ pub struct Engine {
     state: State,
     limits: Limits,
     backlog: Backlog,
-    /// States that were replaced in this turn.
-    garbage: Vec<State>,
-    /// States that hold the write buffers that were flushed since the last turn.
-    flushed: Vec<State>,
     deadlines: Deadlines,
     /// Present while a restored cluster holds its leases.
     standby: Option<Standby>,
@@ -123,70 +115,87 @@ pub struct Engine {
     reads: Reads,
     waiting_for_clear: WaitingForClear,
     checkpoints: Checkpoints,
-    /// The last entry of the log as this member started: tokens of entries up to there are gone with the start.
+    scheduler: Scheduler,
+    /// The last log index at startup. Simple tokens that were issued up to it did not survive the restart.
     log_at_start: u64,
-    /// Requests that wait until a compaction's physical work is done.
+    /// Requests that wait for the physical work of a compaction.
     physical_compactions: Vec<RequestId>,
-    /// The revisions of compactions whose physical work is not done.
+    /// The revisions of compactions whose physical work is unfinished.
     compactions_in_flight: Vec<i64>,
-    /// Handed to raft, which has not said yet whether it takes them; with their places in `Effects::received`.
+    /// Snapshots that Raft has not yet accepted or rejected, with their positions in `Effects::received`.
     received: Vec<(usize, ReceivedSnapshot)>,
     has_log_room: bool,
     /// A write through another member exceeded this member's quota, and NOSPACE is not raised yet.
     needs_quota_alarm: bool,
-    /// Since when every heartbeat of the leader counts on entries that are not here.
+    /// Since when the leader's heartbeats have assumed entries that this member lacks.
     log_lost_since: Option<Time>,
     told_hashes: ToldHashes,
     leadership: Leadership,
     health: Health,
-    /// The terms of the WAL at the start, until `read_from_wal`.
-    recovered_terms: Option<Terms>,
     catch_up_limit: Option<CatchUpLimit>,
-    /// When each of the others was last heard of.
+    /// The last `Job::Retain`.
+    retention: Retention,
+    /// When the last message from each peer arrived.
     heard_at: BTreeMap<MemberId, Time>,
     departure: Departure,
-    /// What was done lately and is not done again before then.
     backoff: Backoff,
     counters: Counters,
+
+    // The output of the current turn.
     effects: Effects,
+    jobs: Vec<Job>,
+    pub(crate) garbage: Vec<State>,
 }
 
+/// The earliest time at which each action may be repeated.
 #[derive(Debug, Default)]
 struct Backoff {
-    /// Own attributes were proposed.
+    /// Proposing this member's attributes.
     attributes: Time,
-    /// The cluster's version was to be lowered.
+    /// Proposing a lower cluster version.
     version: Time,
-    /// The others were asked whether this member is one of them.
+    /// Asking the peers whether this member was removed.
     membership: Time,
-    /// It was looked for forwards that got lost.
+    /// Checking for lost forwarded proposals.
     forwards: Time,
-    /// The NOSPACE alarm was proposed.
+    /// Proposing the NOSPACE alarm.
     quota: Time,
 }
 
+/// The server's interface (`crate::interface`).
+#[doc(hidden)]
 impl Engine {
-    /// A member as its disk left it. `seed` feeds election timeouts and lease ids; two members of one cluster
-    /// must not be given the same.
-    pub fn recover(config: Config, recovered: Recovered, seed: u64, now: Time) -> Engine {
+    /// Starts a member from what its disk holds. `replayed` is present if a `StateReplay` produced `recovered`.
+    pub fn start(
+        config: Config,
+        recovered: Recovered,
+        replayed: Option<Replayed>,
+        setup: Setup,
+        seed: u64,
+        now: Time,
+    ) -> Engine {
         let Recovered { state, meta, log } = recovered;
-        assert_eq!(meta_of(&state), meta, "the state recovered is the snapshot's");
+        assert_eq!(meta_of(&state), meta, "the recovered state is at the recovered position");
         let mut random = Random::new(seed);
-        let raft = Driver::recover(&config, &meta, log, random.next_u64(), now);
+        let mut raft = Driver::recover(&config, &meta, log, random.next_u64(), now);
+        let (mut checkpoints, wal_terms) = match replayed {
+            Some(Replayed(checkpoints, terms)) => (checkpoints, Some(terms)),
+            None => (Checkpoints::new(meta.index, &state), None),
+        };
+        checkpoints.wanted(setup.checkpoints_wanted);
+        if setup.reads_wal {
+            raft.read_from_wal(wal_terms);
+        }
         let fragment_bytes = tunable!(WatchFragmentBytes, config.request_bytes_max + FRAGMENT_OVERHEAD_BYTES);
-        let checkpoints = Checkpoints::new(meta.index, &state);
         let watches = Hub::new(fragment_bytes, config.watch_progress_interval_ms, random.next_u64());
-        let log_at_start = raft.last_index();
         let mut engine = Engine {
             started_at: now,
             now,
+            log_at_start: raft.last_index(),
             raft,
-            log_at_start,
             state,
-            limits: Limits::default(),
+            limits: setup.limits,
             backlog: Backlog::default(),
-            garbage: Vec::new(),
-            flushed: Vec::new(),
             deadlines: Deadlines::new(),
             standby: None,
             auto_compaction: AutoCompactor::new(config.auto_compaction, now),
@@ -196,6 +205,7 @@ impl Engine {
             reads: Reads::new(config.boot),
             waiting_for_clear: WaitingForClear::default(),
             checkpoints,
+            scheduler: Scheduler::default(),
             physical_compactions: Vec::new(),
             compactions_in_flight: Vec::new(),
             received: Vec::new(),
@@ -205,56 +215,51 @@ impl Engine {
             told_hashes: ToldHashes::default(),
             leadership: Leadership::default(),
             health: Health::default(),
-            recovered_terms: None,
-            catch_up_limit: None,
+            catch_up_limit: setup.catch_up_commands_max.map(CatchUpLimit::new),
+            retention: Retention::default(),
             heard_at: BTreeMap::new(),
             departure: Departure::default(),
             backoff: Backoff::default(),
             counters: Counters::default(),
             effects: Effects::default(),
+            jobs: Vec::new(),
+            garbage: Vec::new(),
             random,
             config,
         };
         engine.note_departure();
         engine.report_hash();
+        if meta.index > engine.checkpoints.written_index() {
+            // The replayed entries may have changed the membership.
+            engine.tell_members();
+        }
+        if setup.is_on_standby {
+            engine.begin_standby();
+        }
         engine
     }
 
-    /// Something happened. `now` never goes back.
-    pub fn step(&mut self, now: Time, input: Input) {
+    /// Handles one event. Panics if `now` is earlier than in the previous call.
+    pub fn handle(&mut self, now: Time, event: Event) {
         // I14
         assert!(now >= self.now, "time went back from {:?} to {now:?}", self.now);
         self.now = now;
-        match input {
-            Input::Request { id, require_leader, caller, request } => {
-                self.on_request(id, require_leader, caller, request);
+        match event {
+            Event::Input(input) => self.on_input(input),
+            Event::Application(input) => {
+                self.note_application(&input);
+                self.on_input(input);
             }
-            Input::Abandon(id) => self.proposals.cancel(self.pending.forget(id)),
-            Input::Peer(message) => self.on_peer(message),
-            Input::PeerUnreachable(member) => self.raft.report_unreachable(member),
-            Input::SnapshotSent { to, delivered } => self.raft.report_snapshot(to, delivered),
-            Input::SnapshotReceived(received) => self.on_snapshot_received(received),
-            Input::CheckpointWritten { index } => self.checkpoints.written(index),
-            Input::CheckpointAbandoned => self.checkpoints.abandoned(now),
-            Input::CheckpointsWanted(count) => self.checkpoints.wanted(count),
-            Input::LogRoom(has_room) => self.on_log_room(has_room),
-            Input::Persisted(id) => {
-                self.health.write_ended(now, id);
-                self.raft.persisted(id);
+            Event::MemberGone(member) => {
+                self.raft.report_unreachable(member);
+                self.raft.member_gone(now, member);
             }
-            Input::Watch(stream, WatchInput::Create(create)) => {
-                self.on_watch_create(stream, Ok(Caller::Anonymous), create);
-            }
-            Input::Watch(stream, input) => self.watches.handle(now, stream, input, &self.state.mvcc),
-            Input::WatchAs(stream, caller, create) => self.on_watch_create(stream, caller, create),
-            Input::TransferLeadership => self.transfer_leadership(),
-            Input::Wake => {}
+            Event::Storage(event) => self.on_storage_event(event),
         }
     }
 
-    /// What is to be done about it.
-    pub fn take_effects(&mut self) -> Effects {
-        self.garbage = std::mem::take(&mut self.flushed);
+    /// Ends the turn, and returns what the server must do.
+    pub fn poll(&mut self) -> Output {
         self.run_timers();
         self.note_leadership();
         self.propose_or_forward();
@@ -273,32 +278,67 @@ impl Engine {
         self.note_newer_cluster();
         let is_busy = is_compacting || has_watch_work || self.should_propose_more();
         self.effects.wake_at = Some(if is_busy { self.now } else { self.next_timer() });
-        std::mem::take(&mut self.effects)
+        self.request_storage_jobs();
+        Output {
+            cleanup: self.effects.checkpoint.as_ref().and_then(|_| self.scheduler.begin_cleanup()),
+            effects: std::mem::take(&mut self.effects),
+            jobs: std::mem::take(&mut self.jobs),
+            garbage: (!self.garbage.is_empty()).then(|| Garbage(std::mem::take(&mut self.garbage))),
+            disk: self.disk_waits(),
+            handover: self.take_handover(),
+            is_index_full: self.is_index_full(),
+            is_on_standby: self.standby.is_some(),
+        }
     }
+}
 
-    /// What the last `take_effects` made obsolete and may take long to free, such as the state before a large delete.
-    /// Drop it on another thread. If it is not taken, the next `take_effects` frees it.
-    pub fn take_garbage(&mut self) -> Option<impl Send + use<>> {
-        (!self.garbage.is_empty()).then(|| std::mem::take(&mut self.garbage))
+impl Engine {
+    fn on_input(&mut self, input: Input) {
+        let now = self.now;
+        match input {
+            Input::Request { id, require_leader, caller, request } => {
+                self.on_request(id, require_leader, caller, request);
+            }
+            Input::Abandon(id) => self.proposals.cancel(self.pending.forget(id)),
+            Input::Peer(message) => self.on_peer(message),
+            Input::PeerUnreachable(member) => self.raft.report_unreachable(member),
+            Input::SnapshotSent { to, delivered } => self.raft.report_snapshot(to, delivered),
+            Input::SnapshotReceived(received) => self.on_snapshot_received(received),
+            Input::CheckpointWritten { index } => self.on_checkpoint_written(index),
+            Input::CheckpointAbandoned => self.checkpoints.abandoned(now),
+            Input::CheckpointsWanted(count) => self.checkpoints.wanted(count),
+            Input::LogRoom(has_room) => self.on_log_room(has_room),
+            Input::Persisted(id) => {
+                self.health.write_ended(now, id);
+                self.raft.persisted(id);
+            }
+            Input::Watch(stream, WatchInput::Create(create)) => {
+                self.on_watch_create(stream, Ok(Caller::Anonymous), create);
+            }
+            Input::Watch(stream, input) => self.watches.handle(now, stream, input, &self.state.mvcc),
+            Input::WatchAs(stream, caller, create) => self.on_watch_create(stream, caller, create),
+            Input::TransferLeadership => self.transfer_leadership(),
+            Input::Wake => {}
+        }
     }
 
     fn replace_state(&mut self, state: State) {
         self.garbage.push(std::mem::replace(&mut self.state, state));
     }
 
-    /// The replicated state: for checkers and for what operators are shown of it.
+    /// The replicated state, as of the last applied entry.
     pub fn state(&self) -> &State {
         &self.state
     }
 
-    /// The state as it is now, for whoever compares members.
+    /// Adds the hash of the current state to `Effects::applied`.
     fn report_hash(&mut self) {
         if self.config.reports_hashes && !self.state.is_joining() {
             self.effects.applied.push((self.state.applied().0, self.state.hash()));
         }
     }
 
-    /// A message of this member's to another.
+    /// A message from this member to `to`.
     fn address(&self, to: MemberId, body: PeerBody) -> PeerMessage {
         PeerMessage {
             from: self.config.member,
@@ -309,14 +349,14 @@ impl Engine {
         }
     }
 
-    /// Answers a request, if its client still waits.
+    /// Answers a pending request, unless it was abandoned.
     fn reply(&mut self, id: RequestId, answer: Result<Response, RequestError>) {
         if let Some(answer) = self.pending.answer(id, answer) {
             self.push_reply(id, answer);
         }
     }
 
-    /// Answers a request that never waited.
+    /// Answers a request that is not in `pending`.
     fn push_reply(&mut self, id: RequestId, answer: Result<Response, RequestError>) {
         self.push_reply_at(id, answer, self.state.mvcc.revision());
     }

@@ -1,4 +1,4 @@
-//! Everything that can happen to a member. Closed: what is not here cannot happen.
+//! The inputs of [`Engine::step`](crate::engine::Engine::step).
 
 use crate::ids::{MemberId, PersistId, RequestId, StreamId};
 use crate::peer_message::PeerMessage;
@@ -8,56 +8,55 @@ use crate::snapshot::ReceivedSnapshot;
 // Release b3f1ceb defined these here.
 pub use crate::watch::{WatchCreate, WatchInput};
 
-/// One thing that happened.
+/// A request, a message, or the result of an effect.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Input {
-    /// A client's request. Exactly one answer leaves in `Effects::replies` or `Effects::reads`, unless it is
-    /// abandoned first.
+    /// A client's request. Unless it is abandoned, it gets exactly one answer in `Effects::replies` or `Effects::reads`.
     Request {
-        /// Made by the shell: this member, this boot, a counter that only goes up.
+        /// Assigned by the caller, with a counter that increases within each boot.
         id: RequestId,
-        /// The client asked not to wait for a leader (`hasleader` metadata).
+        /// Fail at once if there is no leader (the `hasleader` metadata).
         require_leader: bool,
-        /// On whose behalf.
+        /// The authenticated client.
         caller: Caller,
-        /// What it asks.
+        /// The request.
         request: Request,
     },
-    /// The client stopped waiting. Its command, if proposed, still applies.
+    /// The client stopped waiting. A command that was already proposed may still be applied.
     Abandon(RequestId),
-    /// A message of another member, decoded and checked by `frame`.
+    /// A message from a peer, which `frame` has decoded and checked.
     Peer(PeerMessage),
-    /// Messages to this member do not get through.
+    /// Messages to this peer are not being delivered.
     PeerUnreachable(MemberId),
-    /// A snapshot sent to a member has arrived whole, or will not.
+    /// A transfer from `Effects::send_snapshots` has ended.
     SnapshotSent {
-        /// The member it was for.
+        /// The receiver.
         to: MemberId,
-        /// It arrived.
+        /// Whether the whole snapshot arrived.
         delivered: bool,
     },
-    /// A snapshot of the leader's has arrived whole and was decoded. `Effects::received` says what becomes of it.
+    /// A snapshot from the leader was received and decoded. The verdict follows in `Effects::received`.
     SnapshotReceived(ReceivedSnapshot),
-    /// The checkpoint at this index is on stable storage.
+    /// The checkpoint is durable.
     CheckpointWritten {
-        /// Of the last command in it.
+        /// The index of its last entry.
         index: u64,
     },
-    /// The checkpoint was given up (a newer snapshot was installed meanwhile, say). Another may be asked for.
+    /// The checkpoint was not written, for example because the disk is full. The engine asks again later.
     CheckpointAbandoned,
-    /// So many checkpoints are wanted, one after the other as entries are applied, however short the log is: each takes the
-    /// place of the oldest on the disk, and of the log before that.
+    /// Requests this many checkpoints in a row, however short the log is. Each replaces the oldest one on disk and the log
+    /// before it.
     CheckpointsWanted(u8),
-    /// Whether the disk has room for more of the log than what is begun. It is taken to have, until this says otherwise.
+    /// Whether the disk has room for the log to grow. The engine assumes that it has until told otherwise.
     LogRoom(bool),
-    /// This write, and all before it, are on stable storage.
+    /// This write and all earlier ones are durable.
     Persisted(PersistId),
-    /// A watch stream was opened, changed, drained or closed. A watcher created so is nobody's: see `WatchAs`.
+    /// A watch stream was opened, changed, drained or closed. Watchers that it creates are anonymous; see `WatchAs`.
     Watch(StreamId, WatchInput),
-    /// A watch stream asks for a watcher, on behalf of this caller, or with a proof that is not good.
+    /// A watch stream creates a watcher for this caller, or for a client whose credentials were rejected.
     WatchAs(StreamId, Result<Caller, RequestError>, WatchCreate),
-    /// The operator or a signal asks this member to hand leadership on, if it leads, before it stops.
+    /// The member is about to stop, and should transfer leadership if it leads.
     TransferLeadership,
-    /// `Effects::wake_at` has come. Carries nothing: `now` says it.
+    /// `Effects::wake_at` has been reached.
     Wake,
 }

@@ -1,9 +1,12 @@
-//! One deterministic member of a detcd cluster: inputs in, effects out.
+//! One deterministic member of a detcd cluster.
 //!
-//! `Engine::step(now, Input)` any number of times, then `Engine::take_effects()` once: nothing else crosses the
-//! line. The engine has no clock, no thread, no socket, no file, no async runtime and no randomness but the seed it
-//! is given; `engine/clippy.toml` refuses what a lint can see of that. The same inputs give the same effects, byte for
-//! byte, on every machine.
+//! Pass inputs to [`Engine::step`](engine::Engine::step), and then carry out what
+//! [`Engine::take_effects`](engine::Engine::take_effects) returns. The engine has no clock, threads, I/O or async runtime,
+//! and its only randomness is its seed; `engine/clippy.toml` enforces what a lint can. The same inputs give the same
+//! effects, byte for byte, on every machine.
+//!
+//! These two methods keep all values in memory. They are adapters for the server's internal interface
+//! (`src/interface.rs`), which also carries the events and jobs of on-disk storage.
 
 // First, so that its macros are in scope in all other modules.
 #[doc(hidden)]
@@ -23,6 +26,8 @@ pub mod etcd_file;
 pub mod frame;
 pub mod ids;
 pub mod input;
+#[doc(hidden)]
+pub mod interface;
 pub mod key_range;
 pub mod lease;
 #[doc(hidden)]

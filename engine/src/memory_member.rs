@@ -1,10 +1,11 @@
-//! A shell around an engine that does what needs neither other members nor clients, with a disk in memory.
+//! Runs an engine with a disk in memory, for tests, fuzzers and benchmarks. The server does not use it.
 //!
-//! It keeps what is to be written until the disk is said to have it, writes snapshots, evaluates reads, and starts the member again from the
-//! bytes that a crash leaves. What is left of the effects, and when anything happens, is up to whoever owns it: tests,
-//! fuzzers and measurements. Nothing of a real member uses it.
+//! It queues WAL writes and checkpoints until its owner completes them, evaluates reads, and restarts from the bytes that
+//! a crash leaves. The owner delivers messages and decides when everything happens.
 
 mod disk;
+pub(crate) mod files;
+mod paged;
 
 pub use crate::snapshot::meta_of;
 pub use disk::MemoryDisk;
@@ -15,12 +16,14 @@ use crate::engine::Engine;
 use crate::frame;
 use crate::ids::{ClusterId, MemberId, RequestId};
 use crate::input::Input;
+use crate::interface::{Job, Setup, StorageEvent};
 use crate::membership::{InitialCluster, Member};
 use crate::peer_message::PeerMessage;
 use crate::raft::SnapshotMeta;
 use crate::request::{Caller, Request};
 use crate::snapshot::{Checkpoint, Reader, ReceivedSnapshot, SnapshotError, Writer};
 use crate::state::{State, StateView};
+use crate::storage::{CleanupPlan, Limits, Missing};
 use crate::survivor::{self, Unfit};
 use crate::time::Time;
 use std::collections::VecDeque;
@@ -45,8 +48,11 @@ pub struct MemoryMember {
     pub wake_at: Option<Time>,
     /// Of the last request in this boot.
     pub request_counter: u64,
-    /// A snapshot that the engine asked for and the disk does not have yet: its index and its bytes.
-    checkpoint: Option<(u64, Vec<u8>)>,
+    /// A snapshot that the engine asked for and the disk does not have yet, with the cleanup that follows it.
+    checkpoint: Option<(Checkpoint, Option<CleanupPlan>)>,
+    /// Values that apply is waiting for.
+    loads: VecDeque<Missing>,
+    limits: Limits,
     /// Snapshots that arrived whole, until the engine says what is to become of them.
     arrived: VecDeque<(u64, Vec<u8>)>,
     /// Whom the transport reaches, and where, as it was told.
@@ -56,14 +62,21 @@ pub struct MemoryMember {
 impl MemoryMember {
     /// A member that has never run, with this snapshot and nothing else on its disk.
     pub fn new(config: Config, meta: &SnapshotMeta, state: &State) -> MemoryMember {
+        let disk = MemoryDisk::new(&config, meta, state, None);
+        MemoryMember::with_disk(config, disk)
+    }
+
+    fn with_disk(config: Config, disk: MemoryDisk) -> MemoryMember {
         MemoryMember {
             engine: None,
-            disk: MemoryDisk::new(&config, meta, state),
+            disk,
             config,
             unsynced: VecDeque::new(),
             wake_at: None,
             request_counter: 0,
             checkpoint: None,
+            loads: VecDeque::new(),
+            limits: Limits::default(),
             arrived: VecDeque::new(),
             reached: Vec::new(),
         }
@@ -73,7 +86,8 @@ impl MemoryMember {
     pub fn start(&mut self, seed: u64, now: Time) {
         let recovered = self.disk.recover(&self.config);
         self.reached = addresses(recovered.state.members().values());
-        self.engine = Some(Engine::recover(self.config.clone(), recovered, seed, now));
+        let setup = Setup { limits: self.limits, ..Setup::default() };
+        self.engine = Some(Engine::start(self.config.clone(), recovered, None, setup, seed, now));
     }
 
     /// As `start`, for the one member that is left of its cluster.
@@ -81,9 +95,11 @@ impl MemoryMember {
     /// # Errors
     /// No cluster could go on from what the disk holds, which is as it was.
     pub fn start_alone(&mut self, seed: u64, now: Time) -> Result<(), Unfit> {
-        if let Some(state) =
-            survivor::alone(self.config.member, self.config.release, &self.disk.recover(&self.config))?
-        {
+        let mut recovered = self.disk.recover(&self.config);
+        if self.disk.files.is_some() {
+            recovered.state = self.to_resident(recovered.meta.clone(), &recovered.state.view());
+        }
+        if let Some(state) = survivor::alone(self.config.member, self.config.release, &recovered)? {
             self.disk.install(&meta_of(&state), &state);
         }
         self.start(seed, now);
@@ -97,6 +113,7 @@ impl MemoryMember {
         self.config.boot += 1;
         (self.engine, self.checkpoint, self.wake_at) = (None, None, None);
         self.arrived.clear();
+        self.loads.clear();
         self.request_counter = 0;
     }
 
@@ -104,7 +121,8 @@ impl MemoryMember {
     pub fn wipe(&mut self, meta: &SnapshotMeta, state: &State) {
         self.config.boot = 1;
         self.config.incarnation.0 += 1;
-        self.disk = MemoryDisk::new(&self.config, meta, state);
+        let files = self.disk.files.as_ref().map(|_| Default::default());
+        self.disk = MemoryDisk::new(&self.config, meta, state, files);
     }
 
     fn running(&mut self) -> &mut Engine {
@@ -113,7 +131,7 @@ impl MemoryMember {
 
     /// Something happens to a member that runs.
     pub fn step(&mut self, now: Time, input: Input) {
-        self.running().step(now, input);
+        self.running().handle(now, input.into());
     }
 
     /// A client that is nobody asks; what it is asked under.
@@ -149,8 +167,8 @@ impl MemoryMember {
         message: PeerMessage,
         bytes: Vec<u8>,
     ) -> Result<(), SnapshotError> {
-        let (meta, state) = read_snapshot(&bytes)?;
-        self.arrived.push_back((meta.index, bytes));
+        let (state, file) = self.disk.import(bytes)?;
+        self.arrived.push_back((state.applied().0, file));
         let received = ReceivedSnapshot { message, state: Box::new(state) };
         self.step(now, Input::SnapshotReceived(received));
         Ok(())
@@ -159,7 +177,13 @@ impl MemoryMember {
     /// What the engine asks for, without what is done here: writes and snapshots wait for the disk, and reads are among
     /// the replies.
     pub fn take_effects(&mut self) -> Effects {
-        let mut effects = self.running().take_effects();
+        let output = self.running().poll();
+        let mut effects = output.effects;
+        self.loads.extend(output.jobs.into_iter().filter_map(|job| match job {
+            Job::Load(missing) => Some(missing),
+            // This member keeps all of its log and files, and followers catch up from memory.
+            Job::ReadLog(_) | Job::Retain(_) | Job::Collect(_) => None,
+        }));
         self.wake_at = effects.wake_at;
         if let Some(members) = &effects.members {
             self.reached = addresses(members);
@@ -173,9 +197,12 @@ impl MemoryMember {
             }
         }
         self.unsynced.extend(effects.persist.take());
-        if let Some(Checkpoint { meta, state }) = effects.checkpoint.take() {
+        if let Some(checkpoint) = effects.checkpoint.take() {
             assert!(self.checkpoint.is_none(), "one checkpoint at a time");
-            self.checkpoint = Some((meta.index, write_snapshot(meta, state)));
+            self.checkpoint = Some((checkpoint, output.cleanup));
+        }
+        if self.disk.files.is_some() {
+            self.load_effects(&mut effects);
         }
         effects.replies.extend(effects.reads.drain(..).map(|read| (read.id, read.evaluate())));
         effects
@@ -191,17 +218,23 @@ impl MemoryMember {
 
     /// The index of a snapshot that the engine asked for and the disk does not have yet.
     pub fn checkpoint_index(&self) -> Option<u64> {
-        self.checkpoint.as_ref().map(|(index, _)| *index)
+        self.checkpoint.as_ref().map(|(checkpoint, _)| checkpoint.meta.index)
     }
 
     /// That snapshot becomes durable, or is given up. False where there is none.
     pub fn finish_checkpoint(&mut self, now: Time, is_written: bool) -> bool {
-        let Some((index, bytes)) = self.checkpoint.take() else { return false };
-        if is_written {
-            self.disk.keep_snapshot(index, bytes);
-            self.step(now, Input::CheckpointWritten { index });
-        } else {
+        let Some((checkpoint, cleanup)) = self.checkpoint.take() else { return false };
+        if !is_written {
             self.step(now, Input::CheckpointAbandoned);
+        } else if self.disk.files.is_some() {
+            self.write_paged_checkpoint(now, checkpoint, cleanup);
+        } else {
+            let index = checkpoint.meta.index;
+            self.disk.keep_snapshot(index, write_snapshot(checkpoint.meta, checkpoint.state));
+            self.step(now, Input::CheckpointWritten { index });
+        }
+        if cleanup.is_some() {
+            self.handle(now, StorageEvent::CleanupEnded.into());
         }
         true
     }

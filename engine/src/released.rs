@@ -3,8 +3,53 @@
 //! Each module here is re-exported by the public module of the same name.
 
 use crate::command::EntryBuilder;
+use crate::config::Config;
+use crate::effects::Effects;
+use crate::engine::{Engine, Recovered, Replayed};
+use crate::input::Input;
+use crate::interface::Setup;
 use crate::mvcc::{RangeRequest, RangeResponse, Write};
 use crate::request::RequestError;
+use crate::time::Time;
+
+impl Engine {
+    /// Starts a member from what its disk holds.
+    ///
+    /// `seed` determines election timeouts and lease IDs, and must differ between the members of a cluster.
+    pub fn recover(config: Config, recovered: Recovered, seed: u64, now: Time) -> Engine {
+        Engine::start(config, recovered, None, Setup::default(), seed, now)
+    }
+
+    /// Like `recover`, for the result of a `StateReplay`.
+    pub fn recover_replayed(
+        config: Config,
+        recovered: Recovered,
+        replayed: Replayed,
+        seed: u64,
+        now: Time,
+    ) -> Engine {
+        Engine::start(config, recovered, Some(replayed), Setup::default(), seed, now)
+    }
+
+    /// Handles one input. Panics if `now` is earlier than in the previous call.
+    pub fn step(&mut self, now: Time, input: Input) {
+        self.handle(now, input.into());
+    }
+
+    /// Ends the turn, and returns what the caller must do.
+    pub fn take_effects(&mut self) -> Effects {
+        self.garbage.clear();
+        let output = self.poll();
+        self.garbage = output.garbage.map_or_else(Vec::new, |garbage| garbage.0);
+        output.effects
+    }
+
+    /// What the last `take_effects` made obsolete and may take long to free, such as the state before a large delete.
+    /// Drop it on another thread. If it is not taken, the next `take_effects` frees it.
+    pub fn take_garbage(&mut self) -> Option<impl Send + use<>> {
+        (!self.garbage.is_empty()).then(|| std::mem::take(&mut self.garbage))
+    }
+}
 
 impl EntryBuilder {
     /// Kept for programs written against release b3f1ceb.

@@ -1,12 +1,37 @@
 //! The formats and policies of the paged store (docs/storage.md). The server does the I/O. Not a stable API.
 //!
-//! On disk, a paged state is a *manifest* (`snapshot`), *index runs* and *value files*. A checkpoint `Flush`es the write
-//! buffers to one new run and one new value file. A `Cleanup` rewrites files that compactions have made sparse.
+//! The index holds every version of every key in memory, but for most values only a *stub*: the value's length, hash
+//! and *address*. Addresses are positions in an endless, member-local byte sequence. They never change, so moving a
+//! value does not touch the index. On disk, a state is a *manifest* (`snapshot`) that names *index runs* and *value
+//! files*, all of them immutable.
+//!
+//! # The life of a value
+//!
+//! 1. **Written.** Applying a put assigns the next address, puts a stub in the index, and appends the value to the
+//!    *write buffer*. The WAL has the only durable copy. A value that is no larger than a stub stays in the index.
+//! 2. **Flushed.** A checkpoint seals the buffer. [`Flush`] turns it into a value file and an index run, and
+//!    `StorageEvent::Flushed` replaces the buffer with those files. Once a manifest names them, the WAL may be removed.
+//! 3. **Read.** Replies and watch events leave the engine with stubs. The server loads them from a buffer, its cache or
+//!    a file, and checks what it reads against the stub's hash. Where the engine itself needs a value, to compare, sort
+//!    or copy it, it reports what is [`Missing`] and waits until that is [`Provided`]. Waiting can change when a command
+//!    runs, but never its result.
+//! 4. **Compacted.** The stub leaves the index. The value stays in its file, as dead space.
+//! 5. **Rewritten.** When a third of the space is dead, a [`Cleanup`] copies the live values out of sparse files, and
+//!    [`NewIndex`] replaces the runs. `StorageEvent::Rewritten` swaps the files.
+//! 6. **Deleted.** A view pins its files through their [`FileId`]s. `Job::Collect` deletes a file once no view uses it
+//!    and no manifest names it.
+//!
+//! The price of this design is memory for all keys. In return, a count or a compare of revisions never waits for the
+//! disk, and a cold value takes one read.
+//!
+//! A *resident* store keeps every value in its record instead. Some offline tools use it, and tests
+//! compare the paged store with it.
 
 mod cleanup;
 mod flush;
 mod offline;
 mod run;
+mod scheduler;
 #[cfg(test)]
 mod tests;
 mod value_file;
@@ -19,6 +44,8 @@ pub use cleanup::{Cleanup, NewIndex, Rewrite};
 pub use flush::{Flush, FlushChunk};
 pub use offline::missing_for_entry;
 pub use run::{RunReader, RunWriter};
+pub use scheduler::CleanupPlan;
+pub(crate) use scheduler::Scheduler;
 pub use value_file::ValueFileWriter;
 
 /// The bytes of a chunk that is encoded or copied at once.

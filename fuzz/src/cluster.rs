@@ -17,6 +17,7 @@ use detcd_engine::raft::SnapshotMeta;
 use detcd_engine::request::{Reply, RequestError};
 use detcd_engine::snapshot::OutgoingSnapshot;
 use detcd_engine::state::State;
+use detcd_engine::storage::Limits;
 use detcd_engine::time::Time;
 use detcd_engine::watch::{Event, WatchResponse};
 use std::collections::{BTreeMap, BTreeSet};
@@ -84,14 +85,25 @@ impl Cluster {
         Cluster::of_state(members, knobs, &meta, &state)
     }
 
-    /// The same, each with this snapshot and nothing else on its disk.
+    /// Like `new`, with the paged store and a write buffer that a few values fill. The engines' records may be stubs.
+    pub fn paged(members: usize, knobs: fn(&mut Config)) -> Cluster {
+        let ((meta, state), mut limits) = (first_state(members as u64), Limits::default());
+        limits.buffer_bytes = 1024;
+        Cluster::of_members(members, knobs, |config| MemoryMember::paged(config, &meta, &state, limits))
+    }
+
+    /// Like `new`, with this snapshot and nothing else on each disk.
     pub fn of_state(members: usize, knobs: fn(&mut Config), meta: &SnapshotMeta, state: &State) -> Cluster {
+        Cluster::of_members(members, knobs, |config| MemoryMember::new(config, meta, state))
+    }
+
+    fn of_members(members: usize, knobs: fn(&mut Config), member: impl Fn(Config) -> MemoryMember) -> Cluster {
         let node = |at: usize| {
             let id = at as u64 + 1;
             let mut config = memory_member::config(id);
             config.reports_hashes = true;
             knobs(&mut config);
-            let mut member = MemoryMember::new(config, meta, state);
+            let mut member = member(config);
             member.start(id, Time::ZERO);
             Node { member, asked: BTreeMap::new(), streams: BTreeSet::new(), seen: (0, 0, -1) }
         };

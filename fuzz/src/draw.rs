@@ -108,6 +108,8 @@ impl<'a> Draw<'a> {
     pub fn value(&mut self) -> Bytes {
         match self.byte() {
             250.. => Bytes::from(vec![b'v'; self.below(4096)]),
+            // Long enough for a value file.
+            128.. => [&self.bytes(6)[..], &[b'v'; 32]].concat().into(),
             _ => self.bytes(6),
         }
     }

@@ -38,7 +38,7 @@ pub fn run(input: &[u8]) {
             config.compaction_slice_keys = 1;
         },
     };
-    let mut cluster = Cluster::new(members, knobs);
+    let mut cluster = Cluster::paged(members, knobs);
     if draw.flag() {
         cluster.settle();
     }

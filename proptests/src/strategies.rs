@@ -17,7 +17,9 @@ const KEYS: &[&[u8]] =
     &[b"\0", b"\0\0", b"a", b"a\0", b"aa", b"ab", b"ab\xff", b"b", b"ba", b"\xff", b"\xff\0", b"\xff\xff"];
 
 /// Few, so that sorting by value has ties; the empty one is a value too.
-const VALUES: &[&[u8]] = &[b"", b"\0", b"v", b"v", b"w", b"ww"];
+const VALUES: &[&[u8]] = &[b"", b"\0", b"v", b"v", b"w", b"ww", LONG, LONG, &[b'v'; 41], &[b'w'; 40]];
+/// The paged store keeps a value of this size in a file.
+const LONG: &[u8] = &[b'v'; 40];
 
 /// Lease ids that are asked for; any number but 0 will do.
 pub const LEASES: &[i64] = &[1, 2, 3, -1, i64::MAX, i64::MIN];

@@ -60,6 +60,7 @@ impl Engine {
         }
         let has_room =
             self.state.mvcc.state_bytes() + cost(command) <= self.config.quota_bytes && !self.is_index_full();
+        probe!("index_exceeded_memory_budget", self.is_index_full());
         probe!("quota_exceeded", !has_room);
         Ok((!has_room).then_some(Alarm { kind: AlarmKind::NoSpace, member: self.config.member }))
     }

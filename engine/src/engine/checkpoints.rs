@@ -14,7 +14,8 @@
 //! One is due at once where the cluster's version went down: only with that can an older release start here; and where the
 //! shell wants one, as files of its disk are damaged or are to shrink.
 
-use super::{DiskWork, Engine};
+use super::Engine;
+use crate::interface::DiskWork;
 use crate::release::Release;
 use crate::snapshot::{Checkpoint, meta_of};
 use crate::state::State;

@@ -9,11 +9,9 @@ mod latency;
 mod link;
 mod message;
 
-pub use handover::{Handover, HandoverCause};
-
 use super::Engine;
 use crate::ids::{MemberId, PersistId};
-use crate::input::Input;
+use crate::interface::{DiskWaits, DiskWork};
 use crate::time::Time;
 use handover::Handovers;
 use latency::Latency;
@@ -33,23 +31,6 @@ const CHECKPOINT_TIMEOUTS: u64 = 5;
 const CATCH_UP_TIMEOUTS: u64 = 2;
 /// In election timeouts: how long a WAL write may take on a member that is ready.
 const HUNG_TIMEOUTS: u64 = 3;
-
-/// The disk operations that a member's progress depends on.
-#[doc(hidden)]
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum DiskWork {
-    Wal,
-    Checkpoint,
-    /// Reading the values that apply needs.
-    Load,
-    /// Reading entries or a snapshot for a follower.
-    CatchUp,
-}
-
-impl DiskWork {
-    #[doc(hidden)]
-    pub const ALL: [DiskWork; 4] = [DiskWork::Wal, DiskWork::Checkpoint, DiskWork::Load, DiskWork::CatchUp];
-}
 
 #[derive(Debug, Default)]
 pub(super) struct Health {
@@ -98,15 +79,19 @@ impl Health {
 }
 
 impl Engine {
+    pub(super) fn disk_waits(&self) -> DiskWaits {
+        DiskWaits {
+            waited_ms: DiskWork::ALL.map(|work| self.disk_wait_ms(work)),
+            is_wal_hung: self.is_wal_hung(),
+        }
+    }
+
     /// How long the operation in progress has been running, or 0.
-    #[doc(hidden)]
-    pub fn disk_wait_ms(&self, work: DiskWork) -> u64 {
+    fn disk_wait_ms(&self, work: DiskWork) -> u64 {
         self.health.latency[work as usize].pending_ms(self.now)
     }
 
-    /// Whether a WAL write has been in progress for so long that the member should be reported as not ready.
-    #[doc(hidden)]
-    pub fn is_wal_hung(&self) -> bool {
+    fn is_wal_hung(&self) -> bool {
         self.disk_wait_ms(DiskWork::Wal) >= self.timeouts_ms(HUNG_TIMEOUTS)
     }
 
@@ -115,22 +100,14 @@ impl Engine {
         self.is_wal_hung() && self.raft.committed() > self.raft.persisted_index()
     }
 
-    /// Identifies the oldest read that is in progress for a follower, from the WAL or for a snapshot.
-    #[doc(hidden)]
-    pub fn note_catch_up_read(&mut self, oldest: Option<u64>) {
+    /// `oldest` is `Survey::oldest_catch_up_read`.
+    pub(super) fn note_catch_up_read(&mut self, oldest: Option<u64>) {
         if std::mem::replace(&mut self.health.catch_up_read, oldest) != oldest {
             self.health.of(DiskWork::CatchUp).end(self.now);
         }
         if oldest.is_some() {
             self.health.of(DiskWork::CatchUp).begin(self.now);
         }
-    }
-
-    /// A connection to this member was reset, and the next one was refused: its process is gone.
-    #[doc(hidden)]
-    pub fn member_gone(&mut self, now: Time, member: MemberId) {
-        self.step(now, Input::PeerUnreachable(member));
-        self.raft.member_gone(now, member);
     }
 
     /// Call before Raft's tick.

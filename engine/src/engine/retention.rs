@@ -1,22 +1,12 @@
-//! How much of the WAL is kept for members that are behind, and the server's interface for reading it back.
+//! How much of the WAL is kept for members that are behind.
 
 use super::Engine;
-use crate::raft::LogRead;
+use crate::interface::{Job, Retention};
 use std::collections::VecDeque;
 
 /// The WAL that is retained is bounded by the size of the state, which a snapshot would cost, within this range.
 const RETAINED_BYTES_MIN: u64 = 256 * 1024 * 1024;
 const RETAINED_BYTES_MAX: u64 = 2 * 1024 * 1024 * 1024;
-
-/// What the WAL should keep, although checkpoints cover it.
-#[doc(hidden)]
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Retention {
-    /// The entries after this index.
-    pub after_index: u64,
-    /// The oldest are dropped above this size.
-    pub bytes_max: u64,
-}
 
 /// `--snapshot-catchup-entries`. It counts commands, because an entry of etcd's holds one.
 #[derive(Debug)]
@@ -28,6 +18,10 @@ pub(super) struct CatchUpLimit {
 }
 
 impl CatchUpLimit {
+    pub(super) fn new(commands_max: u64) -> CatchUpLimit {
+        CatchUpLimit { commands_max, entries: VecDeque::new(), commands: 0 }
+    }
+
     /// Returns the number of entries that are within the limit.
     fn push(&mut self, commands: u64) -> u64 {
         self.entries.push_back(commands.max(1));
@@ -43,34 +37,8 @@ impl CatchUpLimit {
     }
 }
 
-#[doc(hidden)]
 impl Engine {
-    /// Promises that the server answers `take_log_reads` and reports `wal_truncated`. Otherwise followers catch up only from
-    /// memory. Call it before the first `take_effects`.
-    pub fn read_from_wal(&mut self, commands_max: Option<u64>) {
-        self.raft.read_from_wal(self.recovered_terms.take());
-        self.catch_up_limit = commands_max.map(|commands_max| CatchUpLimit {
-            commands_max,
-            entries: VecDeque::new(),
-            commands: 0,
-        });
-    }
-
-    /// Call it after `take_effects`, and answer each with `provide_log`.
-    pub fn take_log_reads(&mut self) -> Vec<LogRead> {
-        self.raft.take_log_reads(self.now)
-    }
-
-    pub fn provide_log(&mut self, read: LogRead) {
-        self.raft.provide_log(self.now, read);
-    }
-
-    /// The entries up to this index were removed from the WAL.
-    pub fn wal_truncated(&mut self, index: u64) {
-        self.raft.wal_truncated(index);
-    }
-
-    pub fn retention(&mut self) -> Retention {
+    pub(super) fn update_retention(&mut self) {
         let after_index = self.raft.needed_after().max(self.raft.wal_base());
         let bytes_max = match self.catch_up_limit {
             _ if self.is_disk_full() => 0,
@@ -81,11 +49,12 @@ impl Engine {
                 self.state.mvcc.state_bytes().clamp(RETAINED_BYTES_MIN, RETAINED_BYTES_MAX)
             ),
         };
-        Retention { after_index, bytes_max }
+        let retention = Retention { after_index, bytes_max };
+        if std::mem::replace(&mut self.retention, retention) != retention {
+            self.jobs.push(Job::Retain(retention));
+        }
     }
-}
 
-impl Engine {
     /// Call it for each applied entry.
     pub(super) fn advance_horizon(&mut self, index: u64, commands: usize) {
         if let Some(limit) = &mut self.catch_up_limit {
@@ -100,7 +69,7 @@ mod tests {
 
     #[test]
     fn the_limit_counts_commands() {
-        let mut limit = CatchUpLimit { commands_max: 5, entries: VecDeque::new(), commands: 0 };
+        let mut limit = CatchUpLimit::new(5);
         let entries_kept = [1, 0, 3, 1, 1, 9, 2].map(|commands| limit.push(commands));
         assert_eq!(entries_kept, [5, 5, 3, 3, 3, 1, 2]);
     }

@@ -12,6 +12,7 @@
 
 use super::Engine;
 use crate::ids::{LeaseId, MemberId};
+use crate::input::Input;
 use crate::key_range::KeyRange;
 use crate::peer_message::PeerBody;
 use crate::request::{Caller, Request, Txn, TxnOp};
@@ -42,24 +43,30 @@ impl Standby {
     }
 }
 
-#[doc(hidden)]
 impl Engine {
-    /// Call it before the first input.
-    pub fn begin_standby(&mut self) {
+    pub(super) fn begin_standby(&mut self) {
         let (ends_at, announce_at) = (self.now.plus_ms(DURATION_MAX_MS), self.now);
         self.standby = Some(Standby { ends_at, announce_at, released: BTreeSet::new() });
     }
 
-    pub fn is_on_standby(&self) -> bool {
-        self.standby.is_some()
-    }
-
-    /// Call it before the `Input::Request` of an application, and not for one of a migration or a backup.
-    pub fn note_application_request(&mut self, now: Time, caller: &Caller, request: &Request) {
-        self.now = self.now.max(now);
-        if self.standby.is_none() || matches!(caller, Caller::Member) {
+    /// Releases the leases that an application's request or watcher uses. Call it before the input is handled.
+    pub(super) fn note_application(&mut self, input: &Input) {
+        if self.standby.is_none() {
             return;
         }
+        match input {
+            Input::Request { caller: Caller::Member, .. } => {}
+            Input::Request { caller, request, .. } => self.note_application_request(caller, request),
+            Input::WatchAs(_, Ok(caller), create)
+                if self.state.authorize_watch(caller, &create.range).is_ok() =>
+            {
+                self.release_range(&create.range);
+            }
+            _ => {}
+        }
+    }
+
+    fn note_application_request(&mut self, caller: &Caller, request: &Request) {
         let state = &self.state;
         let ends = match request {
             Request::Range(range) if state.authorize_range(caller, range).is_ok() => {
@@ -90,16 +97,6 @@ impl Engine {
         }
     }
 
-    /// Likewise, before an `Input::WatchAs`.
-    pub fn note_application_watch(&mut self, now: Time, caller: &Caller, range: &KeyRange) {
-        self.now = self.now.max(now);
-        if self.standby.is_some() && self.state.authorize_watch(caller, range).is_ok() {
-            self.release_range(range);
-        }
-    }
-}
-
-impl Engine {
     fn release_read_by(&mut self, txn: &Txn) {
         txn.compares.iter().for_each(|compare| self.release_range(&compare.range));
         for operation in txn.success.iter().chain(&txn.failure) {

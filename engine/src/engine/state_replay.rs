@@ -4,18 +4,16 @@
 //! the snapshot and those are read in a second pass and applied one at a time, so a restart needs memory for the state
 //! and a bounded tail, however long the log is. The engine then starts as if it had a snapshot at the last applied entry.
 
+use super::Recovered;
 use super::checkpoints::Checkpoints;
 use super::releases::check_entries;
-use super::{Engine, Recovered};
 use crate::codec::DecodeError;
 use crate::command::decode_entry;
-use crate::config::Config;
 use crate::ids::MemberId;
 use crate::raft::{LogEntry, LogRecord, RecoveredLog, SnapshotMeta, Terms};
 use crate::release::{Release, TooNew};
 use crate::snapshot::meta_of;
 use crate::state::State;
-use crate::time::Time;
 use crate::wal::{DroppedEntries, LogReplay, ReplayError};
 
 /// Why a member cannot start from a snapshot and the WAL that follows it.
@@ -51,7 +49,7 @@ pub struct StateReplay {
 /// What the engine needs besides `Recovered` when the state is ahead of the snapshot on disk: that snapshot's position
 /// and size, the amount of log since, and the terms of the WAL's entries.
 #[derive(Debug)]
-pub struct Replayed(Checkpoints, Terms);
+pub struct Replayed(pub(super) Checkpoints, pub(super) Terms);
 
 impl StateReplay {
     /// Starts from the result of the first pass and a snapshot, for a member that runs `release`.
@@ -141,25 +139,6 @@ impl StateReplay {
         check_entries(&self.tail.entries, self.release)?;
         let recovered = Recovered { meta: meta_of(&self.state), state: self.state, log: self.tail };
         Ok((recovered, Replayed(self.checkpoints, self.dropped.terms)))
-    }
-}
-
-impl Engine {
-    /// Like `recover`, for the result of a `StateReplay`.
-    pub fn recover_replayed(
-        config: Config,
-        recovered: Recovered,
-        replayed: Replayed,
-        seed: u64,
-        now: Time,
-    ) -> Engine {
-        let mut engine = Engine::recover(config, recovered, seed, now);
-        (engine.checkpoints, engine.recovered_terms) = (replayed.0, Some(replayed.1));
-        if engine.state.applied().0 > engine.checkpoints.written_index() {
-            // The replayed entries may have changed the membership.
-            engine.tell_members();
-        }
-        engine
     }
 }
 

@@ -1,10 +1,12 @@
 //! A data directory in memory: one segment of the log, in the bytes that a file would hold, and snapshots.
 
+use super::files::{MemoryFiles, write_manifest};
 use super::{read_snapshot, write_snapshot};
 use crate::config::Config;
 use crate::engine::Recovered;
 use crate::ids::MemberId;
 use crate::raft::{HardState, LogRecord, SnapshotMeta};
+use crate::snapshot::SnapshotError;
 use crate::state::State;
 use crate::wal::{
     Chain, ExpectedSegment, LogReplay, LogTail, SegmentHeader, encode_batch, encode_header, read_segment,
@@ -18,13 +20,20 @@ pub struct MemoryDisk {
     log: Vec<u8>,
     chain: Chain,
     tail: LogTail,
-    /// By index.
+    /// By index. They are manifests if there are `files`.
     snapshots: BTreeMap<u64, Vec<u8>>,
+    /// `None` for a resident store.
+    pub(super) files: Option<MemoryFiles>,
 }
 
 impl MemoryDisk {
     /// With this snapshot and nothing else.
-    pub(super) fn new(config: &Config, meta: &SnapshotMeta, state: &State) -> MemoryDisk {
+    pub(super) fn new(
+        config: &Config,
+        meta: &SnapshotMeta,
+        state: &State,
+        files: Option<MemoryFiles>,
+    ) -> MemoryDisk {
         let header = SegmentHeader {
             cluster: config.cluster,
             member: config.member,
@@ -35,16 +44,28 @@ impl MemoryDisk {
             segment_bytes: 0,
         };
         let (log, chain) = encode_header(&header);
-        let mut disk = MemoryDisk { log, chain, tail: header.tail, snapshots: BTreeMap::new() };
+        let mut disk = MemoryDisk { log, chain, tail: header.tail, snapshots: BTreeMap::new(), files };
         disk.install(meta, state);
         disk
     }
 
     /// This state takes the place of all that is there.
     pub(super) fn install(&mut self, meta: &SnapshotMeta, state: &State) {
-        self.keep_snapshot(meta.index, write_snapshot(meta.clone(), state.view()));
+        let mut file = write_snapshot(meta.clone(), state.view());
+        if self.files.is_some() {
+            file = self.import(file).expect("a valid snapshot").1;
+        }
+        self.keep_snapshot(meta.index, file);
         let hard_state = HardState { term: meta.term, vote: MemberId(0), commit: meta.index };
         self.append(&[LogRecord::Installed { hard_state, meta: meta.clone() }]);
+    }
+
+    /// Decodes a snapshot. Returns its state, and the file to keep if the state is installed.
+    pub(super) fn import(&mut self, snapshot: Vec<u8>) -> Result<(State, Vec<u8>), SnapshotError> {
+        let Some(files) = &mut self.files else { return Ok((read_snapshot(&snapshot)?.1, snapshot)) };
+        let (meta, state) = files.import(&snapshot)?;
+        let manifest = write_manifest(meta, state.view());
+        Ok((state, manifest))
     }
 
     /// Writes records. A member's term never goes back, and within a term its vote stays.
@@ -78,7 +99,10 @@ impl MemoryDisk {
         for record in contents.records {
             replay.push(record).expect("a member's own log");
         }
-        let read = |bytes: &Vec<u8>| read_snapshot(bytes).expect("a member's own snapshot");
+        let read = |bytes: &Vec<u8>| match &self.files {
+            Some(files) => files.open(bytes),
+            None => read_snapshot(bytes).expect("a member's own snapshot"),
+        };
         let mut newest_first = self.snapshots.values().rev().map(read);
         let (meta, state) = newest_first
             .find(|(meta, _)| replay.vouches_for(meta.index, meta.term))

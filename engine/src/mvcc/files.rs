@@ -111,6 +111,10 @@ impl Files {
             return;
         }
         let is_kept = |id: &FileId| update.removed.binary_search(&id.number()).is_err();
+        assert!(update.flushed_buffers <= self.sealed.len(), "a write buffer was flushed twice");
+        let replaced = self.values.iter().map(|file| &file.id).chain(self.runs.iter().map(|run| &run.id));
+        let replaced = replaced.filter(|id| !is_kept(id)).count();
+        assert_eq!(replaced, update.removed.len(), "a file was replaced twice");
         self.sealed.drain(..update.flushed_buffers);
         self.values.retain(|file| is_kept(&file.id));
         self.values.extend(update.values);

@@ -1,11 +1,4 @@
-//! Where a store's values are.
-//!
-//! A *resident* store keeps every value in its record. A *paged* store, which the server uses, indexes stubs instead.
-//! Each value gets the next *address* in an endless, member-local byte sequence. It stays in a write buffer until a
-//! checkpoint has written it to a value file. Addresses never change, so rewriting a file does not touch the index.
-//!
-//! The engine does no I/O. Code that needs a value asks `prefix`, and reports what is `Missing`; the server reads it and
-//! hands it back as `Provided`. This can change when a command runs, but never its result.
+//! Where a store's values are: in their records, in a write buffer or in a file. See [`crate::storage`] for the design.
 
 use super::buffer::{Buffer, Buffered};
 use super::files::{Files, FilesUpdate};
@@ -128,6 +121,10 @@ impl Values {
         self.files.as_ref().map_or(&[], |files| &files.sealed)
     }
 
+    pub(crate) fn has_sealed_buffers(&self) -> bool {
+        !self.sealed().is_empty()
+    }
+
     /// The loaded form of a stub whose value is in a write buffer.
     pub fn buffered(&self, stub: &RecordRef) -> Option<&RecordRef> {
         let position = stub.position();
@@ -191,6 +188,8 @@ impl Values {
     pub(crate) fn update(&mut self, update: FilesUpdate) {
         if let Some(files) = &mut self.files {
             Arc::make_mut(files).apply(update);
+            let end = files.values.last().map_or(0, |last| last.span().end);
+            assert!(end <= self.next_address, "a value file ends at address {end}, which was never assigned");
         }
     }
 

@@ -52,6 +52,14 @@ pub enum Tunable {
     SmallFilesMax,
     /// The values that a streamed response loads at once.
     LoadWindowBytes,
+    /// The most keys of a read that is evaluated on the client's task.
+    SmallReadKeys,
+    /// The largest Range response that is loaded before it is sent.
+    RangeFoundBytes,
+    /// One piece of a streamed Range response.
+    RangePieceBytes,
+    /// The keys that are scanned for one such piece.
+    RangePieceKeys,
     /// Changes that one turn applies.
     ApplySliceKeys,
     /// How long each slice of a staged entry takes. The shipped value is 0.

@@ -90,6 +90,9 @@ pub struct Rewrite {
 impl Rewrite {
     /// The update to apply once these files are durable.
     pub fn finish(self, values: Vec<ValueFile>) -> FilesUpdate {
+        let kept_bytes: u64 = self.stubs.iter().map(|stub| stub.value_bytes() as u64).sum();
+        let written_bytes: u64 = values.iter().map(|file| file.data_bytes).sum();
+        assert_eq!(written_bytes, kept_bytes, "the new files hold the kept values");
         FilesUpdate { values: values.into_iter().map(Arc::new).collect(), ..self.update }
     }
 }

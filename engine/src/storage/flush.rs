@@ -12,6 +12,10 @@ pub struct Flush {
     next: Position,
     /// The sum of the hashes of the versions before `next`.
     hash: u128,
+    /// The size of their values.
+    values_bytes: u64,
+    /// All versions were returned, and their hashes match the buffers'.
+    is_verified: bool,
 }
 
 /// The next versions of a flush, or of an import.
@@ -29,7 +33,14 @@ impl Flush {
     pub fn begin(state: &StateView) -> Option<Flush> {
         let files = state.mvcc.values.files.clone().filter(|files| !files.sealed.is_empty())?;
         probe!("several_buffers_flushed", files.sealed.len() >= 2);
-        Some(Flush { files, revision: state.mvcc.revision(), next: (0, 0), hash: 0 })
+        Some(Flush {
+            files,
+            revision: state.mvcc.revision(),
+            next: (0, 0),
+            hash: 0,
+            values_bytes: 0,
+            is_verified: false,
+        })
     }
 
     /// `None` after the last.
@@ -58,7 +69,9 @@ impl Flush {
                 self.files.sealed.iter().fold(0, |sum, buffer| buffer.hash.wrapping_add(sum)),
                 self.hash,
             )?;
+            self.is_verified = true;
         }
+        self.values_bytes += chunk.values.len() as u64;
         Ok((size_bytes > 0).then_some(chunk))
     }
 
@@ -72,6 +85,9 @@ impl Flush {
 
     /// The update to apply once these files are durable.
     pub fn finish(self, values: Vec<ValueFile>, run: IndexRun) -> FilesUpdate {
+        assert!(self.is_verified, "a flush was finished before its last chunk");
+        let written_bytes: u64 = values.iter().map(|file| file.data_bytes).sum();
+        assert_eq!(written_bytes, self.values_bytes, "the files hold the flushed values");
         let (flushed_buffers, values) = (self.files.sealed.len(), values.into_iter().map(Arc::new).collect());
         FilesUpdate { flushed_buffers, values, run: Some(run), ..self.files.update() }
     }

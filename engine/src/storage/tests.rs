@@ -6,127 +6,40 @@ use crate::effects::{Read, ReadQuery};
 use crate::etcd_file::{Export, FileHash, HashKv};
 use crate::ids::{CommandId, LeaseId, MemberId, RequestId};
 use crate::key_range::KeyRange;
+use crate::memory_member::files::{MemoryFiles, write_manifest};
 use crate::memory_member::{first_state, write_snapshot};
-use crate::mvcc::RecordRef;
 use crate::random::Random;
 use crate::request::*;
 use crate::snapshot::{Reader, Writer, meta_of};
 use crate::state::{Outcome, State};
 use bytes::Bytes;
-use std::collections::BTreeMap;
 
 const FILE_BYTES: u64 = 1000;
 
-#[derive(Default)]
-struct Disk {
-    files: BTreeMap<u64, Vec<u8>>,
-    next_number: u64,
-}
-
-impl Disk {
-    fn allocate(&mut self) -> FileId {
-        self.next_number += 1;
-        FileId::new(self.next_number)
+/// The operations of these tests.
+impl MemoryFiles {
+    fn page(&mut self, resident: &State) -> State {
+        self.import(&write_snapshot(meta_of(resident), resident.view())).unwrap().1
     }
 
-    fn load<'a>(&self, values: &Values, records: impl IntoIterator<Item = &'a mut RecordRef>) {
-        for stub in records.into_iter().filter(|record| !record.is_loaded()) {
-            *stub = values.buffered(stub).cloned().unwrap_or_else(|| {
-                let Location { file, offset } = values.locate(stub).expect("a file holds the value");
-                stub.with_value(&self.files[&file][offset as usize..][..stub.value_bytes()]).expect("intact")
-            });
-        }
-    }
-
-    fn provide(&self, mut missing: Missing) -> Provided {
-        let values = missing.values().clone();
-        self.load(&values, missing.pending());
-        missing.finish()
-    }
-
-    fn write_values(&mut self, records: &[RecordRef], mut bytes: Vec<u8>) -> Vec<ValueFile> {
-        if bytes.is_empty() {
-            return Vec::new();
-        }
-        let id = self.allocate();
-        let mut writer = ValueFileWriter::new(id.clone());
-        records.iter().filter(|record| !record.is_loaded()).for_each(|stub| writer.push(stub));
-        let (footer, file) = writer.finish();
-        bytes.extend(footer);
-        self.files.insert(id.number(), bytes);
-        vec![file]
-    }
-
-    fn write_index(&mut self, state: &mut State) {
-        let (mut index, id) = (NewIndex::begin(state.view()), self.allocate());
-        let mut bytes: Vec<u8> = std::iter::from_fn(|| index.next_chunk()).flatten().collect();
-        let (last, update) = index.finish(id.clone()).unwrap();
-        bytes.extend(last);
-        self.files.insert(id.number(), bytes);
-        state.update_files(update);
-    }
-
-    fn import(&mut self, resident: &State) -> State {
-        let mut reader = Reader::paged(false);
-        reader.push(&write_snapshot(meta_of(resident), resident.view())).unwrap();
-        let (stubs, bytes) = reader.take_values();
-        let (_, mut state) = reader.finish_paged(self.write_values(&stubs, bytes), Vec::new()).unwrap();
-        self.write_index(&mut state);
-        state
-    }
-
-    fn flush(&mut self, state: &mut State) {
+    fn flush_all(&mut self, state: &mut State) {
         state.seal_buffer(0);
-        let Some(mut flush) = Flush::begin(&state.view()) else { return };
-        let (mut records, mut bytes) = (Vec::new(), Vec::new());
-        while let Some(chunk) = flush.next_chunk().unwrap() {
-            records.extend(chunk.records);
-            bytes.extend(chunk.values);
-        }
-        let (mut writer, id) = (RunWriter::default(), self.allocate());
-        let first = writer.push(&records);
-        let (last, run) = writer.finish(id.clone());
-        self.files.insert(id.number(), [first, last].concat());
-        state.update_files(flush.finish(self.write_values(&records, bytes), run));
+        self.flush(&state.view()).into_iter().for_each(|update| state.update_files(update));
     }
 
-    fn clean_up(&mut self, state: &mut State) {
-        let mut cleanup = Cleanup::begin(state.view(), FILE_BYTES);
-        let rewrites =
-            cleanup.as_mut().and_then(|cleanup| std::iter::repeat_with(|| cleanup.step()).flatten().next());
-        for rewrite in rewrites.unwrap_or_default() {
-            let mut loaded = rewrite.stubs.clone();
-            self.load(&rewrite.values, &mut loaded);
-            let files = self
-                .write_values(&rewrite.stubs, loaded.iter().flat_map(RecordRef::value).copied().collect());
-            state.update_files(rewrite.finish(files));
-        }
-        if NewIndex::is_due(&state.view(), FILE_BYTES) {
-            self.write_index(state);
-        }
+    fn clean_up_all(&mut self, state: &mut State) {
+        let updates = self.clean_up(&state.view(), CleanupPlan::SparseFiles, FILE_BYTES);
+        updates.into_iter().for_each(|update| state.update_files(update));
     }
 
     /// Writes a manifest, deletes all files that it does not name, and reads the state back.
     fn restart(&mut self, state: &State) -> State {
-        let mut writer = Writer::manifest(meta_of(state), state.view());
-        let manifest: Vec<u8> = std::iter::from_fn(|| writer.next_piece()).flatten().collect();
+        let manifest = write_manifest(meta_of(state), state.view());
         let list = named_files(&manifest).unwrap().unwrap();
         self.files.retain(|number, _| {
             list.runs.contains(number) || list.values.iter().any(|file| file.0 == *number)
         });
-        let mut reader = Reader::paged(true);
-        reader.push(&manifest).unwrap();
-        let runs = list.runs.iter().map(|number| {
-            let mut run = RunReader::new(FileId::new(*number));
-            reader.add_entries(run.push(&self.files[number]).unwrap());
-            run.finish().unwrap()
-        });
-        let runs = runs.collect();
-        let values = list.values.iter().map(|(number, data_bytes)| {
-            let footer = Bytes::copy_from_slice(&self.files[number][*data_bytes as usize..]);
-            ValueFile::decode(FileId::new(*number), *data_bytes, footer).unwrap()
-        });
-        reader.finish_paged(values.collect(), runs).unwrap().1
+        self.open(&manifest).1
     }
 
     /// The state of a peer that has received `Writer::sequential`'s snapshot.
@@ -181,13 +94,7 @@ impl Disk {
 
     /// The snapshot, the backup, HashKV and Hash.
     fn exports(&self, state: &State) -> (Vec<u8>, Vec<u8>, u32, Option<u32>) {
-        let (mut writer, mut snapshot) = (Writer::new(meta_of(state), state.view()), Vec::new());
-        while let Some(piece) = {
-            self.load(state.values(), writer.upcoming());
-            writer.next_piece()
-        } {
-            snapshot.extend(piece);
-        }
+        let snapshot = self.export(meta_of(state), &state.view());
         let (mut export, mut backup) = (Export::new(state.view()), Vec::new());
         let length = std::iter::repeat_with(|| export.measure()).flatten().next().unwrap();
         while (backup.len() as u64) < length {
@@ -284,8 +191,8 @@ fn a_paged_state_behaves_like_a_resident_one() {
 }
 
 fn compare_states(seed: u64) {
-    let (mut random, mut disk, mut resident) = (Random::new(seed), Disk::default(), first_state(1).1);
-    let mut paged = disk.import(&resident);
+    let (mut random, mut disk, mut resident) = (Random::new(seed), MemoryFiles::default(), first_state(1).1);
+    let mut paged = disk.page(&resident);
     for _ in 0..300 {
         let command = command(&mut random, resident.mvcc.revision());
         assert_eq!(disk.apply(&mut paged, &command), disk.apply(&mut resident, &command), "{command:?}");
@@ -296,13 +203,13 @@ fn compare_states(seed: u64) {
         assert_eq!(disk.evaluate(&paged, query.clone()), disk.evaluate(&resident, query));
         paged.mvcc.compact_slice(random.below(4) as usize);
         match random.below(40) {
-            0..8 => disk.flush(&mut paged),
+            0..8 => disk.flush_all(&mut paged),
             8..12 => {
-                disk.flush(&mut paged);
-                disk.clean_up(&mut paged);
+                disk.flush_all(&mut paged);
+                disk.clean_up_all(&mut paged);
                 paged = disk.restart(&paged);
             }
-            12 => paged = disk.import(&resident),
+            12 => paged = disk.page(&resident),
             13 => drop(paged.seal_buffer(0)),
             _ => {}
         }
@@ -313,20 +220,20 @@ fn compare_states(seed: u64) {
 
 #[test]
 fn disk_use_falls_to_twice_the_kept_data_after_a_compaction() {
-    let (mut random, mut disk) = (Random::new(1), Disk::default());
-    let mut state = disk.import(&first_state(1).1);
+    let (mut random, mut disk) = (Random::new(1), MemoryFiles::default());
+    let mut state = disk.page(&first_state(1).1);
     for number in 0..3000 {
         let (key, value) = (format!("{:03}", random.below(200)).into(), PutValue::Set(vec![7; 200].into()));
         let put = PutRequest { key, value, lease: PutLease::Set(LeaseId(0)), prev_kv: false };
         disk.apply(&mut state, &Command::Put(put)).unwrap();
         if number % 5 == 4 {
-            disk.flush(&mut state);
+            disk.flush_all(&mut state);
         }
     }
-    let used_bytes = |disk: &Disk| disk.files.values().map(Vec::len).sum::<usize>();
+    let used_bytes = |disk: &MemoryFiles| disk.files.values().map(Bytes::len).sum::<usize>();
     assert!(used_bytes(&disk) > 3000 * 200);
     disk.apply(&mut state, &Command::Compact(3001)).unwrap();
-    disk.clean_up(&mut state);
+    disk.clean_up_all(&mut state);
     disk.restart(&state);
     assert!(used_bytes(&disk) < 2 * 200 * 203, "{} bytes", used_bytes(&disk));
 }

@@ -6,8 +6,12 @@ use detcd_engine::memory_member::{check_state, meta_of};
 impl Cluster {
     /// What is true of every state at every moment, looked at from scratch.
     pub fn check_states(&self) {
-        for engine in self.nodes.iter().filter_map(|node| node.member.engine.as_ref()) {
-            check_state(meta_of(engine.state()), engine.state());
+        for member in self.nodes.iter().map(|node| &node.member) {
+            let Some(engine) = &member.engine else { continue };
+            let (state, resident) = (engine.state(), member.resident_state());
+            assert_eq!(state.store().hash(), state.store().hash_from_scratch(), "the hash of the index");
+            assert_eq!(state.hash(), resident.hash(), "the hash of a snapshot");
+            check_state(meta_of(state), &resident);
         }
     }
 

@@ -6,10 +6,14 @@ use detcd_engine::memory_member::write_snapshot;
 use detcd_engine::snapshot::OutgoingSnapshot;
 
 impl Cluster {
-    /// The oldest write of a member becomes durable.
+    /// A member's disk completes its oldest write, or else a read of values. Returns false if there was neither.
     pub fn persist_one(&mut self, at: usize) -> bool {
-        let Some(then_send) = self.nodes[at].member.persist_one(self.now) else { return false };
-        self.network.extend(then_send);
+        let member = &mut self.nodes[at].member;
+        match member.persist_one(self.now) {
+            Some(then_send) => self.network.extend(then_send),
+            None if member.finish_load(self.now) => {}
+            None => return false,
+        }
         self.handle(at);
         true
     }

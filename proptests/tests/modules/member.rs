@@ -6,7 +6,7 @@
 
 use crate::cases;
 use crate::member_model::{ME, Model, TXN_OPS_MAX};
-use crate::mvcc::{assert_every_revision, assert_same};
+use crate::mvcc::{assert_every_revision_paged, assert_same_paged};
 use crate::single_member::SingleMember;
 use crate::watch::{asks, streams};
 use crate::watch_model::WatchModel;
@@ -165,7 +165,7 @@ impl StateMachineTest for Module {
 
     fn check_invariants(module: &Module, _: &Model) {
         let state = module.member.engine().state();
-        assert_same(state.store(), &module.model.cluster.store);
+        assert_same_paged(state.store(), &|record| module.member.loaded(record), &module.model.cluster.store);
         let due_ms = module.model.deadlines.next_due_ms().unwrap_or(u64::MAX);
         assert!(module.member.wake_at_ms() <= due_ms, "a lease is due before the member wants to be woken");
     }
@@ -175,8 +175,14 @@ impl StateMachineTest for Module {
             module.time_to_live(*id, true);
         }
         let state = module.member.engine().state();
-        assert_every_revision(&state.store().view(), &module.model.cluster.store);
-        check_state(meta_of(state), state);
+        assert_every_revision_paged(
+            &state.store().view(),
+            &|record| module.member.loaded(record),
+            &module.model.cluster.store,
+        );
+        let resident = module.member.resident_state();
+        assert_eq!(resident.hash(), state.hash(), "the hash of a snapshot");
+        check_state(meta_of(state), &resident);
         module.restart();
         for id in LEASES {
             module.time_to_live(*id, true);

@@ -235,6 +235,14 @@ pub(crate) fn version(record: &RecordRef) -> Version {
 
 /// What is cheap to compare at every step: numbers, hashes, sizes, and what is kept.
 pub(crate) fn assert_same(store: &Store, reference: &Reference) {
+    assert_same_paged(store, &RecordRef::clone, reference);
+}
+
+/// Returns the loaded form of a record.
+type Load<'a> = &'a dyn Fn(&RecordRef) -> RecordRef;
+
+/// Like `assert_same`, for a store whose records may be stubs.
+pub(crate) fn assert_same_paged(store: &Store, load: Load, reference: &Reference) {
     assert_eq!(
         (store.revision(), store.compacted_revision()),
         (reference.revision(), reference.compacted()),
@@ -242,7 +250,7 @@ pub(crate) fn assert_same(store: &Store, reference: &Reference) {
     );
     assert_eq!(store.hash(), store.hash_from_scratch(), "the hash kept up to date");
     let kept = reference.kept();
-    let mut records: Vec<Version> = store.current().records().map(version).collect();
+    let mut records: Vec<Version> = store.current().records().map(|record| version(&load(record))).collect();
     records.sort_by_key(|version| (version.is.mod_revision, version.sub));
     assert_eq!(records, kept, "what is kept");
     assert_eq!(store.state_bytes(), state_bytes(reference), "size");
@@ -277,18 +285,33 @@ fn record(version: &Version) -> RecordRef {
 
 /// Every range, key and change at every revision there is, and one past either end.
 pub(crate) fn assert_every_revision(view: &View, reference: &Reference) {
+    assert_every_revision_paged(view, &RecordRef::clone, reference);
+}
+
+/// Like `assert_every_revision`, for a view whose records may be stubs.
+pub(crate) fn assert_every_revision_paged(view: &View, load: Load, reference: &Reference) {
     let oldest = reference.compacted().max(1) - 1;
     for revision in oldest..=reference.revision() + 1 {
         let range = Range { revision, ..Range::of(KeyRange::all()) };
-        assert_eq!(found(view.range(&translate::range(&range))), reference.range(&range), "at {revision}");
+        let mut response = view.range(&translate::range(&range));
+        response.iter_mut().flat_map(|response| &mut response.kvs).for_each(|record| *record = load(record));
+        assert_eq!(found(response), reference.range(&range), "at {revision}");
         let one = KeyRange::one(Bytes::from_static(b"a"));
         let is_readable = revision >= reference.compacted();
         let at = reference.at(&one, revision).pop().filter(|_| is_readable);
-        assert_eq!(view.get_at(b"a", revision).as_ref().map(translate::key_value), at, "a at {revision}");
+        assert_eq!(
+            view.get_at(b"a", revision).map(|record| translate::key_value(&load(&record))),
+            at,
+            "a at {revision}"
+        );
         let since = revision.max(reference.compacted());
         let changes = reference.versions().iter().filter(|version| version.is.mod_revision >= since);
         let changes: Vec<Version> = changes.cloned().collect();
-        assert_eq!(view.history_from(revision).map(version).collect::<Vec<_>>(), changes, "from {revision}");
+        assert_eq!(
+            view.history_from(revision).map(|record| version(&load(record))).collect::<Vec<_>>(),
+            changes,
+            "from {revision}"
+        );
         assert_eq!(view.changes_since(revision - 1), changes.len() as u64, "after {}", revision - 1);
         let hash = HashKv::begin(view, revision).map(|hash| hash.finish().crc).map_err(refused);
         // Of all revisions 0 alone is not itself.

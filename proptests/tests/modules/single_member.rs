@@ -8,7 +8,10 @@ use detcd_engine::engine::Engine;
 use detcd_engine::ids::StreamId;
 use detcd_engine::input::Input;
 use detcd_engine::memory_member::{self, MemoryMember, first_state, meta_of, write_snapshot};
+use detcd_engine::mvcc::RecordRef;
 use detcd_engine::request::{Reply, Request, RequestError};
+use detcd_engine::state::State;
+use detcd_engine::storage::Limits;
 use detcd_engine::time::Time;
 use detcd_engine::watch::WatchInput;
 use detcd_engine::watch::{EventBatch, EventRange, WatchResponse};
@@ -32,8 +35,11 @@ impl SingleMember {
         config.reports_hashes = true;
         change(&mut config);
         let (meta, state) = first_state(1);
+        // A few values fill the write buffer, so most are read from files.
+        let mut limits = Limits::default();
+        limits.buffer_bytes = 512;
         let mut single = SingleMember {
-            member: MemoryMember::new(config, &meta, &state),
+            member: MemoryMember::paged(config, &meta, &state, limits),
             now: Time::ZERO,
             answers: BTreeMap::new(),
             watched: VecDeque::new(),
@@ -70,8 +76,18 @@ impl SingleMember {
 
     /// The state as it is, as a snapshot's bytes.
     pub(crate) fn snapshot(&self) -> Vec<u8> {
-        let state = self.engine().state();
-        write_snapshot(meta_of(state), state.view())
+        let state = self.resident_state();
+        write_snapshot(meta_of(&state), state.view())
+    }
+
+    /// The state, with all values in memory.
+    pub(crate) fn resident_state(&self) -> State {
+        self.member.resident_state()
+    }
+
+    /// A record of the engine's state, with its value.
+    pub(crate) fn loaded(&self, record: &RecordRef) -> RecordRef {
+        self.member.loaded(record)
     }
 
     /// When the engine wants to be woken.
@@ -131,9 +147,10 @@ impl SingleMember {
             }
             let then_send = self.member.persist_one(self.now);
             assert!(then_send.iter().all(Vec::is_empty), "nobody else is there");
+            let has_loaded = self.member.finish_load(self.now);
             let took_checkpoint = self.member.finish_checkpoint(self.now, true);
             self.checkpoints += u64::from(took_checkpoint);
-            if then_send.is_none() && !took_checkpoint && self.wake_at_ms() > self.now_ms() {
+            if then_send.is_none() && !has_loaded && !took_checkpoint && self.wake_at_ms() > self.now_ms() {
                 return;
             }
         }

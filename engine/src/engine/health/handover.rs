@@ -4,9 +4,10 @@
 //! it campaigns late, and is chosen as a successor only in an emergency. The rest doubles when it has to hand over again,
 //! which bounds the elections if the cause is load that follows the leader.
 
+use super::Engine;
 use super::message::Report;
-use super::{DiskWork, Engine};
 use crate::ids::MemberId;
+use crate::interface::{DiskWork, Handover, HandoverCause};
 use crate::time::Time;
 
 /// A successor's disk must be this many times as fast. Group commit alone can double a write's latency.
@@ -19,50 +20,6 @@ const BAD_LINKS_TIMEOUTS: u64 = 2;
 const PATIENCE_TIMEOUTS: u64 = 2;
 /// In election timeouts: the first rest and the longest.
 const REST_TIMEOUTS: (u64, u64) = (30, 3600);
-
-/// Why a leader hands over.
-#[doc(hidden)]
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum HandoverCause {
-    Stalled(DiskWork),
-    DiskFull,
-    SlowWal,
-    BadLinks,
-}
-
-impl HandoverCause {
-    /// In order of urgency.
-    pub const ALL: [HandoverCause; 7] = [
-        HandoverCause::Stalled(DiskWork::Wal),
-        HandoverCause::Stalled(DiskWork::Checkpoint),
-        HandoverCause::Stalled(DiskWork::Load),
-        HandoverCause::Stalled(DiskWork::CatchUp),
-        HandoverCause::DiskFull,
-        HandoverCause::SlowWal,
-        HandoverCause::BadLinks,
-    ];
-
-    /// For logs and metrics.
-    pub fn name(self) -> &'static str {
-        match self {
-            HandoverCause::Stalled(DiskWork::Wal) => "wal_stalled",
-            HandoverCause::Stalled(DiskWork::Checkpoint) => "snapshot_stalled",
-            HandoverCause::Stalled(DiskWork::Load) => "value_read_stalled",
-            HandoverCause::Stalled(DiskWork::CatchUp) => "catch_up_stalled",
-            HandoverCause::DiskFull => "disk_full",
-            HandoverCause::SlowWal => "wal_slow",
-            HandoverCause::BadLinks => "network_slow",
-        }
-    }
-}
-
-/// A handover that has begun, for the log.
-#[doc(hidden)]
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Handover {
-    pub to: MemberId,
-    pub cause: HandoverCause,
-}
 
 #[derive(Debug, Default)]
 pub(super) struct Handovers {
@@ -88,8 +45,7 @@ impl Handovers {
 }
 
 impl Engine {
-    #[doc(hidden)]
-    pub fn take_handover(&mut self) -> Option<Handover> {
+    pub(in crate::engine) fn take_handover(&mut self) -> Option<Handover> {
         self.health.handovers.unlogged.take()
     }
 

@@ -2,12 +2,15 @@
 
 use super::*;
 use crate::command::{Caller, Command, DowngradeStep, EntryBuilder, Proposal, encode};
+use crate::config::Config;
+use crate::engine::Engine;
 use crate::ids::{CommandId, LeaseId};
 use crate::memory_member::{config, first_state};
 use crate::raft::{EntryKind, HardState};
 use crate::random::Random;
 use crate::release::FORMAT_MAX;
 use crate::request::{PutLease, PutRequest, PutValue};
+use crate::time::Time;
 use bytes::{Bytes, BytesMut};
 
 const ME: MemberId = MemberId(1);

@@ -16,6 +16,7 @@ use crate::raft::{RaftMessage, RaftMessageKind, SnapshotMeta};
 use crate::request::{Caller, Identity, Request};
 use crate::snapshot::OutgoingSnapshot;
 use crate::state::State;
+use crate::storage::Limits;
 use crate::time::Time;
 use crate::watch::{WatchEffects, WatchInput};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -33,6 +34,8 @@ pub(super) struct Node {
 #[derive(Default)]
 pub(super) struct Boot {
     pub(super) is_stalled: bool,
+    /// Reads of values for apply do not complete.
+    pub(super) holds_loads: bool,
     /// Its disk has no room for a snapshot, nor for more of the log.
     pub(super) is_full: bool,
     /// `take_effects` waits.
@@ -86,7 +89,7 @@ impl Cluster {
             let mut config = config(id);
             config.reports_hashes = true;
             knobs(&mut config);
-            let member = MemoryMember::new(config, &meta, &state);
+            let member = MemoryMember::paged(config, &meta, &state, Limits::default());
             self.nodes.insert(id, Node { member, backup: None, boot: Boot::default() });
         }
         (1..=count).for_each(|id| self.start(id));
@@ -99,7 +102,7 @@ impl Cluster {
         members.values_mut().for_each(|member| member.incarnation = None);
         let state = State::joining(&InitialCluster { members, id: state.cluster() });
         let config = Config { reports_hashes: true, ..config(id) };
-        let member = MemoryMember::new(config, &meta_of(&state), &state);
+        let member = MemoryMember::paged(config, &meta_of(&state), &state, Limits::default());
         self.nodes.insert(id, Node { member, backup: None, boot: Boot::default() });
         self.start(id);
     }
@@ -194,6 +197,7 @@ impl Cluster {
     pub(super) fn handle(&mut self, id: u64) {
         let member = &mut self.node(id).member;
         let (writes, checkpoint) = (member.unsynced.len(), member.checkpoint_index());
+        let was_loading = member.is_loading();
         let Effects {
             send,
             replies,
@@ -234,6 +238,9 @@ impl Cluster {
         }
         if let Some(index) = self.node(id).member.checkpoint_index().filter(|_| checkpoint.is_none()) {
             self.say(&format!("{id} is to write its state at index {index}"));
+        }
+        if !was_loading && self.node(id).member.is_loading() {
+            self.say(&format!("{id} waits for values from disk"));
         }
         for snapshot in send_snapshots {
             self.say(&format!(
@@ -347,6 +354,10 @@ impl Cluster {
             then_send.into_iter().for_each(|message| self.send(message));
             self.stepped(id);
         }
+        if !self.node(id).boot.holds_loads && self.node(id).member.finish_load(now) {
+            done = true;
+            self.stepped(id);
+        }
         let Node { member, boot, .. } = self.node(id);
         if member.finish_checkpoint(now, !boot.is_full) {
             done = true;
@@ -374,8 +385,8 @@ impl Cluster {
 
     /// Somebody keeps a member's state as it is.
     pub(super) fn keep(&mut self, id: u64) {
-        let state = self.engine(id).state();
-        let meta = meta_of(state);
+        let state = self.node(id).member.resident_state();
+        let meta = meta_of(&state);
         let bytes = write_snapshot(meta.clone(), state.view());
         self.say(&format!("kept: index {} of term {}", meta.index, meta.term));
         self.kept = Some((meta, bytes));

@@ -47,6 +47,8 @@ pub(super) enum Command {
     /// Writes wait, in `run` and `go` too.
     Stall(u64),
     Unstall(u64),
+    /// Whether reads of values for apply wait.
+    HoldLoads(u64, bool),
     /// The first member learns that the second one's process is gone.
     Gone(u64, u64),
     /// Delivers what is queued now, to one member or all.

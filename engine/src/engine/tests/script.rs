@@ -9,6 +9,7 @@ use super::words;
 use crate::config::{AutoCompaction, Config};
 use crate::ids::{Incarnation, LeaseId, MemberId, RequestId, StreamId, WatchId};
 use crate::input::Input;
+use crate::interface::Event;
 use crate::peer_message::{PeerBody, PeerMessage};
 use crate::raft::{RaftMessage, RaftMessageKind};
 use crate::request::*;
@@ -206,9 +207,10 @@ impl Cluster {
             }
             Command::Stall(id) => self.node(*id).boot.is_stalled = true,
             Command::Unstall(id) => self.node(*id).boot.is_stalled = false,
+            Command::HoldLoads(id, holds) => self.node(*id).boot.holds_loads = *holds,
             Command::Gone(id, other) => {
                 let now = self.now;
-                self.engine(*id).member_gone(now, MemberId(*other));
+                self.engine(*id).handle(now, Event::MemberGone(MemberId(*other)));
                 self.handle(*id);
             }
             Command::Deliver(to) => {

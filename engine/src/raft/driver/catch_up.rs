@@ -74,7 +74,7 @@ impl CatchUp {
 }
 
 impl Driver {
-    /// The server will answer `take_log_reads`. `terms` are those of the WAL as it was recovered.
+    /// The server will answer the reads from `take_log_reads`. `terms` are those of the WAL as it was recovered.
     pub(crate) fn read_from_wal(&mut self, terms: Option<Terms>) {
         self.raw.mut_store().extend_to_wal(terms);
         let base = self.raw.store().first_readable() - 1;

@@ -85,9 +85,16 @@ impl Cluster {
         let mut by_index: BTreeMap<u64, Vec<String>> = BTreeMap::new();
         let ids: Vec<u64> = self.nodes.keys().copied().collect();
         for id in ids {
-            let Some(engine) = &self.node(id).member.engine else { continue };
-            let state = engine.state();
-            check_state(meta_of(state), state);
+            let member = &self.node(id).member;
+            let Some(engine) = &member.engine else { continue };
+            let state = member.resident_state();
+            assert_eq!(
+                engine.state().store().hash_from_scratch(),
+                state.store().hash(),
+                "the hash of the index"
+            );
+            assert_eq!(engine.state().hash(), state.hash(), "the hash of a snapshot");
+            check_state(meta_of(&state), &state);
             by_index.entry(state.applied().0).or_default().push(id.to_string());
             self.check_present(id);
         }

@@ -1,0 +1,85 @@
+//! Handles storage events, and requests storage jobs.
+
+use super::Engine;
+use crate::interface::{DiskWork, Job, StorageEvent, Survey};
+use crate::mvcc::FilesUpdate;
+
+/// A leader stops proposing while this many write buffers wait for the disk.
+const BUFFERS_MAX: u64 = 8;
+
+impl Engine {
+    pub(super) fn on_storage_event(&mut self, event: StorageEvent) {
+        let mut needs_checkpoint = false;
+        match event {
+            StorageEvent::Loaded(provided) => {
+                self.health.of(DiskWork::Load).end(self.now);
+                self.backlog.provide(provided);
+            }
+            StorageEvent::LogRead(read) => self.raft.provide_log(self.now, read),
+            StorageEvent::Flushed(update) => {
+                assert!(self.checkpoints.is_being_written(), "buffers were flushed outside a checkpoint");
+                self.update_files(update);
+            }
+            StorageEvent::Rewritten(update) => {
+                self.scheduler.files_rewritten();
+                self.update_files(update);
+            }
+            StorageEvent::CleanupEnded => needs_checkpoint = self.scheduler.end_cleanup(),
+            StorageEvent::Collected(named) => needs_checkpoint = self.scheduler.end_collection(&named),
+            StorageEvent::Surveyed(survey) => self.on_survey(survey),
+            StorageEvent::IndexCorrupt => {
+                self.scheduler.index_is_corrupt();
+                needs_checkpoint = true;
+            }
+            StorageEvent::WalCorrupt => self.raft.wal_truncated(self.raft.last_index()),
+        }
+        self.checkpoints.wanted(u8::from(needs_checkpoint));
+    }
+
+    fn on_survey(&mut self, survey: Survey) {
+        self.raft.wal_truncated(survey.wal_removed_index);
+        self.note_catch_up_read(survey.oldest_catch_up_read);
+        self.update_retention();
+        self.jobs.extend(self.scheduler.begin_collection(self.now, survey.unused_files).map(Job::Collect));
+    }
+
+    pub(super) fn on_checkpoint_written(&mut self, index: u64) {
+        // The WAL before the checkpoint will be removed, so a buffer that is still sealed would exist only in memory.
+        assert!(!self.state.values().has_sealed_buffers(), "checkpoint {index} was written before its flush");
+        self.checkpoints.written(index);
+    }
+
+    fn update_files(&mut self, update: FilesUpdate) {
+        // Freeing a write buffer takes milliseconds.
+        self.garbage.push(self.state.clone());
+        self.state.update_files(update);
+    }
+
+    /// Called at the end of a turn.
+    pub(super) fn request_storage_jobs(&mut self) {
+        if let Some(missing) = self.backlog.take_missing() {
+            self.health.of(DiskWork::Load).begin(self.now);
+            self.jobs.push(Job::Load(missing));
+        }
+        self.jobs.extend(self.raft.take_log_reads(self.now).into_iter().map(Job::ReadLog));
+        // The checkpoint will remove WAL segments, which should not depend on the last survey.
+        if self.effects.checkpoint.is_some() {
+            self.update_retention();
+        }
+    }
+
+    /// Whether the index has outgrown its share of the memory budget.
+    pub(super) fn is_index_full(&self) -> bool {
+        self.state.values().is_paged() && self.state.mvcc.index_bytes() > self.limits.index_bytes
+    }
+
+    /// Whether flushes have fallen so far behind that the write buffers would exceed the memory budget.
+    pub(super) fn are_buffers_full(&self) -> bool {
+        self.state.values().buffered_bytes() > BUFFERS_MAX * self.limits.buffer_bytes
+    }
+
+    /// Like `are_buffers_full`, for a follower. Its limit is higher, so that the leader normally slows down first.
+    pub(super) fn are_buffers_overfull(&self) -> bool {
+        self.state.values().buffered_bytes() > 2 * BUFFERS_MAX * self.limits.buffer_bytes
+    }
+}

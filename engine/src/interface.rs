@@ -1,0 +1,212 @@
+//! The server's interface to the engine: [`Event`]s go in through `Engine::handle`, and [`Output`] comes out of
+//! `Engine::poll`. Not a stable API.
+//!
+//! [`Input`] and [`Effects`] are released types that cannot grow, so these types contain them. Anything new goes here.
+
+use crate::effects::Effects;
+use crate::ids::MemberId;
+use crate::input::Input;
+use crate::raft::LogRead;
+use crate::state::State;
+use crate::storage::{CleanupPlan, FilesUpdate, Limits, Missing, Provided};
+
+/// How an engine starts, besides its `Config`.
+#[derive(Clone, Copy, Debug, Default)]
+#[non_exhaustive]
+pub struct Setup {
+    /// The shares of the memory budget.
+    pub limits: Limits,
+    /// Whether the server answers `Job::ReadLog`. Otherwise followers catch up only from memory or by a snapshot.
+    pub reads_wal: bool,
+    /// `--snapshot-catchup-entries`.
+    pub catch_up_commands_max: Option<u64>,
+    /// The member was restored, and holds its leases until applications use them.
+    pub is_on_standby: bool,
+    /// Checkpoints that are due at once, for example to replace files of an older format.
+    pub checkpoints_wanted: u8,
+}
+
+/// Something that happened to a member.
+#[derive(Debug)]
+#[non_exhaustive]
+pub enum Event {
+    /// An input that releases no lease of the standby.
+    Input(Input),
+    /// A request or a new watcher of an application, as opposed to a migration or a backup.
+    Application(Input),
+    /// A connection to this member was reset and the next one was refused, so its process is gone.
+    MemberGone(MemberId),
+    /// Storage work has finished, or has found a fault.
+    Storage(StorageEvent),
+}
+
+impl From<Input> for Event {
+    fn from(input: Input) -> Event {
+        Event::Input(input)
+    }
+}
+
+impl From<StorageEvent> for Event {
+    fn from(event: StorageEvent) -> Event {
+        Event::Storage(event)
+    }
+}
+
+/// What the server's storage reports.
+#[derive(Debug)]
+#[non_exhaustive]
+pub enum StorageEvent {
+    /// Answers `Job::Load`.
+    Loaded(Provided),
+    /// Answers `Job::ReadLog`, also after a failure.
+    LogRead(LogRead),
+    /// A checkpoint wrote these files. It precedes that checkpoint's `Input::CheckpointWritten`.
+    Flushed(FilesUpdate),
+    /// A cleanup wrote these files.
+    Rewritten(FilesUpdate),
+    /// Answers `Output::cleanup`, whether or not there was anything to do.
+    CleanupEnded,
+    /// Answers `Job::Collect` with the files that were kept because a manifest names them.
+    Collected(Vec<u64>),
+    /// Sent about twice a second.
+    Surveyed(Survey),
+    /// A scrub found a corrupt index run.
+    IndexCorrupt,
+    /// A scrub found a corrupt WAL segment or manifest, so the WAL must not be read for other members.
+    WalCorrupt,
+}
+
+/// Facts about the storage that change without an event.
+#[derive(Debug)]
+pub struct Survey {
+    /// The entries up to this index have left the WAL.
+    pub wal_removed_index: u64,
+    /// Identifies the oldest read that is in progress for a follower, from the WAL or for a snapshot.
+    pub oldest_catch_up_read: Option<u64>,
+    /// The value files and index runs that no view uses, in ascending order.
+    pub unused_files: Vec<u64>,
+}
+
+/// What the server must do after a turn. The records in `effects` may be stubs (see [`crate::storage`]).
+#[derive(Debug)]
+#[non_exhaustive]
+pub struct Output {
+    /// Messages, WAL writes, replies, checkpoints and reasons to exit.
+    pub effects: Effects,
+    /// The cleanup that follows `effects.checkpoint`. `None` without one, and while an earlier cleanup runs.
+    pub cleanup: Option<CleanupPlan>,
+    /// Storage work, to be done in any order.
+    pub jobs: Vec<Job>,
+    /// Drop it on another thread: freeing a state or a write buffer can take a long time.
+    pub garbage: Option<Garbage>,
+    /// How long the disk has kept the member waiting.
+    pub disk: DiskWaits,
+    /// A handover of leadership that began in this turn.
+    pub handover: Option<Handover>,
+    /// Whether the index exceeds `Limits::index_bytes`, so that writes raise NOSPACE.
+    pub is_index_full: bool,
+    /// Whether the member still holds the leases of a restored cluster.
+    pub is_on_standby: bool,
+}
+
+/// Storage work that the engine requests.
+#[derive(Debug)]
+pub enum Job {
+    /// Load the values that apply is waiting for.
+    Load(Missing),
+    /// Read entries from the WAL for a follower.
+    ReadLog(LogRead),
+    /// Keep this much of the WAL from now on. It has no answer.
+    Retain(Retention),
+    /// Delete these unused files, except those that a manifest names.
+    Collect(Vec<u64>),
+}
+
+/// What the WAL should keep, although checkpoints cover it.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Retention {
+    /// The entries after this index.
+    pub after_index: u64,
+    /// The oldest are dropped above this size.
+    pub bytes_max: u64,
+}
+
+/// States that the engine no longer uses.
+#[derive(Debug)]
+pub struct Garbage(pub(crate) Vec<State>);
+
+/// The disk operations that a member's progress depends on.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum DiskWork {
+    /// Writing and syncing the WAL.
+    Wal,
+    /// Writing a checkpoint.
+    Checkpoint,
+    /// Reading the values that apply needs.
+    Load,
+    /// Reading entries or a snapshot for a follower.
+    CatchUp,
+}
+
+impl DiskWork {
+    /// In the order of their discriminants.
+    pub const ALL: [DiskWork; 4] = [DiskWork::Wal, DiskWork::Checkpoint, DiskWork::Load, DiskWork::CatchUp];
+}
+
+/// The disk operations in progress.
+#[derive(Clone, Copy, Debug)]
+#[non_exhaustive]
+pub struct DiskWaits {
+    /// How long each of `DiskWork::ALL` has been running, or 0.
+    pub waited_ms: [u64; 4],
+    /// Whether a WAL write has taken so long that the member should be reported as not ready.
+    pub is_wal_hung: bool,
+}
+
+/// Why a leader hands over.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum HandoverCause {
+    /// An operation is overdue.
+    Stalled(DiskWork),
+    /// There is no room for the WAL or a checkpoint.
+    DiskFull,
+    /// Syncs take much longer than on another member.
+    SlowWal,
+    /// The links to a quorum are slow or lossy.
+    BadLinks,
+}
+
+impl HandoverCause {
+    /// In order of urgency.
+    pub const ALL: [HandoverCause; 7] = [
+        HandoverCause::Stalled(DiskWork::Wal),
+        HandoverCause::Stalled(DiskWork::Checkpoint),
+        HandoverCause::Stalled(DiskWork::Load),
+        HandoverCause::Stalled(DiskWork::CatchUp),
+        HandoverCause::DiskFull,
+        HandoverCause::SlowWal,
+        HandoverCause::BadLinks,
+    ];
+
+    /// For logs and metrics.
+    pub fn name(self) -> &'static str {
+        match self {
+            HandoverCause::Stalled(DiskWork::Wal) => "wal_stalled",
+            HandoverCause::Stalled(DiskWork::Checkpoint) => "snapshot_stalled",
+            HandoverCause::Stalled(DiskWork::Load) => "value_read_stalled",
+            HandoverCause::Stalled(DiskWork::CatchUp) => "catch_up_stalled",
+            HandoverCause::DiskFull => "disk_full",
+            HandoverCause::SlowWal => "wal_slow",
+            HandoverCause::BadLinks => "network_slow",
+        }
+    }
+}
+
+/// A handover that has begun, for the log.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Handover {
+    /// The successor.
+    pub to: MemberId,
+    /// The reason.
+    pub cause: HandoverCause,
+}
