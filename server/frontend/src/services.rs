@@ -351,7 +351,7 @@ impl Services {
     ) -> Result<Framed, Status> {
         let service = self.direct.as_ref().expect("only a port with direct methods lists them");
         match method {
-            Direct::Range => Framed::in_pieces(service.range_streamed(metadata, decoded(message)?).await?),
+            Direct::Range => Framed::in_pieces(service.range_answer(metadata, decoded(message)?).await?),
             Direct::Put => Framed::whole(&service.put(metadata, decoded(message)?).await?),
             Direct::Txn => {
                 let request = decoded::<EncodedTxn>(message)?;

@@ -1,9 +1,5 @@
 //! Background work that the engine requests: checkpoints, loading values for apply, and sending snapshots to peers.
 
-mod maintenance;
-
-pub(crate) use maintenance::{Maintenance, StorageEvent};
-
 use crate::clock::{Clock, Stopwatch};
 use crate::disk::Disk;
 use crate::failure::MemberError;
@@ -18,12 +14,12 @@ use crate::storage::value_store::{Caching, ValueStore, WriteError};
 use crate::storage::wal::WalReader;
 use detcd_engine::ids::{ClusterId, MemberId};
 use detcd_engine::input::Input;
+use detcd_engine::interface::{Event, StorageEvent};
 use detcd_engine::probe;
 use detcd_engine::raft::LogRead;
 use detcd_engine::snapshot::{Checkpoint, OutgoingSnapshot};
 use detcd_engine::state::StateView;
-use detcd_engine::storage::Missing;
-use detcd_engine::time::Time;
+use detcd_engine::storage::{CleanupPlan, Missing};
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -40,10 +36,8 @@ pub(crate) struct Background {
     pub(crate) snap_dir: PathBuf,
     pub(crate) store: Arc<ValueStore>,
     pub(crate) readers: Arc<dyn Readers>,
-    pub(crate) events: mpsc::UnboundedSender<StorageEvent>,
-    pub(crate) maintenance: Maintenance,
     pub(crate) log: mpsc::UnboundedSender<LogJob>,
-    pub(crate) inputs: mpsc::UnboundedSender<Input>,
+    pub(crate) events: mpsc::UnboundedSender<Event>,
     pub(crate) failed: mpsc::UnboundedSender<MemberError>,
     pub(crate) metrics: Metrics,
     pub(crate) tasks: Vec<JoinHandle<()>>,
@@ -58,14 +52,13 @@ struct CheckpointTask {
     store: Arc<ValueStore>,
     readers: Arc<dyn Readers>,
     log: mpsc::UnboundedSender<LogJob>,
-    inputs: mpsc::UnboundedSender<Input>,
-    events: mpsc::UnboundedSender<StorageEvent>,
+    events: mpsc::UnboundedSender<Event>,
     metrics: Metrics,
 }
 
 impl CheckpointTask {
-    /// `cleanup` is the result of `Maintenance::begin_checkpoint`.
-    async fn run(self, checkpoint: Checkpoint, cleanup: Option<bool>) -> Result<(), WriteError> {
+    /// A checkpoint that finds no room is abandoned. Any other error ends the member.
+    async fn run(self, checkpoint: Checkpoint, cleanup: Option<CleanupPlan>) -> Result<(), WriteError> {
         let (index, _held) = (checkpoint.meta.index, self.metrics.views.hold());
         let (state, input) = match self.write(checkpoint).await {
             Ok(state) => (Some(state), Input::CheckpointWritten { index }),
@@ -81,26 +74,31 @@ impl CheckpointTask {
             }
             Err(error) => return Err(error),
         };
-        let Some(rewrites_index) = cleanup else {
-            drop(self.inputs.send(input));
+        let Some(plan) = cleanup else {
+            self.report(input);
             return Ok(());
         };
+        let rewrites_index = plan == CleanupPlan::SparseFilesAndIndex;
         let Some(state) = state.filter(|state| rewrites_index || is_cleanup_due(&self.store, state)) else {
             // First, so that the next checkpoint may run a cleanup.
-            drop(self.events.send(StorageEvent::CleanupEnded));
-            drop(self.inputs.send(input));
+            self.report(StorageEvent::CleanupEnded);
+            self.report(input);
             return Ok(());
         };
-        drop(self.inputs.send(input));
-        let publish = |update| drop(self.events.send(StorageEvent::Rewritten(update)));
+        self.report(input);
+        let publish = |update| self.report(StorageEvent::Rewritten(update));
         match clean_up(&self.store, &*self.readers, state, rewrites_index, publish).await {
             Err(WriteError::Disk(error)) if error.is_no_room() => {
                 tracing::error!(%error, "failed to reclaim space because the disk is full; will retry later");
             }
             cleaned => cleaned?,
         }
-        drop(self.events.send(StorageEvent::CleanupEnded));
+        self.report(StorageEvent::CleanupEnded);
         Ok(())
+    }
+
+    fn report(&self, event: impl Into<Event>) {
+        drop(self.events.send(event.into()));
     }
 
     /// Returns the flushed state.
@@ -110,7 +108,7 @@ impl CheckpointTask {
         probe!("memory_corruption_found_writing_snapshot", matches!(flushed, Err(WriteError::Memory(_))));
         if let Some(update) = flushed? {
             checkpoint.state.update_files(update.clone());
-            drop(self.events.send(StorageEvent::Flushed(update)));
+            self.report(StorageEvent::Flushed(update));
         }
         let state = checkpoint.state.clone();
         write_manifest(&self.disk, &self.dir, checkpoint).await?;
@@ -124,18 +122,16 @@ impl CheckpointTask {
 
 impl Background {
     /// Makes the state durable without the log before it, which may then go.
-    pub(crate) fn write_checkpoint(&mut self, checkpoint: Checkpoint) {
+    pub(crate) fn write_checkpoint(&mut self, checkpoint: Checkpoint, cleanup: Option<CleanupPlan>) {
         let task = CheckpointTask {
             disk: Arc::clone(&self.disk),
             dir: self.snap_dir.clone(),
             store: Arc::clone(&self.store),
             readers: Arc::clone(&self.readers),
             log: self.log.clone(),
-            inputs: self.inputs.clone(),
             events: self.events.clone(),
             metrics: self.metrics.clone(),
         };
-        let cleanup = self.maintenance.begin_checkpoint();
         self.spawn_fallible(task.run(checkpoint, cleanup));
     }
 
@@ -143,7 +139,7 @@ impl Background {
     pub(crate) fn provide(&mut self, missing: Missing) {
         let (store, events) = (Arc::clone(&self.store), self.events.clone());
         self.spawn_fallible(async move {
-            drop(events.send(StorageEvent::Provided(store.provide(missing).await?)));
+            drop(events.send(StorageEvent::Loaded(store.provide(missing).await?).into()));
             Ok(())
         });
     }
@@ -156,16 +152,18 @@ impl Background {
                 let remote_peer_id = read.follower().to_string();
                 tracing::warn!(%error, remote_peer_id, "failed to read the WAL for a follower; sending a snapshot");
             }
-            drop(events.send(StorageEvent::LogRead(read)));
+            drop(events.send(StorageEvent::LogRead(read).into()));
         });
     }
 
-    /// Deletes obsolete files, if it is time to check for them.
-    pub(crate) fn collect(&mut self, now: Time) {
-        let Some(unused) = self.maintenance.begin_collection(now, || self.store.unused()) else { return };
+    /// Deletes those of the unused files that no manifest names.
+    pub(crate) fn collect(&mut self, unused: Vec<u64>) {
         let (store, events) = (Arc::clone(&self.store), self.events.clone());
         self.spawn_fallible(async move {
-            drop(events.send(StorageEvent::Collected(store.collect(&unused).await?.unwrap_or_default())));
+            drop(
+                events
+                    .send(StorageEvent::Collected(store.collect(&unused).await?.unwrap_or_default()).into()),
+            );
             Ok(())
         });
     }
@@ -189,7 +187,7 @@ impl Background {
         let (to, snapshot_index) = (outgoing.message.to, outgoing.meta.index);
         let (sending, replaced) = oneshot::channel();
         self.sending.insert(to, sending);
-        let (inputs, failed) = (self.inputs.clone(), self.failed.clone());
+        let (events, failed) = (self.events.clone(), self.failed.clone());
         let (cluster, transport, clock) =
             (self.cluster, Arc::clone(&self.transport), Arc::clone(&self.clock));
         let (metrics, held) = (Arc::clone(&self.metrics.peers), self.metrics.views.hold());
@@ -227,7 +225,7 @@ impl Background {
             } else {
                 tracing::warn!(snapshot_index, remote_peer_id, "failed to send database snapshot");
             }
-            drop(inputs.send(Input::SnapshotSent { to, delivered }));
+            drop(events.send(Input::SnapshotSent { to, delivered }.into()));
         });
     }
 

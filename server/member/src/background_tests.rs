@@ -54,7 +54,7 @@ struct Working {
     members: Arc<Slow>,
     metrics: Metrics,
     log: mpsc::UnboundedReceiver<LogJob>,
-    inputs: mpsc::UnboundedReceiver<Input>,
+    inputs: mpsc::UnboundedReceiver<Event>,
 }
 
 impl Working {
@@ -70,10 +70,8 @@ impl Working {
             snap_dir: PathBuf::from("/snap"),
             store: ValueStore::unused_by_test(),
             readers: Arc::new(crate::readers::OnTheSpot),
-            events: mpsc::unbounded_channel().0,
-            maintenance: Maintenance::default(),
             log,
-            inputs,
+            events: inputs,
             failed: mpsc::unbounded_channel().0,
             metrics: metrics.clone(),
             tasks: Vec::new(),
@@ -83,7 +81,8 @@ impl Working {
     }
 
     async fn told(&mut self) -> String {
-        format!("{:?}", self.inputs.recv().await.expect("the sender is here"))
+        let Some(Event::Input(input)) = self.inputs.recv().await else { panic!("expected an input") };
+        format!("{input:?}")
     }
 
     /// Sends a member its state, in a message of this term.
@@ -128,7 +127,7 @@ fn the_log_is_kept_from_the_older_of_two_snapshots_on() {
     run(async {
         let mut working = Working::new();
         for (index, state) in [State::joining(&cluster()), first_state()].iter().enumerate() {
-            working.background.write_checkpoint(checkpoint(state));
+            working.background.write_checkpoint(checkpoint(state), None);
             assert_eq!(working.told().await, format!("CheckpointWritten {{ index: {index} }}"));
             assert!(matches!(working.log.recv().await, Some(LogJob::RemoveUpTo(0))));
             let left = working.machine.left(Kept::Nothing, Kept::Nothing);
@@ -143,11 +142,11 @@ fn a_snapshot_that_there_is_no_room_for_leaves_nothing_and_is_written_later() {
         let mut working = Working::new();
         // Its file can be made, and not filled.
         working.machine.has_room_for(Some(100));
-        working.background.write_checkpoint(checkpoint(&first_state()));
+        working.background.write_checkpoint(checkpoint(&first_state()), None);
         assert_eq!(working.told().await, "CheckpointAbandoned");
         assert_eq!(working.machine.left(Kept::All, Kept::All).len(), 1, "the directory alone");
         working.machine.has_room_for(None);
-        working.background.write_checkpoint(checkpoint(&first_state()));
+        working.background.write_checkpoint(checkpoint(&first_state()), None);
         assert_eq!(working.told().await, "CheckpointWritten { index: 1 }");
     });
 }
@@ -187,7 +186,7 @@ fn all_that_is_under_way_ends_with_the_member() {
     run(async {
         let mut working = Working::new();
         working.machine.get_stuck();
-        working.background.write_checkpoint(checkpoint(&first_state()));
+        working.background.write_checkpoint(checkpoint(&first_state()), None);
         working.send(8, 1);
         let (_, mut answer) = working.members.piece().await;
         drop(working.background);

@@ -1,39 +1,43 @@
 //! The services' handle to a member: submits requests and watch streams, and returns their responses.
 //!
-//! This code runs on the client tasks. They also evaluate reads, except long ones, which go to the reader threads. The
-//! main loop only takes the view.
+//! This code runs on the client tasks. For a read, the main loop only takes a view, which `reads` then evaluates.
 
-mod reads;
+mod watch_stream;
 
-pub(crate) use reads::load_failed;
+pub use crate::query::QueueLengths;
+pub use watch_stream::WatchStream;
+pub(crate) use watch_stream::{SizedResponse, WatchCall};
 
 use crate::admission::{Admission, write_bytes};
-use crate::audit::{self, Audited};
-use crate::background::StorageEvent;
+use crate::audit::Audited;
 use crate::callers::{Callers, Proof};
 use crate::clock::{Clock, Stopwatch};
 use crate::compaction_hashes::CompactionHashes;
-use crate::encoded_events::{EncodedEvents, QueuedEvents, event_count};
-use crate::metrics::{Kind, Metrics, RequestMetrics};
-use crate::readers::{KEYS_HERE_MAX, Readers, answering};
-use crate::replies::{Answer, evaluate_small};
+use crate::metrics::{Kind, Metrics};
+use crate::query::{Query, ask};
+use crate::readers::{Readers, run_on};
+use crate::reads::Evaluator;
+use crate::replies::Answer;
 use crate::storage::value_store::ValueStore;
-use detcd_engine::effects::Read;
 use detcd_engine::engine::{Measurements, Status};
 use detcd_engine::ids::{ClusterId, MemberId, StreamId};
 use detcd_engine::input::Input;
+use detcd_engine::interface::Event;
 use detcd_engine::membership::Member;
 use detcd_engine::request::{Caller, Reply, Request, RequestError};
 use detcd_engine::state::StateView;
-use detcd_engine::tunable;
-use detcd_engine::watch::{DRAINED_BYTES_DUE, LaggingWatcher, WatchCreate, WatchInput, WatchResponse};
-use futures_util::FutureExt;
+use detcd_engine::watch::LaggingWatcher;
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use tokio::sync::{mpsc, oneshot, watch};
 
-/// What a gRPC service holds of the member: cheap to clone.
+/// How long a request waits for this member to apply the entry in which another member issued its token.
+const TOKEN_WAIT_MS: u64 = 5_000;
+/// The longest interval between two checks for that entry.
+const TOKEN_LOOK_MS_MAX: u64 = 64;
+
+/// A running member, as its services use it. Cheap to clone.
 #[derive(Clone, Debug)]
 pub struct MemberHandle {
     pub(crate) cluster: ClusterId,
@@ -41,47 +45,35 @@ pub struct MemberHandle {
     pub(crate) admission: Arc<Admission>,
     pub(crate) requests: mpsc::Sender<RequestCall>,
     pub(crate) watches: mpsc::UnboundedSender<(StreamId, WatchCall)>,
-    pub(crate) inputs: mpsc::UnboundedSender<Input>,
-    pub(crate) views: mpsc::Sender<oneshot::Sender<StateView>>,
+    pub(crate) events: mpsc::UnboundedSender<Event>,
+    pub(crate) queries: mpsc::Sender<Query>,
     pub(crate) status: watch::Receiver<Status>,
-    /// As the status says, for every call to look at: that takes no lock.
-    pub(crate) is_learner: Arc<AtomicBool>,
-    pub(crate) is_on_standby: Arc<AtomicBool>,
-    pub(crate) abandoned: Arc<AtomicBool>,
-    /// Counts the watch streams opened so far.
+    pub(crate) flags: Arc<Flags>,
+    /// The ID of the next watch stream.
     pub(crate) streams: Arc<AtomicU64>,
     pub(crate) readers: Arc<dyn Readers>,
     pub(crate) store: Arc<ValueStore>,
-    pub(crate) storage_events: mpsc::UnboundedSender<StorageEvent>,
     pub(crate) clock: Arc<dyn Clock>,
     pub(crate) metrics: Metrics,
-    pub(crate) measurements: mpsc::Sender<oneshot::Sender<(Measurements, QueueLengths)>>,
-    pub(crate) lag_queries: mpsc::Sender<LagQuery>,
     pub(crate) callers: Arc<Callers>,
     pub(crate) compaction_hashes: CompactionHashes,
-    /// On whose behalf everything is asked.
+    /// The credentials of this handle's requests.
     pub(crate) proof: Proof,
     /// False for a migration or a backup, whose requests release no lease of the standby.
     pub(crate) is_application: bool,
 }
 
-/// What waited for the main loop when it looked.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct QueueLengths {
-    /// Clients' requests.
-    pub requests: usize,
-    /// What watch streams have to say.
-    pub watches: usize,
-    /// Other members' messages.
-    pub messages: usize,
-    /// What the member's own tasks have done: writes of the log, snapshots.
-    pub done: usize,
+/// What client tasks and the main loop share without a lock or a wake-up.
+#[derive(Debug, Default)]
+pub(crate) struct Flags {
+    /// A copy of `Status::is_learner`, which every request checks.
+    pub(crate) is_learner: AtomicBool,
+    pub(crate) is_on_standby: AtomicBool,
+    /// A client has stopped waiting, so the main loop should look for abandoned requests.
+    pub(crate) has_abandoned: AtomicBool,
 }
 
-/// Asks the main loop for at most this many lagging watchers.
-pub(crate) type LagQuery = (usize, oneshot::Sender<Vec<LaggingWatcher>>);
-
-/// A request with the client that waits.
+/// A request, with the channel to its client.
 #[derive(Debug)]
 pub(crate) struct RequestCall {
     pub(crate) request: Request,
@@ -91,12 +83,7 @@ pub(crate) struct RequestCall {
     pub(crate) client: oneshot::Sender<Answer>,
 }
 
-/// How long a call waits for this member to hear of its token, which another member issued: as long as a request may.
-const TOKEN_WAIT_MS: u64 = 5_000;
-/// Between two looks whether it has, at most.
-const TOKEN_LOOK_MS_MAX: u64 = 64;
-
-/// When dropped, tells the main loop that a client left, unless it got its answer.
+/// Sets `Flags::has_abandoned` if it is dropped before the request is answered.
 struct AbandonGuard<'a> {
     abandoned: &'a AtomicBool,
     is_answered: bool,
@@ -105,26 +92,30 @@ struct AbandonGuard<'a> {
 impl Drop for AbandonGuard<'_> {
     fn drop(&mut self) {
         if !self.is_answered {
-            // The main loop is not woken for it: there is no hurry, and it looks at least once a second.
+            // The main loop needs no wake-up: it checks the flag at least once a second.
             self.abandoned.store(true, Ordering::Release);
         }
     }
 }
 
 impl MemberHandle {
-    /// Has the state written anew: so many snapshots, as it changes, each in place of the oldest and of the log before that.
-    pub(crate) fn renew_files(&self, snapshots: u8) {
-        // A member that has stopped writes no more.
-        drop(self.inputs.send(Input::CheckpointsWanted(snapshots)));
+    /// Sends an event to the engine. A member that has stopped ignores it.
+    pub(crate) fn report(&self, event: impl Into<Event>) {
+        drop(self.events.send(event.into()));
     }
 
-    /// Hands a request to the engine and waits for its answer. A read's view is evaluated here, on the caller's
-    /// task, or by the readers. Dropping the future abandons the request.
+    /// Requests this many checkpoints, each of which replaces the oldest one and the WAL before it.
+    pub(crate) fn renew_files(&self, snapshots: u8) {
+        self.report(Input::CheckpointsWanted(snapshots));
+    }
+
+    /// Sends a request to the engine and waits for the reply, with all its values loaded. Dropping the future abandons
+    /// the request.
     pub async fn request(&self, request: Request, require_leader: bool) -> Result<Reply, RequestError> {
         self.request_by(&self.proof, request, require_leader).await
     }
 
-    /// Likewise, on behalf of whoever this proves.
+    /// Like `request`, with these credentials.
     pub(crate) async fn request_by(
         &self,
         proof: &Proof,
@@ -133,62 +124,37 @@ impl MemberHandle {
     ) -> Result<Reply, RequestError> {
         let mut reply = match self.ask_by(proof, request, require_leader).await {
             Answer::Done(reply) => reply?,
-            Answer::Read(read) => self.evaluate(read).await?.0,
+            Answer::Read(read) => self.evaluator().reply(read).await?.reply,
         };
         reply.response.drop_unused_values();
         Ok(reply)
     }
 
-    /// Evaluates a read that looks at few keys; `None` where it looks at more.
-    pub(crate) fn evaluate_here(&self, read: &Read) -> Option<Result<Reply, RequestError>> {
-        let began = Stopwatch::start();
-        let reply = evaluate_small(read, KEYS_HERE_MAX)?;
-        self.metrics.requests.evaluated(reply.is_ok(), began.elapsed());
-        Some(reply)
+    pub(crate) fn evaluator(&self) -> Evaluator<'_> {
+        Evaluator { store: &self.store, readers: &*self.readers, metrics: &self.metrics }
     }
 
-    /// Evaluates a read on the readers' threads, by what the caller has for that.
-    pub(crate) async fn evaluate_elsewhere<T: Send + 'static>(
-        &self,
-        read: Box<Read>,
-        evaluate: impl FnOnce(Read) -> Result<T, RequestError> + Send + 'static,
-    ) -> Result<T, RequestError> {
-        let (metrics, held) = (Arc::clone(&self.metrics.requests), self.metrics.views.hold());
-        self.elsewhere(move || {
-            let began = Stopwatch::start();
-            let evaluated = evaluate(*read);
-            drop(held);
-            metrics.evaluated(evaluated.is_ok(), began.elapsed());
-            evaluated
-        })
-        .await?
-    }
-
-    /// The whole state as it is here, never to change: at least all that this member has answered before.
+    /// An immutable view of the state. It includes everything that this member has acknowledged.
     pub(crate) async fn state(&self) -> Result<StateView, RequestError> {
-        let (asker, state) = oneshot::channel();
-        self.views.send(asker).await.map_err(|_| RequestError::Stopped)?;
-        state.await.map_err(|_| RequestError::Stopped)
+        ask(&self.queries, Query::State).await
     }
 
-    /// The members as this one knows them; `None` while nothing of the cluster's state is here, and when it stops.
+    /// The current membership. `None` while this member is still joining, and after it has stopped.
     pub async fn members(&self) -> Option<BTreeMap<MemberId, Member>> {
         let state = self.state().await.ok()?;
         (!state.is_joining()).then(|| state.members().clone())
     }
 
-    /// Runs long work on the readers' threads and waits for it. Work whose caller has left is not begun.
+    /// Runs long work on a reader thread and waits for it. It is skipped if the caller has left by then.
     pub(crate) async fn elsewhere<T: Send + 'static>(
         &self,
         work: impl FnOnce() -> T + Send + 'static,
     ) -> Result<T, RequestError> {
-        let (job, done) = answering(work);
-        self.readers.run(job);
-        done.await.map_err(|_| RequestError::Stopped)
+        run_on(&*self.readers, work).await
     }
 
-    /// Runs long work on the readers' threads a piece at a time, until a piece gives the result: other long reads go on in
-    /// between, and nothing more is done for a caller that left. The work comes back with its result.
+    /// Calls `piece` on the reader threads until it returns a result, and returns that with `work`. Other long reads run
+    /// between the calls, and the work ends if the caller leaves.
     pub(crate) async fn elsewhere_in_pieces<W: Send + 'static, T: Send + 'static>(
         &self,
         mut work: W,
@@ -203,7 +169,7 @@ impl MemberHandle {
         }
     }
 
-    /// The same member, asked on behalf of whoever this proves.
+    /// A handle whose requests have these credentials.
     pub fn on_behalf_of(&self, proof: Proof) -> MemberHandle {
         MemberHandle { proof, ..self.clone() }
     }
@@ -217,13 +183,13 @@ impl MemberHandle {
     /// Whether the member is on standby; `None` once it has stopped.
     #[doc(hidden)]
     pub fn standby(&self) -> Option<bool> {
-        (!self.watches.is_closed()).then(|| self.is_on_standby.load(Ordering::Relaxed))
+        (!self.watches.is_closed()).then(|| self.flags.is_on_standby.load(Ordering::Relaxed))
     }
 
-    /// Who asks by this proof. A token that this member has not heard of yet is waited for.
+    /// Authenticates a client. It waits for a token that another member has just issued.
     ///
     /// # Errors
-    /// The token is not good.
+    /// The token is invalid.
     pub(crate) async fn caller(&self, proof: &Proof) -> Result<Caller, RequestError> {
         self.heard_of(proof).await;
         // Before the token is looked up: see `callers`.
@@ -231,20 +197,20 @@ impl MemberHandle {
         self.callers.caller(proof, &status)
     }
 
-    /// Waits until this member has applied what it must have to know who it is asked by, but not for long.
+    /// Calls `heard_of` with this handle's credentials.
     pub(crate) async fn heard_of_caller(&self) {
         self.heard_of(&self.proof).await;
     }
 
-    /// Waits until this member has applied what it must have to know this proof, but not for long.
+    /// Waits up to `TOKEN_WAIT_MS` until this member has applied the entry that issued a token.
     async fn heard_of(&self, proof: &Proof) {
         let Some(index) = self.callers.index_of(proof) else { return };
         let is_needed = |status: &Status| status.auth_enabled && status.applied < index;
         if !is_needed(&self.status.borrow()) {
             return;
         }
-        // Looked at again and again: of several who wait for one `watch`, tokio wakes one or the other first, and no simulated
-        // run would be the same twice. Ever less often: a token that somebody made up costs little.
+        // This polls because tokio wakes the waiters of a `watch` in random order, which would break the simulator's
+        // determinism. The interval grows, so that a forged token costs little.
         let deadline = self.clock.now().plus_ms(TOKEN_WAIT_MS);
         let mut look_ms = 1;
         while is_needed(&self.status.borrow())
@@ -256,7 +222,7 @@ impl MemberHandle {
         }
     }
 
-    /// As `request_by`, with reads left to whoever asks.
+    /// Like `request_by`, but the caller evaluates a read.
     pub(crate) async fn ask_by(&self, proof: &Proof, request: Request, require_leader: bool) -> Answer {
         let caller = match proof {
             Proof::None => Caller::Anonymous,
@@ -280,8 +246,8 @@ impl MemberHandle {
             },
             None => None,
         };
-        // Dropped in reverse order: the client's end is closed before the main loop is told to look.
-        let mut waiting = AbandonGuard { abandoned: &self.abandoned, is_answered: false };
+        // Dropped in reverse order: the channel is closed before the flag is set.
+        let mut waiting = AbandonGuard { abandoned: &self.flags.has_abandoned, is_answered: false };
         let (client, answer) = oneshot::channel();
         let call =
             RequestCall { request, require_leader, caller, is_application: self.is_application, client };
@@ -301,30 +267,6 @@ impl MemberHandle {
         answer
     }
 
-    /// Opens a watch stream.
-    pub fn open_watch(&self, require_leader: bool) -> WatchStream {
-        let id = StreamId(self.streams.fetch_add(1, Ordering::Relaxed));
-        let (sender, responses) = mpsc::unbounded_channel();
-        let (callers, proof) = (Arc::clone(&self.callers), self.proof.clone());
-        let (watches, status) = (self.watches.clone(), self.status.clone());
-        let metrics = Arc::clone(&self.metrics.requests);
-        let stream = WatchStream {
-            id,
-            watches,
-            responses,
-            front: None,
-            drained_bytes: 0,
-            creates: AtomicUsize::new(0),
-            metrics,
-            callers,
-            proof,
-            is_application: self.is_application,
-            status,
-        };
-        stream.call(WatchCall::Open { require_leader, responses: sender });
-        stream
-    }
-
     /// Returns when the member has stopped.
     pub(crate) async fn stopped(&self) {
         self.watches.closed().await;
@@ -335,42 +277,39 @@ impl MemberHandle {
         self.readers.waiting()
     }
 
-    /// Where the member stands now.
+    /// The member's current status.
     pub fn status(&self) -> Status {
         self.status.borrow().clone()
     }
 
-    /// Whether this member only listens.
+    /// Whether this member is a learner.
     pub(crate) fn is_learner(&self) -> bool {
-        self.is_learner.load(Ordering::Relaxed)
+        self.flags.is_learner.load(Ordering::Relaxed)
     }
 
-    /// What the member has done, what it holds and what waits for it; `None` when it stops.
+    /// The engine's counters and sizes, and the lengths of the main loop's queues. `None` after the member has stopped.
     pub async fn measurements(&self) -> Option<(Measurements, QueueLengths)> {
-        let (asker, answer) = oneshot::channel();
-        self.measurements.send(asker).await.ok()?;
-        answer.await.ok()
+        ask(&self.queries, Query::Measurements).await.ok()
     }
 
     pub(crate) async fn lagging_watchers(&self, limit: usize) -> Result<Vec<LaggingWatcher>, RequestError> {
-        let (asker, watchers) = oneshot::channel();
-        self.lag_queries.send((limit, asker)).await.map_err(|_| RequestError::Stopped)?;
-        watchers.await.map_err(|_| RequestError::Stopped)
+        ask(&self.queries, |answer| Query::LaggingWatchers { limit, answer }).await
     }
 
-    /// What is measured of the member as it works.
+    /// The member's metrics.
     pub fn metrics(&self) -> &Metrics {
         &self.metrics
     }
 
-    /// Waits until where the member stands has this property; `false` when it stops before.
+    /// Waits until the status has this property. Returns false if the member stops first.
     pub async fn reaches(&self, property: impl FnMut(&Status) -> bool) -> bool {
         self.status.clone().wait_for(property).await.is_ok()
     }
 
-    /// Waits until clients may be told that this member serves: its cluster knows it, and all that was acknowledged before is
-    /// applied here, for those who read without asking the others. etcd has its members tell the cluster of themselves at
-    /// each start, and waits for that entry. `false` when the member stops before.
+    /// Waits until this member is ready for clients. Returns false if it stops first.
+    ///
+    /// Ready means that the cluster has its attributes, and that it has applied every acknowledged write, so that
+    /// serializable reads are not stale after a restart. etcd gets the same effect from an entry that it proposes at startup.
     pub async fn serves(&self) -> bool {
         let of_the_process = self.on_behalf_of(Proof::OfTheProcess);
         while self.reaches(|status| status.is_ready).await {
@@ -382,135 +321,14 @@ impl MemberHandle {
         false
     }
 
-    /// The cluster.
+    /// The cluster's ID.
     pub fn cluster_id(&self) -> ClusterId {
         self.cluster
     }
 
-    /// This member.
+    /// This member's ID.
     pub fn member_id(&self) -> MemberId {
         self.me
-    }
-}
-
-/// A response with the size that the engine counts, in bytes.
-pub(crate) type SizedResponse = (WatchResponse<QueuedEvents>, usize);
-
-/// What a watch stream says to the main loop.
-#[derive(Debug)]
-pub(crate) enum WatchCall {
-    /// It begins.
-    Open { require_leader: bool, responses: mpsc::UnboundedSender<SizedResponse> },
-    /// It asks for a watcher.
-    Create { caller: Result<Caller, RequestError>, create: WatchCreate, is_application: bool },
-    /// It was dropped, after asking for this many watchers.
-    Close { watchers: usize },
-    /// Anything else.
-    Input(WatchInput),
-}
-
-/// One watch stream: inputs go in at once, responses come out in order. Dropping it closes the stream.
-#[derive(Debug)]
-pub struct WatchStream {
-    id: StreamId,
-    watches: mpsc::UnboundedSender<(StreamId, WatchCall)>,
-    /// Bounded by the room that the engine gives a stream.
-    responses: mpsc::UnboundedReceiver<SizedResponse>,
-    /// The next response, while its events are being loaded. Later responses wait behind it.
-    front: Option<SizedResponse>,
-    /// Taken, and not yet told to the engine.
-    drained_bytes: usize,
-    creates: AtomicUsize,
-    metrics: Arc<RequestMetrics>,
-    callers: Arc<Callers>,
-    /// On whose behalf watchers are asked for: looked up for each.
-    proof: Proof,
-    is_application: bool,
-    status: watch::Receiver<Status>,
-}
-
-impl WatchStream {
-    pub(crate) fn id(&self) -> StreamId {
-        self.id
-    }
-
-    /// Hands an input to the engine.
-    pub fn send(&self, input: WatchInput) {
-        self.call(match input {
-            WatchInput::Create(create) => {
-                self.creates.fetch_add(1, Ordering::Relaxed);
-                // Before the token is looked up: see `callers`.
-                let status = self.status.borrow().clone();
-                let caller = self.callers.caller(&self.proof, &status);
-                WatchCall::Create { caller, create, is_application: self.is_application }
-            }
-            input => WatchCall::Input(input),
-        });
-    }
-
-    /// The next response; `None` when the member stops or cannot read an event. Taking responses tells the engine there is room again, though
-    /// not for each: with many streams, waking the main loop for every one of them costs more than the event.
-    pub async fn recv(&mut self) -> Option<WatchResponse<EncodedEvents>> {
-        if self.front.is_none() {
-            self.front = Some(self.responses.recv().await?);
-        }
-        if let Some((WatchResponse::Events { events, .. }, _)) = &mut self.front
-            && let QueuedEvents::Lazy { events: lazy, .. } = events
-        {
-            // A clone, so that this function can be cancelled and called again.
-            let loaded = tokio::select! {
-                biased;
-                loaded = lazy.clone() => loaded?,
-                // The disk of a member that has ended may never respond.
-                () = self.watches.closed() => return None,
-            };
-            *events = QueuedEvents::Ready(loaded);
-        }
-        let (response, bytes) = self.front.take()?;
-        self.taken(&response, bytes);
-        Some(response.map_events(|events| match events {
-            QueuedEvents::Ready(events) => events,
-            QueuedEvents::Lazy { .. } => unreachable!("they were loaded above"),
-        }))
-    }
-
-    /// The next response, if one waits.
-    pub(crate) fn try_recv(&mut self) -> Option<WatchResponse<EncodedEvents>> {
-        if self.front.is_none() {
-            self.front = Some(self.responses.try_recv().ok()?);
-        }
-        self.recv().now_or_never().flatten()
-    }
-
-    fn taken(&mut self, response: &WatchResponse<QueuedEvents>, bytes: usize) {
-        if let WatchResponse::Rejected { reason, .. } = response
-            && let Some(audit) = self.callers.audit()
-            && audit::is_watch_about_rights(reason)
-        {
-            let asker = self.callers.caller(&self.proof, &self.status.borrow());
-            audit.refused(asker.as_ref().map_or("", audit::name), reason);
-        }
-        self.metrics.events_taken(event_count(response), true);
-        self.drained_bytes += bytes;
-        if self.drained_bytes >= tunable!(WatchDrainedBytes, DRAINED_BYTES_DUE) {
-            let bytes = std::mem::take(&mut self.drained_bytes);
-            self.send(WatchInput::Drained { bytes });
-        }
-    }
-
-    fn call(&self, call: WatchCall) {
-        // A member that stops closes the stream from its side.
-        drop(self.watches.send((self.id, call)));
-    }
-}
-
-impl Drop for WatchStream {
-    fn drop(&mut self) {
-        self.call(WatchCall::Close { watchers: self.creates.load(Ordering::Relaxed) });
-        self.responses.close();
-        while let Some((response, _)) = self.front.take().or_else(|| self.responses.try_recv().ok()) {
-            self.metrics.events_taken(event_count(&response), false);
-        }
     }
 }
 

@@ -27,6 +27,7 @@ pub mod member;
 pub mod metrics;
 pub mod pb;
 pub mod peer;
+mod query;
 pub mod readers;
 mod reads;
 pub mod recipes;

@@ -5,13 +5,14 @@ use crate::disk::DiskError;
 use crate::failure::MemberError;
 use crate::metrics::TaskMetrics;
 use crate::peer::Transport;
-use crate::peer::snapshot::receiver::Fate;
+use crate::query::Fate;
 use crate::storage::snapshot_file::{Named, SnapshotName, SnapshotTmp};
 use crate::storage::wal::Wal;
 use detcd_engine::effects::Persist;
-use detcd_engine::engine::Retention;
 use detcd_engine::ids::PersistId;
 use detcd_engine::input::Input;
+use detcd_engine::interface::Event;
+use detcd_engine::interface::Retention;
 use detcd_engine::peer_message::{PeerBody, PeerMessage};
 use detcd_engine::raft::{LogRecord, RaftMessageKind};
 use detcd_engine::time::Time;
@@ -52,7 +53,7 @@ pub(crate) struct LogTask {
     pub(crate) wal: Wal,
     pub(crate) jobs: mpsc::UnboundedReceiver<LogJob>,
     pub(crate) transport: Arc<dyn Transport>,
-    pub(crate) inputs: mpsc::UnboundedSender<Input>,
+    pub(crate) events: mpsc::UnboundedSender<Event>,
     pub(crate) clock: Arc<dyn Clock>,
     pub(crate) metrics: Arc<TaskMetrics>,
     pub(crate) room: Room,
@@ -172,7 +173,7 @@ impl LogTask {
         }
         if let Some(id) = newest {
             // A main loop that is gone has stopped in order: nobody waits for this any more.
-            drop(self.inputs.send(Input::Persisted(id)));
+            drop(self.events.send(Input::Persisted(id).into()));
         }
         // Nobody waits for either.
         self.remove_replaced(&batches).await?;
@@ -250,7 +251,7 @@ impl LogTask {
                      space is freed"
                 );
             }
-            drop(self.inputs.send(Input::LogRoom(has_room)));
+            drop(self.events.send(Input::LogRoom(has_room).into()));
         }
         self.room.looks_at = (!has_room).then(|| self.clock.now().plus_ms(LOOKS_FOR_ROOM_MS));
     }

@@ -78,7 +78,7 @@ fn persist(index: u64) -> LogJob {
 struct Running {
     machine: Machine,
     jobs: mpsc::UnboundedSender<LogJob>,
-    inputs: mpsc::UnboundedReceiver<Input>,
+    inputs: mpsc::UnboundedReceiver<Event>,
     post: Arc<Post>,
 }
 
@@ -96,7 +96,7 @@ impl Running {
             wal,
             jobs: queue,
             transport: Arc::clone(&post) as Arc<dyn Transport>,
-            inputs: told,
+            events: told,
             clock: Arc::new(Hasty::default()),
             metrics: Arc::clone(&Metrics::new().tasks),
             room: Room::default(),
@@ -112,7 +112,8 @@ impl Running {
 
     /// The next thing that the engine is told.
     async fn told(&mut self) -> Input {
-        self.inputs.recv().await.expect("it works on")
+        let Some(Event::Input(input)) = self.inputs.recv().await else { panic!("expected an input") };
+        input
     }
 
     /// What the engine is told until this is persisted, which it is then.

@@ -6,8 +6,94 @@ mod health;
 mod membership;
 mod releases;
 
-pub(crate) use compactions::CompactionLog;
-pub(crate) use elections::ElectionLog;
-pub(crate) use health::HealthLog;
 pub(crate) use membership::MembershipLog;
-pub(crate) use releases::ReleaseLog;
+
+use crate::clock::Clock;
+use crate::line_limit::LineLimit;
+use crate::metrics::TaskMetrics;
+use crate::peer::log_refusal;
+use compactions::CompactionLog;
+use detcd_engine::effects::Installed;
+use detcd_engine::engine::Status;
+use detcd_engine::ids::{ClusterId, MemberId};
+use detcd_engine::interface::Output;
+use detcd_engine::state::State;
+use detcd_engine::time::Time;
+use elections::ElectionLog;
+use health::HealthLog;
+use releases::ReleaseLog;
+use std::path::Path;
+use std::time::Duration;
+
+/// The state that the main loop's log lines depend on.
+#[derive(Debug)]
+pub(crate) struct Logs {
+    compactions: CompactionLog,
+    elections: ElectionLog,
+    health: HealthLog,
+    membership: MembershipLog,
+    releases: ReleaseLog,
+    refusals: LineLimit,
+    slow_turns: LineLimit,
+    index_limit_bytes: u64,
+    is_index_full: bool,
+}
+
+impl Logs {
+    pub(crate) fn new(
+        cluster: ClusterId,
+        me: MemberId,
+        state: &State,
+        wal_dir: &Path,
+        index_limit_bytes: u64,
+    ) -> Logs {
+        Logs {
+            compactions: CompactionLog::default(),
+            elections: ElectionLog::new(me),
+            health: HealthLog::new(wal_dir),
+            membership: MembershipLog::new(cluster, me, state.members().clone()),
+            releases: ReleaseLog::new(cluster, me, state.cluster_version()),
+            refusals: LineLimit::new(),
+            slow_turns: LineLimit::new(),
+            index_limit_bytes,
+            is_index_full: false,
+        }
+    }
+
+    /// Logs and measures the output of one turn.
+    pub(crate) fn note(&mut self, now: Time, output: &Output, status: &Status, metrics: &TaskMetrics) {
+        let effects = &output.effects;
+        self.elections.note(status, effects, now);
+        self.releases.note(status);
+        self.health.note(output, now, metrics);
+        effects.members.iter().for_each(|members| self.membership.note(members));
+        effects.compactions.iter().for_each(|step| self.compactions.note(step, now, metrics));
+        for (member, reason) in &effects.refused {
+            log_refusal(&self.refusals, now, &format!("from member {member}: {reason}"));
+        }
+        if let Some(Installed { index, term, applied_before }) = effects.installed {
+            tracing::info!(
+                current_applied_index = applied_before,
+                incoming_leader_snapshot_index = index,
+                incoming_leader_snapshot_term = term,
+                "applied snapshot"
+            );
+        }
+        if output.is_index_full && !self.is_index_full {
+            tracing::error!(
+                limit_bytes = self.index_limit_bytes,
+                "the key index exceeds half of the memory budget, so writes raise NOSPACE; delete keys and compact, \
+                 or raise --memory-budget-bytes, and then disarm the alarm"
+            );
+        }
+        self.is_index_full = output.is_index_full;
+    }
+
+    /// Measures a turn, and warns if it was slow.
+    pub(crate) fn note_turn(&self, clock: &dyn Clock, inputs: usize, took: Duration, metrics: &TaskMetrics) {
+        let Some(expected) = metrics.turned(inputs, took) else { return };
+        if let Some(left_out) = self.slow_turns.due(clock.now()) {
+            tracing::warn!(?took, expected_duration = ?expected, inputs, left_out, "apply request took too long");
+        }
+    }
+}

@@ -1,5 +1,6 @@
 //! The reader threads, which evaluate long reads. On a client's thread these would delay all its other clients.
 
+use detcd_engine::request::RequestError;
 use std::fmt;
 use std::pin::Pin;
 use tokio::sync::oneshot;
@@ -41,6 +42,16 @@ pub(crate) fn answering<T: Send + 'static>(
         }
     });
     (job, done)
+}
+
+/// Runs `work` on a reader thread and waits for it. It is skipped if the caller has left by then.
+pub(crate) async fn run_on<T: Send + 'static>(
+    readers: &dyn Readers,
+    work: impl FnOnce() -> T + Send + 'static,
+) -> Result<T, RequestError> {
+    let (job, done) = answering(work);
+    readers.run(job);
+    done.await.map_err(|_| RequestError::Stopped)
 }
 
 /// Runs each job at once on the calling thread. For the simulator, whose members have one thread.

@@ -51,7 +51,26 @@ pub(crate) mod handle {
 }
 
 pub(crate) mod grpc {
-    use crate::grpc::ServiceConfig;
+    use crate::grpc::{Service, ServiceConfig};
+    use crate::pb;
+    use crate::reads::RangeAnswer;
+    use crate::wire::error::status;
+    use tonic::Status;
+    use tonic::metadata::MetadataMap;
+
+    impl Service {
+        /// Answers a Range in pieces, with all its values in memory.
+        ///
+        /// # Errors
+        /// As etcd: codes and texts are `wire::error`'s.
+        pub async fn range_in_pieces(
+            &self,
+            metadata: &MetadataMap,
+            request: pb::RangeRequest,
+        ) -> Result<RangeAnswer, Status> {
+            self.range_answer(metadata, request).await?.into_loaded().await.map_err(status)
+        }
+    }
 
     /// Kept for programs written against release b3f1ceb.
     #[deprecated(note = "use `ServiceConfig`")]

@@ -4,10 +4,9 @@
 //! without hashing or searching. A slow request pins the front of the ring, and each later request then takes eight
 //! bytes until the slow one completes.
 
-use detcd_engine::effects::{Read, ReadQuery};
+use detcd_engine::effects::Read;
 use detcd_engine::ids::{MemberId, RequestId};
-use detcd_engine::request::{Reply, RequestError, Response};
-use detcd_engine::txn;
+use detcd_engine::request::{Reply, RequestError};
 use std::collections::VecDeque;
 use tokio::sync::oneshot;
 
@@ -82,20 +81,6 @@ impl Replies {
         }
         client
     }
-}
-
-/// Evaluates a read that looks at no more than so many keys; `None` where it looks at more.
-pub(crate) fn evaluate_small(read: &Read, mut keys_max: u64) -> Option<Result<Reply, RequestError>> {
-    let Read { view, query, term, .. } = read;
-    let response = match query {
-        ReadQuery::Range(range) => {
-            view.small_range(range, &mut keys_max)?.map(Response::Range).map_err(RequestError::from)
-        }
-        ReadQuery::Txn(txn) => txn::evaluate_small(view, txn, keys_max)?.map(Response::Txn),
-        // The engine has evaluated what is small.
-        ReadQuery::Rest(_) => return None,
-    };
-    Some(response.map(|response| Reply { revision: view.revision(), term: *term, response }))
 }
 
 #[cfg(test)]

@@ -8,12 +8,12 @@
 //! member writes new ones, and deletes the corrupt file with the others that they make obsolete. A corrupt value has no
 //! second copy on this member, and is reported.
 
-use crate::background::StorageEvent;
 use crate::clock::Stopwatch;
 use crate::failure::MemberError;
 use crate::handle::MemberHandle;
 use crate::readers::LOOKS_AT_ONCE;
 use crate::storage::at_rest::{DamagedFile, FilesAtRest};
+use detcd_engine::interface::StorageEvent;
 use detcd_engine::mvcc::{RecordRef, Rehash, View};
 use detcd_engine::probe;
 use detcd_engine::request::RequestError;
@@ -75,7 +75,7 @@ pub async fn look_at_files(member: &MemberHandle, files: &FilesAtRest) {
     } else {
         member.metrics().tasks.found_damaged(damaged.len());
         probe!("damaged_file_replaced");
-        drop(member.storage_events.send(StorageEvent::WalCorrupt));
+        member.report(StorageEvent::WalCorrupt);
         member.renew_files(SNAPSHOTS_KEPT);
     }
 }
@@ -89,7 +89,7 @@ async fn look_at_store(member: &MemberHandle, files: &FilesAtRest) {
             tracing::error!(file = %path.display(), problem, "corrupt index run; writing a new one from memory");
             member.metrics().tasks.found_damaged(1);
             probe!("corrupt_run_replaced");
-            drop(member.storage_events.send(StorageEvent::IndexCorrupt));
+            member.report(StorageEvent::IndexCorrupt);
         }
     }
     let mut reported = BTreeSet::new();

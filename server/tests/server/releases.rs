@@ -137,7 +137,8 @@ async fn the_current_formats_have_the_bytes_of_1cb1e23() {
 async fn released_flags_routes_and_metrics_exist() {
     let cluster = Cluster::alone(&["--enable-pprof"]).await;
     let member = &cluster.members[0];
-    for line in include_str!("../releases/1cb1e23.names").lines().skip(1) {
+    let files = [include_str!("../releases/1cb1e23.names"), include_str!("../releases/bfecb36e.names")];
+    for line in files.into_iter().flat_map(|file| file.lines().skip(1)) {
         match line.split_once(' ').unwrap() {
             ("flags", words) => {
                 let (flags, command): (Vec<_>, Vec<_>) =

@@ -2,11 +2,18 @@
 
 use crate::disk::files;
 use crate::restore::{backup, hash, restore};
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
 use detcd::pb;
 use detcd_testkit::{Cluster, Process, detcd, eventually, local_range, output, put};
+use futures_util::{SinkExt, StreamExt};
 use std::fs;
 use std::os::unix::fs::FileExt;
 use std::process::Output;
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::net::TcpStream;
+use tokio_tungstenite::WebSocketStream;
+use tokio_tungstenite::tungstenite::protocol::{Message, Role, WebSocketConfig};
 use tonic::Code;
 
 /// Write buffers of 1 MiB, a cache of 8 MiB, and an index of at most 32 MiB.
@@ -65,6 +72,44 @@ async fn disk_use_falls_after_a_delete_and_a_compaction() {
         .await;
     restart(member).await;
     assert_filled(member, 16).await;
+}
+
+/// Sends an HTTP request, and returns the connection after the headers of the response.
+async fn http(member: &Process, request: &str, status: &str) -> TcpStream {
+    let mut stream = TcpStream::connect(member.client_url.trim_start_matches("http://")).await.unwrap();
+    stream.write_all(request.as_bytes()).await.unwrap();
+    let mut head = String::new();
+    while !head.ends_with("\r\n\r\n") {
+        head.push(stream.read_u8().await.unwrap().into());
+    }
+    assert_eq!(head.split(' ').nth(1), Some(status), "{head}");
+    stream
+}
+
+/// One request may hold 16 MiB in memory, and the values are 18 MiB.
+#[tokio::test]
+async fn the_gateway_serves_a_range_that_exceeds_the_request_limit() {
+    let mut cluster = filled(144).await;
+    let member = &mut cluster.members[0];
+    restart(member).await;
+    let body = r#"{"key":"aw==","range_end":"bA=="}"#;
+    let post =
+        format!("POST /v3/kv/range HTTP/1.0\r\nHost: a\r\nContent-Length: {}\r\n\r\n{body}", body.len());
+    let mut text = String::new();
+    http(member, &post, "200").await.read_to_string(&mut text).await.unwrap();
+    let json: serde_json::Value = serde_json::from_str(&text).unwrap();
+    assert_eq!((json["count"].as_str(), json["header"]["revision"].as_str()), (Some("144"), Some("145")));
+    let kvs = json["kvs"].as_array().unwrap().iter();
+    assert!(kvs.map(|kv| STANDARD.decode(kv["value"].as_str().unwrap()).unwrap()).eq((0..144).map(value)));
+
+    let upgrade = "GET /v3/kv/range HTTP/1.1\r\nHost: a\r\nConnection: Upgrade\r\nUpgrade: websocket\r\n\
+                   Sec-WebSocket-Version: 13\r\nSec-WebSocket-Key: AAAAAAAAAAAAAAAAAAAAAA==\r\n\r\n";
+    let (stream, config) =
+        (http(member, upgrade, "101").await, WebSocketConfig::default().max_message_size(None));
+    let mut socket = WebSocketStream::from_raw_socket(stream, Role::Client, Some(config)).await;
+    socket.send(Message::text(body)).await.unwrap();
+    assert!(socket.next().await.unwrap().unwrap() == Message::text(text), "the same text, in one message");
+    assert!(socket.next().await.unwrap().unwrap().is_close());
 }
 
 #[tokio::test]

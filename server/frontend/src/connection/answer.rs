@@ -5,9 +5,10 @@ use super::head::{Encoding, Refusal};
 use super::limits::SENT_BYTES_A_TURN;
 use bytes::{Bytes, BytesMut};
 use detcd_codec::frame::Framed;
-use detcd_member::clock::BoxFuture;
-use detcd_member::disk::DiskError;
+use detcd_engine::request::RequestError;
 use detcd_member::wire::RangeAnswer;
+use futures_util::StreamExt;
+use futures_util::stream::BoxStream;
 use h2::server::SendResponse;
 use h2::{Reason, SendStream};
 use http::header::{CONTENT_TYPE, HeaderName, HeaderValue};
@@ -76,9 +77,7 @@ enum Rest {
     /// More of this.
     Body(Body),
     /// More pieces of the message, encoded as the client has room.
-    Pieces(Box<RangeAnswer>),
-    /// The values of the next pieces are being read.
-    Loading(BoxFuture<'static, Result<Box<RangeAnswer>, DiskError>>),
+    Pieces(BoxStream<'static, Result<Bytes, RequestError>>),
     /// More of this, and no trailers behind it.
     Plain(Body),
     /// The status, and with it the end.
@@ -104,7 +103,7 @@ impl Answer {
                 while pieces.next_piece(&mut whole) {}
                 (compressed(whole.freeze(), encoding), Rest::Trailers(ok()))
             }
-            Framed { first, rest: Some(pieces) } => (first, Rest::Pieces(pieces)),
+            Framed { first, rest: Some(pieces) } => (first, Rest::Pieces(pieces.into_pieces().boxed())),
         };
         if unsent.len() <= WHOLE_BYTES_MAX {
             stream.send_data(std::mem::take(&mut unsent), false)?;
@@ -170,35 +169,23 @@ impl Answer {
                     self.rest = Rest::Nothing;
                     self.stream.send_trailers(trailers)?;
                 }
-                Rest::Loading(loading) => match ready!(loading.as_mut().poll(cx)) {
-                    Ok(pieces) => self.rest = Rest::Pieces(pieces),
+                Rest::Pieces(pieces) => match ready!(pieces.poll_next_unpin(cx)) {
+                    None => self.rest = Rest::Trailers(ok()),
                     // The message has begun, so no status can follow.
-                    Err(error) => {
-                        tracing::error!(%error, "failed to read a value for a client");
+                    Some(Err(_)) => {
                         self.stream.send_reset(Reason::INTERNAL_ERROR);
                         return Poll::Ready(Err(Reason::INTERNAL_ERROR.into()));
                     }
-                },
-                Rest::Pieces(pieces) if pieces.needs_values() => {
-                    if let Rest::Pieces(mut pieces) = std::mem::replace(&mut self.rest, Rest::Nothing) {
-                        self.rest =
-                            Rest::Loading(Box::pin(async move { pieces.load().await.map(|()| pieces) }));
-                    }
-                }
-                Rest::Pieces(pieces) => {
-                    let mut piece = BytesMut::with_capacity(RangeAnswer::PIECE_BYTES + 1024);
-                    if pieces.next_piece(&mut piece) {
-                        // A short piece took as long as a long one: keys were looked at that nobody asked for.
+                    Some(Ok(piece)) => {
+                        // A short piece took as long as a full one, because it scanned keys that did not match.
                         sent_bytes += RangeAnswer::PIECE_BYTES.saturating_sub(piece.len());
-                        self.unsent = piece.freeze();
+                        self.unsent = piece;
                         if self.unsent.is_empty() && sent_bytes >= SENT_BYTES_A_TURN {
                             cx.waker().wake_by_ref();
                             return Poll::Pending;
                         }
-                    } else {
-                        self.rest = Rest::Trailers(ok());
                     }
-                }
+                },
                 Rest::Body(body) => match ready!(Pin::new(body).poll_frame(cx)) {
                     None => self.rest = Rest::Trailers(ok()),
                     Some(Err(status)) => {

@@ -4,10 +4,10 @@
 //! chunk at a time, each only after the client has consumed the previous chunk. If the client disconnects, the work is
 //! dropped.
 
-use crate::handle::{MemberHandle, load_failed};
+use crate::handle::MemberHandle;
 use crate::metrics::HeldView;
 use crate::pb;
-use crate::storage::value_store::Loader;
+use crate::reads::{Purpose, Source};
 use bytes::{Bytes, BytesMut};
 use detcd_engine::etcd_file::Export;
 use detcd_engine::request::RequestError;
@@ -39,7 +39,7 @@ pub struct Backup {
 #[derive(Debug)]
 struct Rest {
     export: Export,
-    loader: Loader,
+    source: Source,
     _held: HeldView,
     /// Of the file.
     version: String,
@@ -58,7 +58,7 @@ impl Backup {
     pub async fn begin(member: MemberHandle) -> Result<Backup, RequestError> {
         let held = member.metrics().views.hold();
         let state = member.state().await?;
-        let (loader, export) = (member.loader(state.store().values(), u64::MAX), Export::new(state));
+        let (source, export) = (Source::new(&member.store, state.store().values()), Export::new(state));
         let (left_bytes, export) = member.elsewhere_in_pieces(export, Export::measure).await?;
         if let Some(damage) = export.damage() {
             tracing::error!(%damage, "backup failed; restart the member to rebuild its state from disk");
@@ -68,7 +68,7 @@ impl Backup {
         let rest = Rest {
             version: export.storage_version(),
             export,
-            loader,
+            source,
             _held: held,
             sha256: Sha256::new(),
             left_bytes,
@@ -89,7 +89,7 @@ impl Backup {
             }
             let Some(mut rest) = self.rest.take() else { return Ok(None) };
             if rest.export.upcoming().first().is_some_and(|record| !record.is_loaded()) {
-                rest.loader.load_window(rest.export.upcoming()).await.map_err(load_failed)?;
+                rest.source.load_window(rest.export.upcoming(), Purpose::STREAM).await?;
             }
             let (messages, rest) = self
                 .member

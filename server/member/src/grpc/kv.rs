@@ -2,18 +2,13 @@
 //! server can call them without going through tonic.
 
 use super::{CallMetadata, Service};
-use crate::handle::{MemberHandle, load_failed};
-use crate::metrics::HeldView;
+use crate::handle::MemberHandle;
 use crate::pb;
-use crate::reads::{RangeAnswer, RangeChunks};
+use crate::reads::{Purpose, RangeAnswer, RangeChunks, RangeEncoding, Source};
 use crate::replies::Answer;
-use crate::storage::value_store::Loader;
 use crate::wire::error::status;
-use crate::wire::{EncodedTxn, Headers, KeyValue, kv, txn};
-use detcd_engine::effects::ReadQuery;
-use detcd_engine::mvcc::Scan;
-use detcd_engine::request::{Call, RangeRequest, RangeResponse, Reply, RequestError, Txn};
-use detcd_engine::storage::Values;
+use crate::wire::{EncodedTxn, Headers, kv, txn};
+use detcd_engine::request::{Call, RangeRequest, Reply, RequestError, Txn};
 use detcd_engine::txn::{check, is_serializable};
 use futures_util::stream;
 use std::pin::Pin;
@@ -22,96 +17,39 @@ use tonic::metadata::MetadataMap;
 use tonic::{Request, Response, Status};
 
 impl Service {
-    /// Answers a Range in pieces, with all its values in memory.
-    ///
-    /// # Errors
-    /// As etcd: codes and texts are `wire::error`'s.
-    pub async fn range_in_pieces(
-        &self,
-        metadata: &MetadataMap,
-        request: pb::RangeRequest,
-    ) -> Result<RangeAnswer, Status> {
-        let metadata = self.range_metadata(metadata, &request)?;
-        let range = kv::range_request(request).map_err(status)?;
-        let Reply { revision, term, response } = self.call(metadata, range).await?;
-        Ok(RangeAnswer::of_found(self.header(revision, term), response))
-    }
-
-    /// Like `range_in_pieces`, but a large response is found and loaded as it is sent (`RangeAnswer::needs_values`).
+    /// Answers a Range, for every transport. A large response is found and loaded as `RangeAnswer::into_pieces` is polled.
     ///
     /// # Errors
     /// As etcd: codes and texts are `wire::error`'s.
     #[doc(hidden)]
-    pub async fn range_streamed(
+    pub async fn range_answer(
         &self,
         metadata: &MetadataMap,
         request: pb::RangeRequest,
     ) -> Result<RangeAnswer, Status> {
-        let metadata = self.range_metadata(metadata, &request)?;
+        // A learner serves serializable reads, as in etcd.
+        let metadata = match request.serializable {
+            true => self.call_metadata_at_any(metadata)?,
+            false => self.call_metadata(metadata)?,
+        };
         let range = kv::range_request(request).map_err(status)?;
-        let (mut answer, values) =
-            self.found_or_scanned(metadata, range, RangeAnswer::of_found, RangeAnswer::of_scan).await?;
-        let size_bytes = answer.encoded_len();
-        if !answer.is_all_found() || size_bytes > RangeAnswer::FOUND_BYTES_MAX {
-            answer.set_loader(self.member.loader(&values, size_bytes as u64));
-        } else if !answer
-            .upcoming()
-            .iter_mut()
-            .all(|record| self.member.store.load_from_memory(&values, record))
-        {
-            let loader = self.member.loader(&values, size_bytes as u64);
-            let loaded = Box::pin(loader.load(answer.upcoming().iter_mut().collect())).await;
-            loaded.map_err(load_failed).map_err(status)?;
-        }
+        let (mut answer, source) = self.find::<RangeAnswer>(metadata, range).await.map_err(status)?;
+        answer.load_from(source).await.map_err(status)?;
         Ok(answer)
     }
 
-    /// A learner answers by what it has, to who asks for no more.
-    fn range_metadata(
-        &self,
-        metadata: &MetadataMap,
-        request: &pb::RangeRequest,
-    ) -> Result<CallMetadata, Status> {
-        if request.serializable { self.call_metadata_at_any(metadata) } else { self.call_metadata(metadata) }
-    }
-
-    /// What one of the two makes of a range: of the keys, where they are few or must all be found first; else of a scan,
-    /// and then on a reader's thread. Its records are not loaded yet.
-    async fn found_or_scanned<T: Send + 'static>(
+    async fn find<T: RangeEncoding>(
         &self,
         metadata: CallMetadata,
         range: RangeRequest,
-        of_found: fn(Option<pb::ResponseHeader>, RangeResponse) -> T,
-        of_scan: fn(Option<pb::ResponseHeader>, Scan, HeldView) -> T,
-    ) -> Result<(T, Values), Status> {
-        let headers = self.headers;
-        let of_reply = move |reply: Reply| {
-            let Reply { revision, term, response } = reply.to::<RangeRequest>();
-            of_found(headers.at(revision, term), response)
-        };
-        let read = match self
-            .handle_for(&metadata)
-            .ask_by(&metadata.proof, range.into_request(), metadata.require_leader)
-            .await
-        {
-            Answer::Done(reply) => return Ok((reply.map(of_reply).map_err(status)?, Values::default())),
-            Answer::Read(read) => read,
-        };
-        let values = read.view.values().clone();
-        if let Some(reply) = self.member.evaluate_here(&read) {
-            return Ok((reply.map(of_reply).map_err(status)?, values));
-        }
-        let read = Box::pin(self.member.provide(read)).await.map_err(status)?;
-        let held = self.member.metrics().views.hold();
-        let answer = self.member.evaluate_elsewhere(read, move |read| {
-            if let ReadQuery::Range(range) = &read.query
-                && let Some(scan) = read.view.scan(range)?
-            {
-                return Ok(of_scan(headers.at(read.view.revision(), read.term), scan, held));
+    ) -> Result<(T, Source), RequestError> {
+        let member = self.handle_for(&metadata);
+        match member.ask_by(&metadata.proof, range.into_request(), metadata.require_leader).await {
+            Answer::Read(read) => member.evaluator().range(read, self.headers).await,
+            Answer::Done(reply) => {
+                Err(reply.expect_err("the engine answers a Range with a view or an error"))
             }
-            read.evaluate().map(of_reply)
-        });
-        Ok((answer.await.map_err(status)?, values))
+        }
     }
 
     /// Answers a Put.
@@ -153,12 +91,12 @@ impl Service {
             .await
         {
             Answer::Done(reply) => reply,
-            Answer::Read(read) => match Box::pin(self.member.evaluate(read)).await {
-                Ok((reply, true)) => {
-                    let encoded = self.member.elsewhere(move || encode(txn_answer(headers, reply)));
+            Answer::Read(read) => match Box::pin(self.member.evaluator().reply(read)).await {
+                Ok(large) if large.is_large => {
+                    let encoded = self.member.elsewhere(move || encode(txn_answer(headers, large.reply)));
                     return encoded.await.map_err(status);
                 }
-                evaluated => evaluated.map(|(reply, _)| reply),
+                evaluated => evaluated.map(|small| small.reply),
             },
         };
         reply.map(|reply| encode(txn_answer(headers, reply))).map_err(status)
@@ -174,7 +112,7 @@ fn txn_answer(headers: Headers, reply: Reply) -> pb::TxnResponse {
 /// that does not read.
 async fn next_chunk(
     member: MemberHandle,
-    loader: Loader,
+    source: Source,
     mut chunks: RangeChunks,
 ) -> Result<(Option<pb::RangeStreamResponse>, RangeChunks), RequestError> {
     let (mut chunk, chunks) = match chunks.looks_at_keys() {
@@ -182,8 +120,7 @@ async fn next_chunk(
         false => (chunks.next_chunk(), chunks),
     };
     if let Some(response) = chunk.as_mut().and_then(|chunk| chunk.range_response.as_mut()) {
-        let records = response.kvs.iter_mut().filter_map(KeyValue::valued_record);
-        loader.load(records.collect()).await.map_err(load_failed)?;
+        source.load(response.kvs.as_mut_slice(), Purpose::STREAM).await?;
     }
     Ok((chunk, chunks))
 }
@@ -192,11 +129,12 @@ async fn next_chunk(
 impl pb::kv_server::Kv for Service {
     type RangeStreamStream = Pin<Box<dyn Stream<Item = Result<pb::RangeStreamResponse, Status>> + Send>>;
 
+    /// tonic needs the whole message, so this has a memory limit. detcd's own servers send `range_answer` in pieces.
     async fn range(&self, request: Request<pb::RangeRequest>) -> Result<Response<pb::RangeResponse>, Status> {
-        let metadata = self.range_metadata(request.metadata(), request.get_ref())?;
-        let range = kv::range_request(request.into_inner()).map_err(status)?;
-        let Reply { revision, term, response } = self.call(metadata, range).await?;
-        Ok(Response::new(kv::range_response(self.header(revision, term), response)))
+        let (metadata, _, request) = request.into_parts();
+        let answer = self.range_answer(&metadata, request).await?;
+        answer.admit_whole().map_err(status)?;
+        answer.into_message().await.map(Response::new).map_err(status)
     }
 
     async fn range_stream(
@@ -205,13 +143,12 @@ impl pb::kv_server::Kv for Service {
     ) -> Result<Response<Self::RangeStreamStream>, Status> {
         let metadata = self.read_metadata(request.metadata(), request.get_ref().serializable)?;
         let range = kv::range_stream_request(request.into_inner())?;
-        let (chunks, values) =
-            self.found_or_scanned(metadata, range, RangeChunks::of_found, RangeChunks::of_scan).await?;
-        let (member, loader) = (self.member.clone(), self.member.loader(&values, u64::MAX));
+        let (chunks, source) = self.find::<RangeChunks>(metadata, range).await.map_err(status)?;
+        let member = self.member.clone();
         Ok(Response::new(Box::pin(stream::unfold(Some(chunks), move |chunks| {
-            let (member, loader) = (member.clone(), loader.clone());
+            let (member, source) = (member.clone(), source.clone());
             async move {
-                match next_chunk(member, loader, chunks?).await {
+                match next_chunk(member, source, chunks?).await {
                     Ok((chunk, chunks)) => Some((Ok(chunk?), Some(chunks))),
                     Err(refusal) => Some((Err(status(refusal)), None)),
                 }

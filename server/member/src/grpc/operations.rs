@@ -3,7 +3,6 @@
 use super::{CallMetadata, Service};
 use crate::activity::{RECORDINGS_MAX, ROWS_MAX};
 use crate::clock::unix_ms;
-use crate::handle::load_failed;
 use crate::key_scan::history::HistoryScan;
 use crate::key_scan::usage::UsageScan;
 use crate::pb::detcdpb::operations_server::Operations;
@@ -11,6 +10,7 @@ use crate::pb::detcdpb::{
     BucketEntry, HistoryRequest, HistoryResponse, KeyVersion, LaggingWatcher, ListRequest, ListResponse,
     SampleRequest, SampleResponse, TopRequest, TopResponse, UsageRequest, UsageResponse,
 };
+use crate::reads::{Purpose, Source};
 use crate::wire::error::status;
 use bytes::Bytes;
 use detcd_engine::etcd_file::Metadata;
@@ -182,8 +182,9 @@ impl Operations for Service {
         let more = count < records.len();
         records.truncate(count);
         if !keys_only {
-            let loader = self.member.loader(view.values(), size_bytes as u64);
-            loader.load(records.iter_mut().collect()).await.map_err(load_failed).map_err(status)?;
+            let (source, response_bytes) =
+                (Source::new(&self.member.store, view.values()), size_bytes as u64);
+            source.load(records.as_mut_slice(), Purpose::Part { response_bytes }).await.map_err(status)?;
         }
         let changes = records.iter().map(|record| key_version(record, keys_only)).collect();
         Ok(Response::new(HistoryResponse {

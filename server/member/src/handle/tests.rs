@@ -2,13 +2,14 @@
 
 use super::*;
 use crate::clock::tests::{Hasty, in_time};
+use crate::encoded_events::{EncodedEvents, QueuedEvents};
 use crate::readers::OnTheSpot;
 use bytes::Bytes;
 use detcd_engine::ids::WatchId;
 use detcd_engine::key_range::KeyRange;
 use detcd_engine::request::{Identity, RangeRequest, Response, Secret};
 use detcd_engine::state::TokenChange;
-use detcd_engine::watch::EventRange;
+use detcd_engine::watch::{DRAINED_BYTES_DUE, EventRange, WatchInput, WatchResponse};
 use futures_util::FutureExt;
 
 /// What a main loop has.
@@ -17,14 +18,13 @@ struct MainLoop {
     watches: mpsc::UnboundedReceiver<(StreamId, WatchCall)>,
     status: watch::Sender<Status>,
     clock: Hasty,
-    _views: mpsc::Receiver<oneshot::Sender<StateView>>,
-    _measurements: mpsc::Receiver<oneshot::Sender<(Measurements, QueueLengths)>>,
+    _queries: mpsc::Receiver<Query>,
 }
 
 fn member(status: Status) -> (MemberHandle, MainLoop) {
     let (requests, requested) = mpsc::channel(1);
     let (watches, watched) = mpsc::unbounded_channel();
-    let ((views, _views), (measurements, _measurements)) = (mpsc::channel(1), mpsc::channel(1));
+    let (queries, _queries) = mpsc::channel(1);
     let (told, status) = watch::channel(status);
     let (clock, readers) = (Hasty::default(), Arc::new(OnTheSpot));
     let handle = MemberHandle {
@@ -33,26 +33,21 @@ fn member(status: Status) -> (MemberHandle, MainLoop) {
         admission: Arc::new(Admission::new(Arc::new(clock.clone()), 7000)),
         requests,
         watches,
-        inputs: mpsc::unbounded_channel().0,
-        views,
+        events: mpsc::unbounded_channel().0,
+        queries,
         status,
-        is_learner: Arc::default(),
-        abandoned: Arc::default(),
+        flags: Arc::default(),
         streams: Arc::default(),
         callers: Arc::new(Callers::plain(Arc::new(clock.clone()))),
         compaction_hashes: CompactionHashes::new(Arc::<OnTheSpot>::clone(&readers)),
         readers,
         store: ValueStore::unused_by_test(),
-        storage_events: mpsc::unbounded_channel().0,
         clock: Arc::new(clock.clone()),
         metrics: Metrics::new(),
-        measurements,
-        lag_queries: mpsc::channel(1).0,
         proof: Proof::None,
         is_application: true,
-        is_on_standby: Arc::default(),
     };
-    (handle, MainLoop { requests: requested, watches: watched, status: told, clock, _views, _measurements })
+    (handle, MainLoop { requests: requested, watches: watched, status: told, clock, _queries })
 }
 
 fn range() -> Request {
@@ -70,9 +65,9 @@ async fn only_who_leaves_without_an_answer_is_looked_for() {
     };
     let (answer, ()) = tokio::join!(member.request(range(), true), answers);
     assert_eq!(answer.map(|reply| reply.revision), Ok(5));
-    assert!(!member.abandoned.load(Ordering::Acquire));
+    assert!(!member.flags.has_abandoned.load(Ordering::Acquire));
     assert!(member.request(range(), true).now_or_never().is_none());
-    assert!(member.abandoned.load(Ordering::Acquire));
+    assert!(member.flags.has_abandoned.load(Ordering::Acquire));
     assert!(main_loop.requests.recv().await.expect("a request").client.is_closed());
 }
 

@@ -21,7 +21,7 @@ impl ElectionLog {
         ElectionLog { me, leader: None, campaigns: LineLimit::new() }
     }
 
-    pub(crate) fn note(&mut self, status: &Status, effects: &Effects, now: impl FnOnce() -> Time) {
+    pub(crate) fn note(&mut self, status: &Status, effects: &Effects, now: Time) {
         let (me, term) = (self.me, status.term);
         let previous = std::mem::replace(&mut self.leader, status.leader);
         match (previous == Some(me), status.leader == Some(me)) {
@@ -39,7 +39,7 @@ impl ElectionLog {
         }
         if status.leader.is_none()
             && requests_votes(effects)
-            && let Some(left_out) = self.campaigns.due(now())
+            && let Some(left_out) = self.campaigns.due(now)
         {
             info!(left_out, "{me} is starting a new election at term {term}");
         }

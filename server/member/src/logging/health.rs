@@ -3,7 +3,7 @@
 use crate::disk::SLOW_SYNC;
 use crate::line_limit::LineLimit;
 use crate::metrics::TaskMetrics;
-use detcd_engine::engine::{DiskWork, Engine, Handover, HandoverCause};
+use detcd_engine::interface::{DiskWork, Handover, HandoverCause, Output};
 use detcd_engine::time::Time;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -26,9 +26,9 @@ impl HealthLog {
         HealthLog { dir: wal_dir.parent().unwrap_or(wal_dir).to_owned(), lines: Default::default() }
     }
 
-    pub(crate) fn note(&self, engine: &mut Engine, now: Time, metrics: &TaskMetrics) {
+    pub(crate) fn note(&self, output: &Output, now: Time, metrics: &TaskMetrics) {
         for (work, lines) in DiskWork::ALL.into_iter().zip(&self.lines) {
-            let took = Duration::from_millis(engine.disk_wait_ms(work));
+            let took = Duration::from_millis(output.disk.waited_ms[work as usize]);
             let (message, dir, expected) = match work {
                 DiskWork::Wal => ("slow fdatasync", "wal", SLOW_SYNC),
                 DiskWork::Checkpoint => ("slow snapshot write", "", SLOW_CHECKPOINT),
@@ -40,8 +40,8 @@ impl HealthLog {
                 warn!(?took, expected_duration = ?expected, path = %self.dir.join(dir).display(), in_progress = true, "{message}");
             }
         }
-        metrics.set_wal_hung(engine.is_wal_hung());
-        if let Some(Handover { to, cause }) = engine.take_handover() {
+        metrics.set_wal_hung(output.disk.is_wal_hung);
+        if let Some(Handover { to, cause }) = output.handover {
             let remedy = match cause {
                 HandoverCause::Stalled(DiskWork::Wal) | HandoverCause::SlowWal => "check the disk of the WAL",
                 HandoverCause::Stalled(_) => "check the disk of the data directory",

@@ -1,128 +1,74 @@
-//! The main loop's inputs, and the limits on how many one iteration takes.
+//! The main loop's queues, and the limits on what one turn takes from them.
 
-use crate::background::StorageEvent;
 use crate::clock::Clock;
-use crate::handle::{LagQuery, QueueLengths, RequestCall, WatchCall};
-use crate::peer::snapshot::receiver::Question;
-use crate::peer::{Delivered, Inspection};
-use detcd_engine::engine::Measurements;
+use crate::handle::{RequestCall, WatchCall};
+use crate::peer::Delivered;
+use crate::query::{Query, QueueLengths};
 use detcd_engine::ids::StreamId;
-use detcd_engine::input::Input;
-use detcd_engine::state::StateView;
+use detcd_engine::interface::Event;
 use detcd_engine::time::Time;
-use std::sync::Arc;
-use std::sync::atomic::AtomicBool;
 use tokio::sync::oneshot::error::TryRecvError;
 use tokio::sync::{mpsc, oneshot};
 
-/// Inputs of one kind in one turn: enough to share a sync widely, few enough that a heartbeat is not late.
+/// The most that a turn takes from one queue: enough to share a sync widely, but not to delay a heartbeat.
 const TURN_INPUTS: usize = 1024;
 
-/// The receiving ends of the main loop's channels.
+/// The receiving ends of the main loop's queues.
 #[derive(Debug)]
 pub(crate) struct Inboxes {
-    /// From the log task, background tasks and the transport.
-    pub(crate) inputs: mpsc::UnboundedReceiver<Input>,
-    pub(crate) storage: mpsc::UnboundedReceiver<StorageEvent>,
+    /// From the log task, background tasks and the transport. Each sender's events stay in order.
+    pub(crate) events: mpsc::UnboundedReceiver<Event>,
     pub(crate) peers: mpsc::Receiver<Delivered>,
     pub(crate) watches: mpsc::UnboundedReceiver<(StreamId, WatchCall)>,
     pub(crate) requests: mpsc::Receiver<RequestCall>,
-    /// Answered within the turn: they change nothing.
-    pub(crate) inspections: mpsc::Receiver<oneshot::Sender<Inspection>>,
-    /// As inspections, for metrics.
-    pub(crate) measurements: mpsc::Receiver<oneshot::Sender<(Measurements, QueueLengths)>>,
-    pub(crate) lag_queries: mpsc::Receiver<LagQuery>,
-    /// As those.
-    pub(crate) views: mpsc::Receiver<oneshot::Sender<StateView>>,
-    /// The receiver of snapshots asks whether one may come, and whether it is taken.
-    pub(crate) snapshots: mpsc::Receiver<Question>,
-    /// Set when a client stopped waiting; the loop then looks for the requests whose clients are gone.
-    pub(crate) abandoned: Arc<AtomicBool>,
-    /// Sent when the member stops; the loop ends.
+    pub(crate) queries: mpsc::Receiver<Query>,
+    /// Ends the loop when it is sent or dropped.
     pub(crate) stop: oneshot::Receiver<()>,
 }
 
-/// What came in one turn; kept to spare allocations.
+/// The batch of one turn. It is reused, to avoid allocations.
 #[derive(Debug, Default)]
 pub(super) struct Turn {
-    pub(super) inputs: Vec<Input>,
-    pub(super) storage: Vec<StorageEvent>,
+    pub(super) events: Vec<Event>,
     pub(super) peers: Vec<Delivered>,
-    pub(super) snapshots: Vec<Question>,
     pub(super) watches: Vec<(StreamId, WatchCall)>,
     pub(super) requests: Vec<RequestCall>,
-    pub(super) inspections: Vec<oneshot::Sender<Inspection>>,
-    pub(super) measurements: Vec<oneshot::Sender<(Measurements, QueueLengths)>>,
-    pub(super) lag_queries: Vec<LagQuery>,
-    pub(super) views: Vec<oneshot::Sender<StateView>>,
+    pub(super) queries: Vec<Query>,
 }
 
 impl Turn {
+    /// The number of inputs. Queries do not count.
     pub(super) fn len(&self) -> usize {
-        // Questions that change nothing are no inputs.
-        let Turn {
-            inputs,
-            storage,
-            peers,
-            snapshots,
-            watches,
-            requests,
-            inspections: _,
-            measurements: _,
-            lag_queries: _,
-            views: _,
-        } = self;
-        inputs.len() + storage.len() + peers.len() + snapshots.len() + watches.len() + requests.len()
+        self.events.len() + self.peers.len() + self.watches.len() + self.requests.len()
     }
 }
 
 impl Inboxes {
-    /// Until something comes; `false` when the member stops.
+    /// Waits for input or for `wake_at`, and fills `turn`. Returns false when the member stops.
     pub(super) async fn wait(&mut self, turn: &mut Turn, clock: &dyn Clock, wake_at: Time) -> bool {
-        let Inboxes {
-            inputs,
-            storage,
-            peers,
-            watches,
-            requests,
-            inspections,
-            measurements,
-            lag_queries,
-            views,
-            snapshots,
-            stop,
-            abandoned: _,
-        } = self;
-        // A sleep is a timer to make and to drop: only where there is nothing to do already.
-        let is_idle = inputs.is_empty() && peers.is_empty() && watches.is_empty() && requests.is_empty();
+        let Inboxes { events, peers, watches, requests, queries, stop } = self;
+        // Creating and dropping a timer is expensive, so a busy loop avoids it.
+        let is_idle = events.is_empty() && peers.is_empty() && watches.is_empty() && requests.is_empty();
         if is_idle || clock.now() >= wake_at {
             let sleep = clock.sleep_until(wake_at);
             tokio::select! {
                 biased;
                 _ = stop => return false,
-                Some(input) = inputs.recv() => turn.inputs.push(input),
-                Some(event) = storage.recv() => turn.storage.push(event),
+                Some(event) = events.recv() => turn.events.push(event),
                 Some(message) = peers.recv() => turn.peers.push(message),
                 Some(call) = watches.recv() => turn.watches.push(call),
                 Some(call) = requests.recv() => turn.requests.push(call),
-                Some(asker) = inspections.recv() => turn.inspections.push(asker),
-                Some(asker) = measurements.recv() => turn.measurements.push(asker),
-                Some(query) = lag_queries.recv() => turn.lag_queries.push(query),
-                Some(asker) = views.recv() => turn.views.push(asker),
-                Some(question) = snapshots.recv() => turn.snapshots.push(question),
+                Some(query) = queries.recv() => turn.queries.push(query),
                 () = sleep => {}
             }
         } else {
-            // The tasks on this thread get their turn too, however much comes in.
+            // Otherwise constant input would starve the other tasks on this thread.
             tokio::task::yield_now().await;
-            // A member that was dropped without being stopped ends, too; whose end is known is not asked again.
             if stop.try_recv() != Err(TryRecvError::Empty) {
                 return false;
             }
         }
-        fill(&mut turn.inputs, || inputs.try_recv().ok());
-        // All of them, and after the inputs: a checkpoint's files must not arrive later than its `CheckpointWritten`.
-        turn.storage.extend(std::iter::from_fn(|| storage.try_recv().ok()));
+        fill(&mut turn.events, || events.try_recv().ok());
         fill(&mut turn.peers, || peers.try_recv().ok());
         // A lost connection closes all its streams at once, and each of their watchers costs as much as an input.
         let mut closed = 0;
@@ -134,22 +80,18 @@ impl Inboxes {
             Some(call)
         });
         fill(&mut turn.requests, || requests.try_recv().ok());
-        fill(&mut turn.inspections, || inspections.try_recv().ok());
-        fill(&mut turn.measurements, || measurements.try_recv().ok());
-        fill(&mut turn.lag_queries, || lag_queries.try_recv().ok());
-        fill(&mut turn.views, || views.try_recv().ok());
-        fill(&mut turn.snapshots, || snapshots.try_recv().ok());
+        fill(&mut turn.queries, || queries.try_recv().ok());
         true
     }
 
-    /// What came for this turn, with what is left for the next.
+    /// What this turn took, plus what is still queued.
     pub(super) fn lengths(&self, turn: &Turn) -> QueueLengths {
-        let Inboxes { inputs, peers, watches, requests, .. } = self;
+        let Inboxes { events, peers, watches, requests, .. } = self;
         QueueLengths {
             requests: turn.requests.len() + requests.len(),
             watches: turn.watches.len() + watches.len(),
             messages: turn.peers.len() + peers.len(),
-            done: turn.inputs.len() + inputs.len(),
+            done: turn.events.len() + events.len(),
         }
     }
 }
@@ -165,12 +107,13 @@ fn fill<T>(into: &mut Vec<T>, mut next: impl FnMut() -> Option<T>) {
 mod tests {
     use super::*;
     use crate::clock::tests::Hasty;
+    use detcd_engine::input::Input;
     use detcd_engine::request::{Caller, Request};
     use detcd_engine::watch::WatchInput;
 
-    /// The sending ends. Those of questions are gone: nobody asks.
+    /// The sending ends.
     struct Outside {
-        inputs: mpsc::UnboundedSender<Input>,
+        inputs: mpsc::UnboundedSender<Event>,
         watches: mpsc::UnboundedSender<(StreamId, WatchCall)>,
         requests: mpsc::Sender<RequestCall>,
         stop: oneshot::Sender<()>,
@@ -178,7 +121,7 @@ mod tests {
 
     impl Outside {
         fn send(&self, inputs: usize, watches: usize, requests: usize) {
-            (0..inputs).for_each(|_| self.inputs.send(Input::Wake).expect("somebody listens"));
+            (0..inputs).for_each(|_| self.inputs.send(Input::Wake.into()).expect("somebody listens"));
             for _ in 0..watches {
                 let call = WatchCall::Input(WatchInput::Progress);
                 self.watches.send((StreamId(1), call)).expect("somebody listens");
@@ -197,17 +140,11 @@ mod tests {
             (mpsc::unbounded_channel(), mpsc::unbounded_channel());
         let ((requests, request_queue), (stop, stopped)) = (mpsc::channel(10_000), oneshot::channel());
         let inboxes = Inboxes {
-            lag_queries: mpsc::channel(1).1,
-            inputs: input_queue,
-            storage: mpsc::unbounded_channel().1,
+            events: input_queue,
             peers: mpsc::channel(1).1,
             watches: watch_queue,
             requests: request_queue,
-            inspections: mpsc::channel(1).1,
-            measurements: mpsc::channel(1).1,
-            views: mpsc::channel(1).1,
-            snapshots: mpsc::channel(1).1,
-            abandoned: Arc::default(),
+            queries: mpsc::channel(1).1,
             stop: stopped,
         };
         (inboxes, Outside { inputs, watches, requests, stop })
@@ -228,7 +165,7 @@ mod tests {
         assert_eq!((done, messages, watches, requests), (4001, 0, 50_020, 6300));
         let mut turn = Turn::default();
         assert!(inboxes.wait(&mut turn, &clock, LATER).await);
-        assert_eq!((turn.inputs.len(), turn.watches.len(), turn.requests.len()), (1024, 1024, 1024));
+        assert_eq!((turn.events.len(), turn.watches.len(), turn.requests.len()), (1024, 1024, 1024));
         assert_eq!(clock.sleeps(), 0, "there was something to do each time");
     }
 

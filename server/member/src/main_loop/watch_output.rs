@@ -4,13 +4,13 @@
 //! by the first stream that needs the response.
 
 use crate::encoded_events::{EncodedEvents, LazyEvents, QueuedEvents};
-use crate::readers::{Readers, answering};
-use crate::storage::value_store::{Caching, Loader, ValueStore};
+use crate::readers::{Readers, run_on};
+use crate::reads::{MaybeLoaded, Purpose};
+use crate::storage::value_store::ValueStore;
 use bytes::Bytes;
-use detcd_engine::mvcc::RecordRef;
 use detcd_engine::probe;
 use detcd_engine::storage::Values;
-use detcd_engine::watch::{Event, EventBatch, EventRange};
+use detcd_engine::watch::{EventBatch, EventRange};
 use futures_util::FutureExt;
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -20,75 +20,81 @@ const EVENTS_HERE_MAX: usize = 4096;
 
 type Encode = fn(&EventBatch) -> Arc<[Bytes]>;
 
+enum Batch {
+    Encoded(Arc<[Bytes]>),
+    Deferred(Arc<MaybeLoaded<EventBatch>>),
+}
+
 /// The batches of one turn.
 pub(super) struct WatchOutput<'a> {
-    batches: Vec<Arc<EventBatch>>,
-    /// `None` for a batch that is encoded later.
-    encoded: Vec<Option<Arc<[Bytes]>>>,
+    batches: Vec<Batch>,
     /// By batch, first and end.
     lazy: BTreeMap<(usize, usize, usize), LazyEvents>,
     encode: Encode,
-    store: &'a Arc<ValueStore>,
-    values: &'a Values,
     readers: &'a Arc<dyn Readers>,
-}
-
-fn records(events: &mut [Event]) -> impl Iterator<Item = &mut RecordRef> {
-    events.iter_mut().flat_map(|event| std::iter::once(&mut event.record).chain(&mut event.prev))
 }
 
 impl<'a> WatchOutput<'a> {
     pub(super) fn new(
-        mut batches: Vec<EventBatch>,
+        batches: Vec<EventBatch>,
         encode: Encode,
-        store: &'a Arc<ValueStore>,
-        values: &'a Values,
+        store: &Arc<ValueStore>,
+        values: &Values,
         readers: &'a Arc<dyn Readers>,
     ) -> WatchOutput<'a> {
-        let encode_now = |batch: &mut EventBatch| {
-            let is_ready = batch.events.len() <= EVENTS_HERE_MAX
-                && records(&mut batch.events).all(|record| store.load_from_memory(values, record));
-            is_ready.then(|| encode(batch))
+        let prepare = |batch: EventBatch| {
+            if batch.events.len() > EVENTS_HERE_MAX {
+                return Batch::Deferred(Arc::new(MaybeLoaded::deferred(batch, store, values)));
+            }
+            match MaybeLoaded::new(batch, store, values, usize::MAX) {
+                MaybeLoaded::Loaded(batch) => Batch::Encoded(encode(&batch)),
+                unloaded => Batch::Deferred(Arc::new(unloaded)),
+            }
         };
-        let encoded = batches.iter_mut().map(encode_now).collect();
-        let batches = batches.into_iter().map(Arc::new).collect();
-        WatchOutput { batches, encoded, lazy: BTreeMap::new(), encode, store, values, readers }
+        WatchOutput {
+            batches: batches.into_iter().map(prepare).collect(),
+            lazy: BTreeMap::new(),
+            encode,
+            readers,
+        }
     }
 
     pub(super) fn events(&mut self, range: EventRange) -> QueuedEvents {
         let EventRange { batch, first, end } = range;
-        if let Some(encoded) = &self.encoded[batch] {
-            let range = EventRange { batch: 0, first, end };
-            return QueuedEvents::Ready(EncodedEvents::new(range, std::slice::from_ref(encoded)));
+        match &self.batches[batch] {
+            Batch::Encoded(encoded) => {
+                let range = EventRange { batch: 0, first, end };
+                QueuedEvents::Ready(EncodedEvents::new(range, std::slice::from_ref(encoded)))
+            }
+            Batch::Deferred(events) => {
+                probe!("watch_events_loaded_later");
+                let lazy = self.lazy.entry((batch, first, end)).or_insert_with(|| {
+                    load_and_encode(Arc::clone(events), range, self.encode, Arc::clone(self.readers))
+                        .boxed()
+                        .shared()
+                });
+                QueuedEvents::Lazy { count: end - first, events: lazy.clone() }
+            }
         }
-        probe!("watch_events_loaded_later");
-        let lazy = self.lazy.entry((batch, first, end)).or_insert_with(|| {
-            let (events, loader) =
-                (Arc::clone(&self.batches[batch]), self.store.loader(self.values, Caching::Bypass));
-            load_and_encode(events, range, loader, self.encode, Arc::clone(self.readers)).boxed().shared()
-        });
-        QueuedEvents::Lazy { count: end - first, events: lazy.clone() }
     }
 }
 
+/// `None` if a value cannot be read, which closes the stream.
 async fn load_and_encode(
-    batch: Arc<EventBatch>,
+    batch: Arc<MaybeLoaded<EventBatch>>,
     EventRange { first, end, .. }: EventRange,
-    loader: Loader,
     encode: Encode,
     readers: Arc<dyn Readers>,
 ) -> Option<EncodedEvents> {
-    let mut batch = EventBatch { events: { batch }.events[first..end].to_vec() };
-    if let Err(error) = loader.load(records(&mut batch.events).collect()).await {
-        tracing::error!(%error, "failed to read the events of a watch; closing its stream");
+    let events = batch.slice(first..end);
+    drop(batch);
+    let Ok(batch) = events.load(Purpose::STREAM).await else {
+        tracing::error!("failed to read the events of a watch; closing its stream");
         return None;
-    }
-    let encoded = if batch.events.len() <= EVENTS_HERE_MAX {
-        encode(&batch)
-    } else {
-        let (job, done) = answering(move || encode(&batch));
-        readers.run(job);
-        done.await.ok()?
+    };
+    let encoded = match batch.events.len() <= EVENTS_HERE_MAX {
+        true => encode(&batch),
+        false => run_on(&*readers, move || encode(&batch)).await.ok()?,
     };
     Some(EncodedEvents::new(EventRange { batch: 0, first: 0, end: end - first }, &[encoded]))
 }

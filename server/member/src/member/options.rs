@@ -1,8 +1,10 @@
 //! The ways to start a member with settings that `MemberConfig` does not have.
 
 use super::open::Opening;
-use super::{Deps, Member, MemberConfig, StartError, open_and_start};
+use super::start::open_and_start;
+use super::{Deps, Member, MemberConfig, StartError};
 use detcd_engine::config::Config;
+use detcd_engine::interface::Setup;
 use detcd_engine::state::State;
 use detcd_engine::storage::Limits;
 use std::path::PathBuf;
@@ -15,8 +17,10 @@ pub struct Options {
     pub memory_budget_bytes: Option<u64>,
     /// `--snapshot-catchup-entries`: a follower that is more commands behind gets a snapshot. With `None`, the WAL is
     /// retained for it up to a size that depends on the state.
+    #[doc(hidden)]
     pub catch_up_entries: Option<u64>,
     /// The member was restored, and holds its leases until applications use them.
+    #[doc(hidden)]
     pub is_on_standby: bool,
 }
 
@@ -25,16 +29,25 @@ impl Options {
         self.memory_budget_bytes.map_or_else(Limits::default, Limits::of_budget)
     }
 
+    fn setup(self) -> Setup {
+        let mut setup = Setup::default();
+        setup.limits = self.limits();
+        setup.reads_wal = true;
+        setup.catch_up_commands_max = self.catch_up_entries;
+        setup.is_on_standby = self.is_on_standby;
+        setup
+    }
+
     /// Like [`start`](super::start).
     pub async fn start(self, config: MemberConfig, deps: Deps, seed: u64) -> Result<Member, StartError> {
         let first = State::first(&config.initial_cluster);
-        open_and_start(Opening::with(config, first, self.limits()), self, deps, seed).await
+        open_and_start(Opening::with(config, first, self.limits()), self.setup(), deps, seed).await
     }
 
     /// Like [`join`](super::join).
     pub async fn join(self, config: MemberConfig, deps: Deps, seed: u64) -> Result<Member, StartError> {
         let first = State::joining(&config.initial_cluster);
-        open_and_start(Opening::with(config, first, self.limits()), self, deps, seed).await
+        open_and_start(Opening::with(config, first, self.limits()), self.setup(), deps, seed).await
     }
 
     /// Like [`restart`](super::restart).
@@ -49,7 +62,7 @@ impl Options {
         let limits = self.limits();
         let opening =
             Opening { engine, data_dir, wal_segment_bytes, first: None, is_survivor: false, limits };
-        open_and_start(opening, self, deps, seed).await
+        open_and_start(opening, self.setup(), deps, seed).await
     }
 
     /// Like [`survive`](super::survive).
@@ -63,6 +76,6 @@ impl Options {
     ) -> Result<Member, StartError> {
         let limits = self.limits();
         let opening = Opening { engine, data_dir, wal_segment_bytes, first: None, is_survivor: true, limits };
-        open_and_start(opening, self, deps, seed).await
+        open_and_start(opening, self.setup(), deps, seed).await
     }
 }

@@ -5,8 +5,8 @@
 //! installation. Until that record is durable the old state remains valid, and a start without the flag resumes from
 //! it.
 
-use super::MembershipLog;
 use crate::disk::{Disk, DiskError};
+use crate::logging::MembershipLog;
 use crate::storage::checkpoint::write_manifest;
 use crate::storage::data_dir::Meta;
 use crate::storage::value_store::ValueStore;

@@ -2,8 +2,9 @@
 
 use super::{Bounds, MILLISECONDS, Names};
 use crate::clock::Stopwatch;
-use detcd_engine::engine::{DiskWork, HandoverCause};
+use detcd_engine::interface::{DiskWork, HandoverCause};
 use prometheus::{Gauge, Histogram, IntCounter, IntCounterVec};
+use std::panic::AssertUnwindSafe;
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
@@ -25,7 +26,8 @@ pub struct TaskMetrics {
     /// Indexed by `DiskWork`.
     disk_waits: [Gauge; 4],
     is_wal_hung: AtomicBool,
-    handovers: IntCounterVec,
+    /// The wrapper keeps the auto traits of this released type.
+    handovers: AssertUnwindSafe<IntCounterVec>,
     /// In milliseconds, as etcd has it.
     compaction_ms: Histogram,
     last_compaction: Mutex<Option<Stopwatch>>,
@@ -57,7 +59,7 @@ impl TaskMetrics {
         TaskMetrics {
             disk_waits: ["wal", "snapshot", "value_read", "catch_up_read"].map(|name| disk_waits.with_label_values(&[name])),
             is_wal_hung: AtomicBool::new(false),
-            handovers,
+            handovers: AssertUnwindSafe(handovers),
             turn: turn.with_label_values(&["v3", "Turn", "true"]),
             turn_inputs: names.histogram(
                 "detcd_main_loop_turn_inputs",

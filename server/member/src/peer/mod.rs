@@ -14,14 +14,16 @@ pub(crate) use addresses::Addresses;
 use crate::clock::{BoxFuture, Clock};
 use crate::line_limit::LineLimit;
 use crate::metrics::PeerMetrics;
+pub use crate::query::Inspection;
+use crate::query::{Query, ask};
 use crate::readers::Readers;
 use bytes::Bytes;
 use detcd_engine::frame::{self, FrameError};
 use detcd_engine::ids::{ClusterId, Incarnation, MemberId};
 use detcd_engine::input::Input;
+use detcd_engine::interface::Event;
 use detcd_engine::membership::Member;
 use detcd_engine::peer_message::{PeerBody, PeerMessage};
-use detcd_engine::state::StateView;
 use detcd_engine::time::Time;
 use pb::{SnapshotAck, SnapshotChunk};
 use snapshot::receiver::{Receiver, give_up_when_idle};
@@ -67,13 +69,12 @@ pub struct PeerInbox {
     pub(crate) cluster: ClusterId,
     pub(crate) me: MemberId,
     pub(crate) incarnation: Incarnation,
-    pub(crate) views: mpsc::Sender<oneshot::Sender<StateView>>,
     pub(crate) addresses: Arc<Addresses>,
     pub(crate) messages: mpsc::Sender<Delivered>,
     pub(crate) waiting_bytes: Arc<Semaphore>,
     pub(crate) waiting_piece_bytes: Arc<Semaphore>,
-    pub(crate) inputs: mpsc::UnboundedSender<Input>,
-    pub(crate) inspections: mpsc::Sender<oneshot::Sender<Inspection>>,
+    pub(crate) events: mpsc::UnboundedSender<Event>,
+    pub(crate) queries: mpsc::Sender<Query>,
     pub(crate) clock: Arc<dyn Clock>,
     pub(crate) readers: Arc<dyn Readers>,
     pub(crate) receiver: Arc<tokio::sync::Mutex<Receiver>>,
@@ -91,19 +92,6 @@ pub(crate) enum Delivered {
     },
     /// This member's process has ended.
     Gone(MemberId),
-}
-
-/// What a member shows of its replicated state.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Inspection {
-    /// Raft's current term.
-    pub term: u64,
-    /// Index and term of the last entry applied.
-    pub applied: (u64, u64),
-    /// The store's main revision.
-    pub revision: i64,
-    /// Of the state at `applied`: equal on all members that have applied as much.
-    pub state_hash: u128,
 }
 
 impl PeerInbox {
@@ -149,7 +137,7 @@ impl PeerInbox {
     /// A member cannot be reached.
     pub fn unreachable(&self, member: MemberId) {
         // Only a stopped member has no main loop.
-        drop(self.inputs.send(Input::PeerUnreachable(member)));
+        drop(self.events.send(Input::PeerUnreachable(member).into()));
     }
 
     /// A connection to this member was closed, and the next one was refused. If it led, an election begins at once.
@@ -188,9 +176,7 @@ impl PeerInbox {
 
     /// The member's term, applied index and state hash; `None` when it stops.
     pub async fn inspect(&self) -> Option<Inspection> {
-        let (asker, answer) = oneshot::channel();
-        self.inspections.send(asker).await.ok()?;
-        answer.await.ok()
+        ask(&self.queries, Query::Inspection).await.ok()
     }
 
     /// Container entrypoints take this line as proof of membership, so it needs a peer that treats this member as one.

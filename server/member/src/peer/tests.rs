@@ -1,6 +1,6 @@
 //! What arrives at a member's inbox, without its main loop.
 
-use super::snapshot::receiver::{Question, ReceiverConfig};
+use super::snapshot::receiver::ReceiverConfig;
 use super::*;
 use crate::clock::RealClock;
 use crate::disk::real::RealDisk;
@@ -18,8 +18,8 @@ const MESSAGES_WAITING: usize = 50;
 /// Where it arrives what came to a member's inbox, and what was measured.
 pub(super) struct Arrived {
     pub(super) messages: mpsc::Receiver<Delivered>,
-    pub(super) inputs: mpsc::UnboundedReceiver<Input>,
-    questions: mpsc::Receiver<Question>,
+    pub(super) inputs: mpsc::UnboundedReceiver<Event>,
+    queries: mpsc::Receiver<Query>,
     pub(super) metrics: Metrics,
 }
 
@@ -27,14 +27,14 @@ pub(super) struct Arrived {
 pub(super) fn inbox(me: u64, members: &[Member]) -> (PeerInbox, Arrived) {
     let (metrics, clock): (_, Arc<dyn Clock>) = (Metrics::new(), Arc::new(RealClock::start()));
     let (delivered, messages) = mpsc::channel(MESSAGES_WAITING);
-    let ((told, inputs), (asked, questions)) = (mpsc::unbounded_channel(), mpsc::channel(1));
+    let ((told, inputs), (asked, queries)) = (mpsc::unbounded_channel(), mpsc::channel(1));
     let receiver = Receiver::new(ReceiverConfig {
         disk: Arc::new(RealDisk::start(Arc::clone(&metrics.disk)).expect("a thread")),
         clock: Arc::clone(&clock),
         dir: PathBuf::new(),
         store: ValueStore::unused_by_test(),
         bytes_max: 0,
-        questions: asked,
+        queries: asked,
         failed: mpsc::unbounded_channel().0,
         metrics: Arc::clone(&metrics.peers),
     });
@@ -42,20 +42,19 @@ pub(super) fn inbox(me: u64, members: &[Member]) -> (PeerInbox, Arrived) {
         cluster: CLUSTER,
         me: MemberId(me),
         incarnation: Incarnation(1),
-        views: mpsc::channel(1).0,
         addresses: Arc::new(Addresses::new(MemberId(me), members)),
         messages: delivered,
         waiting_bytes: Arc::new(Semaphore::new(WAITING_BYTES_MAX)),
         waiting_piece_bytes: Arc::new(Semaphore::new(WAITING_PIECES_BYTES_MAX)),
-        inputs: told,
-        inspections: mpsc::channel(1).0,
+        events: told,
+        queries: mpsc::channel(1).0,
         clock,
         readers: Arc::new(crate::readers::OnTheSpot),
         receiver: Arc::new(tokio::sync::Mutex::new(receiver)),
         refusals: Arc::default(),
         metrics: Arc::clone(&metrics.peers),
     };
-    (inbox, Arrived { messages, inputs, questions, metrics })
+    (inbox, Arrived { messages, inputs, queries, metrics })
 }
 
 /// Two of the same sender's differ by their number.
@@ -130,7 +129,7 @@ async fn a_piece_goes_on_without_its_sender_and_few_wait() {
         let second = inbox.deliver_chunk(chunk()).now_or_never();
         assert_eq!(second, Some(SnapshotAck { offset: 0, refused: true }), "there is no room for it");
         drop(busy);
-        let Some(Question::MayCome { answer, .. }) = arrived.questions.recv().await else {
+        let Some(Query::AdmitSnapshot { answer, .. }) = arrived.queries.recv().await else {
             panic!("the first one is whole already")
         };
         answer.send(Err("nobody leads".to_owned())).expect("somebody waits");

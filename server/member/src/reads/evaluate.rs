@@ -1,87 +1,123 @@
-//! Evaluates reads, and loads the values that they compare, sort or return.
+//! Evaluates reads: small ones on the client's task, and large ones on the reader threads.
 
-use super::MemberHandle;
-use crate::disk::DiskError;
-use crate::storage::value_store::{Caching, Loader};
+use super::load::{MaybeLoaded, Purpose, Source};
+use crate::clock::Stopwatch;
+use crate::metrics::{HeldView, Metrics};
+use crate::pb;
+use crate::readers::{KEYS_HERE_MAX, Readers, run_on};
+use crate::storage::value_store::ValueStore;
+use crate::wire::Headers;
 use detcd_engine::effects::{Read, ReadQuery};
-use detcd_engine::request::{Reply, RequestError};
-use detcd_engine::storage::Values;
-use std::io;
+use detcd_engine::mvcc::Scan;
+use detcd_engine::request::{RangeRequest, RangeResponse, Reply, RequestError, Response};
+use detcd_engine::{probe, tunable, txn};
+use std::sync::Arc;
 
-/// Larger responses bypass the cache.
-const CACHED_BYTES_MAX: u64 = 4 * 1024 * 1024;
+/// A Range response that is encoded as the client reads it.
+pub(crate) trait RangeEncoding: Send + 'static {
+    /// For a range that is small, or whose keys must all be found before the first is known.
+    fn of_found(header: Option<pb::ResponseHeader>, found: RangeResponse) -> Self;
 
-/// Logs a failed load, and returns the client's error.
-pub(crate) fn load_failed(error: DiskError) -> RequestError {
-    tracing::error!(%error, "failed to read a value for a client");
-    // After an I/O error, clients should retry, perhaps on another member.
-    if error.cause.kind() == io::ErrorKind::InvalidData {
-        RequestError::Corrupt
-    } else {
-        RequestError::Timeout
-    }
+    /// For a range whose keys are found as they are sent. It runs on a reader thread.
+    fn of_scan(header: Option<pb::ResponseHeader>, scan: Scan, held: HeldView) -> Self;
 }
 
-impl MemberHandle {
-    /// The loaded reply to a read, and whether it was large enough for the reader threads.
-    pub(crate) async fn evaluate(&self, read: Box<Read>) -> Result<(Reply, bool), RequestError> {
-        if let Some(reply) = self.evaluate_here(&read) {
-            return Ok((self.load_reply(reply?, read.view.values()).await?, false));
+/// What a read needs of its member.
+#[derive(Clone, Copy)]
+pub(crate) struct Evaluator<'a> {
+    pub(crate) store: &'a Arc<ValueStore>,
+    pub(crate) readers: &'a dyn Readers,
+    pub(crate) metrics: &'a Metrics,
+}
+
+/// A loaded reply.
+pub(crate) struct Evaluated {
+    pub(crate) reply: Reply,
+    /// It took the reader threads, which should therefore encode it too.
+    pub(crate) is_large: bool,
+}
+
+impl Evaluator<'_> {
+    /// Evaluates a read whose reply is held in memory as a whole.
+    pub(crate) async fn reply(self, read: Box<Read>) -> Result<Evaluated, RequestError> {
+        if let Some(reply) = self.evaluate_small(&read) {
+            let reply = MaybeLoaded::new(reply?, self.store, read.view.values(), usize::MAX);
+            return Ok(Evaluated { reply: reply.load(Purpose::Read).await?, is_large: false });
         }
-        let (values, has_written) = (read.view.values().clone(), matches!(read.query, ReadQuery::Rest(_)));
-        let evaluated = async {
-            let read = self.provide(read).await?;
-            let reply = self.evaluate_elsewhere(read, Read::evaluate).await?;
-            Ok((self.load_reply(reply, &values).await?, true))
-        };
+        let source = Source::new(self.store, read.view.values());
+        let has_written = matches!(read.query, ReadQuery::Rest(_));
+        let evaluated = Box::pin(async {
+            let reply = self.evaluate_large(read, &source, |read, _| read.evaluate()).await?;
+            Ok(Evaluated { reply: source.load(reply, Purpose::Read).await?, is_large: true })
+        });
         // The transaction's writes were applied, so the client must not conclude that it failed.
         evaluated.await.map_err(|error| if has_written { RequestError::Timeout } else { error })
     }
 
-    /// Loads the values that a read compares or sorts.
-    pub(crate) async fn provide(&self, mut read: Box<Read>) -> Result<Box<Read>, RequestError> {
-        let mut size_bytes = 0;
+    /// Evaluates a Range whose response is streamed. Its records are loaded from the returned source as they are sent.
+    pub(crate) async fn range<T: RangeEncoding>(
+        self,
+        read: Box<Read>,
+        headers: Headers,
+    ) -> Result<(T, Source), RequestError> {
+        let of_reply = move |reply: Reply| {
+            let Reply { revision, term, response } = reply.to::<RangeRequest>();
+            T::of_found(headers.at(revision, term), response)
+        };
+        let source = Source::new(self.store, read.view.values());
+        if let Some(reply) = self.evaluate_small(&read) {
+            return Ok((of_reply(reply?), source));
+        }
+        let response = Box::pin(self.evaluate_large(read, &source, move |read, held| {
+            if let ReadQuery::Range(range) = &read.query
+                && let Some(scan) = read.view.scan(range)?
+            {
+                probe!("range_scanned");
+                return Ok(T::of_scan(headers.at(read.view.revision(), read.term), scan, held));
+            }
+            read.evaluate().map(of_reply)
+        }));
+        Ok((response.await?, source))
+    }
+
+    /// `None` if the read looks at too many keys, or needs a value that is not in memory.
+    fn evaluate_small(self, read: &Read) -> Option<Result<Reply, RequestError>> {
+        let (Read { view, query, term, .. }, began) = (read, Stopwatch::start());
+        let mut keys_max = tunable!(SmallReadKeys, KEYS_HERE_MAX);
+        let response = match query {
+            ReadQuery::Range(range) => {
+                view.small_range(range, &mut keys_max)?.map(Response::Range).map_err(RequestError::from)
+            }
+            ReadQuery::Txn(txn) => txn::evaluate_small(view, txn, keys_max)?.map(Response::Txn),
+            // The engine has already evaluated the small ranges.
+            ReadQuery::Rest(_) => return None,
+        };
+        self.metrics.requests.evaluated(response.is_ok(), began.elapsed());
+        Some(response.map(|response| Reply { revision: view.revision(), term: *term, response }))
+    }
+
+    /// Provides the values that the read compares or sorts, and then runs `evaluate` on a reader thread.
+    async fn evaluate_large<T: Send + 'static>(
+        self,
+        mut read: Box<Read>,
+        source: &Source,
+        evaluate: impl FnOnce(Read, HeldView) -> Result<T, RequestError> + Send + 'static,
+    ) -> Result<T, RequestError> {
+        let (held, mut provided_bytes) = (self.metrics.views.hold(), 0);
         while read.may_read_values() {
-            let (missing, back) = self.elsewhere(move || (read.missing_values(), read)).await?;
-            read = back;
+            let missing;
+            (missing, read) = run_on(self.readers, move || (read.missing_values(), read)).await?;
             let Some(missing) = missing else { break };
-            size_bytes += missing.size_bytes() as u64;
-            self.admit_load(size_bytes)?;
-            read.view.provide(self.store.provide(missing).await.map_err(load_failed)?);
+            provided_bytes += missing.size_bytes() as u64;
+            read.view.provide(source.provide(missing, provided_bytes).await?);
         }
-        Ok(read)
-    }
-
-    /// Loads all values that a reply returns.
-    pub(crate) async fn load_reply(&self, mut reply: Reply, values: &Values) -> Result<Reply, RequestError> {
-        let mut stubs = reply.response.stubs();
-        stubs.retain_mut(|stub| !self.store.load_from_memory(values, stub));
-        if !stubs.is_empty() {
-            let size_bytes = stubs.iter().map(|stub| stub.value_bytes() as u64).sum();
-            self.admit_load(size_bytes)?;
-            // Boxed, so that the future of a read from memory stays small.
-            Box::pin(self.loader(values, size_bytes).load(stubs)).await.map_err(load_failed)?;
-        }
-        Ok(reply)
-    }
-
-    /// A loader for a response of this size.
-    pub(crate) fn loader(&self, values: &Values, size_bytes: u64) -> Loader {
-        self.store
-            .loader(values, if size_bytes <= CACHED_BYTES_MAX { Caching::Fill } else { Caching::Bypass })
-    }
-
-    pub(crate) fn admit_load(&self, size_bytes: u64) -> Result<(), RequestError> {
-        let limit_bytes = self.store.limits().request_bytes;
-        if size_bytes > limit_bytes {
-            tracing::warn!(
-                size_bytes,
-                limit_bytes,
-                "rejected a request that needs too many values in memory at once; use a limit or a Range in key \
-                 order, or raise --memory-budget-bytes"
-            );
-            return Err(RequestError::RequestTooLarge);
-        }
-        Ok(())
+        let metrics = Arc::clone(&self.metrics.requests);
+        let timed = move || {
+            let began = Stopwatch::start();
+            let evaluated = evaluate(*read, held);
+            metrics.evaluated(evaluated.is_ok(), began.elapsed());
+            evaluated
+        };
+        run_on(self.readers, timed).await?
     }
 }

@@ -7,15 +7,17 @@
 //! Chunks are encoded on the client's thread, which other clients share. Many deleted or filtered keys can lie between
 //! two results, so a chunk ends after a bounded number of scanned keys, whether they match or not.
 
-use crate::disk::DiskError;
+use super::evaluate::RangeEncoding;
+use super::load::{Purpose, Source};
 use crate::metrics::HeldView;
 use crate::pb;
-use crate::storage::value_store::Loader;
 use crate::wire::KeyValue;
 use crate::wire::kv::count;
 use bytes::{BufMut, Bytes, BytesMut};
 use detcd_engine::mvcc::Scan;
-use detcd_engine::request::{RangeResponse, RecordRef};
+use detcd_engine::request::{RangeResponse, RecordRef, RequestError};
+use detcd_engine::{probe, tunable};
+use futures_util::{Stream, TryStreamExt, stream};
 use prost::Message;
 use prost::encoding::{WireType, encode_key, encode_varint, encoded_len_varint, key_len};
 
@@ -37,8 +39,8 @@ pub struct RangeAnswer {
     keys_only: bool,
     /// Goes last.
     tail: Bytes,
-    /// `None` if no value has to be read from disk.
-    loader: Option<Box<Loader>>,
+    /// `None` if all records are loaded.
+    source: Option<Box<Source>>,
 }
 
 /// What a Range found, or finds as it is asked for it.
@@ -46,6 +48,20 @@ pub struct RangeAnswer {
 pub(super) enum Records {
     Found(std::vec::IntoIter<RecordRef>),
     Scanned { scan: Box<Scan>, found: std::vec::IntoIter<RecordRef>, _held: HeldView },
+}
+
+fn found_bytes_max() -> usize {
+    tunable!(RangeFoundBytes, RangeAnswer::FOUND_BYTES_MAX)
+}
+
+impl RangeEncoding for RangeAnswer {
+    fn of_found(header: Option<pb::ResponseHeader>, found: RangeResponse) -> Self {
+        RangeAnswer::of_found(header, found)
+    }
+
+    fn of_scan(header: Option<pb::ResponseHeader>, scan: Scan, held: HeldView) -> Self {
+        RangeAnswer::of_scan(header, scan, held)
+    }
 }
 
 impl RangeAnswer {
@@ -67,17 +83,17 @@ impl RangeAnswer {
         let mut ahead = scan.clone();
         let (mut records_bytes, mut kept) = (0, Vec::new());
         while !ahead.is_done() {
-            let found = ahead.next_keys(PIECE_KEYS);
+            let found = ahead.next_keys(tunable!(RangePieceKeys, PIECE_KEYS));
             let bytes = |record: &RecordRef| field_bytes(&key_value(record.clone(), keys_only));
             records_bytes += found.iter().map(bytes).sum::<usize>();
-            if records_bytes <= Self::FOUND_BYTES_MAX {
+            if records_bytes <= found_bytes_max() {
                 kept.extend(found);
             } else {
                 kept = Vec::new();
             }
         }
         let more = ahead.has_more();
-        let is_kept = records_bytes <= Self::FOUND_BYTES_MAX;
+        let is_kept = records_bytes <= found_bytes_max();
         let records = if is_kept { Records::Found(kept.into_iter()) } else { Records::of_scan(scan, held) };
         RangeAnswer::new(header, records_bytes, records, keys_only, (more, count))
     }
@@ -99,7 +115,7 @@ impl RangeAnswer {
             records,
             keys_only,
             tail: tail.into(),
-            loader: None,
+            source: None,
         }
     }
 
@@ -109,37 +125,86 @@ impl RangeAnswer {
     }
 
     /// The records that were found, are not encoded yet, and whose values are to be sent.
-    pub(crate) fn upcoming(&mut self) -> &mut [RecordRef] {
+    fn upcoming(&mut self) -> &mut [RecordRef] {
         let (Records::Found(found) | Records::Scanned { found, .. }) = &mut self.records;
         if self.keys_only { &mut [] } else { found.as_mut_slice() }
     }
 
-    /// Whether `upcoming` holds all records.
-    pub(crate) fn is_all_found(&self) -> bool {
-        matches!(self.records, Records::Found(_))
+    fn purpose(&self) -> Purpose {
+        Purpose::Part { response_bytes: self.length as u64 }
     }
 
-    pub(crate) fn set_loader(&mut self, loader: Loader) {
-        self.loader = Some(Box::new(loader));
+    /// Loads a small response now, while a failure can still be reported as a status. A large one is loaded by
+    /// `into_pieces`.
+    pub(crate) async fn load_from(&mut self, source: Source) -> Result<(), RequestError> {
+        if matches!(self.records, Records::Found(_)) && self.length <= found_bytes_max() {
+            let purpose = self.purpose();
+            source.load(self.upcoming(), purpose).await?;
+        } else {
+            probe!("range_streamed");
+            self.source = Some(Box::new(source));
+        }
+        Ok(())
     }
 
-    /// Whether `load` must be called before the next piece. Only `Service::range_streamed` returns such responses.
-    #[doc(hidden)]
-    pub fn needs_values(&self) -> bool {
+    /// Checks that the response may be held in memory as a whole.
+    pub(crate) fn admit_whole(&self) -> Result<(), RequestError> {
+        self.source
+            .as_ref()
+            .filter(|_| !self.keys_only)
+            .map_or(Ok(()), |source| source.admit(self.length as u64))
+    }
+
+    /// The same response with all its values in memory, so that `next_piece` alone can encode it.
+    pub(crate) async fn into_loaded(mut self) -> Result<RangeAnswer, RequestError> {
+        self.admit_whole()?;
+        if let Some(source) = self.source.take() {
+            let mut found = Vec::new();
+            while let Some(record) = self.records.next() {
+                found.push(record);
+                if found.len().is_multiple_of(PIECE_KEYS) {
+                    tokio::task::yield_now().await;
+                }
+            }
+            self.records = Records::Found(found.into_iter());
+            let purpose = self.purpose();
+            source.load(self.upcoming(), purpose).await?;
+        }
+        Ok(self)
+    }
+
+    fn needs_values(&self) -> bool {
         let (Records::Found(found) | Records::Scanned { found, .. }) = &self.records;
         !self.keys_only && found.as_slice().first().is_some_and(|record| !record.is_loaded())
     }
 
-    /// Loads the values of the next pieces.
+    /// The remaining pieces, each loaded and encoded when it is polled. A piece consists of whole protobuf fields, and is
+    /// empty if no scanned key matched. The stream ends after an error.
+    #[doc(hidden)]
+    pub fn into_pieces(self) -> impl Stream<Item = Result<Bytes, RequestError>> + Send + 'static {
+        stream::try_unfold(self, |mut answer| async move {
+            if answer.needs_values() {
+                let source = answer.source.clone().expect("a response with stubs has a source");
+                let purpose = answer.purpose();
+                source.load_window(answer.upcoming(), purpose).await?;
+            }
+            let capacity = (answer.length - answer.encoded).min(Self::PIECE_BYTES + 1024);
+            let mut piece = BytesMut::with_capacity(capacity);
+            Ok(answer.next_piece(&mut piece).then(|| (piece.freeze(), answer)))
+        })
+    }
+
+    /// The message that a client decodes from the pieces.
     ///
     /// # Errors
     /// A value cannot be read.
     #[doc(hidden)]
-    pub async fn load(&mut self) -> Result<(), DiskError> {
-        let Some(loader) = self.loader.take() else { return Ok(()) };
-        let loaded = loader.load_window(self.upcoming()).await;
-        self.loader = Some(loader);
-        loaded.map(drop)
+    pub async fn into_message(self) -> Result<pb::RangeResponse, RequestError> {
+        let (mut pieces, mut message) = (std::pin::pin!(self.into_pieces()), pb::RangeResponse::default());
+        while let Some(piece) = pieces.try_next().await? {
+            message.merge(piece).expect("a piece consists of whole fields");
+        }
+        Ok(message)
     }
 
     /// Appends the next piece, which is empty where keys were looked at in vain; `false` when nothing was left.
@@ -150,7 +215,7 @@ impl RangeAnswer {
         let before = piece.len();
         piece.put(std::mem::take(&mut self.head));
         let mut has_looked = false;
-        while piece.len() - before < Self::PIECE_BYTES {
+        while piece.len() - before < tunable!(RangePieceBytes, Self::PIECE_BYTES) {
             // Behind the last record there may be many keys that are not asked for.
             if self.encoded + (piece.len() - before) + self.tail.len() == self.length {
                 piece.put(std::mem::take(&mut self.tail));
@@ -211,7 +276,7 @@ impl Records {
     fn look(&mut self) -> bool {
         match self {
             Records::Scanned { scan, found, .. } if !scan.is_done() => {
-                *found = scan.next_keys(PIECE_KEYS).into_iter();
+                *found = scan.next_keys(tunable!(RangePieceKeys, PIECE_KEYS)).into_iter();
                 true
             }
             Records::Found(_) | Records::Scanned { .. } => false,

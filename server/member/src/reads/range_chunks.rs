@@ -3,6 +3,7 @@
 //! Each message carries its own keys. As in etcd, only the last has the header, `more` and `count`. Between messages,
 //! memory holds only a view, a cursor and the keys of one lookahead scan, which tells whether a message is the last.
 
+use super::evaluate::RangeEncoding;
 use super::range_answer::{Records, field_bytes, key_value};
 use crate::metrics::HeldView;
 use crate::pb;
@@ -23,6 +24,16 @@ pub struct RangeChunks {
     more: Option<bool>,
     count: u64,
     is_over: bool,
+}
+
+impl RangeEncoding for RangeChunks {
+    fn of_found(header: Option<pb::ResponseHeader>, found: RangeResponse) -> Self {
+        RangeChunks::of_found(header, found)
+    }
+
+    fn of_scan(header: Option<pb::ResponseHeader>, scan: Scan, held: HeldView) -> Self {
+        RangeChunks::of_scan(header, scan, held)
+    }
 }
 
 impl RangeChunks {

@@ -9,7 +9,7 @@ mod read;
 mod verify;
 mod write;
 
-pub(crate) use load::{Caching, Loader};
+pub(crate) use load::{Caching, Loader, window_len};
 
 pub(crate) use read::{Import, StateError, ValueChunks};
 pub(crate) use write::WriteError;

@@ -9,10 +9,11 @@
 
 mod bindings;
 mod framing;
+mod range;
 mod status;
 mod web_socket;
 
-use crate::services::Services;
+use crate::services::{self, Direct, Services};
 use bindings::Binding;
 use bytes::Bytes;
 use detcd_codec::{json, json_body, timeout};
@@ -98,7 +99,18 @@ impl Gateway {
         let first = messages.first(method.is_client_streaming()).await?;
         let metadata = metadata(&request.headers);
         let remote = request.extensions.get::<Option<SocketAddr>>().copied().flatten();
-        let (_, call) = self.services.begin(&format!("/{}", binding.method), &metadata, remote)?;
+        let (handler, call) = self.services.begin(&format!("/{}", binding.method), &metadata, remote)?;
+        if handler == services::Method::Direct(Direct::Range) {
+            drop(messages);
+            return range::answer(
+                &self.services,
+                &call,
+                metadata,
+                first.unwrap_or_default(),
+                method.output(),
+            )
+            .await;
+        }
         let response = if method.is_client_streaming() {
             self.services.route(grpc_request(binding, metadata, messages.framed_after(first)), call).await
         } else {

@@ -13,7 +13,7 @@ use http::header::{
 };
 use http::request::Parts;
 use http::{HeaderMap, HeaderName, HeaderValue, Method, Response, StatusCode};
-use http_body::Frame;
+use http_body::{Body as _, Frame};
 use http_body_util::{BodyExt, StreamBody};
 use hyper::upgrade::Upgraded;
 use hyper_util::rt::TokioIo;
@@ -21,6 +21,8 @@ use sha1::{Digest, Sha1};
 use std::convert::Infallible;
 use tokio::sync::mpsc;
 use tokio_tungstenite::WebSocketStream;
+use tokio_tungstenite::tungstenite::protocol::frame;
+use tokio_tungstenite::tungstenite::protocol::frame::coding::{Data, OpCode};
 use tokio_tungstenite::tungstenite::protocol::{Message, Role, WebSocketConfig};
 use tonic::Status;
 use tonic::body::Body;
@@ -107,13 +109,28 @@ pub(super) async fn serve(gateway: &Gateway, mut request: Parts, socket: Upgrade
         Some((Ok::<_, Infallible>(Frame::data(piece)), read))
     });
     let calling = async {
-        let mut lines = gateway.answer(&request, Body::new(StreamBody::new(body))).await.into_body();
-        while let Some(Ok(line)) = lines.frame().await {
-            let Ok(line) = line.into_data() else { continue };
-            let text = String::from_utf8_lossy(line.trim_ascii_end()).into_owned();
-            if answers.send(Message::text(text)).await.is_err() {
+        let mut body = gateway.answer(&request, Body::new(StreamBody::new(body))).await.into_body();
+        // Each line is one message. A large Range response is a single line, and is sent in fragments.
+        let mut kind = Data::Text;
+        loop {
+            let (text, is_final) = match body.frame().await.map(|frame| frame.map(Frame::into_data)) {
+                Some(Ok(Ok(text))) if text.ends_with(b"\n") => (text.slice(..text.len() - 1), true),
+                Some(Ok(Ok(text))) => (text, body.is_end_stream()),
+                Some(Ok(Err(_trailers))) => continue,
+                None if kind == Data::Continue => (Bytes::new(), true),
+                None | Some(Err(_)) => break,
+            };
+            if answers
+                .send(Message::Frame(frame::Frame::message(text, OpCode::Data(kind), is_final)))
+                .await
+                .is_err()
+            {
                 return;
             }
+            if is_final && kind == Data::Continue {
+                break;
+            }
+            kind = if is_final { Data::Text } else { Data::Continue };
         }
         // Whoever has left hears nothing of it.
         _ = answers.close().await;

@@ -14,11 +14,12 @@ use crate::peer::PeerInbox;
 use crate::peer::pb::fallback_client::FallbackClient;
 use crate::peer::pb::fallback_server::Fallback;
 use crate::peer::pb::{Frame, SubscribeRequest};
+use crate::query::{Query, ask};
 use detcd_engine::frame;
 use detcd_engine::ids::{Incarnation, MemberId};
 use futures_util::StreamExt;
 use futures_util::stream::BoxStream;
-use tokio::sync::{mpsc, oneshot};
+use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::transport::Channel;
 use tonic::{Code, Request, Response, Status};
@@ -38,9 +39,9 @@ impl Fallback for PeerService {
                 "the address belongs to member {me} of cluster {cluster}"
             )));
         }
-        let (sender, view) = oneshot::channel();
-        drop(inbox.views.send(sender).await);
-        let view = view.await.map_err(|_| Status::unavailable("the member is stopping"))?;
+        let view = ask(&inbox.queries, Query::State)
+            .await
+            .map_err(|_| Status::unavailable("the member is stopping"))?;
         let incarnation = Incarnation(request.incarnation);
         let is_member = view.members().get(&from).is_some_and(|member| match member.incarnation {
             Some(recorded) => recorded == incarnation,

@@ -10,6 +10,7 @@ use crate::peer::pb::probe_server::{Probe, ProbeServer};
 use crate::peer::tests::{Arrived, inbox, message};
 use detcd_engine::frame;
 use detcd_engine::input::Input;
+use detcd_engine::interface::Event;
 use detcd_engine::peer_message::PeerBody;
 use detcd_engine::time::Time;
 use prometheus::TextEncoder;
@@ -83,7 +84,7 @@ fn transport_by(clock: Arc<dyn Clock>, dialer: Arc<dyn Dial>) -> (GrpcTransport,
 
 fn unreachable(told: &mut Arrived) -> Option<MemberId> {
     match told.inputs.try_recv().ok()? {
-        Input::PeerUnreachable(member) => Some(member),
+        Event::Input(Input::PeerUnreachable(member)) => Some(member),
         other => panic!("{other:?} is not the transport's to say"),
     }
 }

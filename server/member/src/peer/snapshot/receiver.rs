@@ -21,7 +21,8 @@ use crate::failure::MemberError;
 use crate::line_limit::LineLimit;
 use crate::metrics::{Arriving, PeerMetrics};
 use crate::peer::pb::{SnapshotAck, SnapshotChunk};
-use crate::storage::snapshot_file::{SnapshotName, SnapshotTmp, SnapshotWriter};
+use crate::query::{Fate, Query};
+use crate::storage::snapshot_file::{SnapshotName, SnapshotWriter};
 use crate::storage::value_store::{Import, StateError, ValueStore};
 use detcd_engine::ids::MemberId;
 use detcd_engine::peer_message::{PeerBody, PeerMessage};
@@ -43,31 +44,6 @@ pub(super) const YIELDS_AFTER_MS: u64 = 10_000;
 /// The temporary name of the manifest.
 const RECEIVED: &str = "received";
 
-/// What the receiver asks the engine, through the main loop.
-#[derive(Debug)]
-pub(crate) enum Question {
-    /// May the snapshot that this message announces be received?
-    MayCome { announcement: PeerMessage, answer: oneshot::Sender<Result<(), String>> },
-    /// The snapshot is whole and durable; does the engine take it? Its file comes back where it does not.
-    IsTaken {
-        received: ReceivedSnapshot,
-        file: SnapshotTmp,
-        name: SnapshotName,
-        answer: oneshot::Sender<Fate>,
-    },
-}
-
-/// What became of a snapshot that arrived whole.
-#[derive(Debug)]
-pub(crate) enum Fate {
-    /// The engine has taken it, and its file has its name.
-    Installed,
-    /// The member's state is as new.
-    NotNeeded(SnapshotTmp),
-    /// The main loop has logged why.
-    Refused(SnapshotTmp),
-}
-
 /// What a receiver needs.
 #[derive(Debug)]
 pub(crate) struct ReceiverConfig {
@@ -79,7 +55,7 @@ pub(crate) struct ReceiverConfig {
     /// The largest snapshot that is taken.
     pub(crate) bytes_max: u64,
     /// To the main loop.
-    pub(crate) questions: mpsc::Sender<Question>,
+    pub(crate) queries: mpsc::Sender<Query>,
     /// Told when the disk fails: the member ends, as for a log that cannot be written.
     pub(crate) failed: mpsc::UnboundedSender<MemberError>,
     pub(crate) metrics: Arc<PeerMetrics>,
@@ -242,8 +218,8 @@ impl Receiver {
     /// The engine knows who leads, and from which of its data directories.
     async fn may_come(&self, announcement: &PeerMessage) -> Result<(), Untaken> {
         let (answer, answered) = oneshot::channel();
-        let question = Question::MayCome { announcement: announcement.clone(), answer };
-        let asked = self.config.questions.send(question).await;
+        let query = Query::AdmitSnapshot { announcement: announcement.clone(), answer };
+        let asked = self.config.queries.send(query).await;
         asked.map_err(|_| "the member is stopping")?;
         let may_come = answered.await.map_err(|_| "the member is stopping")?;
         probe!("snapshot_not_admitted", may_come.is_err());
@@ -308,7 +284,7 @@ impl Receiver {
         );
         let received = ReceivedSnapshot { message, state };
         let (answer, answered) = oneshot::channel();
-        let asked = self.config.questions.send(Question::IsTaken { received, file, name, answer }).await;
+        let asked = self.config.queries.send(Query::InstallSnapshot { received, file, name, answer }).await;
         asked.map_err(|_| "the member is stopping")?;
         match answered.await.map_err(|_| "the member is stopping")? {
             Fate::Installed => {}
@@ -338,7 +314,7 @@ impl Receiver {
         let incoming = self.current.as_ref().filter(|incoming| incoming.number == number)?;
         let (from, index) = (incoming.from, incoming.meta.index);
         let silent_until = incoming.heard_at.plus_ms(SILENT_MS_MAX);
-        if self.config.questions.is_closed() {
+        if self.config.queries.is_closed() {
             return None;
         }
         if self.config.clock.now() < silent_until {

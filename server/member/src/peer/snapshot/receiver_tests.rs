@@ -39,11 +39,15 @@ fn announcement(term: u64, meta: SnapshotMeta) -> PeerMessage {
 const APPLIES: &str = "etcd_server_snapshot_apply_in_progress_total";
 
 /// Lets all in, and takes or refuses what is whole.
-async fn answer(mut asked: mpsc::Receiver<Question>, takes: bool, metrics: Metrics) {
-    while let Some(question) = asked.recv().await {
-        match question {
-            Question::MayCome { answer, .. } => answer.send(Ok(())).expect("somebody waits"),
-            Question::IsTaken { file, name, answer, .. } => {
+async fn answer(mut asked: mpsc::Receiver<Query>, takes: bool, metrics: Metrics) {
+    while let Some(query) = asked.recv().await {
+        match query {
+            Query::State(_)
+            | Query::Inspection(_)
+            | Query::Measurements(_)
+            | Query::LaggingWatchers { .. } => unreachable!(),
+            Query::AdmitSnapshot { answer, .. } => answer.send(Ok(())).expect("somebody waits"),
+            Query::InstallSnapshot { file, name, answer, .. } => {
                 let is_told = format!("{APPLIES} 1");
                 assert!(measured(&metrics).contains(&is_told), "{:?}", measured(&metrics));
                 let fate = if takes {
@@ -72,19 +76,14 @@ fn measured(metrics: &Metrics) -> Vec<String> {
 }
 
 /// On the real disk, and of any size.
-fn receiver(
-    dir: &Path,
-    clock: Arc<dyn Clock>,
-    questions: mpsc::Sender<Question>,
-    metrics: &Metrics,
-) -> Receiver {
+fn receiver(dir: &Path, clock: Arc<dyn Clock>, queries: mpsc::Sender<Query>, metrics: &Metrics) -> Receiver {
     Receiver::new(ReceiverConfig {
         disk: Arc::new(RealDisk::start(Arc::clone(&metrics.disk)).expect("a thread")),
         clock,
         dir: dir.to_owned(),
         store: ValueStore::unused_by_test(),
         bytes_max: u64::MAX,
-        questions,
+        queries,
         failed: mpsc::unbounded_channel().0,
         metrics: Arc::clone(&metrics.peers),
     })
@@ -96,9 +95,9 @@ fn deliver(bytes_max: impl Fn(u64) -> u64, takes: bool) -> (SnapshotAck, Vec<Str
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().expect("a runtime");
     let ((message, bytes), metrics) = (snapshot(), Metrics::new());
     let ack = runtime.block_on(async {
-        let (questions, asked) = mpsc::channel(1);
+        let (queries, asked) = mpsc::channel(1);
         tokio::spawn(answer(asked, takes, metrics.clone()));
-        let mut receiver = receiver(dir.path(), Arc::new(RealClock::start()), questions, &metrics);
+        let mut receiver = receiver(dir.path(), Arc::new(RealClock::start()), queries, &metrics);
         receiver.config.bytes_max = bytes_max(bytes.len() as u64);
         let chunk = SnapshotChunk { piece: bytes.into(), last: true, ..SnapshotChunk::default() };
         receiver.take(message, chunk).await
@@ -138,13 +137,17 @@ struct Receiving {
 impl Receiving {
     fn starting() -> Receiving {
         let (dir, metrics, clock) = (TempDir::new().expect("a directory"), Metrics::new(), Hasty::default());
-        let ((questions, mut asked), taken) = (mpsc::channel(1), Arc::<AtomicU64>::default());
+        let ((queries, mut asked), taken) = (mpsc::channel(1), Arc::<AtomicU64>::default());
         let told = Arc::clone(&taken);
         tokio::spawn(async move {
-            while let Some(question) = asked.recv().await {
-                match question {
-                    Question::MayCome { answer, .. } => answer.send(Ok(())).expect("somebody waits"),
-                    Question::IsTaken { file, answer, .. } => {
+            while let Some(query) = asked.recv().await {
+                match query {
+                    Query::State(_)
+                    | Query::Inspection(_)
+                    | Query::Measurements(_)
+                    | Query::LaggingWatchers { .. } => unreachable!(),
+                    Query::AdmitSnapshot { answer, .. } => answer.send(Ok(())).expect("somebody waits"),
+                    Query::InstallSnapshot { file, answer, .. } => {
                         told.fetch_add(1, Ordering::Relaxed);
                         answer.send(Fate::NotNeeded(file)).expect("somebody waits");
                     }
@@ -152,7 +155,7 @@ impl Receiving {
             }
         });
         let (meta, bytes) = first_state();
-        let receiver = receiver(dir.path(), Arc::new(clock.clone()), questions, &metrics);
+        let receiver = receiver(dir.path(), Arc::new(clock.clone()), queries, &metrics);
         Receiving { receiver, clock, taken, bytes, meta, _dir: dir }
     }
 

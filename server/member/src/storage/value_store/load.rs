@@ -48,7 +48,7 @@ struct Span {
 }
 
 /// How many of the first records fill a window.
-fn window_len<'a>(records: impl Iterator<Item = &'a RecordRef>) -> usize {
+pub(crate) fn window_len<'a>(records: impl Iterator<Item = &'a RecordRef>) -> usize {
     let mut bytes = 0;
     let fits = |record: &&RecordRef| {
         let has_room = bytes < tunable!(LoadWindowBytes, WINDOW_BYTES);

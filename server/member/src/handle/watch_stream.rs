@@ -1,0 +1,165 @@
+//! The client side of a watch stream.
+
+use super::MemberHandle;
+use crate::audit;
+use crate::callers::{Callers, Proof};
+use crate::encoded_events::{EncodedEvents, QueuedEvents, event_count};
+use crate::metrics::RequestMetrics;
+use detcd_engine::engine::Status;
+use detcd_engine::ids::StreamId;
+use detcd_engine::request::{Caller, RequestError};
+use detcd_engine::tunable;
+use detcd_engine::watch::{DRAINED_BYTES_DUE, WatchCreate, WatchInput, WatchResponse};
+use futures_util::FutureExt;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
+use tokio::sync::{mpsc, watch};
+
+/// A response with the size that the engine counts, in bytes.
+pub(crate) type SizedResponse = (WatchResponse<QueuedEvents>, usize);
+
+/// A watch stream's message to the main loop.
+#[derive(Debug)]
+pub(crate) enum WatchCall {
+    /// The stream was opened.
+    Open { require_leader: bool, responses: mpsc::UnboundedSender<SizedResponse> },
+    /// It creates a watcher.
+    Create { caller: Result<Caller, RequestError>, create: WatchCreate, is_application: bool },
+    /// It was dropped, after asking for this many watchers.
+    Close { watchers: usize },
+    /// Any other input.
+    Input(WatchInput),
+}
+
+/// One watch stream: inputs go in at once, responses come out in order. Dropping it closes the stream.
+#[derive(Debug)]
+pub struct WatchStream {
+    id: StreamId,
+    watches: mpsc::UnboundedSender<(StreamId, WatchCall)>,
+    /// Bounded by the room that the engine gives a stream.
+    responses: mpsc::UnboundedReceiver<SizedResponse>,
+    /// The next response, while its events are being loaded. Later responses wait behind it.
+    front: Option<SizedResponse>,
+    /// Received by the client, and not yet reported to the engine.
+    drained_bytes: usize,
+    creates: AtomicUsize,
+    metrics: Arc<RequestMetrics>,
+    callers: Arc<Callers>,
+    /// The client's credentials, which are checked again for each watcher.
+    proof: Proof,
+    is_application: bool,
+    status: watch::Receiver<Status>,
+}
+
+impl WatchStream {
+    pub(crate) fn id(&self) -> StreamId {
+        self.id
+    }
+
+    /// Sends an input to the engine.
+    pub fn send(&self, input: WatchInput) {
+        self.call(match input {
+            WatchInput::Create(create) => {
+                self.creates.fetch_add(1, Ordering::Relaxed);
+                // Before the token is looked up: see `callers`.
+                let status = self.status.borrow().clone();
+                let caller = self.callers.caller(&self.proof, &status);
+                WatchCall::Create { caller, create, is_application: self.is_application }
+            }
+            input => WatchCall::Input(input),
+        });
+    }
+
+    /// The next response, or `None` when the member stops or cannot read an event.
+    ///
+    /// The room that this frees is reported to the engine in batches: with many streams, waking the main loop for each
+    /// response would cost more than the event.
+    pub async fn recv(&mut self) -> Option<WatchResponse<EncodedEvents>> {
+        if self.front.is_none() {
+            self.front = Some(self.responses.recv().await?);
+        }
+        if let Some((WatchResponse::Events { events, .. }, _)) = &mut self.front
+            && let QueuedEvents::Lazy { events: lazy, .. } = events
+        {
+            // A clone, so that this function can be cancelled and called again.
+            let loaded = tokio::select! {
+                biased;
+                loaded = lazy.clone() => loaded?,
+                // The disk of a member that has ended may never respond.
+                () = self.watches.closed() => return None,
+            };
+            *events = QueuedEvents::Ready(loaded);
+        }
+        let (response, bytes) = self.front.take()?;
+        self.taken(&response, bytes);
+        Some(response.map_events(|events| match events {
+            QueuedEvents::Ready(events) => events,
+            QueuedEvents::Lazy { .. } => unreachable!("they were loaded above"),
+        }))
+    }
+
+    /// The next response, if one is ready.
+    pub(crate) fn try_recv(&mut self) -> Option<WatchResponse<EncodedEvents>> {
+        if self.front.is_none() {
+            self.front = Some(self.responses.try_recv().ok()?);
+        }
+        self.recv().now_or_never().flatten()
+    }
+
+    fn taken(&mut self, response: &WatchResponse<QueuedEvents>, bytes: usize) {
+        if let WatchResponse::Rejected { reason, .. } = response
+            && let Some(audit) = self.callers.audit()
+            && audit::is_watch_about_rights(reason)
+        {
+            let asker = self.callers.caller(&self.proof, &self.status.borrow());
+            audit.refused(asker.as_ref().map_or("", audit::name), reason);
+        }
+        self.metrics.events_taken(event_count(response), true);
+        self.drained_bytes += bytes;
+        if self.drained_bytes >= tunable!(WatchDrainedBytes, DRAINED_BYTES_DUE) {
+            let bytes = std::mem::take(&mut self.drained_bytes);
+            self.send(WatchInput::Drained { bytes });
+        }
+    }
+
+    fn call(&self, call: WatchCall) {
+        // A member that stops closes the stream from its side.
+        drop(self.watches.send((self.id, call)));
+    }
+}
+
+impl Drop for WatchStream {
+    fn drop(&mut self) {
+        self.call(WatchCall::Close { watchers: self.creates.load(Ordering::Relaxed) });
+        self.responses.close();
+        while let Some((response, _)) = self.front.take().or_else(|| self.responses.try_recv().ok()) {
+            self.metrics.events_taken(event_count(&response), false);
+        }
+    }
+}
+
+impl MemberHandle {
+    /// Opens a watch stream.
+    pub fn open_watch(&self, require_leader: bool) -> WatchStream {
+        let id = StreamId(self.streams.fetch_add(1, Ordering::Relaxed));
+        let (sender, responses) = mpsc::unbounded_channel();
+        let (callers, proof) = (Arc::clone(&self.callers), self.proof.clone());
+        let (watches, status) = (self.watches.clone(), self.status.clone());
+        let metrics = Arc::clone(&self.metrics.requests);
+        let stream = WatchStream {
+            id,
+            watches,
+            responses,
+            front: None,
+            drained_bytes: 0,
+            creates: AtomicUsize::new(0),
+            metrics,
+            callers,
+            proof,
+            is_application: self.is_application,
+            status,
+        };
+        stream.call(WatchCall::Open { require_leader, responses: sender });
+        stream
+    }
+}

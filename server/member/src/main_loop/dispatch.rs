@@ -1,0 +1,163 @@
+//! Carries out the engine's output. Nothing here waits: work is queued for the log task, the transport, client tasks or
+//! background tasks.
+//!
+//! Errors from `send` are ignored. A client may have left, and a task of the member is gone only when the member is
+//! stopping, in which case that task has reported the cause.
+
+use super::MainLoop;
+use super::watch_output::WatchOutput;
+use crate::encoded_events::event_count;
+use crate::failure::MemberError;
+use crate::log_task::LogJob;
+use crate::query::Fate;
+use crate::reads::{MaybeLoaded, Purpose};
+use crate::replies::Answer;
+use detcd_engine::effects::{CompactionStep, Effects, SnapshotVerdict};
+use detcd_engine::engine::Status;
+use detcd_engine::ids::RequestId;
+use detcd_engine::interface::{Job, Output};
+use detcd_engine::request::{Reply, RequestError};
+use detcd_engine::storage::CleanupPlan;
+use detcd_engine::watch::WatchEffects;
+use std::sync::atomic::Ordering;
+
+/// A reply with more values than this is loaded by a task, even if they are in memory.
+const STUBS_HERE_MAX: usize = 1000;
+
+impl MainLoop {
+    pub(super) fn dispatch(&mut self, mut output: Output) {
+        let (now, status) = (self.clock.now(), self.engine.status());
+        if let Some(observer) = &self.outlets.observer {
+            observer.turn(now, &output.effects, &status);
+        }
+        self.outlets.logs.note(now, &output, &status, &self.outlets.metrics.tasks);
+        // Before the status: a client that waits for its token looks it up as soon as the status shows the entry.
+        self.outlets.callers.on_changes(std::mem::take(&mut output.effects.tokens));
+        // Before the replies: a client that has its reply must not read an older status.
+        self.publish(status, output.is_on_standby);
+        // Before the checkpoint, whose task removes the WAL segments that are not retained.
+        output.jobs.into_iter().for_each(|job| self.start_job(job));
+        self.dispatch_effects(output.effects, output.cleanup);
+        if let Some(garbage) = output.garbage {
+            self.outlets.readers.run(Box::new(move || drop(garbage)));
+        }
+    }
+
+    fn publish(&self, status: Status, is_on_standby: bool) {
+        self.outlets.flags.is_learner.store(status.is_learner, Ordering::Relaxed);
+        self.outlets.flags.is_on_standby.store(is_on_standby, Ordering::Relaxed);
+        self.outlets.status.send_replace(status);
+    }
+
+    fn start_job(&mut self, job: Job) {
+        let outlets = &mut self.outlets;
+        match job {
+            Job::Load(missing) => outlets.background.provide(missing),
+            Job::ReadLog(read) => outlets.background.read_log(outlets.wal.clone(), read),
+            Job::Retain(retention) => drop(outlets.log.send(LogJob::Retain(retention))),
+            Job::Collect(unused) => outlets.background.collect(unused),
+        }
+    }
+
+    fn dispatch_effects(&mut self, effects: Effects, cleanup: Option<CleanupPlan>) {
+        let Effects {
+            send,
+            persist,
+            replies,
+            reads,
+            watch,
+            checkpoint,
+            send_snapshots,
+            received,
+            log_lost,
+            diverged,
+            too_new,
+            members,
+            is_removed,
+            compactions,
+            transfer_finished,
+            wake_at,
+            // `dispatch` has handled these.
+            refused: _,
+            tokens: _,
+            installed: _,
+            applied: _,
+        } = effects;
+        // I18: the log task names a snapshot's file before it writes the record in `persist`.
+        self.settle_snapshots(received);
+        if let Some(persist) = persist {
+            drop(self.outlets.log.send(LogJob::Persist(persist)));
+        }
+        send.into_iter().for_each(|message| self.outlets.transport.send(message));
+        // After the messages, the last of which may tell a member that it was removed.
+        if let Some(members) = members {
+            self.outlets.addresses.set_members(&members);
+            self.outlets.transport.set_members(&members);
+        }
+        replies.into_iter().for_each(|(id, reply)| self.reply(id, reply));
+        reads.into_iter().for_each(|read| self.replies.answer(read.id, Answer::Read(Box::new(read))));
+        self.send_to_watchers(watch);
+        if let Some(checkpoint) = checkpoint {
+            self.outlets.background.write_checkpoint(checkpoint, cleanup);
+        }
+        for snapshot in send_snapshots {
+            self.outlets.background.send_snapshot(snapshot, self.outlets.wal.pending.clone());
+        }
+        let removed = is_removed.then_some(MemberError::Removed);
+        let failures = [log_lost.map(Into::into), diverged.map(Into::into), too_new.map(Into::into), removed];
+        failures.into_iter().flatten().for_each(|failure| drop(self.outlets.failed.send(failure)));
+        for step in compactions {
+            if let CompactionStep::Begun { revision, before } = step {
+                self.outlets.compaction_hashes.remember(revision, before);
+            }
+        }
+        if transfer_finished {
+            self.outlets.may_stop.send_replace(true);
+        }
+        self.set_wake_at(wake_at);
+    }
+
+    fn settle_snapshots(&mut self, verdicts: Vec<SnapshotVerdict>) {
+        assert_eq!(verdicts.len(), self.offered.len(), "each offered snapshot has one verdict");
+        for (verdict, snapshot) in verdicts.into_iter().zip(self.offered.drain(..)) {
+            match verdict {
+                SnapshotVerdict::Installed => drop(self.outlets.log.send(LogJob::NameSnapshot(snapshot))),
+                SnapshotVerdict::NotNeeded => drop(snapshot.receiver.send(Fate::NotNeeded(snapshot.file))),
+                SnapshotVerdict::Refused => drop(snapshot.receiver.send(Fate::Refused(snapshot.file))),
+            }
+        }
+    }
+
+    /// Answers a client, after loading the previous values that a write returns.
+    fn reply(&mut self, id: RequestId, reply: Result<Reply, RequestError>) {
+        let Some(client) = self.replies.client(id) else { return };
+        let values = self.engine.state().values();
+        match reply.map(|reply| MaybeLoaded::new(reply, &self.outlets.store, values, STUBS_HERE_MAX)) {
+            Err(error) => drop(client.send(Answer::Done(Err(error)))),
+            Ok(MaybeLoaded::Loaded(reply)) => drop(client.send(Answer::Done(Ok(reply)))),
+            Ok(unloaded) => self.outlets.background.spawn(async move {
+                // The write was applied, so the client must not conclude that it failed.
+                let reply = unloaded.load(Purpose::Write).await.map_err(|_| RequestError::Timeout);
+                drop(client.send(Answer::Done(reply)));
+            }),
+        }
+    }
+
+    fn send_to_watchers(&self, effects: WatchEffects) {
+        let WatchEffects { batches, responses } = effects;
+        let sizes: Vec<usize> = responses.iter().map(|(_, response)| response.size_bytes(&batches)).collect();
+        let (outlets, values) = (&self.outlets, self.engine.state().values());
+        let mut output =
+            WatchOutput::new(batches, outlets.encode_events, &outlets.store, values, &outlets.readers);
+        for ((stream, response), size_bytes) in responses.into_iter().zip(sizes) {
+            // The `Close` of a dropped stream is already queued.
+            let Some(responses) = self.streams.get(&stream) else { continue };
+            let response = response.map_events(|events| output.events(events));
+            let events = event_count(&response);
+            outlets.metrics.requests.events_wait(events);
+            if responses.send((response, size_bytes)).is_err() {
+                outlets.metrics.requests.events_taken(events, false);
+            }
+        }
+    }
+}

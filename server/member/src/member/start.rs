@@ -1,0 +1,226 @@
+//! Starts the engine from a recovered data directory, and connects the member's tasks.
+
+use super::open::{self, Opening, Recovery, StartError};
+use super::{Deps, Member};
+use crate::admission::Admission;
+use crate::background::Background;
+use crate::callers::Proof;
+use crate::compaction_hashes::CompactionHashes;
+use crate::handle::{Flags, MemberHandle};
+use crate::log_task::{LogTask, Room};
+use crate::logging::Logs;
+use crate::main_loop::{Inboxes, MainLoop, Outlets};
+use crate::peer::snapshot::receiver::{Receiver, ReceiverConfig};
+use crate::peer::{Addresses, PeerInbox, WAITING_BYTES_MAX, WAITING_PIECES_BYTES_MAX};
+use crate::replies::Replies;
+use crate::storage::at_rest::FilesAtRest;
+use detcd_engine::config::Config;
+use detcd_engine::engine::Engine;
+use detcd_engine::interface::Setup;
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::sync::atomic::AtomicU64;
+use tokio::sync::{Semaphore, mpsc, oneshot, watch};
+
+/// The capacities of the main loop's bounded queues.
+const REQUESTS_WAITING: usize = 4096;
+const PEER_MESSAGES_WAITING: usize = 4096;
+const QUERIES_WAITING: usize = 64;
+/// The largest snapshot that is accepted, as a multiple of the quota and as a lower bound. Peers may have larger quotas.
+const SNAPSHOT_QUOTAS_MAX: u64 = 2;
+const SNAPSHOT_BYTES_MAX_MIN: u64 = 8 * 1024 * 1024 * 1024;
+
+pub(super) async fn open_and_start(
+    opening: Opening,
+    setup: Setup,
+    deps: Deps,
+    seed: u64,
+) -> Result<Member, StartError> {
+    // Boxed, because every caller would copy this large future on its stack, whose pages stay resident.
+    let recovery = Box::pin(open::open(&opening, &deps.disk, &*deps.clock, seed)).await?;
+    Ok(start(recovery, setup, deps, seed))
+}
+
+#[expect(clippy::too_many_lines, reason = "it only connects channels and tasks, without branches")]
+fn start(recovery: Recovery, mut setup: Setup, deps: Deps, seed: u64) -> Member {
+    let Recovery { data_dir, config, recovered, replayed, wal, covered, store, checkpoints_wanted } =
+        recovery;
+    let Deps { disk, clock, transport, encode_events, readers, metrics, callers, observer } = deps;
+    let Config {
+        member: me,
+        cluster,
+        boot,
+        incarnation,
+        election_timeout_ms,
+        request_timeout_ms,
+        quota_bytes,
+        ..
+    } = config;
+    setup.checkpoints_wanted = checkpoints_wanted;
+    let mut engine = Engine::start(config, recovered, replayed, setup, seed, clock.now());
+    // This applies the committed entries of the WAL, which may change the membership.
+    let first_output = Box::new(engine.poll());
+    let membership = engine.state().members().clone();
+    let members: Vec<_> = membership.values().cloned().collect();
+    let addresses = Arc::new(Addresses::new(me, &members));
+
+    let (events, event_queue) = mpsc::unbounded_channel();
+    let (peer_messages, peer_queue) = mpsc::channel(PEER_MESSAGES_WAITING);
+    let (watches, watch_queue) = mpsc::unbounded_channel();
+    let (requests, request_queue) = mpsc::channel(REQUESTS_WAITING);
+    let (queries, query_queue) = mpsc::channel(QUERIES_WAITING);
+    let (stop, stopped) = oneshot::channel();
+    let inboxes = Inboxes {
+        events: event_queue,
+        peers: peer_queue,
+        watches: watch_queue,
+        requests: request_queue,
+        queries: query_queue,
+        stop: stopped,
+    };
+    let (log, jobs) = mpsc::unbounded_channel();
+    let (failures, failed) = mpsc::unbounded_channel();
+    let (status_sender, status) = watch::channel(engine.status());
+    let (may_stop_sender, may_stop) = watch::channel(false);
+    let flags = Arc::new(Flags {
+        is_learner: engine.status().is_learner.into(),
+        is_on_standby: first_output.is_on_standby.into(),
+        has_abandoned: false.into(),
+    });
+    let compaction_hashes = CompactionHashes::new(Arc::clone(&readers));
+
+    let receiver = Receiver::new(ReceiverConfig {
+        disk: Arc::clone(&disk),
+        clock: Arc::clone(&clock),
+        dir: data_dir.snap(),
+        store: Arc::clone(&store),
+        bytes_max: snapshot_bytes_max(quota_bytes),
+        queries: queries.clone(),
+        failed: failures.clone(),
+        metrics: Arc::clone(&metrics.peers),
+    });
+    let inbox = PeerInbox {
+        cluster,
+        me,
+        incarnation,
+        addresses: Arc::clone(&addresses),
+        messages: peer_messages,
+        waiting_bytes: Arc::new(Semaphore::new(WAITING_BYTES_MAX)),
+        waiting_piece_bytes: Arc::new(Semaphore::new(WAITING_PIECES_BYTES_MAX)),
+        events: events.clone(),
+        queries: queries.clone(),
+        clock: Arc::clone(&clock),
+        readers: Arc::clone(&readers),
+        receiver: Arc::new(tokio::sync::Mutex::new(receiver)),
+        refusals: Arc::default(),
+        metrics: Arc::clone(&metrics.peers),
+    };
+    transport.attach(inbox.clone());
+    transport.set_members(&members);
+
+    let background = Background {
+        cluster,
+        disk: Arc::clone(&disk),
+        clock: Arc::clone(&clock),
+        transport: Arc::clone(&transport),
+        snap_dir: data_dir.snap(),
+        store: Arc::clone(&store),
+        readers: Arc::clone(&readers),
+        log: log.clone(),
+        events: events.clone(),
+        failed: failures.clone(),
+        metrics: metrics.clone(),
+        tasks: Vec::new(),
+        sending: BTreeMap::new(),
+    };
+    let outlets = Outlets {
+        transport: Arc::clone(&transport),
+        addresses,
+        log,
+        wal: wal.reader(),
+        store: Arc::clone(&store),
+        background,
+        readers: Arc::clone(&readers),
+        encode_events,
+        callers: Arc::clone(&callers),
+        compaction_hashes: compaction_hashes.clone(),
+        status: status_sender,
+        flags: Arc::clone(&flags),
+        may_stop: may_stop_sender,
+        failed: failures.clone(),
+        logs: Logs::new(cluster, me, engine.state(), &data_dir.wal(), setup.limits.index_bytes),
+        metrics: metrics.clone(),
+        observer,
+    };
+    let files =
+        FilesAtRest { disk, clock: Arc::clone(&clock), snap: data_dir.snap(), wal: wal.config().clone() };
+    let log_task = LogTask {
+        wal,
+        jobs,
+        transport: Arc::clone(&transport),
+        events: events.clone(),
+        clock: Arc::clone(&clock),
+        metrics: Arc::clone(&metrics.tasks),
+        room: Room::covered_up_to(covered),
+        named: None,
+    };
+    let log_task = tokio::spawn(log_task.run(failures));
+    let main_loop = MainLoop::new(engine, Arc::clone(&clock), inboxes, outlets, Replies::new(me, boot));
+    let main_loop = tokio::spawn(main_loop.run(first_output));
+
+    let handle = MemberHandle {
+        cluster,
+        me,
+        admission: Arc::new(Admission::new(Arc::clone(&clock), request_timeout_ms)),
+        requests,
+        watches,
+        events,
+        queries,
+        status,
+        flags,
+        streams: Arc::new(AtomicU64::new(1)),
+        readers,
+        store,
+        clock: Arc::clone(&clock),
+        metrics,
+        callers,
+        compaction_hashes,
+        proof: Proof::None,
+        is_application: true,
+    };
+    Member {
+        handle,
+        files,
+        membership,
+        inbox,
+        transport,
+        clock,
+        election_timeout_ms,
+        may_stop,
+        failed,
+        stop,
+        main_loop,
+        log_task,
+        was_removed: false,
+        data_dir,
+    }
+}
+
+fn snapshot_bytes_max(quota_bytes: u64) -> u64 {
+    quota_bytes.saturating_mul(SNAPSHOT_QUOTAS_MAX).max(SNAPSHOT_BYTES_MAX_MIN)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::snapshot_bytes_max;
+
+    /// The others' quotas may be larger, and a snapshot takes more than the state.
+    #[test]
+    fn a_snapshot_may_be_twice_the_quota_and_always_eight_gigabytes() {
+        let gigabytes = |count: u64| count << 30;
+        for (quota, most) in [(0, 8), (2, 8), (5, 10), (100, 200)] {
+            assert_eq!(snapshot_bytes_max(gigabytes(quota)), gigabytes(most));
+        }
+        assert_eq!(snapshot_bytes_max(u64::MAX), u64::MAX);
+    }
+}
