@@ -71,6 +71,7 @@ struct Inner {
     scrub_interval_ms: u64,
     skips_pre_votes: bool,
     limits_catch_up: bool,
+    memory_budget_bytes: Option<u64>,
     /// To clients; `None` where members do not serve.
     links: Option<Links>,
     ends: mpsc::UnboundedSender<Ended>,
@@ -187,6 +188,7 @@ impl Cluster {
             scrub_interval_ms: swarm.scrub_interval_ms,
             skips_pre_votes: swarm.skips_pre_votes,
             limits_catch_up: swarm.limits_catch_up,
+            memory_budget_bytes: swarm.memory_budget_bytes(),
             links,
             ends,
             members: slots.into_iter().map(Mutex::new).collect(),
@@ -369,6 +371,7 @@ impl Cluster {
         }
         let mut options = Options::default();
         options.catch_up_entries = self.0.limits_catch_up.then(|| self.0.knobs[place].catch_up_entries());
+        options.memory_budget_bytes = self.0.memory_budget_bytes;
         options.is_on_standby = self.0.is_on_standby.load(Ordering::Relaxed);
         let started = match joins {
             true => options.join(config, deps, seed).await,

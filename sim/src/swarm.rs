@@ -111,6 +111,14 @@ impl Swarm {
         self.uneven.get(place).copied().unwrap_or(self.knobs)
     }
 
+    /// `--memory-budget-bytes`. If clients free space, it is so small that the index outgrows it and large reads are
+    /// rejected. Otherwise it only sizes the buffers and the cache.
+    pub(crate) fn memory_budget_bytes(&self) -> Option<u64> {
+        let kibibytes = if self.load.frees_space { [8, 32, 128] } else { [8 * 1024, 16 * 1024, 256 * 1024] };
+        let budget_bytes = 1024 * self.seed.stream("swarm/memory").pick(&kibibytes);
+        self.small_sizes.contains(&SizeGroup::Memory).then_some(budget_bytes)
+    }
+
     /// Every knob of the run, by its name, as it was turned; the plan is not in it.
     pub fn table(&self) -> Vec<(String, String)> {
         let mut whole = serde_json::to_value(self).expect("plain data");

@@ -201,6 +201,8 @@ impl Run {
             self.cluster.machine(place).slow_snapshots(Duration::ZERO, NEVER);
         }
         retune(Tunable::BacklogBytes, None);
+        // A preempted WAL task would be a second fault, on a member that must be healthy.
+        retune(Tunable::WalPreemptionMs, None);
         sleep(QUIET).await;
         // Members remember the latency of their last few writes.
         let now = simulated_now();

@@ -109,6 +109,7 @@ pub async fn call(
 ) -> Result<Response<BoxMessageStream>, Status> {
     let (service, call) = (service.clone(), (path.clone(), request));
     match path.path().split('/').nth(1) {
+        Some("etcdserverpb.KV") if path.path().ends_with("/Range") => range(&service, call.1).await,
         Some("etcdserverpb.KV") => pb::kv_server::KvServer::new(service).call(call).await,
         Some("etcdserverpb.Watch") => pb::watch_server::WatchServer::new(service).call(call).await,
         Some("etcdserverpb.Lease") => pb::lease_server::LeaseServer::new(service).call(call).await,
@@ -123,6 +124,18 @@ pub async fn call(
         }
         _ => Err(Status::unimplemented(format!("service not found: {path}"))),
     }
+}
+
+/// Like the real server, this bypasses tonic's service and sends the response in pieces.
+async fn range(
+    service: &Service,
+    request: Request<BoxMessageStream>,
+) -> Result<Response<BoxMessageStream>, Status> {
+    let (metadata, _, mut messages) = request.into_parts();
+    let message = messages.next().await.expect("a unary call has a message")?;
+    let answer = service.range_answer(&metadata, *message.downcast().expect("a RangeRequest")).await?;
+    let response = answer.into_message().await.map_err(server_sim::wire::error::status)?;
+    Ok(Response::new(once(Box::new(response))))
 }
 
 fn once(message: BoxMessage) -> BoxMessageStream {

@@ -41,6 +41,10 @@ pub enum SizeGroup {
     ValueCache,
     /// Little WAL is retained and read at once, and members soon refuse entries that they cannot apply.
     CatchUp,
+    /// Ranges of a few keys are scanned on the reader threads, and streamed in many pieces.
+    Ranges,
+    /// Members have a memory budget (`Swarm::memory_budget_bytes`).
+    Memory,
 }
 
 impl SizeGroup {
@@ -48,7 +52,14 @@ impl SizeGroup {
     pub(crate) fn all() -> Vec<SizeGroup> {
         [
             SizeGroup::original(),
-            vec![SizeGroup::ApplySlices, SizeGroup::ValueFiles, SizeGroup::ValueCache, SizeGroup::CatchUp],
+            vec![
+                SizeGroup::ApplySlices,
+                SizeGroup::ValueFiles,
+                SizeGroup::ValueCache,
+                SizeGroup::CatchUp,
+                SizeGroup::Ranges,
+                SizeGroup::Memory,
+            ],
         ]
         .concat()
     }
@@ -113,6 +124,13 @@ impl SizeGroup {
             SizeGroup::CatchUp => {
                 &[(T::RetainedWalBytes, 8192), (T::LogReadBytes, 1024), (T::BacklogBytes, 4096)]
             }
+            SizeGroup::Ranges => &[
+                (T::SmallReadKeys, 2),
+                (T::RangeFoundBytes, 200),
+                (T::RangePieceBytes, 100),
+                (T::RangePieceKeys, 2),
+            ],
+            SizeGroup::Memory => &[],
             SizeGroup::ApplySlices => &[(T::ApplySliceKeys, 1), (T::ApplySliceMs, 30)],
         }
     }
