@@ -4,6 +4,7 @@
 
 mod client;
 mod failures;
+mod released_api;
 
 use detcd_harness::Simulation;
 use detcd_harness_examples::{Example, Version, config, lock, registry};
