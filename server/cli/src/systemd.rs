@@ -3,9 +3,8 @@
 use detcd_frontend::probe;
 use detcd_member::handle::MemberHandle;
 use sd_notify::NotifyState;
-use std::io;
-use std::os::linux::net::SocketAddrExt;
-use std::os::unix::net::{SocketAddr, UnixDatagram};
+#[cfg(not(target_os = "linux"))]
+use sd_notify::notify;
 use tokio::time::timeout;
 use tracing::{error, info};
 
@@ -42,8 +41,12 @@ fn say(state: &[NotifyState<'_>]) {
     }
 }
 
-/// sd-notify treats `@name` as a path. In the protocol it is an abstract socket.
-fn notify(state: &[NotifyState<'_>]) -> io::Result<()> {
+/// sd-notify treats `@name` as a path. In the protocol it is an abstract socket, which only Linux has.
+#[cfg(target_os = "linux")]
+fn notify(state: &[NotifyState<'_>]) -> std::io::Result<()> {
+    use std::os::linux::net::SocketAddrExt;
+    use std::os::unix::net::{SocketAddr, UnixDatagram};
+
     let socket = std::env::var("NOTIFY_SOCKET").unwrap_or_default();
     let Some(name) = socket.strip_prefix('@') else { return sd_notify::notify(state) };
     let message: String = state.iter().map(|line| format!("{line}\n")).collect();

@@ -43,8 +43,9 @@ impl ReaderThreads {
         for number in 0..count {
             let (queue, waiting) = (Arc::clone(&queue), Arc::clone(&waiting));
             thread::Builder::new().name(format!("{what}-{number}")).spawn(move || {
-                // On Linux this affects only the calling thread.
-                if priority == Priority::Low
+                // Only Linux has a niceness per thread. Elsewhere this would lower the whole process.
+                if cfg!(target_os = "linux")
+                    && priority == Priority::Low
                     && let Err(error) = rustix::process::nice(NICENESS)
                 {
                     warn!(%error, "failed to lower the priority of a background thread");

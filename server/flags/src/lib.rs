@@ -149,7 +149,10 @@ fn version() -> String {
     format!(
         "etcd Version: {ETCD_VERSION}\nGit SHA: Not provided\nGo Version: none (Rust)\nGo OS/Arch: {}/{}\n\
          detcd Version: {}\n",
-        std::env::consts::OS,
+        match std::env::consts::OS {
+            "macos" => "darwin",
+            other => other,
+        },
         match std::env::consts::ARCH {
             "x86_64" => "amd64",
             "aarch64" => "arm64",

@@ -167,7 +167,10 @@ impl Listener {
         match self {
             Listener::Tcp(listener) => {
                 let (connection, remote) = listener.accept().await?;
-                prepare(&connection)?;
+                // macOS rejects socket options once the client has reset the connection. An error here would pause the
+                // acceptor, so the first read reports the reset instead.
+                prepare(&connection)
+                    .or_else(|error| if cfg!(target_os = "macos") { Ok(()) } else { Err(error) })?;
                 Ok((Either::Left(connection), Some((remote.ip().to_canonical(), remote.port()).into())))
             }
             Listener::Unix(listener, _) => Ok((Either::Right(listener.accept().await?.0), None)),

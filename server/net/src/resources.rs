@@ -2,7 +2,7 @@
 //!
 //! A member that cannot open its next WAL segment must exit, so connections never get the last descriptors.
 
-use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
+use rustix::process::{Resource, getrlimit};
 use std::path::Path;
 use tracing::{info, warn};
 
@@ -11,11 +11,20 @@ const RESERVED_DESCRIPTORS: usize = 64;
 /// Each member opens two, and as many may be dead but not yet detected.
 const PEER_CONNECTIONS_MAX: usize = 128;
 const MONITORING_CONNECTIONS_MAX: usize = 1024;
+/// Has one entry for each open descriptor.
+const DESCRIPTORS_DIR: &str = if cfg!(target_os = "linux") { "/proc/self/fd" } else { "/dev/fd" };
 
 /// Raises the soft descriptor limit to the hard limit, as the Go runtime does.
 pub fn raise_descriptor_limit() {
-    let maximum = getrlimit(Resource::Nofile).maximum;
-    if let Err(error) = setrlimit(Resource::Nofile, Rlimit { current: maximum, maximum }) {
+    #[cfg(not(target_os = "macos"))]
+    let raised = {
+        let maximum = getrlimit(Resource::Nofile).maximum;
+        rustix::process::setrlimit(Resource::Nofile, rustix::process::Rlimit { current: maximum, maximum })
+    };
+    // macOS reports no hard limit, but enforces `kern.maxfilesperproc`.
+    #[cfg(target_os = "macos")]
+    let raised = rlimit::increase_nofile_limit(u64::MAX);
+    if let Err(error) = raised {
         warn!(%error, "failed to raise the file descriptor limit");
     }
 }
@@ -41,7 +50,7 @@ impl ConnectionLimits {
     /// Divides the descriptors that are still free. Call it after starting the threads and binding the listeners.
     pub fn of_process() -> ConnectionLimits {
         let limit = descriptor_limit();
-        let open = std::fs::read_dir("/proc/self/fd").map_or(RESERVED_DESCRIPTORS, Iterator::count);
+        let open = std::fs::read_dir(DESCRIPTORS_DIR).map_or(RESERVED_DESCRIPTORS, Iterator::count);
         let available = limit.saturating_sub(open + RESERVED_DESCRIPTORS);
         let peers = (available / 5).clamp(8, PEER_CONNECTIONS_MAX);
         let monitoring = (available / 10).clamp(2, MONITORING_CONNECTIONS_MAX);
@@ -58,9 +67,18 @@ impl ConnectionLimits {
 pub fn available_memory_bytes() -> Option<u64> {
     let read = |path| std::fs::read_to_string(path).unwrap_or_default();
     let limit_bytes = memory_limit_bytes(&read("/proc/self/cgroup"), Path::new("/sys/fs/cgroup"));
-    limit_bytes.into_iter().chain(host_memory_bytes(&read("/proc/meminfo"))).min()
+    #[cfg(not(target_os = "macos"))]
+    let host_bytes = host_memory_bytes(&read("/proc/meminfo"));
+    #[cfg(target_os = "macos")]
+    let host_bytes = {
+        let mut system = sysinfo::System::new();
+        system.refresh_memory();
+        Some(system.total_memory()).filter(|bytes| *bytes > 0)
+    };
+    limit_bytes.into_iter().chain(host_bytes).min()
 }
 
+#[cfg(any(test, not(target_os = "macos")))]
 fn host_memory_bytes(meminfo: &str) -> Option<u64> {
     let total = meminfo.lines().find_map(|line| line.strip_prefix("MemTotal:")?.strip_suffix("kB"))?;
     total.trim().parse::<u64>().ok()?.checked_mul(1024)
@@ -86,6 +104,11 @@ mod tests {
     fn the_host_memory_is_read_in_kibibytes() {
         assert_eq!(host_memory_bytes("MemTotal:       2048 kB\nMemFree: 1 kB\n"), Some(2 << 20));
         assert_eq!(host_memory_bytes(""), None);
+    }
+
+    #[test]
+    fn the_available_memory_is_known() {
+        assert!(available_memory_bytes().is_some_and(|bytes| bytes > 0));
     }
 
     #[test]

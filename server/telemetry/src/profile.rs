@@ -16,8 +16,12 @@ use tokio::sync::oneshot;
 
 /// In a second of the processor's time, as Go's.
 const SAMPLES_A_SECOND: u32 = 100;
-/// Parts of the names of libraries in which nothing is noted.
-const PASSED_OVER: [&str; 5] = ["libc.so", "libgcc_s.so", "libpthread.so", "ld-linux", "vdso.so"];
+/// Substrings of the paths of the libraries whose samples are skipped.
+const SKIPPED_LIBRARIES: &[&str] = if cfg!(target_os = "macos") {
+    &["/usr/lib/system/", "/usr/lib/dyld"]
+} else {
+    &["libc.so", "libgcc_s.so", "libpthread.so", "ld-linux", "vdso.so"]
+};
 
 /// There is one timer and one signal for the whole process.
 static IN_USE: Mutex<()> = Mutex::new(());
@@ -44,8 +48,9 @@ fn record_here(time: Duration, gone: &mpsc::Receiver<()>) -> Result<Vec<u8>, Str
     let failed =
         |error: pprof::Error| format!("{error}; profiling needs a writable temporary directory (TMPDIR)");
     let began = SystemTime::now();
-    let settings =
-        ProfilerGuardBuilder::default().frequency(SAMPLES_A_SECOND.cast_signed()).blocklist(&PASSED_OVER);
+    let settings = ProfilerGuardBuilder::default()
+        .frequency(SAMPLES_A_SECOND.cast_signed())
+        .blocklist(SKIPPED_LIBRARIES);
     let profiler = settings.build().map_err(failed)?;
     if gone.recv_timeout(time) != Err(RecvTimeoutError::Timeout) {
         return Err("the profile request was canceled".to_owned());

@@ -1,7 +1,7 @@
 //! One member of an embedded cluster, across its restarts.
 
 use super::Error;
-use super::ports::Reserved;
+use super::ports::{CAN_LISTEN_WHILE_RESERVED, Reserved};
 use super::thread::{MemberThread, Phase};
 use crate::lifecycle::read_config_file;
 use detcd_flags::{Invocation, Settings};
@@ -17,7 +17,7 @@ pub struct Member {
     thread: Option<MemberThread>,
     flags: Vec<String>,
     config: ServerConfig,
-    _ports: Vec<Reserved>,
+    ports: Vec<Reserved>,
 }
 
 impl Member {
@@ -56,7 +56,7 @@ impl Member {
                 "an advertised URL is missing or has port 0; omit the URL flags to use free ports",
             ));
         }
-        Ok(Member { thread: None, flags, config, _ports: ports })
+        Ok(Member { thread: None, flags, config, ports })
     }
 
     pub(super) fn settings(&self) -> Result<Settings, Error> {
@@ -65,6 +65,9 @@ impl Member {
 
     pub(super) fn spawn(&mut self) -> Result<(), Error> {
         assert!(self.thread.is_none(), "a member is stopped before it is started again");
+        if !CAN_LISTEN_WHILE_RESERVED {
+            self.ports.clear();
+        }
         self.thread = Some(MemberThread::spawn(self.settings()?).map_err(|error| self.error(error))?);
         Ok(())
     }

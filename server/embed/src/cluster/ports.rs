@@ -6,6 +6,10 @@ use std::path::Path;
 use std::{fs, io};
 use tokio::net::TcpSocket;
 
+/// Whether a member can listen on a port while it is reserved. On macOS, `SO_REUSEADDR` does not allow two sockets with the
+/// same address, so a reservation ends when its member first starts.
+pub(super) const CAN_LISTEN_WHILE_RESERVED: bool = cfg!(target_os = "linux");
+
 /// A socket that is bound but does not listen. With `SO_REUSEADDR`, Linux lets the member bind the same port explicitly, but
 /// gives it to no other socket as an ephemeral port. Connections are refused while the member is stopped.
 #[derive(Debug)]

@@ -130,8 +130,6 @@ async fn register(
     }
 }
 
-/// As the system has it.
 fn host_name() -> String {
-    let name = std::fs::read_to_string("/proc/sys/kernel/hostname").unwrap_or_default();
-    name.trim_end().to_owned()
+    rustix::system::uname().nodename().to_string_lossy().into_owned()
 }

@@ -5,6 +5,9 @@
 //! An operation is queued when it is called, so a write and the following sync cost one round trip to the thread. It
 //! runs even if nothing awaits it, and holds a reference to the disk until it completes. After the disk is closed, the
 //! last operation to complete releases the directory lock, on whichever thread it runs.
+//!
+//! Syncs must go through the standard library. On macOS, `sync_data` and `sync_all` issue `F_FULLFSYNC`, whereas the
+//! `fsync` system call leaves the data in the drive's volatile cache.
 
 use super::held_dir::HeldDir;
 use super::{DirLock, Disk, File, SLOW_SYNC, closed, log_dir};
@@ -25,6 +28,11 @@ type Job = Box<dyn FnOnce() + Send>;
 /// A snapshot is brought to the disk in steps of so much: what the system holds back of a large file, the log's next sync
 /// may have to wait for.
 const UNSYNCED_BYTES_MAX: u64 = 4 * 1024 * 1024;
+
+/// Errors after which a sparse file replaces a preallocated one: it also reads as zeros, and is only slower to write.
+/// Some overlay and network file systems cannot preallocate, which macOS reports as `ENOTSUP`. On tmpfs, the profiler's
+/// signal interrupts every attempt.
+const CANNOT_PREALLOCATE: [Errno; 4] = [Errno::OPNOTSUPP, Errno::NOTSUP, Errno::NOSYS, Errno::INTR];
 
 /// Reads of value files that can wait for the disk at once.
 const READ_THREADS: usize = 8;
@@ -343,9 +351,7 @@ impl File for RealFile {
         self.worker.run(move || {
             match rustix::fs::fallocate(&*file, rustix::fs::FallocateFlags::empty(), 0, length) {
                 Ok(()) => Ok(()),
-                // Some file systems (overlays, network ones) cannot, and one in memory gives up at a signal, which a profile
-                // sends again and again: a hole reads as zeros too, only slower later.
-                Err(Errno::OPNOTSUPP | Errno::NOSYS | Errno::INTR) => file.set_len(length),
+                Err(error) if CANNOT_PREALLOCATE.contains(&error) => file.set_len(length),
                 Err(error) => Err(error.into()),
             }
         })
@@ -356,9 +362,16 @@ impl File for RealFile {
         self.worker.run(move || Ok(file.metadata()?.len()))
     }
 
-    /// Linux reads ahead into pages of up to a megabyte, and counts a whole one as written for each byte put into it.
+    /// Linux reads ahead into folios of up to a megabyte, and a later write of one byte dirties a whole folio.
+    #[cfg(target_os = "linux")]
     fn done_reading(&self) -> BoxFuture<'static, io::Result<()>> {
         let file = Arc::clone(&self.file);
         self.worker.run(move || Ok(rustix::fs::fadvise(&*file, 0, None, rustix::fs::Advice::DontNeed)?))
+    }
+
+    /// macOS has no `posix_fadvise`.
+    #[cfg(not(target_os = "linux"))]
+    fn done_reading(&self) -> BoxFuture<'static, io::Result<()>> {
+        self.worker.run(|| Ok(()))
     }
 }

@@ -4,8 +4,7 @@
 //! Metrics without an equivalent are in `unused`.
 
 use super::family::{family, labelled, number};
-use prometheus::core::Collector;
-use prometheus::process_collector::ProcessCollector;
+use super::process;
 use prometheus::proto::{MetricFamily, MetricType};
 use prometheus::{PullingGauge, Registry};
 use rustix::process::{Resource, getrlimit};
@@ -15,7 +14,7 @@ use tokio::runtime::RuntimeMetrics;
 
 use MetricType::{COUNTER, GAUGE};
 
-/// What the library's collector tells under a name, told under another, too: with that one's help.
+/// Process metrics that are also exported under a second name: the name, its alias and the alias's help.
 const ALSO: &[(&str, &str, &str)] = &[
     ("process_open_fds", "os_fd_used", "Open file descriptors."),
     ("process_max_fds", "os_fd_limit", "File descriptor limit."),
@@ -86,7 +85,7 @@ pub fn tell_tasks(registry: &Registry, runtimes: Vec<RuntimeMetrics>) {
 
 /// What the process has now.
 pub(super) fn families() -> Vec<MetricFamily> {
-    let mut families = ProcessCollector::for_self().collect();
+    let mut families = process::families();
     let also = ALSO.iter().filter_map(|(name, other, help)| {
         let mut family = families.iter().find(|family| family.name() == *name)?.clone();
         family.set_name((*other).to_owned());
@@ -112,7 +111,7 @@ pub(super) fn families() -> Vec<MetricFamily> {
 
 /// What the process occupies in memory.
 pub fn resident_bytes() -> Option<u64> {
-    let process = ProcessCollector::for_self().collect();
+    let process = process::families();
     let resident = process.iter().find(|family| family.name() == "process_resident_memory_bytes")?;
     // A gauge has a fraction, which bytes do not.
     Some(resident.get_metric().first()?.get_gauge().get_value() as u64)

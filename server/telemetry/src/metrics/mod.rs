@@ -9,6 +9,7 @@ mod family;
 mod go;
 mod health;
 mod member;
+mod process;
 mod scrapes;
 mod slow_request;
 mod unused;
