@@ -1,16 +1,13 @@
 //! Disk use and page cache eviction of a running member's data directory.
 
-use rustix::fs::{Advice, fadvise, statfs};
 use std::fs::File;
 use std::io::{self, ErrorKind};
 use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 
-/// From statfs(2).
-const TMPFS_MAGIC: rustix::fs::FsWord = 0x0102_1994;
-
 pub(crate) fn is_on_tmpfs(dir: &Path) -> bool {
-    statfs(dir).unwrap().f_type == TMPFS_MAGIC
+    // TMPFS_MAGIC in Linux's statfs(2).
+    rustix::fs::statfs(dir).unwrap().f_type == 0x0102_1994
 }
 
 /// Counts blocks, as `du` does, because files can be sparse or preallocated.
@@ -25,7 +22,9 @@ pub(crate) fn evict(dir: &Path) {
     let mut evict = |file: &File| {
         // Dirty pages are not evicted.
         file.sync_data().unwrap();
-        fadvise(file, 0, None, Advice::DontNeed).unwrap();
+        // The benchmark also reads /proc, so it runs only on Linux. It must still compile for `--all-targets`.
+        #[cfg(target_os = "linux")]
+        rustix::fs::fadvise(file, 0, None, rustix::fs::Advice::DontNeed).unwrap();
     };
     for_each_file(dir, &mut evict).unwrap();
 }

@@ -268,6 +268,7 @@ mod tests {
     }
 
     #[tokio::test]
+    #[cfg_attr(not(target_os = "linux"), ignore = "needs loopback addresses other than 127.0.0.1")]
     async fn members_are_called_from_the_address_that_was_chosen() {
         let dialer = DialPeers::new(tls(), Some("127.0.0.2".parse().unwrap())).unwrap();
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();

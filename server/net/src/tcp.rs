@@ -106,6 +106,7 @@ mod tests {
     }
 
     #[tokio::test]
+    #[cfg_attr(not(target_os = "linux"), ignore = "needs an address that drops SYNs")]
     async fn a_timeout_at_one_address_outweighs_a_refusal_at_another() {
         let (hole, closed) = (BlackHole::new().await, ([127, 0, 0, 1], detcd_testkit::free_port()).into());
         let deadline = Deadline::after(Duration::from_millis(20));

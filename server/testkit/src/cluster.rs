@@ -19,6 +19,9 @@ impl Cluster {
 
     /// Like [`Cluster::of`], with the members' temporary directory in `parent`.
     pub fn in_dir(parent: &Path, size: usize, flags: &[&str]) -> Cluster {
+        // The default of 256 descriptors on macOS is too low for tests that run in parallel.
+        #[cfg(target_os = "macos")]
+        rlimit::increase_nofile_limit(u64::MAX).unwrap();
         let dir = tempfile::tempdir_in(parent).unwrap();
         let places: Vec<(String, u16, u16)> =
             (1..=size).map(|number| (format!("m{number}"), free_port(), free_port())).collect();

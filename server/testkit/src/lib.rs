@@ -144,14 +144,14 @@ impl Process {
         status.expect("it has ended")
     }
 
-    /// Its own memory, that no file stands behind.
+    /// Its resident memory that is not backed by a file. Linux only.
     pub fn anonymous_bytes(&self) -> u64 {
         let line = self.proc_field("status", "RssAnon:");
         let kilobytes = line.strip_suffix(" kB").expect("in kB");
         kilobytes.parse::<u64>().unwrap() * 1024
     }
 
-    /// The bytes that it has read from storage devices, which excludes page cache hits.
+    /// The bytes that it has read from storage devices, which excludes page cache hits. Linux only.
     pub fn disk_read_bytes(&self) -> u64 {
         self.proc_field("io", "read_bytes:").parse().unwrap()
     }

@@ -8,20 +8,24 @@ use tokio::net::{TcpListener, TcpSocket, TcpStream};
 use tokio::sync::watch;
 use tokio::time::sleep;
 
-/// An address that drops SYNs like a firewall, because its accept queue is full.
+/// An address that drops SYNs like a firewall, because its accept queue is full. That relies on how Linux treats a backlog
+/// of 0. Elsewhere the socket is bound but does not listen, so a connection may time out or be refused.
 pub struct BlackHole {
     pub address: SocketAddr,
-    _sockets: (TcpListener, TcpStream),
+    _sockets: Box<dyn std::any::Any + Send + Sync>,
 }
 
 impl BlackHole {
     pub async fn new() -> BlackHole {
         let socket = TcpSocket::new_v4().unwrap();
         socket.bind(([127, 0, 0, 1], 0).into()).unwrap();
+        let address = socket.local_addr().unwrap();
+        if !cfg!(target_os = "linux") {
+            return BlackHole { address, _sockets: Box::new(socket) };
+        }
         // Linux queues one connection more than the backlog.
         let listener = socket.listen(0).unwrap();
-        let address = listener.local_addr().unwrap();
-        BlackHole { address, _sockets: (listener, TcpStream::connect(address).await.unwrap()) }
+        BlackHole { address, _sockets: Box::new((listener, TcpStream::connect(address).await.unwrap())) }
     }
 
     pub fn url(&self) -> String {

@@ -40,6 +40,7 @@ async fn puts_proceed_beside_large_ranges_and_transactions() {
 
 /// An answer that nobody reads is not built: neither the range nor its bytes lie in memory.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[cfg_attr(not(target_os = "linux"), ignore = "reads memory use from /proc")]
 async fn answers_that_are_not_read_are_not_built() {
     let _machine = crate::MACHINE.read().await;
     const UNREAD: usize = 50;

@@ -8,6 +8,7 @@ const PUTS: usize = 60;
 const GROWN_KB_MAX: u64 = 32 * 1024;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[cfg_attr(not(target_os = "linux"), ignore = "reads memory use from /proc")]
 async fn floods_of_small_frames_block_nobody_and_take_no_memory() {
     let _machine = crate::MACHINE.write().await;
     let cluster = Cluster::alone(&[]).await;

@@ -26,6 +26,11 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use tempfile::TempDir;
 
+/// Runs the command, because rustix has no `mkfifo` on macOS.
+fn make_fifo(path: &std::path::Path) {
+    assert!(std::process::Command::new("mkfifo").arg(path).status().unwrap().success());
+}
+
 pub(crate) fn real_disk() -> Arc<dyn Disk> {
     Arc::new(RealDisk::start(Metrics::new().disk).unwrap())
 }

@@ -183,6 +183,7 @@ async fn a_fatal_error_is_returned_instead_of_ending_the_process() {
 
 /// It counts the threads and descriptors of the whole process, so it runs itself again in a process of its own.
 #[tokio::test]
+#[cfg_attr(not(target_os = "linux"), ignore = "reads threads and signal handlers from /proc")]
 async fn the_host_process_is_left_as_it_was() {
     const CHILD: &str = "DETCD_TEST_IS_CHILD";
     if std::env::var_os(CHILD).is_none() {

@@ -37,6 +37,7 @@ async fn http_get(member: &Process, path: &str) -> String {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[cfg_attr(not(target_os = "linux"), ignore = "injects faults with LD_PRELOAD")]
 async fn a_leader_whose_disk_hangs_hands_over_and_recovers() {
     let cluster = start_with_switches(3).await;
     let leader = cluster.leader().await;
@@ -58,6 +59,7 @@ async fn a_leader_whose_disk_hangs_hands_over_and_recovers() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[cfg_attr(not(target_os = "linux"), ignore = "injects faults with LD_PRELOAD")]
 async fn a_member_whose_disk_hangs_is_live_but_not_ready() {
     let cluster = start_with_switches(1).await;
     let member = &cluster.members[0];
@@ -99,6 +101,7 @@ async fn a_killed_leader_is_replaced_without_an_election_timeout() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[cfg_attr(not(target_os = "linux"), ignore = "injects faults with LD_PRELOAD")]
 async fn the_proxy_avoids_a_member_whose_disk_hangs_and_sigterm_ends_it() {
     let mut cluster = start_with_switches(3).await;
     let leader = cluster.leader().await;

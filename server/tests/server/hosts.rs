@@ -1,9 +1,7 @@
 //! The member on a real host: descriptor limits, address families, probes and init systems.
 
 use crate::connections::http_requests::{address, get, say};
-use detcd_testkit::{Cluster, PATIENCE, eventually, free_port, put};
-use std::os::linux::net::SocketAddrExt;
-use std::os::unix::net::{SocketAddr, UnixDatagram};
+use detcd_testkit::{Cluster, eventually, free_port, put};
 use tokio::io::AsyncWriteExt;
 use tokio::net::{TcpListener, TcpStream};
 
@@ -24,6 +22,7 @@ async fn idle_connections(address: &str, count: usize) -> Vec<TcpStream> {
 }
 
 #[tokio::test]
+#[cfg_attr(not(target_os = "linux"), ignore = "macOS limits the backlog to 128")]
 async fn connections_cannot_take_the_descriptors_of_storage_peers_or_probes() {
     let metrics = format!("127.0.0.1:{}", free_port());
     let mut cluster =
@@ -68,11 +67,15 @@ async fn the_metrics_port_serves_both_families_without_a_quorum() {
     assert!(member.ended().await.success());
 }
 
+// Only Linux has abstract sockets.
+#[cfg(target_os = "linux")]
 #[tokio::test]
 async fn an_abstract_notify_socket_receives_ready() {
+    use std::os::linux::net::SocketAddrExt;
+    use std::os::unix::net::{SocketAddr, UnixDatagram};
     let name = format!("detcd-test-{}", free_port());
     let socket = UnixDatagram::bind_addr(&SocketAddr::from_abstract_name(&name).unwrap()).unwrap();
-    socket.set_read_timeout(Some(PATIENCE)).unwrap();
+    socket.set_read_timeout(Some(detcd_testkit::PATIENCE)).unwrap();
     let mut cluster = Cluster::of(1, &[]);
     cluster.members[0].set_variable("NOTIFY_SOCKET", format!("@{name}"));
     cluster.start_all();

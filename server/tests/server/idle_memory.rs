@@ -18,6 +18,7 @@ async fn idles_small(cluster: &Cluster, when: &str) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[cfg_attr(not(target_os = "linux"), ignore = "reads memory use from /proc")]
 async fn an_idle_member_holds_less_than_eight_megabytes() {
     let mut cluster = Cluster::alone(&[]).await;
     idles_small(&cluster, "in a new directory").await;
@@ -43,6 +44,7 @@ fn snapshots(cluster: &Cluster) -> usize {
 
 /// The log holds 19 MB that a snapshot has made superfluous, in a segment that is not full.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[cfg_attr(not(target_os = "linux"), ignore = "reads memory use from /proc")]
 async fn a_used_log_is_read_and_not_held() {
     let mut cluster = Cluster::alone(&["--snapshot-count=50"]).await;
     let mut kv = cluster.members[0].kv();

@@ -181,9 +181,11 @@ async fn what_clients_do_is_counted() {
     ] {
         assert_eq!(told.get(&name), Some(&value), "{name}");
     }
-    let of_the_process =
-        ["go_goroutines", "go_threads", "go_memstats_heap_inuse_bytes", "go_memstats_sys_bytes"];
-    assert!(of_the_process.iter().all(|name| told[*name] > 0.0), "{told:?}");
+    assert!(["go_goroutines", "go_memstats_sys_bytes"].iter().all(|name| told[*name] > 0.0), "{told:?}");
+    // These come from /proc, and are 0 without it.
+    for name in ["go_threads", "go_memstats_heap_inuse_bytes"] {
+        assert_eq!(told[name] > 0.0, cfg!(target_os = "linux"), "{name}");
+    }
     drop((asks, watch));
     let canceled = format!(r#"grpc_server_handled_total{{grpc_code="Canceled",{stream}}}"#);
     eventually("the end of the watch stream to be counted", || async {

@@ -71,9 +71,11 @@ mod tests {
                 ("lease keep-alive --on", "--once"),
                 ("make-mirror --no-d", "--no-dest-prefix"),
             ] {
+                // macOS has bash 3.2, which lacks negative subscripts.
                 let complete = format!(
                     r#"source "$0"; COMP_WORDS=({program} {line}); COMP_CWORD=$((${{#COMP_WORDS[@]}} - 1))
-                    _{binary} {binary} "${{COMP_WORDS[-1]}}" "${{COMP_WORDS[-2]}}"; echo "${{COMPREPLY[*]}}""#
+                    _{binary} {binary} "${{COMP_WORDS[COMP_CWORD]}}" "${{COMP_WORDS[COMP_CWORD-1]}}"
+                    echo "${{COMPREPLY[*]}}""#
                 );
                 let output = Process::new("bash").args(["-c", &complete]).arg(file.path()).output().unwrap();
                 assert_eq!(String::from_utf8_lossy(&output.stdout).trim(), expected, "{line}: {output:?}");

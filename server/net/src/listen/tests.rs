@@ -20,15 +20,20 @@ async fn an_address_that_is_named_twice_is_bound_once() {
     let listeners = bind("listen-client-urls", &[url.clone(), url], true).await.unwrap();
     assert_eq!(listeners.len(), 1);
     assert_eq!(listeners[0].urls.len(), 2);
+}
+
+#[tokio::test]
+#[cfg_attr(not(target_os = "linux"), ignore = "needs loopback addresses other than 127.0.0.1")]
+async fn different_loopback_addresses_are_bound_separately() {
+    let any = |host: &str| Url::parse(&format!("http://{host}:0")).unwrap();
     let listeners = bind("listen-peer-urls", &[any("127.0.0.2"), any("127.0.0.3")], false).await.unwrap();
     assert_eq!(listeners.len(), 2);
+    assert!(listeners.iter().all(Bound::is_loopback));
 }
 
 #[tokio::test]
 async fn an_address_of_this_machine_alone_is_known_as_such() {
-    for (address, is_loopback) in
-        [("127.0.0.1", true), ("127.0.0.2", true), ("localhost", true), ("0.0.0.0", false)]
-    {
+    for (address, is_loopback) in [("127.0.0.1", true), ("localhost", true), ("0.0.0.0", false)] {
         let url = Url::parse(&format!("http://{address}:0")).unwrap();
         let listeners = bind("listen-client-urls", &[url], false).await.unwrap();
         assert_eq!(listeners[0].is_loopback(), is_loopback, "{address}");
@@ -36,6 +41,7 @@ async fn an_address_of_this_machine_alone_is_known_as_such() {
 }
 
 #[tokio::test]
+#[cfg_attr(not(target_os = "linux"), ignore = "macOS limits the backlog to 128")]
 async fn more_connections_wait_than_come_at_once() {
     let url = Url::parse("http://127.0.0.1:0").unwrap();
     let listeners = bind("listen-client-urls", &[url], false).await.unwrap();

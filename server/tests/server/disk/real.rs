@@ -55,14 +55,20 @@ async fn a_snapshot_is_synced_every_four_megabytes_and_nothing_else_is() {
 }
 
 #[tokio::test]
-async fn the_system_hears_what_will_not_be_read_again_and_what_needs_room() {
+#[cfg_attr(not(target_os = "linux"), ignore = "macOS has no posix_fadvise")]
+async fn done_reading_advises_the_kernel() {
     let dir = TempDir::new().unwrap();
-    let (pipe, file) = (dir.path().join("pipe"), dir.path().join("file"));
-    let (kind, mode) = (rustix::fs::FileType::Fifo, rustix::fs::Mode::RUSR | rustix::fs::Mode::WUSR);
-    rustix::fs::mknodat(rustix::fs::CWD, &pipe, kind, mode, 0).unwrap();
+    let pipe = dir.path().join("pipe");
+    super::make_fifo(&pipe);
     let refused = disk().open(&pipe).await.unwrap().done_reading().await.unwrap_err();
     assert_eq!(refused.kind(), io::ErrorKind::NotSeekable);
-    // As much as the system gives here: some file systems give nothing beforehand.
+}
+
+#[tokio::test]
+async fn preallocate_reserves_blocks() {
+    let dir = TempDir::new().unwrap();
+    let file = dir.path().join("file");
+    // Some file systems cannot preallocate, so the expected value comes from the same one.
     let expected = std::fs::File::create(dir.path().join("expected")).unwrap();
     let _ = rustix::fs::fallocate(&expected, rustix::fs::FallocateFlags::empty(), 0, 1 << 20);
     disk().create(&file).await.unwrap().preallocate(1 << 20).await.unwrap();

@@ -21,8 +21,7 @@ struct StalledDir {
 impl StalledDir {
     fn new() -> StalledDir {
         let dir = TempDir::new().unwrap();
-        let (kind, mode) = (rustix::fs::FileType::Fifo, rustix::fs::Mode::RUSR | rustix::fs::Mode::WUSR);
-        rustix::fs::mknodat(rustix::fs::CWD, dir.path().join("pipe"), kind, mode, 0).unwrap();
+        super::make_fifo(&dir.path().join("pipe"));
         std::fs::write(dir.path().join("before"), "").unwrap();
         StalledDir { dir }
     }

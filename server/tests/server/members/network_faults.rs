@@ -117,6 +117,7 @@ int getaddrinfo(const char *host, const char *service, const void *hints, void *
 "#;
 
 #[tokio::test]
+#[cfg_attr(not(target_os = "linux"), ignore = "injects faults with LD_PRELOAD")]
 async fn a_cluster_forms_although_dns_is_slow() {
     let dir = tempfile::tempdir().unwrap();
     std::fs::write(dir.path().join("slow.c"), SLOW_DNS).unwrap();

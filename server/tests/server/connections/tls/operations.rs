@@ -110,6 +110,7 @@ async fn the_expiry_metric_follows_a_reload() {
 }
 
 #[tokio::test]
+#[cfg_attr(not(target_os = "linux"), ignore = "needs loopback addresses other than 127.0.0.1")]
 async fn a_wildcard_peer_certificate_matches_any_ptr_record() {
     let site = Site::new();
     let wildcard = site.authority.issue("peer", &["*.etcd.test"], 2);
