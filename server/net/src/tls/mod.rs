@@ -30,3 +30,6 @@ pub use side::Tls;
 
 #[cfg(test)]
 mod tests;
+// Outside `x509`, because the fuzz crate compiles that module too.
+#[cfg(test)]
+mod x509_tests;

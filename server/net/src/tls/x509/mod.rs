@@ -79,6 +79,3 @@ impl Roots {
 pub(super) fn rejection(reason: String) -> Error {
     CertificateError::Other(OtherError(Box::<dyn StdError + Send + Sync>::from(reason).into())).into()
 }
-
-#[cfg(test)]
-mod tests;

@@ -1,7 +1,8 @@
 //! The rules for trust anchors, and damaged input. The comparison with etcd is in `server/tests/go/certificates`.
 
-use super::*;
+use super::x509::{Purpose, Roots, parse};
 use rcgen::{BasicConstraints, CertificateParams, DnType, ExtendedKeyUsagePurpose, IsCa, Issuer, KeyPair};
+use rustls::pki_types::{CertificateDer, UnixTime};
 
 /// A root, an intermediate and a leaf.
 fn chain(change_root: fn(&mut CertificateParams)) -> [CertificateDer<'static>; 3] {
