@@ -1,8 +1,12 @@
-//! The rules for trust anchors, and damaged input. The comparison with etcd is in `server/tests/go/certificates`.
+//! The rules for trust anchors, the bounds on work, and malformed input. The comparison with etcd is in `server/tests/go/certificates`.
 
-use super::x509::{Purpose, Roots, parse};
-use rcgen::{BasicConstraints, CertificateParams, DnType, ExtendedKeyUsagePurpose, IsCa, Issuer, KeyPair};
+use super::x509::{Purpose, Roots, check_key, common_name, parse};
+use rcgen::{
+    BasicConstraints, CertificateParams, CustomExtension, DnType, ExtendedKeyUsagePurpose, IsCa, Issuer,
+    KeyPair, SanType,
+};
 use rustls::pki_types::{CertificateDer, UnixTime};
+use x509_parser::prelude::{FromDer, SubjectPublicKeyInfo};
 
 /// A root, an intermediate and a leaf.
 fn chain(change_root: fn(&mut CertificateParams)) -> [CertificateDer<'static>; 3] {
@@ -56,5 +60,137 @@ fn every_flipped_bit_and_every_truncation_is_rejected() {
         chain[2] = damaged.into();
         assert!(verify(&chain).is_err(), "bit {bit} of {leaf:02x?}");
         assert!(parse(&leaf[..bit / 8]).is_err());
+    }
+}
+
+fn named(common_name: &str, is_ca: IsCa) -> CertificateParams {
+    let mut params = CertificateParams::default();
+    params.distinguished_name.push(DnType::CommonName, common_name);
+    params.is_ca = is_ca;
+    params
+}
+
+const CA: IsCa = IsCa::Ca(BasicConstraints::Unconstrained);
+
+/// Thirty CAs with one subject and key, so that each verifies all the others. The first is issued by `issuer`.
+fn mutual_issuers(issuer: &Issuer<'_, KeyPair>) -> Vec<CertificateDer<'static>> {
+    let key = KeyPair::generate().unwrap();
+    let first = named("mutual", CA).signed_by(&key, issuer).unwrap().der().clone();
+    let others = (1..30).map(|number| {
+        let mut params = named("mutual", CA);
+        params.subject_alt_names = vec![SanType::DnsName(format!("{number}.test").try_into().unwrap())];
+        params.self_signed(&key).unwrap().der().clone()
+    });
+    [first].into_iter().chain(others).collect()
+}
+
+/// The validator copies the path at each step of its search. If the search ran, it would reach the signature limit.
+#[test]
+fn certificates_that_no_trusted_ca_issued_are_not_searched() {
+    let (root_key, client_key) = (KeyPair::generate().unwrap(), KeyPair::generate().unwrap());
+    let roots = Roots::new(&[named("root", CA).self_signed(&root_key).unwrap().der().clone()]);
+    let root = Issuer::new(named("root", CA), root_key);
+    let client = named("client", IsCa::ExplicitNoCa).signed_by(&client_key, &root).unwrap();
+    for (issuer, cause) in [
+        (Issuer::new(named("root", CA), KeyPair::generate().unwrap()), "UnknownIssuer"),
+        (Issuer::new(named("client", CA), client_key), "issuer is not a CA"),
+    ] {
+        let presented = mutual_issuers(&issuer);
+        let mut presented: Vec<_> = presented.iter().map(|der| parse(der).unwrap()).collect();
+        let leaf = presented.pop().unwrap();
+        presented.push(parse(client.der()).unwrap());
+        let error = roots.verify(&leaf, &presented, Purpose::Client, UnixTime::now()).unwrap_err();
+        assert!(error.to_string().contains(cause), "{error}");
+    }
+}
+
+#[test]
+fn copies_of_an_intermediate_do_not_count_towards_the_signature_limit() {
+    let [root, intermediate, leaf] = chain(|_| {});
+    let (roots, copies) = (Roots::new(&[root]), vec![parse(&intermediate).unwrap(); 120]);
+    assert_eq!(roots.verify(&parse(&leaf).unwrap(), &copies, Purpose::Client, UnixTime::now()), Ok(()));
+}
+
+fn self_signed(params: &CertificateParams) -> Vec<u8> {
+    params.self_signed(&KeyPair::generate().unwrap()).unwrap().der().to_vec()
+}
+
+/// Replaces the last occurrence of `old`, which leaves the signature invalid.
+fn patched(mut der: Vec<u8>, old: &[u8], new: &[u8]) -> Vec<u8> {
+    let at = der.windows(old.len()).rposition(|window| window == old).unwrap();
+    der[at..at + old.len()].copy_from_slice(new);
+    der
+}
+
+/// `x509-parser` ends a name at the first component that it cannot read. Go skips an empty one, and takes the last CN.
+#[test]
+fn a_subject_is_not_cut_short_at_a_malformed_component() {
+    let mut params = named("root", IsCa::NoCa);
+    params.distinguished_name.push(DnType::OrganizationName, "o");
+    params.distinguished_name.push(DnType::CustomDnType(vec![2, 5, 4, 3]), "alice");
+    let der = self_signed(&params);
+    assert_eq!(common_name(&parse(&der).unwrap()).unwrap(), "alice");
+    for malformed in [
+        b"\x31\x00\x31\x00\x31\x00\x31\x00\x31\x00\x31\x00", // empty sets
+        b"\x30\x0a\x30\x08\x06\x03\x55\x04\x0a\x0c\x01o",    // not a set
+        b"\x31\x0a\x30\x06\x06\x01\x55\x0c\x01o\x05\x00",    // NULL after an attribute
+        b"\x31\x0a\x30\x08\x04\x03\x55\x04\x03\x0c\x01o",    // the type is not an OID
+        b"\x31\x0a\x30\x08\x06\x03\x55\x80\x03\x0c\x01o",    // the OID is not minimal
+    ] {
+        let der = patched(der.clone(), b"\x31\x0a\x30\x08\x06\x03\x55\x04\x0a\x0c\x01o", malformed);
+        assert_eq!(parse(&der).map(|parsed| common_name(&parsed)).ok(), None, "{malformed:02x?}");
+    }
+}
+
+/// `x509-parser` ignores these tags. Go, and so a CA that is written in Go, ignores or rejects the field.
+#[test]
+fn a_field_with_the_wrong_tag_is_rejected() {
+    let mut params = named("a", IsCa::NoCa);
+    params.subject_alt_names = vec![SanType::IpAddress([10, 2, 0, 1].into())];
+    params.extended_key_usages = vec![ExtendedKeyUsagePurpose::ClientAuth];
+    let constraints = b"\x30\x0a\xa0\x08\x30\x06\x82\x04test".to_vec();
+    params.custom_extensions = vec![CustomExtension::from_oid_content(&[2, 5, 29, 30], constraints)];
+    let der = self_signed(&params);
+    let extensions = parse(&der)
+        .unwrap()
+        .tbs_certificate
+        .as_ref()
+        .windows(4)
+        .position(|w| matches!(w, [0xa3, _, 0x30, _]));
+    let extensions = &der[4 + extensions.unwrap()..][..12];
+    let accepted: Vec<&str> = [
+        ("IP SAN", &b"\x87\x04\x0a\x02\x00\x01"[..], 0xa7),
+        ("key purpose", b"\x06\x08\x2b\x06\x01\x05\x05\x07\x03\x02", 0x04),
+        ("extension ID", b"\x06\x03\x55\x1d\x11", 0x04),
+        ("extensions", extensions, 0x83),
+        ("permitted subtrees", b"\xa0\x08\x30\x06", 0x80),
+    ]
+    .into_iter()
+    .filter(|(_, field, tag)| parse(&patched(der.clone(), field, &[&[*tag], &field[1..]].concat())).is_ok())
+    .map(|(name, ..)| name)
+    .collect();
+    assert_eq!(accepted, [""; 0]);
+}
+
+/// Formatting an OID takes quadratic time, and the result is logged.
+#[test]
+fn an_oversized_algorithm_is_not_formatted() {
+    let value = |tag: u8, content: &[u8]| {
+        [&[tag, 0x82], &u16::try_from(content.len()).unwrap().to_be_bytes()[..], content].concat()
+    };
+    let algorithm = value(0x30, &value(0x06, &[&[0x2a][..], &[0xff; 2000], &[0x7f]].concat()));
+    let der = value(0x30, &[&algorithm[..], b"\x03\x02\x00\x00"].concat());
+    let error = check_key(&SubjectPublicKeyInfo::from_der(&der).unwrap().1).unwrap_err();
+    assert!(error.len() < 200, "{} bytes", error.len());
+}
+
+#[test]
+fn an_unsupported_key_is_named_by_its_curve_or_algorithm() {
+    for (der, name) in [
+        (&b"\x30\x16\x30\x10\x06\x07\x2a\x86\x48\xce\x3d\x02\x01\x06\x05\x2b\x81\x04\x00\x0a\x03\x02\x00\x04"[..], "1.3.132.0.10"),
+        (b"\x30\x0c\x30\x06\x06\x02\x2a\x03\x05\x00\x03\x02\x00\x00", "1.2.3"),
+    ] {
+        let error = check_key(&SubjectPublicKeyInfo::from_der(der).unwrap().1).unwrap_err();
+        assert!(error.starts_with(&format!("{name} keys")), "{error}");
     }
 }

@@ -1,10 +1,13 @@
 //! Certificate verification with the decisions of Go's `crypto/x509`.
 //!
 //! webpki cannot express them: it rejects X.509 v1 and ignores the validity, usage and basic constraints of a trust anchor.
-//! `x509-validator` builds the paths, `policy` judges each complete path, and rustls' provider verifies the signatures.
-//! `server/tests/go/certificates` compares the result with etcd.
+//! `issued` selects the intermediates, `x509-validator` builds the paths, `policy` judges each complete path, and rustls'
+//! provider verifies the signatures. `server/tests/go/certificates` compares the result with etcd.
+//!
+//! `fuzz/` compiles this module by its path, so it must not import the rest of this crate.
 
 mod der;
+mod issued;
 mod name_constraints;
 mod names;
 mod parse;
@@ -62,16 +65,21 @@ impl Roots {
         let issuers = intermediates.iter().chain([leaf]).map(|certificate| certificate.issuer().as_raw());
         let subjects: BTreeSet<&[u8]> = issuers.chain([leaf.subject().as_raw()]).collect();
         let candidates = subjects.into_iter().filter_map(|subject| self.0.get(subject)).flatten();
-        let roots =
+        let roots: Vec<_> =
             candidates.map(|der| parse(der).expect("roots are parsed when they are loaded")).collect();
+        let issued = issued::by_trusted_cas(&roots, intermediates);
         let signatures = signature::PathSignatures::default();
-        let validator =
-            Validator::with_policy_and_backend(roots, policy::Policy { purpose, now }, &signatures);
-        let Err(failures) = validator.validate(leaf, &intermediates.iter().cloned().collect()) else {
+        let validator = Validator::with_policy_and_backend(
+            roots.into_iter().collect(),
+            policy::Policy { purpose, now },
+            &signatures,
+        );
+        let Err(failures) = validator.validate(leaf, &issued.certificates.into_iter().cloned().collect())
+        else {
             return Ok(());
         };
         let reason = failures.first().map(ToString::to_string).or_else(|| signatures.unsupported());
-        Err(reason.map_or(CertificateError::UnknownIssuer.into(), rejection))
+        Err(reason.or(issued.cause).map_or(CertificateError::UnknownIssuer.into(), rejection))
     }
 }
 

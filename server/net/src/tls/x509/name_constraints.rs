@@ -2,7 +2,7 @@
 //!
 //! The library's own policy has no email constraints, and its parser silently drops a malformed list of subtrees.
 
-use super::der::elements;
+use super::der;
 use super::names::{is_domain, uri_host};
 use std::net::IpAddr;
 use x509_parser::prelude::GeneralName;
@@ -17,14 +17,15 @@ impl<'a> NameConstraints<'a> {
     /// Returns `None` if the extension is malformed or empty.
     pub(super) fn parse(extension: &'a [u8]) -> Option<Self> {
         let mut constraints = NameConstraints::default();
-        for list in elements(elements(extension)?.first()?.data)? {
-            let subtrees = match list.tag().0 {
-                0 => &mut constraints.permitted,
-                1 => &mut constraints.excluded,
+        for list in der::sequence(extension)? {
+            let subtrees = match der::identifier(&list) {
+                0xa0 => &mut constraints.permitted,
+                0xa1 => &mut constraints.excluded,
                 _ => return None,
             };
-            for subtree in elements(list.data)? {
-                let base = elements(subtree.data)?.into_iter().next()?;
+            for subtree in der::elements(list.data)? {
+                let base = der::children(&subtree, der::SEQUENCE)?.into_iter().next();
+                let base = base.filter(|base| !der::is_constructed_name(base))?;
                 subtrees.push(GeneralName::try_from(base).ok().filter(is_valid_subtree)?);
             }
         }

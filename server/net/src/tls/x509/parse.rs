@@ -49,9 +49,17 @@ pub(crate) fn parse(bytes: &[u8]) -> Result<X509Certificate<'_>, String> {
         return malformed("invalid signature fields");
     }
     for name in [certificate.subject(), certificate.issuer()] {
+        if !der::is_complete_name(name.as_raw()) {
+            return malformed("invalid component in the subject or issuer");
+        }
         if name.iter_attributes().any(|attribute| decode(attribute.attr_value()).is_none()) {
             return malformed("invalid string in the subject or issuer");
         }
+    }
+    if !certificate.extensions().is_empty()
+        && der::has_valid_extension_tags(certificate.tbs_certificate.as_ref()) != Some(true)
+    {
+        return malformed("invalid list of extensions");
     }
     if !are_unique(certificate.extensions().iter().map(|extension| &extension.oid)) {
         return malformed("duplicate extension");
@@ -76,15 +84,18 @@ fn is_well_formed(extension: &X509Extension<'_>) -> bool {
         return false;
     }
     // The parser ends some lists at the first malformed item.
-    let has_items = |count: usize| {
-        let items = der::elements(extension.value).and_then(|outer| der::elements(outer.first()?.data));
-        items.is_some_and(|items| items.len() == count)
-    };
+    let items = der::sequence(extension.value);
+    let has_items = |count: usize| items.as_ref().is_some_and(|items| items.len() == count);
     match extension.parsed_extension() {
         ParsedExtension::ParseError { .. } => false,
         ParsedExtension::NameConstraints(_) => NameConstraints::parse(extension.value).is_some(),
         ParsedExtension::SubjectAlternativeName(names) => {
-            has_items(names.general_names.len()) && names.general_names.iter().all(is_valid_name)
+            has_items(names.general_names.len())
+                && !items.iter().flatten().any(der::is_constructed_name)
+                && names.general_names.iter().all(is_valid_name)
+        }
+        ParsedExtension::ExtendedKeyUsage(_) => {
+            items.is_some_and(|items| items.iter().all(|purpose| der::identifier(purpose) == der::OID))
         }
         ParsedExtension::CertificatePolicies(policies) => {
             has_items(policies.len()) && are_unique(policies.iter().map(|policy| &policy.policy_id))

@@ -37,9 +37,8 @@ impl ValidationPolicy for Policy {
     ) -> PolicyEvaluationResult {
         let path: Vec<_> = chain.iter().collect();
         (0..path.len()).try_for_each(|position| {
-            self.check(&path, position).map_err(|cause| {
-                PolicyFailureReason::new(format!("x509: {:?}: {cause}", path[position].subject().to_string()))
-            })
+            self.check(&path, position)
+                .map_err(|cause| PolicyFailureReason::new(blame(path[position], &cause)))
         })
     }
 }
@@ -106,6 +105,11 @@ impl Policy {
     }
 }
 
+/// Names the certificate that breaks a rule.
+pub(super) fn blame(certificate: &X509Certificate<'_>, cause: &str) -> String {
+    format!("x509: {:?}: {cause}", certificate.subject().to_string())
+}
+
 fn require(condition: bool, cause: &str) -> Result<(), String> {
     if condition { Ok(()) } else { Err(cause.to_owned()) }
 }
@@ -130,7 +134,11 @@ pub(crate) fn check_validity(
 }
 
 /// `intermediates` counts the certificates between the issuer and the leaf, including self-issued ones.
-fn check_issuer(issuer: &X509Certificate<'_>, intermediates: usize, is_anchor: bool) -> Result<(), String> {
+pub(super) fn check_issuer(
+    issuer: &X509Certificate<'_>,
+    intermediates: usize,
+    is_anchor: bool,
+) -> Result<(), String> {
     let Some(constraints) = issuer.basic_constraints().map_err(|error| error.to_string())? else {
         // Versions 1 and 2 have no extensions, so listing one as trusted is the only way to make it a CA.
         return require(is_anchor && issuer.version != X509Version::V3, "issuer has no basic constraints");

@@ -7,13 +7,17 @@ use rustls::pki_types::{SignatureVerificationAlgorithm, alg_id};
 use rustls::{CertificateError, DigitallySignedStruct, Error, SignatureScheme};
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{LazyLock, OnceLock};
+use x509_parser::asn1_rs::Tag;
 use x509_parser::objects::{oid_registry, oid2sn};
-use x509_parser::prelude::{AlgorithmIdentifier, SubjectPublicKeyInfo};
+use x509_parser::prelude::{AlgorithmIdentifier, SubjectPublicKeyInfo, X509Certificate};
 use x509_parser::public_key::PublicKey;
 use x509_validator::{CryptoError, SignatureVerifier, rsa_pss_digest_bits};
 
 /// Bounds the CPU time of path building, which is otherwise exponential in the number of presented certificates.
 const CHECKS_MAX: usize = 100;
+
+/// Formatting an OID takes quadratic time. Those of real algorithms and curves have about ten bytes.
+const NAMED_OID_BYTES_MAX: usize = 32;
 
 static ALGORITHMS: LazyLock<WebPkiSupportedAlgorithms> =
     LazyLock::new(|| aws_lc_rs::default_provider().signature_verification_algorithms);
@@ -29,6 +33,17 @@ impl PathSignatures {
     /// Why a signature could not be checked, if that happened. The validator discards this cause.
     pub(super) fn unsupported(&self) -> Option<String> {
         self.unsupported.get().cloned()
+    }
+
+    pub(super) fn is_signed_by(
+        &self,
+        certificate: &X509Certificate<'_>,
+        issuer: &X509Certificate<'_>,
+    ) -> bool {
+        let (message, signature) =
+            (certificate.tbs_certificate.as_ref(), certificate.signature_value.as_ref());
+        self.verify_signature(&certificate.signature_algorithm, issuer.public_key(), message, signature)
+            .is_ok()
     }
 
     fn reject(&self, cause: String) -> CryptoError {
@@ -86,8 +101,13 @@ fn key_type<'a>(key: &SubjectPublicKeyInfo<'a>) -> Option<&'a [u8]> {
 }
 
 fn name_of(algorithm: &AlgorithmIdentifier<'_>) -> String {
-    let curve = algorithm.parameters().and_then(|parameters| parameters.as_oid().ok());
+    // `as_oid` accepts any tag.
+    let curve = algorithm.parameters().filter(|parameters| parameters.tag() == Tag::Oid);
+    let curve = curve.and_then(|curve| curve.as_oid().ok());
     let oid = curve.as_ref().unwrap_or(&algorithm.algorithm);
+    if oid.as_bytes().len() > NAMED_OID_BYTES_MAX {
+        return "unknown".to_owned();
+    }
     oid2sn(oid, oid_registry()).map_or_else(|_| oid.to_string(), str::to_owned)
 }
 
