@@ -138,7 +138,7 @@ fn mutants_command() -> Command {
         names(),
         counted("seeds", "N", "100000").help("Maximum seeds per bug, if below the bug's budget"),
         counted("jobs", "J", "0").help("Parallel runs; 0 for one per core"),
-        flag("write", "Refresh the cache in sim/corpus/bugs and the table in docs/simulation.md"),
+        flag("write", "Refresh the cache in sim/corpus/bugs and the table in docs/simulation-bugs.md"),
     ])
 }
 

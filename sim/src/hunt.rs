@@ -59,7 +59,7 @@ pub(crate) fn search_variants(case: &Case) -> Result<Option<u64>, String> {
     }
 }
 
-/// A hunt's line, as it ends; the table in docs/simulation.md is `record`'s.
+/// The line that is printed when a search ends. `record` writes the table in docs/simulation-bugs.md.
 pub fn row(hunt: &Hunt) -> String {
     let Bug { name, origin, .. } = hunt.bug;
     let simulated = hunt.simulated.as_secs();
