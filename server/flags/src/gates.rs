@@ -82,7 +82,7 @@ pub(crate) const GATES: [Gate; 11] = [
         "BETA",
         true,
         "Share the read buffer with write transactions",
-        "transactions read the in-memory state directly",
+        "detcd has no bbolt read buffer for transactions to copy or share",
     ),
 ];
 
