@@ -37,7 +37,7 @@ pub(crate) const GATES: [Gate; 11] = [
         "ALPHA",
         false,
         "Compare hashes between members after a compaction",
-        "members compare state hashes at every 64th log entry",
+        "members compare state hashes continuously",
     ),
     means_nothing(
         "FastLeaseKeepAlive",

@@ -16,7 +16,7 @@ pub(super) const FLAGS: &[Flag] = &[
         Form::Duration,
         "1m",
         "Interval between hash comparisons with the CompactHashCheck gate",
-        "members compare state hashes at every 64th log entry",
+        "members compare state hashes continuously",
     ),
     means_nothing(
         "compaction-batch-limit",
