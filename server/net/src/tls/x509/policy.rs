@@ -5,6 +5,7 @@ use super::names::alternative_names;
 use super::parse::SUPPORTED;
 use rustls::CertificateError;
 use rustls::pki_types::UnixTime;
+use std::collections::BTreeSet;
 use std::time::Duration;
 use x509_parser::asn1_rs::{Oid, oid};
 use x509_parser::prelude::{ASN1Time, ParsedExtension, X509Certificate, X509Version};
@@ -155,16 +156,16 @@ pub(super) fn check_issuer(
 /// Whether all certificates assert one policy. This is sufficient for RFC 5280's policy tree to be non-empty; chains that
 /// need policy mappings are rejected.
 fn share_policy(path: &[&X509Certificate<'_>]) -> bool {
-    let mut asserted: Vec<Vec<&Oid<'_>>> = vec![Vec::new(); path.len()];
+    let mut asserted: Vec<BTreeSet<&[u8]>> = vec![BTreeSet::new(); path.len()];
     for (position, certificate) in path.iter().enumerate() {
         for extension in certificate.extensions() {
             match extension.parsed_extension() {
                 ParsedExtension::CertificatePolicies(policies) => {
-                    asserted[position].extend(policies.iter().map(|policy| &policy.policy_id));
+                    asserted[position].extend(policies.iter().map(|policy| policy.policy_id.as_bytes()));
                 }
                 ParsedExtension::InhibitAnyPolicy(inhibit) => {
                     for policies in &mut asserted[..position.saturating_sub(inhibit.skip_certs as usize)] {
-                        policies.retain(|policy| **policy != ANY_POLICY);
+                        policies.remove(ANY_POLICY.as_bytes());
                     }
                 }
                 ParsedExtension::PolicyMappings(_) => return false,
@@ -172,7 +173,8 @@ fn share_policy(path: &[&X509Certificate<'_>]) -> bool {
             }
         }
     }
-    let is_shared =
-        |policy| asserted.iter().all(|listed| listed.contains(policy) || listed.contains(&&ANY_POLICY));
+    let is_shared = |policy: &&[u8]| {
+        asserted.iter().all(|listed| listed.contains(policy) || listed.contains(ANY_POLICY.as_bytes()))
+    };
     asserted.iter().flatten().any(is_shared)
 }
