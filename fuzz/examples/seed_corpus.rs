@@ -16,6 +16,8 @@ use detcd_engine::release::{FORMAT_MAX, Release};
 use detcd_engine::request::{PutLease, PutRequest, PutValue, Request};
 use detcd_engine::wal::{LogTail, SegmentHeader, encode_batch, encode_header};
 use detcd_fuzz::AS_IT_IS;
+use detcd_fuzz::certificate_chain::issue::{Fields, der, sequence};
+use detcd_fuzz::certificate_chain::root;
 use detcd_fuzz::cluster::Cluster;
 use prost::Message;
 use std::path::Path;
@@ -39,6 +41,7 @@ fn main() -> std::io::Result<()> {
     keep("command_line", command_lines())?;
     keep("gateway_body", gateway_bodies())?;
     keep("first_bytes", greetings())?;
+    keep("certificate_chain", messages(certificate_chains()))?;
     for (target, marks) in [
         ("txn_parse", "."),
         ("range_parse", "."),
@@ -50,6 +53,7 @@ fn main() -> std::io::Result<()> {
         ("peer_frame", "."),
         ("snapshot_decode", "."),
         ("backup_read", "."),
+        ("certificate_chain", "."),
         ("engine_step", ".="),
     ] {
         keep(target, choices(marks.as_bytes()))?;
@@ -392,4 +396,44 @@ fn command_lines() -> Vec<(String, Vec<u8>)> {
         ("wrong", "--nme\nx\n---a\n-=\n--auto-compaction-mode=revision\n--auto-compaction-retention=5m"),
     ];
     lines.map(|(name, text)| (name.to_owned(), text.as_bytes().to_vec())).to_vec()
+}
+
+/// Chains below the target's root, with every extension and type of key that detcd reads.
+fn certificate_chains() -> Vec<(&'static str, Vec<u8>)> {
+    let list =
+        |items: &[(u8, &[u8])]| items.iter().map(|(tag, content)| der(*tag, content)).collect::<Vec<_>>();
+    let names =
+        list(&[(0x82, b"x.test"), (0x81, b"a@x.test"), (0x86, b"a://x.test:1/b"), (0x87, &[10, 0, 0, 1])]);
+    let subtrees =
+        list(&[(0x82, b"test"), (0x81, b"x.test"), (0x86, b".test"), (0x87, &[10, 0, 0, 0, 255, 0, 0, 0])]);
+    let subtrees: Vec<u8> = subtrees.iter().flat_map(|base| der(0x30, base)).collect();
+    let policies = b"\x30\x06\x30\x04\x06\x02\x2a\x03";
+    let ca = Fields::new("ca", 1, "root")
+        .ca()
+        .with(14, b"\x04\x01\x07")
+        .with(15, b"\x03\x02\x02\x04")
+        .with(30, &sequence(&[&der(0xa0, &subtrees)]))
+        .with(32, policies)
+        .with(36, b"\x30\x03\x80\x01\x00")
+        .with(54, b"\x02\x01\x00")
+        .sign(0);
+    let leaf = Fields::new("leaf", 2, "ca")
+        .with(17, &der(0x30, &names.concat()))
+        .with(31, b"\x30\x09\x30\x07\xa0\x05\xa0\x03\x86\x01a")
+        .with(32, policies)
+        .with(35, b"\x30\x03\x80\x01\x07")
+        .with(37, b"\x30\x0a\x06\x08\x2b\x06\x01\x05\x05\x07\x03\x02");
+    let with_key = |algorithm: &[u8], bits: &[u8]| {
+        let key = sequence(&[&der(0x30, algorithm), &der(0x03, &[&[0], bits].concat())]);
+        Fields { key, ..Fields::new("leaf", 2, "root") }.sign(0)
+    };
+    let rsa = sequence(&[&der(0x02, &[0x7f; 257]), b"\x02\x03\x01\x00\x01"]);
+    let p256 = b"\x06\x07\x2a\x86\x48\xce\x3d\x02\x01\x06\x08\x2a\x86\x48\xce\x3d\x03\x01\x07";
+    vec![
+        ("pinned", root()),
+        ("constrained", [leaf.sign(1), ca.clone(), root()].concat()),
+        ("wrong_signature", [leaf.sign(3), ca].concat()),
+        ("rsa", with_key(b"\x06\x09\x2a\x86\x48\x86\xf7\x0d\x01\x01\x01\x05\x00", &rsa)),
+        ("p256", with_key(p256, &[4; 65])),
+    ]
 }

@@ -10,6 +10,7 @@
 
 pub mod auth_decide;
 pub mod backup_read;
+pub mod certificate_chain;
 pub mod cluster;
 pub mod command_decode;
 pub mod cost;
@@ -29,6 +30,11 @@ pub mod txn_parse;
 pub mod wal_recover;
 pub mod watch_stream;
 
+// The module is private to `detcd-net`, whose other code and dependencies would lengthen the build.
+#[path = "../../server/net/src/tls/x509/mod.rs"]
+#[allow(dead_code, unused_imports, reason = "no handshake is fuzzed")]
+mod x509;
+
 // What counts branches, where they are counted (.ci/covered): the tests need it as the programs of `fuzz_targets/` do.
 use libfuzzer_sys as _;
 
@@ -39,7 +45,7 @@ pub const AS_IT_IS: u8 = b'=';
 pub type Target = (&'static str, fn(&[u8]));
 
 /// All of them.
-pub const TARGETS: [Target; 19] = [
+pub const TARGETS: [Target; 20] = [
     ("txn_parse", txn_parse::run),
     ("range_parse", range_parse::run),
     ("watch_stream", watch_stream::run),
@@ -59,6 +65,7 @@ pub const TARGETS: [Target; 19] = [
     ("command_line", flags_parse::command_line),
     ("gateway_body", gateway_body::run),
     ("first_bytes", first_bytes::run),
+    ("certificate_chain", certificate_chain::run),
 ];
 
 /// An input's body, and whether it is to be taken as it is.

@@ -1,6 +1,8 @@
 //! The worst megabytes that came to mind: what a decoder that trusts a length, a loop inside a loop or a list of tiny
 //! things would choke on. Made here, because a fuzzer takes long to grow an input so large.
 
+use detcd_fuzz::certificate_chain::CHAIN_BYTES_MAX;
+use detcd_fuzz::certificate_chain::issue::{Fields, SAN, der, sequence};
 use detcd_fuzz::cost::{INPUT_BYTES_MAX, bounded};
 use detcd_fuzz::{AS_IT_IS, TARGETS};
 
@@ -386,4 +388,34 @@ fn a_command_line_of_one_thing_again_and_again() {
     text("command_line", &format!("--initial-cluster={urls}"));
     let variables: String = (0..60_000).map(|number| format!("ETCD_A{number}=1\n")).collect();
     text("command_line", &format!("--name=a\n\n{variables}"));
+}
+
+fn run_chain(certificates: &[Vec<u8>]) {
+    let chain = certificates.concat();
+    assert!(chain.len() <= CHAIN_BYTES_MAX, "{} bytes", chain.len());
+    run("certificate_chain", &[&[AS_IT_IS], &chain[..]].concat());
+}
+
+/// Path building copies the leaf for each candidate issuer that has its subject and key.
+#[test]
+fn a_leaf_with_many_names_and_many_untrusted_issuers() {
+    let named = |names: &[u8]| Fields::new("root", 1, "root").ca().with(SAN, &der(0x30, names)).sign(1);
+    let issuers = (0..120).map(|number| named(&der(0x82, &[number])));
+    run_chain(&[named(&der(0x82, b"").repeat(8000))].into_iter().chain(issuers).collect::<Vec<_>>());
+}
+
+#[test]
+fn a_key_whose_algorithm_is_one_long_number() {
+    let algorithm = sequence(&[&der(0x06, &[&[0xff; 60_000][..], &[0x7f]].concat())]);
+    let key = sequence(&[&algorithm, b"\x03\x02\x00\x00"]);
+    run_chain(&[Fields { key, ..Fields::new("leaf", 1, "root") }.sign(1)]);
+}
+
+/// Any client can sign a leaf with the key of its own certificate, and the leaf's policies are checked first.
+#[test]
+fn a_leaf_that_requires_one_of_many_policies() {
+    let policy = |number: u16| sequence(&[&der(0x06, &[1 + (number >> 7) as u8, number as u8 & 0x7f])]);
+    let policies = der(0x30, &(0..8000).flat_map(policy).collect::<Vec<u8>>());
+    let leaf = Fields::new("leaf", 2, "client").with(32, &policies).with(36, b"\x30\x03\x80\x01\x00");
+    run_chain(&[leaf.sign(1), Fields::new("client", 1, "root").sign(0)]);
 }
