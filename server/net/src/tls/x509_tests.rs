@@ -194,3 +194,29 @@ fn an_unsupported_key_is_named_by_its_curve_or_algorithm() {
         assert!(error.starts_with(&format!("{name} keys")), "{error}");
     }
 }
+
+#[test]
+fn an_explicit_policy_must_be_shared_by_the_chain() {
+    let (a, b) = (&b"\x30\x06\x30\x04\x06\x02\x2a\x03"[..], &b"\x30\x06\x30\x04\x06\x02\x2a\x04"[..]);
+    let any = &b"\x30\x08\x30\x06\x06\x04\x55\x1d\x20\x00"[..];
+    let extension = |arc, value: &[u8]| CustomExtension::from_oid_content(&[2, 5, 29, arc], value.to_vec());
+    for (policy, inhibit_any_after, is_accepted) in
+        [(a, 0, true), (b, 0, false), (any, 1, true), (any, 0, false)]
+    {
+        let [root_key, ca_key, leaf_key] = [(); 3].map(|()| KeyPair::generate().unwrap());
+        let (root, mut ca, mut leaf) = (named("root", CA), named("ca", CA), named("leaf", IsCa::NoCa));
+        ca.custom_extensions = vec![
+            extension(32, a),
+            extension(36, b"\x30\x03\x80\x01\x00"),
+            extension(54, &[2, 1, inhibit_any_after]),
+        ];
+        leaf.custom_extensions = vec![extension(32, policy)];
+        let chain = [
+            root.self_signed(&root_key),
+            ca.signed_by(&ca_key, &Issuer::from_params(&root, &root_key)),
+            leaf.signed_by(&leaf_key, &Issuer::from_params(&ca, &ca_key)),
+        ];
+        let result = verify(&chain.map(|certificate| certificate.unwrap().der().clone()));
+        assert_eq!(result.is_ok(), is_accepted, "{policy:02x?}: {result:?}");
+    }
+}
