@@ -305,9 +305,7 @@ fn a_section_of_more_than_a_gigabyte_is_refused_by_its_length_alone() {
 #[test]
 fn every_truncation_is_an_error() {
     let bytes = write(&small());
-    for length in
-        (0..bytes.len()).filter(|length| *length < 500 || length % 37 == 0 || bytes.len() - length < 500)
-    {
+    for length in 0..bytes.len() {
         assert!(is_damaged(&bytes[..length]), "cut to {length} of {} bytes", bytes.len());
     }
     let mut longer = bytes.clone();

@@ -13,8 +13,8 @@ use crate::watch_model::WatchModel;
 use detcd_engine::ids::{LeaseId, MemberId, StreamId};
 use detcd_engine::memory_member::{check_state, meta_of};
 use detcd_engine::request::{
-    Alarm, AlarmKind, AlarmRequest, CompactRequest, LeaseTimeToLiveRequest, Reply, Request, RequestError,
-    Response,
+    Alarm, AlarmKind, AlarmRequest, CompactRequest, LeaseTimeToLiveRequest, PutLease, PutRequest, PutValue,
+    Reply, Request, RequestError, Response,
 };
 use detcd_engine::txn;
 use detcd_engine::watch::WatchInput;
@@ -319,4 +319,15 @@ fn an_id_that_the_member_chooses_is_a_lease() {
         panic!("a grant")
     };
     assert!(granted.id.0 > 0 && granted.ttl_secs == 60, "{granted:?}");
+    let key = b"key"[..].to_vec();
+    let (value, lease) = (PutValue::Set("value".into()), PutLease::Set(granted.id));
+    member.ask(Request::Put(PutRequest { key: key.clone().into(), value, lease, prev_kv: false })).unwrap();
+    let time_to_live = Request::LeaseTimeToLive(LeaseTimeToLiveRequest { id: granted.id, keys: true });
+    let Ok(Reply { response: Response::LeaseTimeToLive(lease), revision, .. }) = member.ask(time_to_live)
+    else {
+        panic!("LeaseTimeToLive failed")
+    };
+    assert_eq!((lease.granted_ttl_secs, lease.keys), (60, vec![key.into()]));
+    let revoked = member.ask(Request::LeaseRevoke(granted.id)).unwrap();
+    assert_eq!(revoked.revision, revision + 1, "revoking the lease deletes its key");
 }

@@ -327,27 +327,29 @@ async fn a_last_batch_is_written_again_before_it_counts() {
     assert_eq!(counts.now(), (before.0 + 2, before.1 + 1), "written again, synced, and closed");
 }
 
-/// A batch that needs a longer one does not get the file that was made beforehand.
 #[tokio::test]
 async fn the_next_segment_is_made_when_half_of_the_newest_is_written() {
+    const SEGMENT_BYTES: usize = 4096;
     let (disk, dir) = (real_disk(), TempDir::new().unwrap());
-    let config = config(dir.path(), 2048);
+    let config = config(dir.path(), SEGMENT_BYTES as u64);
     let mut wal = begin(&disk, config.clone()).await;
     let newest = dir.path().join("0000000000000001.wal");
-    let mut quarters = Vec::new();
-    for index in 2.. {
+    let mut index = 1;
+    loop {
+        index += 1;
         wal.append(&[batch(index, "entry")]).await.unwrap();
         assert!(wal.make_room().await.unwrap());
-        let written = std::fs::read(&newest).unwrap().iter().rposition(|byte| *byte != 0).unwrap();
-        quarters.push((written / 512, files(dir.path(), ".tmp").len()));
-        if written / 512 == 3 {
-            let large = "x".repeat(5000);
-            wal.append(&[batch(index + 1, &large), batch(index + 2, "more")]).await.unwrap();
-            assert_eq!(reopen(&disk, config, 1).await.1.len() as u64, index + 1);
+        let written = 1 + std::fs::read(&newest).unwrap().iter().rposition(|byte| *byte != 0).unwrap();
+        let prepared = files(dir.path(), ".tmp").len();
+        assert_eq!(prepared, usize::from(written > SEGMENT_BYTES / 2), "after {written} bytes");
+        if written > SEGMENT_BYTES * 3 / 4 {
             break;
         }
     }
-    assert_eq!((quarters.first(), quarters.last()), (Some(&(0, 0)), Some(&(3, 1))), "{quarters:?}");
+    // A batch that does not fit into the prepared segment gets a larger one.
+    let large = "x".repeat(2 * SEGMENT_BYTES);
+    wal.append(&[batch(index + 1, &large), batch(index + 2, "more")]).await.unwrap();
+    assert_eq!(reopen(&disk, config, 1).await.1.len() as u64, index + 1);
 }
 
 /// A torn batch may be as large as a request: nothing of it is left, however far it reached.

@@ -1,9 +1,11 @@
 //! Members that lost their data must not bootstrap an empty cluster beside the member that still has it.
 
 use super::add_learner;
-use detcd_testkit::Cluster;
+use crate::connections::http_requests::{address, get, say};
+use detcd_testkit::{Cluster, Process};
 use rustix::process::Signal;
 use std::time::Duration;
+use tokio::net::TcpStream;
 
 fn wipe_two(cluster: &mut Cluster) {
     for member in &mut cluster.members[..2] {
@@ -23,13 +25,27 @@ async fn assert_both_exit(cluster: &mut Cluster) {
     }
 }
 
+/// A member reports an empty member list only while it waits for the other initial members to respond.
+async fn is_waiting(member: &Process) -> bool {
+    let Ok(stream) = TcpStream::connect(address(&member.peer_url)).await else { return false };
+    say(stream, &get("/members")).await.body.trim() == "[]"
+}
+
 #[tokio::test]
 async fn a_slow_survivor_is_awaited() {
     let mut cluster = Cluster::of_three(&[]).await;
     cluster.agreed().await;
     cluster.members[2].signal(Signal::STOP);
     wipe_two(&mut cluster);
+    for member in &cluster.members[..2] {
+        detcd_testkit::eventually("the member to wait", || async { is_waiting(member).await.then_some(()) })
+            .await;
+    }
+    // The survivor's delay. It is longer than an election timeout, and shorter than the timeout of the request.
     tokio::time::sleep(Duration::from_millis(1500)).await;
+    for member in &cluster.members[..2] {
+        assert!(is_waiting(member).await, "{}", member.log());
+    }
     cluster.members[2].signal(Signal::CONT);
     assert_both_exit(&mut cluster).await;
 }
