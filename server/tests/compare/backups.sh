@@ -4,7 +4,7 @@
 #
 #   backups.sh LOAD PEER ETCDCTL ETCDUTL DETCD
 #
-# LOAD is the release build of the example, PEER, ETCDCTL and ETCDUTL are programs of server/tests/go, DETCD is the release
+# LOAD is the release build of the example, PEER, ETCDCTL and ETCDUTL are programs of server/tests/compat/go, DETCD is the release
 # build of the server. The environment changes the rest:
 #   RATE=1000          puts a second while a backup is taken, by 64 clients
 #   KEYS=1000000       keys of 32 bytes with values of 256

@@ -4,7 +4,7 @@
 #
 #   compare.sh LOAD ECHO PEER [DETCD]
 #
-# LOAD and ECHO are the release builds of the examples of those names, PEER is the program of server/tests/go/peer,
+# LOAD and ECHO are the release builds of the examples of those names, PEER is the program of server/tests/compat/go/peer,
 # DETCD the release build of the server; without it only the other two are measured. The environment changes the rest:
 #   ROUNDS=5           interleaved rounds; the table has their medians
 #   SECONDS_EACH=3     measured seconds of each workload, after one of warm-up

@@ -4,7 +4,7 @@
 #
 #   members.sh LOAD PEER ETCDCTL DETCD
 #
-# LOAD is the release build of the example, PEER and ETCDCTL are programs of server/tests/go, DETCD is the release build of
+# LOAD is the release build of the example, PEER and ETCDCTL are programs of server/tests/compat/go, DETCD is the release build of
 # the server. The environment changes the rest:
 #   RATE=1000          puts a second, by 64 clients of one member that stays
 #   KEYS=1000000       keys of 32 bytes with values of 256 that are there before

@@ -30,7 +30,7 @@ write() {
   ctl put "$1/expired" value --lease "$(ctl lease grant 2 | cut -d ' ' -f 2)"
   until [ -z "$(ctl get "$1/expired")" ]; do sleep 0.2; done
   # These compares exceed the limit that 1cb1e23 introduced, so that release rejects the transaction.
-  go -C "$(dirname "$archive")/../go" run ./widetxn 127.0.0.1:10411 "$1" || [ "$release" != b3f1ceb ]
+  go -C "$(dirname "$archive")/../compat/go" run ./widetxn 127.0.0.1:10411 "$1" || [ "$release" != b3f1ceb ]
   if [ "$release" != b3f1ceb ]; then
     ctl user add "$1:password"
     ctl role add "$1"

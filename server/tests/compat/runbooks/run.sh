@@ -8,7 +8,7 @@
 #
 # BINARIES has etcd, etcdctl and etcdutl (see ../go).
 set -Eeuo pipefail
-root=$(realpath "$(dirname "$0")/../../..") work=$(mktemp -d)
+root=$(realpath "$(dirname "$0")/../../../..") work=$(mktemp -d)
 mkdir -p "$work"/{bin,target/release}
 ln -s "$(realpath "$1")"/{etcd,etcdctl,etcdutl} "$work/bin"
 ln -s "$(realpath "$2")" "$work/bin/detcd"
@@ -193,7 +193,7 @@ quorum_loss() {
   eventually serves "$SURVIVOR" 3
 }
 
-"$root/server/tests/runbooks/failing.sh" >&3 2>&3
+"$root/server/tests/compat/runbooks/failing.sh" >&3 2>&3
 for runbook in readme there_and_back backups on_call quorum_loss; do
   "$runbook"
   echo "ok $runbook" >&3

@@ -23,7 +23,7 @@ import (
 	"sigs.k8s.io/yaml"
 )
 
-const chart = "../../dist/helm/detcd"
+const chart = "../../../dist/helm/detcd"
 
 // What the chart uses of this kind, whose own types would bring an operator along.
 type serviceMonitor struct {
@@ -316,7 +316,7 @@ func TestMisspelledValuesAreRefused(t *testing.T) {
 }
 
 func TestFlagsAreThere(t *testing.T) {
-	page, err := os.ReadFile("../../../docs/compatibility.md")
+	page, err := os.ReadFile("../../../../docs/compatibility.md")
 	if err != nil {
 		t.Fatal(err)
 	}

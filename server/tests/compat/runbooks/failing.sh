@@ -2,7 +2,7 @@
 # Pastes each runbook block into a shell without `set -e`, once for each of its steps, with mocks that make that step fail.
 # No later step may run, apart from the cleanups and read-only checks in HARMLESS. Nothing may change before a restore has succeeded.
 set -euo pipefail
-root=$(realpath "$(dirname "$0")/../../..") work=$(mktemp -d)
+root=$(realpath "$(dirname "$0")/../../../..") work=$(mktemp -d)
 trap 'rm -rf "$work"' EXIT
 HARMLESS='^(sed -i /\^ETCD_FORCE_NEW_CLUSTER=/d |detcd ctl .* endpoint status)'
 

@@ -9,7 +9,7 @@
 set -euo pipefail
 
 [ $# -ge 1 ] || { sed -n '2,/^set/p' "$0" | sed '$d; s/^# \{0,1\}//' >&2; exit 2; }
-chart=$(realpath "$(dirname "$0")/../../dist/helm/detcd") detcd=$(realpath "$1") port=${2:-14890}
+chart=$(realpath "$(dirname "$0")/../../../dist/helm/detcd") detcd=$(realpath "$1") port=${2:-14890}
 work=$(mktemp -d)
 pids=()
 end() {

@@ -1,8 +1,8 @@
 // Package console opens the page that a member serves under /console/ in Chromium, and uses it as people do.
 //
 //	go test -c -o console.test ./console
-//	./console.test -detcd ../../../target/debug/detcd
-//	./console.test -detcd ../../../target/release/detcd -test.run Picture -picture ../../../docs/images/console.png
+//	./console.test -detcd ../../../../target/debug/detcd
+//	./console.test -detcd ../../../../target/release/detcd -test.run Picture -picture ../../../../docs/images/console.png
 package console
 
 import (
