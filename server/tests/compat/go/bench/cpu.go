@@ -16,8 +16,6 @@ type cpuWorkload struct {
 	operations int
 	// arguments has a verb for the number of operations, or of puts if there are watchers.
 	arguments string
-	// target is the highest acceptable ratio to etcd's CPU time.
-	target float64
 }
 
 const (
@@ -27,16 +25,16 @@ const (
 )
 
 var cpuWorkloads = []cpuWorkload{
-	{"put, 1 member", 1, 50_000, "put" + keySpace + manyClients, 0.30},
-	{"put, 3 members", 3, 30_000, "put" + keySpace + manyClients, 0.30},
-	{"txn, 1 member", 1, 50_000, "txn-put" + keySpace + manyClients, 0.25},
-	{"txn, 3 members", 3, 30_000, "txn-put" + keySpace + manyClients, 0.25},
-	{"linearizable get, 1 member", 1, 50_000, "range key" + manyClients, 0.33},
-	{"linearizable get, 3 members", 3, 40_000, "range key" + manyClients, 0.40},
-	{"keepalive, 1 member", 1, 30_000, "lease-keepalive --clients=64 --conns=8 --total=%d", 0.50},
+	{"put, 1 member", 1, 50_000, "put" + keySpace + manyClients},
+	{"put, 3 members", 3, 30_000, "put" + keySpace + manyClients},
+	{"txn, 1 member", 1, 50_000, "txn-put" + keySpace + manyClients},
+	{"txn, 3 members", 3, 30_000, "txn-put" + keySpace + manyClients},
+	{"linearizable get, 1 member", 1, 50_000, "range key" + manyClients},
+	{"linearizable get, 3 members", 3, 40_000, "range key" + manyClients},
+	{"keepalive, 1 member", 1, 30_000, "lease-keepalive --clients=64 --conns=8 --total=%d"},
 	{"watch event, 1 member", 1, 1000 * watchers,
-		"watch-latency --clients=20 --conns=20 --streams=20 --watchers-per-stream=10 --val-size=256 --put-rate=250 --put-total=%d", 0.30},
-	{"put, one client, 3 members", 3, 3000, "put" + keySpace + " --total=%d", 0.60},
+		"watch-latency --clients=20 --conns=20 --streams=20 --watchers-per-stream=10 --val-size=256 --put-rate=250 --put-total=%d"},
+	{"put, one client, 3 members", 3, 3000, "put" + keySpace + " --total=%d"},
 }
 
 func (w cpuWorkload) microsPerOperation(s server) float64 {
@@ -76,11 +74,11 @@ func compareCPU(servers []server, filter *regexp.Regexp) {
 		if len(samples["etcd"]) > 0 {
 			theirs := quantile(samples["etcd"], 0.5)
 			comparison = fmt.Sprintf("%.1f | %.2f", theirs, ours/theirs)
-			bars = append(bars, bar{w.name, ours / theirs, w.target})
+			bars = append(bars, bar{w.name, ours / theirs})
 		}
-		rows = append(rows, fmt.Sprintf("%s | %.1f | %s | %.2f", w.name, ours, comparison, w.target))
+		rows = append(rows, fmt.Sprintf("%s | %.1f | %s", w.name, ours, comparison))
 	}
-	printTable([]string{"CPU time per operation", "detcd, µs", "etcd, µs", "Ratio", "Target"}, rows)
+	printTable([]string{"CPU time per operation", "detcd, µs", "etcd, µs", "Ratio"}, rows)
 	if *chartPath != "" && len(bars) > 0 {
 		writeChart(*chartPath, bars)
 	}
