@@ -4,13 +4,12 @@ import (
 	"context"
 	"fmt"
 	"os"
-	"os/exec"
 	"slices"
 	"strconv"
 	"strings"
-	"syscall"
 	"time"
 
+	"detcd/clients/launch"
 	clientv3 "go.etcd.io/etcd/client/v3"
 	"go.uber.org/zap"
 )
@@ -20,7 +19,8 @@ type server struct{ name, path string }
 // cluster is a new cluster on loopback.
 type cluster struct {
 	dir     string
-	members []*exec.Cmd
+	configs []launch.Config
+	members []*launch.Process
 	clients []*clientv3.Client
 	// endpoints has the leader first.
 	endpoints []string
@@ -42,17 +42,14 @@ func (s server) startBehind(size, listenPorts int) *cluster {
 		peers = append(peers, fmt.Sprintf("m%d=%s", i, loopback(peerPorts+i)))
 	}
 	for i := range size {
-		client, peer, listen := loopback(i), loopback(peerPorts+i), loopback(listenPorts+i)
-		urls := []string{"--listen-client-urls", client, "--advertise-client-urls", client,
-			"--listen-peer-urls", listen, "--initial-advertise-peer-urls", peer}
-		if s.name == "etcd" {
-			urls = []string{"--client-url", client, "--peer-url", peer, "--listen-peer-url", listen}
+		config := launch.Config{
+			Program: s.path, Name: fmt.Sprint("m", i), DataDir: fmt.Sprintf("%s/m%d", c.dir, i),
+			ClientURL: loopback(i), PeerURL: loopback(peerPorts + i), ListenPeerURL: loopback(listenPorts + i),
+			InitialCluster: strings.Join(peers, ","),
+			Flags:          []string{"--quota-backend-bytes=8589934592", "--log-level=error"},
+			Log:            os.Stderr,
 		}
-		member := exec.Command(s.path, append(urls, fmt.Sprintf("--name=m%d", i), fmt.Sprintf("--data-dir=%s/m%d", c.dir, i),
-			"--initial-cluster="+strings.Join(peers, ","), "--quota-backend-bytes=8589934592", "--log-level=error")...)
-		member.Stderr, member.SysProcAttr = os.Stderr, &syscall.SysProcAttr{Pdeathsig: syscall.SIGKILL}
-		check(member.Start())
-		c.members = append(c.members, member)
+		c.configs, c.members = append(c.configs, config), append(c.members, must(config.Start()))
 	}
 	ctx, cancel := context.WithTimeout(context.Background(), time.Minute)
 	defer cancel()
@@ -80,8 +77,7 @@ func (c *cluster) stop() {
 		_ = client.Close()
 	}
 	for _, member := range c.members {
-		_ = member.Process.Kill()
-		_ = member.Wait()
+		member.Kill()
 	}
 	check(os.RemoveAll(c.dir))
 }
@@ -89,7 +85,7 @@ func (c *cluster) stop() {
 // sum adds up the numbers that pick selects from a file of each member in /proc.
 func (c *cluster) sum(file string, pick func(text string) []string) (total float64) {
 	for _, member := range c.members {
-		for _, number := range pick(string(must(os.ReadFile(fmt.Sprintf("/proc/%d/%s", member.Process.Pid, file))))) {
+		for _, number := range pick(string(must(os.ReadFile(fmt.Sprintf("/proc/%d/%s", member.Pid, file))))) {
 			total += must(strconv.ParseFloat(number, 64))
 		}
 	}

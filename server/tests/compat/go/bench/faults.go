@@ -158,13 +158,11 @@ func catchUp(s server) string {
 	write("state/", stateValues)
 	absent := memberAt(c.endpoints[2])
 	must(c.connect(c.endpoints[2]).Get(ctx, "caught up"))
-	old := c.members[absent]
-	check(old.Process.Signal(syscall.SIGTERM))
-	_ = old.Wait()
+	check(c.members[absent].Signal(syscall.SIGTERM))
+	<-c.members[absent].Exited
 	write("gap/", gapValues)
-	restarted, began := exec.Command(old.Path, old.Args[1:]...), time.Now()
-	restarted.Stderr, restarted.SysProcAttr = os.Stderr, old.SysProcAttr
-	check(restarted.Start())
+	began := time.Now()
+	restarted := must(c.configs[absent].Start())
 	c.members[absent] = restarted
 	ctx, cancel := context.WithTimeout(ctx, 5*time.Minute)
 	defer cancel()
@@ -172,6 +170,6 @@ func catchUp(s server) string {
 	took := time.Since(began)
 	// Checkpoints follow in the background.
 	time.Sleep(2 * time.Second)
-	_, written, _ := strings.Cut(string(must(os.ReadFile(fmt.Sprintf("/proc/%d/io", restarted.Process.Pid)))), "\nwrite_bytes:")
+	_, written, _ := strings.Cut(string(must(os.ReadFile(fmt.Sprintf("/proc/%d/io", restarted.Pid)))), "\nwrite_bytes:")
 	return fmt.Sprintf("%.0f | %.1f", must(strconv.ParseFloat(strings.Fields(written)[0], 64))/1e6, took.Seconds())
 }

@@ -14,6 +14,8 @@ import (
 	"strings"
 	"testing"
 	"time"
+
+	"detcd/clients/launch"
 )
 
 var (
@@ -103,10 +105,10 @@ func trusts(t *testing.T, s scenario, version uint16, program ...string) bool {
 	}
 	arguments := append(program[1:], "--endpoints=https://"+address, "--cacert="+write(t, certificatesPEM(s.trusted...)),
 		"--dial-timeout=1m", "--command-timeout=1m", "get", "key")
-	exited, kill := run(t, exec.Command(program[0], arguments...))
-	defer kill()
-	defer time.AfterFunc(patience, func() { t.Errorf("%s: %s timed out", s.name, program[0]); kill() }).Stop()
-	go func() { <-exited; listener.Close() }()
+	client := must(launch.Run(exec.Command(program[0], arguments...)))
+	defer client.Kill()
+	defer time.AfterFunc(patience, func() { t.Errorf("%s: %s timed out", s.name, program[0]); client.Kill() }).Stop()
+	go func() { <-client.Exited; listener.Close() }()
 	connection, err := listener.Accept()
 	if err != nil {
 		return false

@@ -7,12 +7,12 @@ import (
 	"net"
 	"net/http"
 	"os"
-	"os/exec"
 	"path/filepath"
 	"strings"
 	"testing"
 	"time"
 
+	"detcd/clients/launch"
 	"go.etcd.io/etcd/client/v3"
 	"go.uber.org/zap"
 )
@@ -25,11 +25,11 @@ const bound = time.Minute
 // member is a member with new data, and a client of it.
 type member struct {
 	*clientv3.Client
-	t     *testing.T
-	url   string
-	flags []string
-	log   string
-	run   *exec.Cmd
+	t      *testing.T
+	url    string
+	config launch.Config
+	log    string
+	run    *launch.Process
 }
 
 // start starts a member alone.
@@ -53,13 +53,12 @@ func startAll(t *testing.T, names []string, flags ...string) []*member {
 	for _, name := range names {
 		client, peer := "http://"+freeAddress(t), "http://"+freeAddress(t)
 		cluster = append(cluster, name+"="+peer)
-		members = append(members, &member{t: t, url: client, log: filepath.Join(t.TempDir(), "log"), flags: append([]string{
-			path, "--name=" + name, "--data-dir=" + t.TempDir(), "--listen-client-urls=" + client, "--advertise-client-urls=" + client,
-			"--listen-peer-urls=" + peer, "--initial-advertise-peer-urls=" + peer,
-		}, flags...)})
+		members = append(members, &member{t: t, url: client, log: filepath.Join(t.TempDir(), "log"), config: launch.Config{
+			Program: path, Name: name, DataDir: t.TempDir(), ClientURL: client, PeerURL: peer, Flags: flags,
+		}})
 	}
 	for _, m := range members {
-		m.flags = append(m.flags, "--initial-cluster="+strings.Join(cluster, ","))
+		m.config.InitialCluster = strings.Join(cluster, ",")
 		m.run = m.process()
 		t.Cleanup(func() {
 			m.end()
@@ -99,50 +98,46 @@ func (m *member) client(user, password string) *clientv3.Client {
 	return client
 }
 
-// again starts it once more.
+// again restarts the member with its data.
 func (m *member) again() {
 	m.t.Helper()
 	m.run = m.process()
 	m.ready()
 }
 
-func (m *member) process() *exec.Cmd {
+func (m *member) process() *launch.Process {
 	m.t.Helper()
 	log, err := os.OpenFile(m.log, os.O_CREATE|os.O_APPEND|os.O_WRONLY, 0o600)
 	if err != nil {
 		m.t.Fatal(err)
 	}
 	defer log.Close()
-	run := exec.Command(m.flags[0], m.flags[1:]...)
-	run.Stdout, run.Stderr = log, log
-	if err := run.Start(); err != nil {
+	m.config.Log = log
+	run, err := m.config.Start()
+	if err != nil {
 		m.t.Fatal(err)
 	}
 	return run
 }
 
-// ready waits until it serves clients.
+// ready waits until the member serves clients.
 func (m *member) ready() {
 	m.t.Helper()
-	for deadline := time.Now().Add(bound); ; time.Sleep(20 * time.Millisecond) {
-		answer, err := http.Get(m.url + "/readyz")
-		if err == nil {
-			_ = answer.Body.Close()
-			if answer.StatusCode == http.StatusOK {
-				return
-			}
+	err := m.run.Await(bound, func() bool {
+		response, err := http.Get(m.url + "/readyz")
+		if err != nil {
+			return false
 		}
-		if time.Now().After(deadline) {
-			m.t.Fatalf("%s is not ready: %v", m.url, err)
-		}
+		defer response.Body.Close()
+		return response.StatusCode == http.StatusOK
+	})
+	if err != nil {
+		m.t.Fatalf("%s is not ready: %v", m.url, err)
 	}
 }
 
-// end ends it as a power failure would.
-func (m *member) end() {
-	_ = m.run.Process.Kill()
-	_ = m.run.Wait()
-}
+// end kills the member.
+func (m *member) end() { m.run.Kill() }
 
 // put writes a key.
 func (m *member) put(key, value string, options ...clientv3.OpOption) {

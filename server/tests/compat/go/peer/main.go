@@ -46,6 +46,11 @@ func run() error {
 	client := flag.String("client-url", "http://127.0.0.1:2379", "where clients are served")
 	peer := flag.String("peer-url", "http://127.0.0.1:2380", "where the other members are served")
 	listen := flag.String("listen-peer-url", "", "where this member listens, if --peer-url is a proxy")
+	// etcd's own names for the three, so that one launcher starts either server.
+	flag.StringVar(client, "listen-client-urls", *client, "same as --client-url")
+	flag.StringVar(client, "advertise-client-urls", *client, "same as --client-url")
+	flag.StringVar(peer, "initial-advertise-peer-urls", *peer, "same as --peer-url")
+	flag.StringVar(listen, "listen-peer-urls", *listen, "same as --listen-peer-url")
 	cluster := flag.String("initial-cluster", "", "name=peer-url,... of all members (default: this one alone)")
 	snapshots := flag.Uint64("snapshot-count", c.SnapshotCount, "commands between two snapshots")
 	flag.StringVar(&c.ClientTLSInfo.CertFile, "cert-file", "", "certificate for clients, with an https --client-url")

@@ -9,10 +9,10 @@ import (
 	"strings"
 	"sync"
 	"sync/atomic"
-	"syscall"
 	"testing"
 	"time"
 
+	"detcd/clients/launch"
 	clientv3 "go.etcd.io/etcd/client/v3"
 	"go.uber.org/zap"
 )
@@ -35,16 +35,16 @@ func must[T any](value T, err error) T {
 func clientURL(i int) string { return fmt.Sprintf("http://127.0.0.1:%d", *port+i) }
 func peerURL(i int) string   { return clientURL(size + i) }
 
-func start(t *testing.T, program, dir string, i int) *exec.Cmd {
-	command := exec.Command(program, fmt.Sprintf("--name=m%d", i), fmt.Sprintf("--data-dir=%s/m%d", dir, i),
-		"--listen-client-urls="+clientURL(i), "--advertise-client-urls="+clientURL(i),
-		"--listen-peer-urls="+peerURL(i), "--initial-advertise-peer-urls="+peerURL(i),
-		fmt.Sprintf("--initial-cluster=m0=%s,m1=%s,m2=%s", peerURL(0), peerURL(1), peerURL(2)),
-		"--bcrypt-cost=4", "--snapshot-count=100", "--log-level=error")
-	command.Stderr = t.Output()
-	must(0, command.Start())
-	t.Cleanup(func() { _ = command.Process.Kill(); _ = command.Wait() })
-	return command
+func start(t *testing.T, program, dir string, i int) *launch.Process {
+	member := must(launch.Config{
+		Program: program, Name: fmt.Sprint("m", i), DataDir: fmt.Sprintf("%s/m%d", dir, i),
+		ClientURL: clientURL(i), PeerURL: peerURL(i),
+		InitialCluster: fmt.Sprintf("m0=%s,m1=%s,m2=%s", peerURL(0), peerURL(1), peerURL(2)),
+		Flags:          []string{"--bcrypt-cost=4", "--snapshot-count=100", "--log-level=error"},
+		Log:            t.Output(),
+	}.Start())
+	t.Cleanup(member.Kill)
+	return member
 }
 
 // connect returns once a member serves, because the client authenticates first.
@@ -59,7 +59,7 @@ func TestRollingUpgrade(t *testing.T) {
 	ctx, cancel := context.WithTimeout(t.Context(), 3*time.Minute)
 	defer cancel()
 	dir := t.TempDir()
-	var members [size]*exec.Cmd
+	var members [size]*launch.Process
 	for i := range members {
 		members[i] = start(t, *from, dir, i)
 	}
@@ -93,8 +93,7 @@ func TestRollingUpgrade(t *testing.T) {
 			for target := count.Load() + 300; count.Load() < target; time.Sleep(10 * time.Millisecond) {
 				must(0, ctx.Err())
 			}
-			must(0, member.Process.Signal(syscall.SIGTERM))
-			must(0, member.Wait())
+			must(0, member.Stop())
 			if converts {
 				convert := exec.Command(*to, "convert", "--to-format=1", fmt.Sprintf("--data-dir=%s/m%d", dir, i))
 				if output, err := convert.CombinedOutput(); err != nil {
