@@ -1,76 +1,59 @@
 #!/usr/bin/env bash
-# Runs the load tool in turn against detcd, a real etcd 3.7.1 and a bare gRPC echo, on one machine and one disk, and
-# prints a markdown table of medians with the ratio of etcd to detcd (above 1: detcd needs less, or does more).
+# Runs the load generator against detcd, etcd 3.7.1 and a gRPC server that returns constants, in turn, and prints a Markdown
+# table of medians. Ratios are etcd / detcd.
 #
 #   compare.sh LOAD ECHO PEER [DETCD]
 #
-# LOAD and ECHO are the release builds of the examples of those names, PEER is the program of server/tests/compat/go/peer,
-# DETCD the release build of the server; without it only the other two are measured. The environment changes the rest:
-#   ROUNDS=5           interleaved rounds; the table has their medians
-#   SECONDS_EACH=3     measured seconds of each workload, after one of warm-up
-#   DIR=.              where data directories are made: a real disk, never tmpfs, since every put waits for it
-#   MEMBERS="1 3"      sizes of cluster
-#   CLIENTS="1 64 512" clients at once
-#   RATE_ROUNDS=5      rounds of the fixed rate (half of the slower one's best), whose p99 is compared
-#   TLS=1              clients speak TLS 1.3, to a certificate of an elliptic curve that openssl makes; without the echo
-#   KEYS=100000        keys in the key space; LARGE=1000000 those of the one-member list, count and memory (0: none)
+# LOAD and ECHO are the examples of those names, and PEER is built from server/tests/compat/go/peer. Without DETCD, only the
+# other two servers are measured. Environment variables, with their defaults:
+#   ROUNDS=5           interleaved rounds
+#   SECONDS_EACH=3     measured seconds of each workload, after one second of warm-up
+#   DIR=.              parent of the data directories; not tmpfs, because puts must wait for a disk
+#   MEMBERS="1 3"      cluster sizes
+#   CLIENTS="1 64 512" concurrent clients
+#   RATE_ROUNDS=5      rounds at a fixed rate, half of the slower server's best, which compare p99 latency
+#   TLS=               if set, clients use TLS 1.3 with a P-256 certificate, and ECHO is not measured
+#   KEYS=100000        keys in the key space
+#   LARGE=1000000      keys for the list, count, memory and restart figures of one member; 0 leaves them out
 set -euo pipefail
 
-[ $# -ge 3 ] && [ $# -le 4 ] || { sed -n '2,/^set/p' "$0" | sed '$d; s/^# \{0,1\}//' >&2; exit 2; }
+[[ $# = [34] ]] || { sed -n '2,/^set/p' "$0" | sed '$d; s/^# \{0,1\}//' >&2; exit 2; }
 load=$1 echo_server=$2 peer=$3 detcd=${4:-}
 rounds=${ROUNDS:-5} seconds=${SECONDS_EACH:-3} members=${MEMBERS:-1 3} clients=${CLIENTS:-1 64 512}
 keys=${KEYS:-100000} large=${LARGE:-1000000}
-work=$(mktemp -d "${DIR:-.}/compare.XXXXXX")
-[ "$(stat -f -c %T "$work")" != tmpfs ] || { echo "$work is not on a disk" >&2; rm -rf "$work"; exit 2; }
-results=$work/results pids=()
-scheme=http tls=() trust=()
+scratch_parent=${DIR:-.}
+source "$(dirname "$0")/../../tests/compat/lib.sh"
+[ "$(stat -f -c %T "$scratch")" != tmpfs ] || { echo "$scratch_parent is not on a disk" >&2; exit 2; }
+results=$scratch/results
+# The restart time includes the delay until the next poll.
+poll_secs=0.01
+client_scheme=http tls=() trust=()
 if [ -n "${TLS:-}" ]; then
     openssl req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -days 2 -subj /CN=load \
         -addext subjectAltName=IP:127.0.0.1 -addext basicConstraints=critical,CA:FALSE \
-        -keyout "$work/key.pem" -out "$work/cert.pem" 2>/dev/null
-    scheme=https tls=(--cert-file "$work/cert.pem" --key-file "$work/key.pem") trust=(--cacert "$work/cert.pem")
+        -keyout "$scratch/key.pem" -out "$scratch/cert.pem" 2>/dev/null
+    client_scheme=https tls=(--cert-file "$scratch/cert.pem" --key-file "$scratch/key.pem") trust=(--cacert "$scratch/cert.pem")
 fi
 
-stop() {
-    [ ${#pids[@]} -eq 0 ] && return
-    kill "${pids[@]}" 2>/dev/null || true
-    wait "${pids[@]}" 2>/dev/null || true
-    pids=()
+stop_all() {
+    local id
+    for id in "${!pids[@]}"; do stop "$id"; done
 }
-trap 'stop; rm -rf "$work"' EXIT
 
 connections_for() { case $1 in 1) echo 1 ;; 64) echo 8 ;; *) echo $((($1 + 7) / 8)) ;; esac; }
-ports=(23790 23791 23792) peer_ports=(23890 23891 23892)
 
-# start SERVER MEMBERS [kept]: sets pids and endpoints; the data directories are new, or as the last start left them.
+# start SERVER MEMBERS [kept]: sets $endpoints. The data directories are new, unless `kept` is given.
 start() {
-    local server=$1 count=$2 n cluster="" log
-    endpoints="" pids=()
-    for ((n = 0; n < count; n++)); do cluster+="${cluster:+,}m$n=http://127.0.0.1:${peer_ports[n]}"; done
-    for ((n = 0; n < count; n++)); do
-        local client=$scheme://127.0.0.1:${ports[n]} between=http://127.0.0.1:${peer_ports[n]}
-        log=$work/$server-$n.log
-        [ "${3:-}" = kept ] || rm -rf "$work/$server-$n"
-        case $server in
-            echo) "$echo_server" "127.0.0.1:${ports[n]}" >"$log" 2>&1 & ;;
-            etcd) "$peer" --name "m$n" --data-dir "$work/$server-$n" --client-url "$client" --peer-url "$between" \
-                --initial-cluster "$cluster" --quota-backend-bytes 8589934592 "${tls[@]}" >"$log" 2>&1 & ;;
-            detcd) "$detcd" --name "m$n" --data-dir "$work/$server-$n" \
-                --listen-client-urls "$client" --advertise-client-urls "$client" \
-                --listen-peer-urls "$between" --initial-advertise-peer-urls "$between" \
-                --initial-cluster "$cluster" --quota-backend-bytes 8589934592 "${tls[@]}" >"$log" 2>&1 & ;;
-        esac
-        pids+=($!)
-        endpoints+=${endpoints:+,}$client
-    done
-    for ((n = 0; n < count; n++)); do
-        for _ in $(seq 3000); do
-            grep -q 'ready' "$work/$server-$n.log" && continue 2
-            kill -0 "${pids[n]}" || break
-            sleep 0.01
-        done
-        echo "$server does not start:" >&2; cat "$work/$server-$n.log" >&2; exit 1
-    done
+    local program=$detcd
+    [ "${3:-}" = kept ] || rm -rf "$scratch/$1"-*
+    [ "$1" != etcd ] || program=$peer
+    if [ "$1" = echo ]; then
+        endpoints=http://127.0.0.1:23790
+        launch echo "$echo_server" "${endpoints#*//}"
+        await_ready echo
+    else
+        start_cluster "$1-" "$program" "$2" 23790 --quota-backend-bytes 8589934592 "${tls[@]}"
+    fi >&2
 }
 
 # measure SERVER MEMBERS CLIENTS KEYS WORKLOAD... [-- OPTION...]: appends "members server JSON" lines to the results.
@@ -86,14 +69,14 @@ round() {
     start "$server" "$count"
     if [ "$server" = echo ]; then
         for n in $clients; do measure echo "$count" "$n" "$keys" put get; done
-        stop
+        stop_all
         return
     fi
     measure "$server" "$count" 64 "$keys" fill
     for n in $clients; do measure "$server" "$count" "$n" "$keys" put get sget txn; done
     measure "$server" "$count" 64 "$keys" list count keepalive
     measure "$server" "$count" 10 "$keys" watch --watchers 200 --rate 100
-    stop
+    stop_all
 }
 
 # best_of_slower MEMBERS WORKLOAD: the highest rate that the slower server reached in any round so far.
@@ -116,9 +99,9 @@ fixed_rate_round() {
     measure "$1" "$2" 64 "$keys" fill
     for workload in put get; do
         rate=$(best_of_slower "$2" "$workload")
-        measure "$1" "$2" 512 "$keys" "$workload" --rate $((rate / 200 * 100))
+        measure "$1" "$2" 512 "$keys" "$workload" --rate $((rate / 2 - rate / 2 % 100))
     done
-    stop
+    stop_all
 }
 
 # The one-member store of many keys: what it holds, what a page and a count of it cost, how long it takes to come back.
@@ -126,12 +109,12 @@ large_round() {
     start "$1" 1
     measure "$1" 1 64 "$large" fill
     measure "$1" 1 1 "$large" list count get
-    stop
+    stop_all
     local before; before=$(date +%s%N)
     start "$1" 1 kept
     echo "1 $large {\"label\":\"$1\",\"workload\":\"restart\",\"clients\":0,\"rate\":0,\"p50_ms\":$((($(date +%s%N) - before) / 1000000))}" |
         tee -a "$results" >&2
-    stop
+    stop_all
 }
 
 # The medians of every (members, keys, workload, clients, rate, server), one column block per server.

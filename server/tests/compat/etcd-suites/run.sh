@@ -1,20 +1,18 @@
 #!/usr/bin/env bash
-# etcd's own tests, those of its release 3.7.1, with detcd in etcd's place: `common`, what every etcd does, and `e2e`, what its
-# processes do. They are a dependency of the Go module in ../go.
+# Runs one of etcd 3.7.1's test suites, `common` or `e2e`, with detcd in place of etcd. The suites are a dependency of ../go.
 #
-#   run.sh DETCD BINARIES SUITE [FLAG OF GO'S TESTS..]
+#   run.sh DETCD BINARIES SUITE [GO_TEST_FLAG..]
 #
-# BINARIES is a directory with etcdctl and etcdutl (see ../go). What cannot be asked of detcd is in `not-asked`, with the reason.
-# `E2E_TEST_MINIMAL=true` leaves out half of the clusters that each test is run on. Ports from 20000 on are used: two at a time
-# need a network each, as from `unshare -n`. The exit code is 1 if any test failed.
+# BINARIES is a directory with etcdctl and etcdutl (see ../go). `not-asked` lists the tests that do not apply to detcd.
+# E2E_TEST_MINIMAL=true halves the cluster configurations of each test. Ports from 20000 on are used, so concurrent runs need a
+# network namespace each.
 set -euo pipefail
 
 [ $# -ge 3 ] || { echo "usage: $0 DETCD BINARIES common|e2e [FLAG..]" >&2; exit 2; }
 detcd=$(realpath "$1") binaries=$(realpath "$2") suite=$3
 shift 3
 here=$(cd "$(dirname "$0")" && pwd)
-scratch=$(mktemp -d)
-trap 'rm -rf "$scratch"' EXIT
+source "$(dirname "$0")/../lib.sh"
 
 module=go.etcd.io/etcd/tests/v3
 go -C "$here/../go" test -c -tags e2e -o "$scratch/suite.test" "$module/$suite"
@@ -35,4 +33,7 @@ grep -E '^ *--- FAIL|^panic: ' ../../log || true
 # What led to the first of them: all that was logged until then is in it.
 if [ "$code" != 0 ]; then sed '/^--- FAIL/q' ../../log | tail -n 60 | cut -c 1-400; fi
 printf '%s: %s passed, %s failed\n' "$suite" "$(grep -c '^--- PASS' ../../log)" "$(grep -c '^--- FAIL' ../../log || true)"
+# etcd's tests skip themselves if they need something that is missing, such as failpoints or an earlier release.
+skipped=$(sed -n 's/^ *--- SKIP: \([^ /]*\).*/\1/p' ../../log | sort -u | xargs)
+[ -z "$skipped" ] || skip_part "etcd's tests that skipped some or all of their cases: $skipped"
 exit "$code"

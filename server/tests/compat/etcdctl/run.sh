@@ -1,12 +1,10 @@
 #!/usr/bin/env bash
-# Runs the command line that operators of etcd already have against a cluster, and compares every answer.
+# Runs etcdctl against a running cluster and checks its output.
 #
 #   run.sh ETCDCTL VERSION ENDPOINTS
 #
-# ETCDCTL is a binary of etcdctl, VERSION is 3.4 or 3.7 (the older one wants ETCDCTL_API=3 and prints some things
-# another way), ENDPOINTS is what --endpoints takes. One line is printed per check, and `N passed, N failed` at the
-# end; the exit code is 1 if any check failed. Keys live under a prefix of this run, so a cluster may be used twice
-# (compaction is the one thing that reaches further). Nothing waits without a bound.
+# VERSION is that of ETCDCTL, 3.4 or 3.7. Each run uses its own key prefix, so a cluster can be used again. Only compaction
+# affects other keys.
 set -u
 
 [ $# -eq 3 ] || { echo "usage: $0 ETCDCTL 3.4|3.7 ENDPOINTS" >&2; exit 2; }
@@ -21,15 +19,7 @@ case $version in
 esac
 [ -x "$(command -v "$etcdctl")" ] || { echo "$etcdctl cannot be run" >&2; exit 2; }
 
-passed=0 failed=0
-scratch=$(mktemp -d)
-started=()
-finish() {
-    local pid
-    for pid in "${started[@]:-}"; do [ -n "$pid" ] && kill "$pid" 2>/dev/null; done
-    rm -rf "$scratch"
-}
-trap finish EXIT
+source "$(dirname "$0")/../lib.sh"
 
 root="etcdctl/$version/$$-$(date +%s%N)/"
 
@@ -41,12 +31,9 @@ ctl_background() {
     : >"$out"
     timeout 60 "$etcdctl" --endpoints="$endpoints" "$@" >"$out" 2>&1 &
     pid=$!
-    started+=("$pid")
 }
 
-ok() { passed=$((passed + 1)); echo "ok - $1"; }
-not_ok() { failed=$((failed + 1)); echo "not ok - $1"; printf '#   expected: %s\n#   answered: %s\n' "${2@Q}" "${3@Q}"; }
-is() { if [ "$2" = "$3" ]; then ok "$1"; else not_ok "$1" "$2" "$3"; fi; }
+# Unlike the shared `like`, this matches the whole output, so that ^ and $ anchor its first and last line.
 like() { if [[ $3 =~ $2 ]]; then ok "$1"; else not_ok "$1" "~ $2" "$3"; fi; }
 lines() { printf '%s\n' "$@"; }
 # Waits up to ten seconds until the command in $2... prints $1.
@@ -152,6 +139,7 @@ check_watch() {
     first=$(ctl put "${k}a" 1 -w json | number revision)
     ctl_background "$scratch/history" watch "$k" --prefix --rev="$first"
     ctl_background "$scratch/before" watch "${k}a" --prev-kv --rev="$((first + 1))"
+    # shellcheck disable=SC2016
     ctl_background "$scratch/command" watch "${k}b" --rev="$first" -- sh -c 'echo "saw $ETCD_WATCH_KEY $ETCD_WATCH_VALUE"'
     ctl put "${k}a" 2 >/dev/null
     ctl put "${k}b" 3 >/dev/null
@@ -327,5 +315,4 @@ check_operations
 check_members
 check_users
 
-echo "$passed passed, $failed failed"
-[ "$failed" -eq 0 ]
+report

@@ -1,31 +1,18 @@
 #!/usr/bin/env bash
-# Moves a history from a real etcd to detcd, on from there, and back to etcd, through snapshot files that etcd's own tools
-# read, and compares all there is to compare on the way: hashes of revisions, keys, leases, users and compaction.
+# Moves a history from etcd to detcd and back through snapshot files, which etcd's tools must also accept. After each move it
+# compares revision hashes, keys, leases, users and the compaction revision.
 #
 #   run.sh BINARIES DETCD [PORT]
 #
-# BINARIES is a directory with etcdctl, etcdutl and peer (see ../go), DETCD the server. Ports from PORT (14590) on are
-# used, two a server, of which there are two at most. One line is printed per check, and `N passed, N failed` at the end; the exit code is 1 if any check
-# failed. Nothing waits without a bound.
+# BINARIES is a directory with etcdctl, etcdutl and peer (see ../go). Four ports from PORT (14590) on are used.
 set -u
 
 [ $# -ge 2 ] || { echo "usage: $0 BINARIES DETCD [PORT]" >&2; exit 2; }
 binaries=$1 detcd=$2 port=${3:-14590}
-for needed in "$binaries"/{etcdctl,etcdutl,peer} "$detcd"; do
-    [ -x "$needed" ] || { echo "$needed cannot be run" >&2; exit 2; }
-done
+source "$(dirname "$0")/../lib.sh"
+require_programs "$binaries"/{etcdctl,etcdutl,peer} "$detcd"
 
-passed=0 failed=0
-scratch=$(mktemp -d)
-server= source=
-finish() {
-    stop
-    server=$source
-    stop
-    rm -rf "$scratch"
-}
-trap finish EXIT
-# at PORT: where servers are started and asked from here on.
+# at PORT: selects the address of the servers that are started and queried next.
 at() {
     endpoint=http://127.0.0.1:$1 peer_url=http://127.0.0.1:$(($1 + 1))
     founding=(--name m0 --initial-cluster "m0=$peer_url" --initial-advertise-peer-urls "$peer_url")
@@ -35,49 +22,15 @@ at "$port"
 ctl() { timeout 60 "$binaries/etcdctl" --endpoints="$endpoint" "$@" 2>&1; }
 utl() { timeout 60 "$binaries/etcdutl" "$@" 2>/dev/null; }
 
-# is CLAIM EXPECTED FOUND
-is() {
-    if [ "$2" = "$3" ]; then
-        passed=$((passed + 1)) && echo "ok     $1"
-    else
-        failed=$((failed + 1)) && echo "FAILED $1"
-        diff <(echo "$2") <(echo "$3") | cut -c 1-400 | head -n 20
-    fi
-}
-# like CLAIM PATTERN FOUND
-like() {
-    if grep -qE "$2" <<<"$3"; then
-        passed=$((passed + 1)) && echo "ok     $1"
-    else
-        failed=$((failed + 1)) && printf 'FAILED %s\n  wanted: %s\n  found:  %s\n' "$1" "$2" "$3"
-    fi
-}
-
-# Both are started on a directory, which may be new.
-start_etcd() { start "$binaries/peer" --name m0 --data-dir "$1" --client-url "$endpoint" --peer-url "$peer_url"; }
-start_detcd() {
-    start "$detcd" "${founding[@]}" --data-dir "$1" --listen-client-urls "$endpoint" \
-        --advertise-client-urls "$endpoint" --listen-peer-urls "$peer_url"
-}
+# start PROGRAM DIR: the directory is in $scratch, and need not exist. Sets $server to the member's ID.
 start() {
-    local tries
-    "$@" >"$scratch/log" 2>&1 &
-    server=$!
-    for ((tries = 0; tries < 300; tries++)); do
-        ctl --command-timeout=1s endpoint health >/dev/null && return
-        kill -0 "$server" 2>/dev/null || break
-        sleep 0.1
-    done
-    echo "$1 does not serve:"
-    tail -n 20 "$scratch/log"
-    exit 1
+    server=${2#"$scratch/"}
+    launch_single "$server" "$1" m0 "$endpoint" "$peer_url"
+    await_start "$server" ctl --command-timeout=1s endpoint health || exit 1
 }
-stop() {
-    [ -n "$server" ] || return 0
-    kill "$server" 2>/dev/null
-    wait "$server" 2>/dev/null
-    server=
-}
+start_etcd() { start "$binaries/peer" "$1"; }
+start_detcd() { start "$detcd" "$1"; }
+stop_server() { stop "$server" || exit 1; }
 
 revision() { ctl get absent -w json | sed 's/.*"revision":\([0-9]*\).*/\1/'; }
 # The hash of each of so many revisions up to the newest: of each one line.
@@ -138,7 +91,7 @@ save() {
     like "$1: etcdutl finds every page in order, and the revision" "\"revision\":$(revision)," "$status"
     like "$1: etcdutl finds the version" '"version":"3.7.0"' "$status"
     is "$1: etcdutl counts the keys" "$(ctl get "" --from-key --count-only -w fields | sed -n 's/"Count" : //p')" \
-        "$(sed 's/.*"totalKey":\([0-9]*\).*/\1/' <<<"$status")"
+        "$(sed -E 's/.*"totalKey":([0-9]*).*/\1/' <<<"$status")"
     # It opens a file to write in it.
     head -c -32 "$scratch/$1.db" >"$scratch/$1.copy"
     like "$1: etcdutl computes the hash that the server has" "\"hash\":$(ctl endpoint hashkv -w json | sed 's/.*"hash":\([0-9]*\).*/\1/')," \
@@ -165,14 +118,14 @@ restore() { "$detcd" restore "$@" "${founding[@]}" 2>&1; }
 taken_over() {
     cp -r "$scratch/etcd" "$scratch/taken"
     moved "the directory of an only member" start_detcd "$scratch/taken"
-    stop
+    stop_server
     is "what etcd had is kept" "db" "$(ls "$scratch/taken/member.etcd/snap")"
     start_detcd "$scratch/taken"
     is "and the next start goes on" "$newest" "$(revision)"
-    stop
+    stop_server
     utl snapshot restore "$scratch/etcd.db" --data-dir "$scratch/by-etcdutl" "${founding[@]}" >/dev/null
     moved "a directory that etcdutl restored" start_detcd "$scratch/by-etcdutl"
-    stop
+    stop_server
 }
 
 # The database of an etcd without a snapshot of it: whether it is all there is, is told by the log beside it.
@@ -182,7 +135,7 @@ beside_a_log() {
     cp -r "$scratch/etcd" "$scratch/behind"
     start_etcd "$scratch/behind"
     ctl put late write >/dev/null
-    stop
+    stop_server
     # As after a power failure, whenever this one would have written it.
     cp "$scratch/etcd/member/snap/db" "$scratch/behind/member/snap/db"
     refused "a database that lacks what its log has" "the WAL ends at index .* stop it with SIGTERM" \
@@ -200,7 +153,7 @@ from_etcd_to_detcd() {
     write 81 90
     note
     save etcd
-    stop
+    stop_server
     taken_over
     beside_a_log
     like "etcd's file is restored" "revision $newest, compacted $compacted" "$(restore "$scratch/etcd.db" --data-dir "$scratch/detcd")"
@@ -214,20 +167,20 @@ from_detcd_to_both() {
     write 141 150
     note
     save detcd
-    stop
+    stop_server
     like "detcd's file is restored by etcdutl" "" \
         "$(utl snapshot restore "$scratch/detcd.db" --data-dir "$scratch/etcd-again" "${founding[@]}")"
     moved "detcd to etcd" start_etcd "$scratch/etcd-again"
     is "a restored etcd is written on" "OK" "$(ctl put after restore)"
-    stop
+    stop_server
     like "detcd's file is restored by detcd" "revision $newest, compacted $compacted" \
         "$(restore "$scratch/detcd.db" --data-dir "$scratch/detcd-again")"
     moved "detcd to detcd" start_detcd "$scratch/detcd-again"
     is "a restored detcd is written on" "OK" "$(ctl put after restore)"
-    stop
+    stop_server
     start_detcd "$scratch/detcd-again"
     is "and starts again" "$((newest + 1))" "$(revision)"
-    stop
+    stop_server
 }
 
 moved_on() {
@@ -236,10 +189,10 @@ moved_on() {
     is "--bump-revision moves the revision on" "$((newest + 1000))" "$(revision)"
     like "--mark-compacted compacts there" "required revision has been compacted" "$(ctl get a --rev "$newest")"
     ctl put a b >/dev/null
-    stop
+    stop_server
     start_detcd "$scratch/bumped"
     is "it is written on, and starts again" "$((newest + 1001))" "$(revision)"
-    stop
+    stop_server
 }
 
 # held NAME: to what was granted, by a password of before.
@@ -256,27 +209,27 @@ protected() {
     held detcd
     like "a protected state is saved by root" "Snapshot saved at" "$(ctl snapshot save "$scratch/protected.db")"
     like "and by nobody else" "permission denied" "$(ETCDCTL_USER=alice:secret ctl snapshot save "$scratch/x.db")"
-    stop
+    stop_server
     utl snapshot restore "$scratch/protected.db" --data-dir "$scratch/etcd-protected" "${founding[@]}" >/dev/null
     start_etcd "$scratch/etcd-protected"
     held "detcd to etcd, protected"
-    stop
+    stop_server
     restore "$scratch/protected.db" --data-dir "$scratch/detcd-protected" >/dev/null
     start_detcd "$scratch/detcd-protected"
     held "detcd to detcd, protected"
-    stop
+    stop_server
     unset ETCDCTL_USER
 }
 
 # followed NAME START RESTORE START: what clients write to the first server after its backup was taken comes to the second.
 followed() {
-    local name=$1 from=$endpoint writer migrating
+    local name=$1 from=$endpoint writer migrating source
     rm -rf "$scratch"/{first,second}
     "$2" "$scratch/first"
     grant 291 86400
     write 1 30
     save followed
-    source=$server server=
+    source=$server
     at $((port + 2))
     "${@:3:1}" "$scratch/followed.db" --data-dir "$scratch/second" >/dev/null
     "$4" "$scratch/second"
@@ -290,12 +243,12 @@ followed() {
     like "$name: it ends when both are equal" "both are equal at revision" "$(cat "$scratch/migrate")"
     newest=$(revision)
     hashes=$(hashes "$newest" 20)
-    stop
-    server=$source source=
+    stop_server
+    server=$source
     at "$port"
     is "$name: revision" "$(revision)" "$newest"
     is "$name: hashes of 20 revisions" "$(hashes "$newest" 20)" "$hashes"
-    stop
+    stop_server
 }
 restore_etcd() { utl snapshot restore "$@" "${founding[@]}"; }
 
@@ -337,5 +290,4 @@ followed "etcd followed by detcd" start_etcd restore start_detcd
 followed "detcd followed by etcd" start_detcd restore_etcd start_etcd
 damaged_files
 
-echo "$passed passed, $failed failed"
-[ "$failed" -eq 0 ]
+report

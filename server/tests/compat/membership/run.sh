@@ -1,38 +1,20 @@
 #!/usr/bin/env bash
-# An operator grows a cluster of real processes from one member to five and back to three, with etcdctl and with what it
-# prints, while a client puts keys all the time: every acknowledged key must be there at the end, on every member. Then two
-# of the three are lost, and the third goes on with all of it, alone first (docs/disaster-recovery.md#quorum-loss).
+# Grows a cluster from one member to five and shrinks it to three, using etcdctl and the settings that it prints, while a client
+# writes. Every acknowledged key must be on every member at the end. It then loses two of the three members and rebuilds the
+# cluster from the survivor (docs/disaster-recovery.md#quorum-loss).
 #
 #   run.sh ETCDCTL DETCD [PORT]
 #
-# ETCDCTL is a binary of etcdctl 3.7, DETCD the server. Ports from PORT (14690) on are used, ten a member. One line is printed
-# per check, and `N passed, N failed` at the end; the exit code is 1 if any check failed. Nothing waits without a bound.
+# ETCDCTL is etcdctl 3.7. Each member uses ten ports, from PORT (14690) on.
 set -u
 
 [ $# -ge 2 ] || { echo "usage: $0 ETCDCTL DETCD [PORT]" >&2; exit 2; }
 etcdctl=$1 detcd=$2 port=${3:-14690}
-for needed in "$etcdctl" "$detcd"; do
-    [ -x "$needed" ] || { echo "$needed cannot be run" >&2; exit 2; }
-done
+source "$(dirname "$0")/../lib.sh"
+require_programs "$etcdctl" "$detcd"
 
-passed=0 failed=0
-scratch=$(mktemp -d)
-# By name: the process, and the members that clients are told of.
-declare -A pids=()
+# The members that clients connect to.
 members=()
-writer=
-finish() {
-    local pid
-    for pid in $writer "${pids[@]}"; do kill -KILL "$pid" 2>/dev/null; done
-    wait 2>/dev/null
-    rm -rf "$scratch"
-}
-trap finish EXIT
-
-ok() { passed=$((passed + 1)); echo "ok     $1"; }
-not_ok() { failed=$((failed + 1)); printf 'FAILED %s\n  wanted: %s\n  found:  %s\n' "$1" "$2" "$3"; }
-is() { if [ "$2" = "$3" ]; then ok "$1"; else not_ok "$1" "$2" "$3"; fi; }
-like() { if grep -qE "$2" <<<"$3"; then ok "$1"; else not_ok "$1" "$2" "$3"; fi; }
 
 client_url() { echo "http://127.0.0.1:$((port + 10 * ${1#m}))"; }
 peer_url() { echo "http://127.0.0.1:$((port + 10 * ${1#m} + ${2:-1}))"; }
@@ -65,24 +47,15 @@ await() {
     return 1
 }
 is_healthy() { of "$1" --command-timeout=1s endpoint status && of "$1" --command-timeout=1s get x --consistency=s; }
-is_healthy_or_ended() { has_ended "$1" || is_healthy "$1"; }
-# Also where nobody has waited for it yet.
-has_ended() { ! grep -qs '^State:[[:space:]]*[^Z]' "/proc/${pids[$1]}/status"; }
+has_ended() { ! is_running "$1"; }
 
-# start NAME FLAG..: what the environment says of the cluster counts too, as it does for whoever pastes it from etcdctl.
-start() {
-    local name=$1
-    "$detcd" --name "$name" --data-dir "$scratch/$name" --listen-client-urls "$(client_url "$name")" \
-        --advertise-client-urls "$(client_url "$name")" --listen-peer-urls "$(peer_url "$name" "${peer_port[$name]:-1}")" \
-        "${@:2}" >>"$scratch/$name.log" 2>&1 &
-    pids[$name]=$!
-    await 30 is_healthy_or_ended "$name" && ! has_ended "$name" && return
-    echo "$name does not serve:"
-    tail -n 20 "$scratch/$name.log"
-    return 1
-}
+# The offset of a member's peer port, if it is not 1.
 declare -A peer_port=()
-stop() { kill "-${2:-TERM}" "${pids[$1]}" 2>/dev/null; wait "${pids[$1]}" 2>/dev/null; }
+# start NAME FLAG..: the member also reads the ETCD_* variables that `join` exports.
+start() {
+    launch_member "$1" "$detcd" "$1" "$(client_url "$1")" "$(peer_url "$1" "${peer_port[$1]:-1}")" "${@:2}"
+    await_start "$1" is_healthy "$1" && is_running "$1"
+}
 
 # add NAME FLAG..: the new member, and the environment that etcdctl prints for it.
 add() {
@@ -99,9 +72,9 @@ add() {
 join() {
     local settings
     mapfile -t settings <"$scratch/$1.env"
-    (export "${settings[@]}" && exec true) || return 1
-    export "${settings[@]}"
-    start "$1" && ok "$1 joins" || not_ok "$1 joins" "a healthy member" "none"
+    (export "${settings[@]?}" && exec true) || return 1
+    export "${settings[@]?}"
+    succeeds "$1 joins" start "$1"
     unset "${settings[@]%%=*}"
     members+=("$1")
 }
@@ -146,14 +119,14 @@ join m3
 like "a learner answers no put" "rpc not supported for learner" "$(of m3 put a b)"
 first=$(head -n 1 "$scratch/acknowledged")
 like "a learner reads what it has" "^$first\$" "$(of m3 get "$first" --consistency=s)"
-await 30 ctl member promote "$(id_of m3)" && ok "it is promoted" || not_ok "it is promoted" "in time" "$(ctl member list)"
+succeeds "the learner is promoted" await 30 ctl member promote "$(id_of m3)"
 add m4
 join m4
 tell_clients
 is "five members vote" 5 "$(ctl member list | grep -c "started.*false\$")"
 
-target=m3
-[ "$(leader)" != m3 ] || target=m4
+target="m3"
+[ "$(leader)" != m3 ] || target="m4"
 like "leadership moves" "Leadership transferred" "$(of "$(leader)" move-leader "$(id_of "$target")")"
 is "to whom it was sent" "$target" "$(leader)"
 
@@ -175,7 +148,7 @@ id=$(id_of m1)
 stop m1
 peer_port[m1]=2
 like "a peer URL is changed" "updated in cluster" "$(ctl member update "$id" --peer-urls="$(peer_url m1 2)")"
-start m1 && ok "a member comes back at its new URL" || not_ok "a member comes back at its new URL" "it serves" "it does not"
+succeeds "a member restarts at its new URL" start m1
 
 for name in "${members[@]}"; do
     stop "$name"
@@ -189,7 +162,7 @@ for round in 1 2; do
     removed "$name"
     tell_clients
     await 30 has_ended "$name"
-    wait "${pids[$name]}"
+    await_exit "$name"
     is "round $round: a removed leader ends by itself, in order" 0 $?
     like "and says why" "the member has been permanently removed from the cluster" "$(tail -n 20 "$scratch/$name.log")"
 done
@@ -199,7 +172,6 @@ like "its directory is of no use any more" "removed" "$(tail -n 5 "$scratch/agai
 is "three are left" 3 "$(ctl member list | grep -c started)"
 
 kill "$writer" && wait "$writer" 2>/dev/null
-writer=
 count=$(sort -u "$scratch/acknowledged" | wc -l)
 has_all() {
     # A linearizable read: it has all that was acknowledged.
@@ -210,13 +182,13 @@ have_the_same_history() {
     is "all members have the same history" 1 "$(ctl endpoint hashkv | sed 's/.*, //' | sort -u | wc -l)"
 }
 for name in "${members[@]}"; do has_all "$name"; done
-[ "$count" -ge 100 ] && ok "clients were served all the time" || not_ok "clients were served all the time" "100 keys" "$count"
+succeeds "at least 100 puts were acknowledged ($count)" test "$count" -ge 100
 have_the_same_history
 
 survivor=${members[0]} lost=("${members[@]:1}")
 for name in "${members[@]}"; do stop "$name" KILL; done
 members=("$survivor")
-start "$survivor" --force-new-cluster && ok "$survivor goes on alone" || not_ok "$survivor goes on alone" "it serves" "it does not"
+succeeds "$survivor starts as a cluster of one" start "$survivor" --force-new-cluster
 is "it is the only member" 1 "$(ctl member list | wc -l)"
 has_all "$survivor"
 like "whoever watched is told to begin anew" "required revision has been compacted" "$(of "$survivor" watch load/ --prefix --rev=2)"
@@ -232,5 +204,4 @@ is "three members vote again" 3 "$(ctl member list | grep -c "started.*false\$")
 for name in "${members[@]}"; do has_all "$name"; done
 have_the_same_history
 
-echo "$passed passed, $failed failed"
-[ "$failed" = 0 ]
+report

@@ -6,7 +6,7 @@ root=$(realpath "$(dirname "$0")/../../../..") work=$(mktemp -d)
 trap 'rm -rf "$work"' EXIT
 HARMLESS='^(sed -i /\^ETCD_FORCE_NEW_CLUSTER=/d |detcd ctl .* endpoint status)'
 
-mkdir -p "$work"/{bin,target/release,data/member}
+mkdir -p "$work"/{bin,target/debug,target/release,data/member}
 cat >"$work/mock" <<'MOCK'
 #!/bin/bash
 echo "${0##*/} $*" >>steps
@@ -15,7 +15,7 @@ echo ETCD_MOCK=1
 MOCK
 chmod +x "$work/mock"
 for program in cargo cp curl detcd etcd etcdctl etcdutl ls mv rm rmdir sed systemctl; do ln -s ../mock "$work/bin/$program"; done
-ln -s ../../mock "$work/target/release/detcd"
+for profile in debug release; do ln -s ../../mock "$work/target/$profile/detcd"; done
 cat "$root/README.md" "$root"/docs/*.md >"$work/manual"
 cd "$work"
 

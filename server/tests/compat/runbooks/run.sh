@@ -9,10 +9,9 @@
 # BINARIES has etcd, etcdctl and etcdutl (see ../go).
 set -Eeuo pipefail
 root=$(realpath "$(dirname "$0")/../../../..") work=$(mktemp -d)
-mkdir -p "$work"/{bin,target/release}
+mkdir -p "$work"/{bin,target/debug,target/release}
 ln -s "$(realpath "$1")"/{etcd,etcdctl,etcdutl} "$work/bin"
-ln -s "$(realpath "$2")" "$work/bin/detcd"
-ln -s "$(realpath "$2")" "$work/target/release/detcd"
+for dir in bin target/debug target/release; do ln -s "$(realpath "$2")" "$work/$dir/detcd"; done
 export PATH=$work/bin:$PATH
 cd "$work"
 exec 3>&1 >runbook.log 2>&1

@@ -7,37 +7,26 @@
 set -Eeuo pipefail
 binaries=$(realpath "$1") detcd=$(realpath "$2") old_etcd=$(realpath "$3")
 url=http://127.0.44.1:2379 peer=http://127.0.44.1:2380 target=http://127.0.44.2:2379
-work=$(mktemp -d) pid=""
+source "$(dirname "$0")/../lib.sh"
 exec 3>&1
-trap 'kill -KILL $(jobs -p) 2>/dev/null || true; rm -rf "$work"' EXIT
-trap '{ echo "FAILED in line $LINENO: $BASH_COMMAND"; tail -n 8 "$work"/*.log | cut -c 1-500; } >&3' ERR
-cd "$work"
+trap '{ echo "FAILED in line $LINENO: $BASH_COMMAND"; tail -n 8 "$scratch"/*.log | cut -c 1-500; } >&3' ERR
+cd "$scratch"
 
 ctl() { "$binaries/etcdctl" --endpoints="$url" "$@"; }
 post() { curl -sS --max-time 10 "$url/v3/$1" -d "$2"; }
 
-# launch PROGRAM DIR [FLAG..]
-launch() {
-  "$1" --name m1 --data-dir "$2" --initial-cluster "m1=$peer" --initial-advertise-peer-urls "$peer" --listen-peer-urls "$peer" \
-    --listen-client-urls "$url" --advertise-client-urls "$url" --heartbeat-interval 20 --election-timeout 200 --bcrypt-cost 4 \
-    "${@:3}" >member.log 2>&1 &
-  pid=$!
+# launch_in PROGRAM DIR [FLAG..]: sets $member to the member's ID, which is DIR.
+launch_in() {
+  member=$2
+  launch_single "$2" "$1" m1 "$url" "$peer" --heartbeat-interval 20 --election-timeout 200 --bcrypt-cost 4 "${@:3}"
 }
-# await LOG
-await() {
-  for _ in $(seq 600); do
-    if grep -q "ready to serve client requests" "$1"; then return; fi
-    sleep 0.05
-  done
-  return 1
-}
-start() { : >member.log && launch "$@" && await member.log; }
-stop() { kill "$pid" && { wait "$pid" || true; }; }
+start() { launch_in "$@" && await_ready "$member"; }
+stop_member() { is_running "$member" && stop "$member"; }
 # rejects TEXT DIR [FLAG..]
 rejects() {
-  launch "$detcd" "${@:2}"
-  if wait "$pid"; then return 1; fi
-  grep -q -- "$1" member.log && [ -e "$2/member/snap/db" ] && [ ! -e "$2/member.etcd.tmp" ]
+  launch_in "$detcd" "${@:2}"
+  if await_exit "$member"; then return 1; fi
+  grep -q -- "$1" "$2.log" && [ -e "$2/member/snap/db" ] && [ ! -e "$2/member.etcd.tmp" ]
 }
 
 state() {
@@ -49,11 +38,11 @@ state() {
 # converts DIR [FLAG..]: detcd has what the running etcd has, also after a restart.
 converts() {
   state >expected
-  stop
+  stop_member
   start "$detcd" "$@"
-  cp member.log conversion.log
+  cp "$member.log" conversion.log
   state | diff expected -
-  stop
+  stop_member
   start "$detcd" "$@"
   state | diff expected -
 }
@@ -62,17 +51,17 @@ restored_directories() {
   start "$etcd" source
   ctl put a 1
   ctl snapshot save backup.db
-  stop
+  stop_member
   "${restore[@]}" snapshot restore backup.db --data-dir restored
   cp -a restored used
   start "$detcd" restored
   [ "$(ctl get a --print-value-only)" = 1 ]
   ctl member list | grep '^8e9e05c52164694d, started, m1, http://localhost:2380,'
-  stop
+  stop_member
   start "$etcd" used
   ctl put b 2
   converts used
-  stop
+  stop_member
 }
 
 entries_that_change_nothing() {
@@ -80,7 +69,7 @@ entries_that_change_nothing() {
   ctl put a 1
   ctl user add alice:p
   ctl member update "$(ctl member list | cut -d , -f 1)" --peer-urls=http://127.0.44.1:2390
-  stop
+  stop_member
   start "$etcd" quiet
   post lease/grant '{"ID":7,"TTL":1000}'
   post lease/grant '{"ID":8,"TTL":1000}'
@@ -92,20 +81,20 @@ entries_that_change_nothing() {
   ctl compaction 2 --physical
   ctl alarm list
   converts quiet
-  stop
+  stop_member
 }
 
 writes_that_only_the_wal_has() {
   start "$etcd" behind
   ctl put a 1
-  stop
+  stop_member
   cp behind/member/snap/db db
   for write in "put b 1" "del a" "lease grant 1000" "role add app" "compaction 2"; do
     rm -rf crashed && cp -a behind crashed
     start "$etcd" crashed
     # shellcheck disable=SC2086
     ctl $write
-    stop
+    stop_member
     cp db crashed/member/snap/db
     rejects "not shut down cleanly" crashed
   done
@@ -114,26 +103,26 @@ writes_that_only_the_wal_has() {
 separate_wal() {
   start "$etcd" separate --wal-dir wal
   ctl put a 1
-  stop
+  stop_member
   rejects "pass the --wal-dir" separate
   start "$etcd" separate --wal-dir wal
   converts separate --wal-dir wal
-  stop
+  stop_member
   # The state of a conversion that crashed before detcd's directory got its name.
   mv separate/member separate/member.tmp && mv separate/member.etcd separate/member.etcd.tmp
   start "$detcd" separate --wal-dir wal
   state | diff expected -
-  stop
+  stop_member
   rm -r separate/member wal && mv separate/member.etcd separate/member && mv separate/member/wal-dir wal
   start "$etcd" separate --wal-dir wal
   state | diff expected -
-  stop
+  stop_member
 }
 
 several_members() {
   start "$etcd" several
   ctl member add m2 --learner --peer-urls=http://127.0.44.3:2380
-  stop
+  stop_member
   rejects "one of 2 members" several
 }
 
@@ -141,12 +130,12 @@ etcd_started_by_mistake() {
   start "$detcd" ours
   ctl put a 1
   state >expected
-  stop
-  launch "$etcd" ours
-  if wait "$pid"; then return 1; fi
+  stop_member
+  launch_in "$etcd" ours
+  if await_exit ours; then return 1; fi
   start "$detcd" ours
   state | diff expected -
-  stop
+  stop_member
 }
 
 v2_keys() {
@@ -157,7 +146,7 @@ v2_keys() {
     for n in 1 2 3 4; do ctl put a "$n"; done
     converts "v2-$count"
     grep "does not serve v2 keys" conversion.log
-    stop
+    stop_member
   done
 }
 
@@ -165,15 +154,13 @@ v2_keys() {
 migrates_from_backup() {
   ctl snapshot save backup.db
   "$detcd" restore backup.db --data-dir target >restore.log 2>&1
-  "$detcd" --data-dir target --listen-peer-urls http://127.0.44.2:2380 --listen-client-urls "$target" \
-    --advertise-client-urls "$target" --bcrypt-cost 4 >target.log 2>&1 &
-  target_pid=$!
-  await target.log
+  launch_member target "$detcd" default "$target" http://127.0.44.2:2380 --bcrypt-cost 4
+  await_ready target
   "$detcd" migrate --from "$url" --to "$target" --dry-run
   ctl put later 1
   "$detcd" migrate --from "$url" --to "$target" --once >migrate.log 2>&1
 }
-stop_both() { stop && pid=$target_pid && stop && rm -r target; }
+stop_both() { stop_member && is_running target && stop target && rm -r target; }
 
 old_permissions() {
   start "$etcd" permissions --enable-v2
