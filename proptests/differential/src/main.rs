@@ -2,7 +2,7 @@
 //!
 //! ```sh
 //! cargo build --release -p detcd --bin detcd -p detcd-proptests
-//! (cd server/tests/go && go build -o /tmp/etcd ./peer)
+//! (cd server/tests/compat/go && go build -o /tmp/etcd ./peer)
 //! target/release/differential --detcd target/release/detcd --etcd /tmp/etcd --requests 200000
 //! ```
 //!

@@ -53,7 +53,7 @@ fn command() -> Command {
         .about("Asks detcd and a real etcd the same random questions and compares the answers")
         .after_help("`differential migrate --help` describes the migration test.")
         .arg(path("detcd", "The detcd binary").required(true).value_parser(program))
-        .arg(path("etcd", "server/tests/go/peer, built").required(true).value_parser(program))
+        .arg(path("etcd", "server/tests/compat/go/peer, built").required(true).value_parser(program))
         .arg(path("dir", "Where servers keep their data (default: the temporary directory)"))
         .arg(path("replay", "Run this script alone; may be repeated").action(ArgAction::Append))
         .arg(number("requests", "50000", "Requests to compare, at least").value_parser(value_parser!(usize)))

@@ -1,4 +1,4 @@
-//! The command line of our own, by the built binary: `detcd ctl`. That it says what etcdctl says is shown by `tests/ctl`.
+//! The command line of our own, by the built binary: `detcd ctl`. That it says what etcdctl says is shown by `tests/compat/ctl`.
 
 use detcd_testkit::certificates::{Authority, write};
 use detcd_testkit::network::{BlackHole, unresponsive};

@@ -1,7 +1,7 @@
 //! Members: learners that come, move and go, and what is asked of members that are none.
 //!
 //! No added member ever runs, so that none is ever in sync, and no voter is added: one member cannot outvote two. What
-//! members that run do to each other is the simulator's, and `server/tests/membership`.
+//! members that run do to each other is the simulator's, and `server/tests/compat/membership`.
 
 use super::Generate;
 use crate::process::LEARNERS_MAX;

@@ -1,4 +1,4 @@
-//! Sample responses in each format, as etcdctl 3.7.1 prints them. `server/tests/ctl` covers the rest.
+//! Sample responses in each format, as etcdctl 3.7.1 prints them. `server/tests/compat/ctl` covers the rest.
 
 use super::*;
 use detcd_member::wire::{Event, KeyValue};
