@@ -58,8 +58,12 @@ fn command() -> Command {
             option("detcd", "PATH", "The detcd binary")
                 .default_value(env!("CARGO_BIN_EXE_detcd"))
                 .value_parser(executable),
-            option("etcd", "PATH", "The program built from server/tests/compat/go/peer; adds a column for etcd")
-                .value_parser(executable),
+            option(
+                "etcd",
+                "PATH",
+                "The program built from server/tests/compat/go/peer; adds a column for etcd",
+            )
+            .value_parser(executable),
             option("detcd-flag", "FLAG", "An extra flag for detcd, as --name=value; can be repeated")
                 .action(ArgAction::Append)
                 .allow_hyphen_values(true),

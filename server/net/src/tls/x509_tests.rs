@@ -1,4 +1,4 @@
-//! The rules for trust anchors, the bounds on work, and malformed input. The comparison with etcd is in `server/tests/go/certificates`.
+//! The rules for trust anchors, the bounds on work, and malformed input. The comparison with etcd is in `server/tests/compat/go/certificates`.
 
 use super::x509::{Purpose, Roots, check_key, common_name, parse};
 use rcgen::{

@@ -2,7 +2,7 @@
 //!
 //! webpki cannot express them: it rejects X.509 v1 and ignores the validity, usage and basic constraints of a trust anchor.
 //! `issued` selects the intermediates, `x509-validator` builds the paths, `policy` judges each complete path, and rustls'
-//! provider verifies the signatures. `server/tests/go/certificates` compares the result with etcd.
+//! provider verifies the signatures. `server/tests/compat/go/certificates` compares the result with etcd.
 //!
 //! `fuzz/` compiles this module by its path, so it must not import the rest of this crate.
 
