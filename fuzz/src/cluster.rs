@@ -97,7 +97,11 @@ impl Cluster {
         Cluster::of_members(members, knobs, |config| MemoryMember::new(config, meta, state))
     }
 
-    fn of_members(members: usize, knobs: fn(&mut Config), member: impl Fn(Config) -> MemoryMember) -> Cluster {
+    fn of_members(
+        members: usize,
+        knobs: fn(&mut Config),
+        member: impl Fn(Config) -> MemoryMember,
+    ) -> Cluster {
         let node = |at: usize| {
             let id = at as u64 + 1;
             let mut config = memory_member::config(id);

@@ -78,6 +78,7 @@ impl MemoryMember {
         let (files, values) = (self.files(), self.state().values());
         for reply in effects.replies.iter_mut().filter_map(|(_, reply)| reply.as_mut().ok()) {
             files.load(values, reply.response.stubs());
+            reply.response.drop_unused_values();
         }
         for event in effects.watch.batches.iter_mut().flat_map(|batch| &mut batch.events) {
             files.load(values, std::iter::once(&mut event.record).chain(&mut event.prev));

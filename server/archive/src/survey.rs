@@ -89,7 +89,8 @@ pub(crate) async fn find_spans(
         let at = |number| Position { number, ..*position };
         let listed_end =
             inventory.segments.range(..=at(u64::MAX)).next_back().filter(|(last, _)| *last >= position);
-        let wanted_end = listed_end.map_or(0, |(last, _)| last.number).max(manifest.ready_number) + 1;
+        let wanted_end =
+            listed_end.map_or(0, |(last, _)| last.number).max(manifest.ready_number).saturating_add(1);
         let (mut end, mut size_bytes) = (position.number, manifest.snapshot_bytes);
         while end < wanted_end {
             if let Some(object) = inventory.segments.get(&at(end)) {

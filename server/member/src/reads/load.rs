@@ -1,7 +1,7 @@
 //! Loads the values that are sent to clients.
 //!
-//! Anything that leaves the engine with records becomes a [`MaybeLoaded`], and the only way to get it back is with all
-//! of its values. Encoders therefore never see a stub.
+//! A reply or an event batch from the engine becomes a [`MaybeLoaded`], and the only way to get it back is with all the
+//! values that it sends. A streamed response keeps a [`Source`] instead, and loads one window at a time.
 
 use crate::disk::DiskError;
 use crate::storage::value_store::{Caching, ValueStore, window_len};
