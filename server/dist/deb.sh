@@ -133,7 +133,7 @@ manual detcd-verify "compare two clusters" "$binary" verify --help | gzip -9n >"
 doc=$tree/usr/share/doc/detcd
 install -D -m 644 -t "$doc/docs" "$root"/docs/*.md
 install -D -m 644 -t "$doc/docs/images" "$root"/docs/images/*
-install -m 644 "$root/CHANGELOG.md" "$doc"
+install -m 644 "$root/CHANGELOG.md" "$root/SECURITY.md" "$doc"
 # These two pages describe the source tree and are not packaged, so links to them become plain text.
 sed -E 's/\[([^]]*)\]\(((ARCHITECTURE|CONTRIBUTING)\.md)[^)]*\)/\1 (\2 in the repository)/g' "$root/README.md" >"$doc/README.md"
 check_links "$doc"
