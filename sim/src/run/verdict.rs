@@ -7,8 +7,10 @@ use crate::check::{
 };
 use crate::history::{KeyValue, key_value};
 use crate::workload::keys::everything;
-use detcd_engine::request::{RangeRequest, Request, Response};
+use detcd_engine::request::{RangeRequest, Request, RequestError, Response};
 use detcd_proptests::reference::KeyRange;
+use server_sim::handle::MemberHandle;
+use server_sim::{grpc, pb, wire};
 
 /// Of the revisions that are still readable, so many are read back at each member.
 const SAMPLES: i64 = 8;
@@ -59,7 +61,20 @@ impl Run {
         (range.revision, range.serializable) = (revision, true);
         match handle.request(Request::Range(range), false).await.map(|reply| reply.response) {
             Ok(Response::Range(found)) => Ok(found.kvs.iter().map(key_value).collect()),
+            // That reply is held in memory as a whole. The streamed Range that clients use has no such limit.
+            Err(RequestError::RequestTooLarge) => stream_keys(handle, revision).await.map_err(|error| {
+                Promise::Answers.broken(format!("a Range at revision {revision} failed: {error}"))
+            }),
             answer => Err(Promise::Answers.broken(format!("for revision {revision} it said {answer:?}"))),
         }
     }
+}
+
+async fn stream_keys(member: MemberHandle, revision: i64) -> Result<Vec<KeyValue>, tonic::Status> {
+    let service = grpc::service(member, grpc::ServiceConfig { txn_ops_max: 0, learner_serves_reads: true });
+    let (key, range_end) = ("\0".into(), "\0".into());
+    let request = pb::RangeRequest { key, range_end, revision, serializable: true, ..Default::default() };
+    let answer = service.range_answer(&Default::default(), request).await?;
+    let response = answer.into_message().await.map_err(wire::error::status)?;
+    Ok(response.kvs.iter().map(crate::watch_response::key_value).collect())
 }
