@@ -74,7 +74,9 @@ async fn stream_keys(member: MemberHandle, revision: i64) -> Result<Vec<KeyValue
     let service = grpc::service(member, grpc::ServiceConfig { txn_ops_max: 0, learner_serves_reads: true });
     let (key, range_end) = ("\0".into(), "\0".into());
     let request = pb::RangeRequest { key, range_end, revision, serializable: true, ..Default::default() };
-    let answer = service.range_answer(&Default::default(), request).await?;
+    let mut metadata = tonic::metadata::MetadataMap::new();
+    metadata.insert(grpc::CERTIFICATE_NAME, "root".parse().expect("it is ASCII"));
+    let answer = service.range_answer(&metadata, request).await?;
     let response = answer.into_message().await.map_err(wire::error::status)?;
     Ok(response.kvs.iter().map(crate::watch_response::key_value).collect())
 }
