@@ -93,6 +93,8 @@ pub struct Driver {
     is_congested: bool,
     /// How much longer the election timer waits for slow votes.
     vote_ticks: usize,
+    /// A random addition to `vote_ticks`, after an election has failed on slow disks.
+    vote_jitter_ticks: u64,
     /// The first term since the last one with a leader.
     leaderless_term: Option<u64>,
     pinned: Pinned,
@@ -362,7 +364,7 @@ impl Driver {
     /// members' syncs may be as slow. Otherwise no election could finish on disks that are slower than the timeout.
     fn waits_for_slow_votes(&mut self) -> bool {
         if self.leader().is_some() {
-            self.vote_ticks = 0;
+            (self.vote_ticks, self.vote_jitter_ticks) = (0, 0);
             self.leaderless_term = Some(self.term() + 1);
             return false;
         }
@@ -371,6 +373,13 @@ impl Driver {
         let ticks_max = (VOTE_TIMEOUTS_MAX * self.election_ticks) << failed_terms.min(VOTE_DOUBLINGS_MAX);
         let is_syncing = self.persisted_term < self.last_hard_state.term;
         probe!("vote_wait_extended", self.vote_ticks > VOTE_TIMEOUTS_MAX * self.election_ticks);
+        // Vote requests leave only after the sync, so candidates whose timers differ by less than a sync split the vote.
+        if is_syncing && failed_terms > 0 && self.vote_ticks > self.election_ticks {
+            self.vote_jitter_ticks = self.random.below(2 * self.vote_ticks as u64);
+        } else if !is_syncing && self.vote_jitter_ticks > 0 {
+            self.vote_jitter_ticks -= 1;
+            return true;
+        }
         let waits = is_syncing || self.vote_ticks > 0;
         self.vote_ticks = match is_syncing {
             true => (self.vote_ticks + 2).min(ticks_max),

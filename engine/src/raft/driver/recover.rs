@@ -51,6 +51,7 @@ impl Driver {
             is_reluctant: false,
             is_congested: false,
             vote_ticks: 0,
+            vote_jitter_ticks: 0,
             leaderless_term: None,
             pinned: Pinned::default(),
             next_tick_at: now.plus_ms(config.heartbeat_interval_ms),
