@@ -32,3 +32,10 @@ async fn release_b3f1ceb() {
 async fn release_bfecb36e() {
     include!("releases/bfecb36e.api");
 }
+
+/// The generated files check no auto traits but `Send` and `Sync`.
+fn unwind_safety() {
+    use detcd::metrics::TaskMetrics;
+    use std::panic::{RefUnwindSafe, UnwindSafe};
+    implements!(TaskMetrics: UnwindSafe RefUnwindSafe);
+}

@@ -10,6 +10,7 @@ mod http1;
 pub mod lease_schedule;
 pub mod peers;
 pub mod probe;
+mod released;
 pub mod services;
 pub mod standby;
 pub mod workers;

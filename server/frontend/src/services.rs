@@ -5,7 +5,6 @@
 
 use crate::forward::Forward;
 use crate::probe;
-use crate::standby::Standby;
 use bytes::Bytes;
 use detcd_codec::frame::Framed;
 use detcd_member::activity::CLIENT_ADDRESS;
@@ -295,11 +294,6 @@ impl Services {
         all.any(|((name, method), calls)| {
             method.kind() == "unary" && !["Lock", "Campaign"].contains(name) && calls.has_open_calls()
         })
-    }
-
-    /// Kept for programs written against release bfecb36e. The member now notes its requests itself.
-    pub fn with_standby(self, _: Arc<Standby>) -> Services {
-        self
     }
 
     /// Records the start of a call of `path`.

@@ -2,7 +2,6 @@
 
 use detcd_member::handle::MemberHandle;
 use detcd_net::dial::DialPeers;
-use http::HeaderMap;
 use std::fs::{self, File};
 use std::io;
 use std::path::{Path, PathBuf};
@@ -48,6 +47,7 @@ pub fn mark(data_dir: &Path) -> io::Result<()> {
 }
 
 /// Whether a member starts on standby.
+#[doc(hidden)]
 pub fn is_marked(data_dir: &Path) -> bool {
     data_dir.join(MARKER).exists()
 }
@@ -60,9 +60,6 @@ impl Standby {
         }
         Arc::new(Standby(member.clone()))
     }
-
-    /// Kept for programs written against release bfecb36e. The member now notes its requests itself.
-    pub fn note(&self, _path: &str, _metadata: &HeaderMap) {}
 
     pub fn state(&self) -> State {
         if self.0.standby() == Some(true) { State::Idle } else { State::Off }

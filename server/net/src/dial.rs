@@ -30,6 +30,7 @@ use tower::{Service, service_fn};
 use tracing::{info, warn};
 
 /// Covers DNS, TCP and TLS where no flag sets a timeout.
+#[doc(hidden)]
 pub const DIAL_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// A member of etcd's takes pings every 5 s, and no more.
@@ -51,6 +52,7 @@ pub struct DialPeers {
 
 /// The settings of an outgoing connection.
 #[derive(Clone, Debug)]
+#[doc(hidden)]
 pub struct Connector {
     tls: Arc<Tls>,
     /// The local address. The system chooses one by default.
@@ -82,6 +84,7 @@ impl DialPeers {
     /// Derives the timeouts from `--election-timeout`, with etcd's formulas for a request and for a peer dial. The TCP
     /// handshake gets the shorter one, because the kernel's growing delays between SYNs would delay the end of a partition.
     #[must_use]
+    #[doc(hidden)]
     pub fn with_election_timeout(mut self, election_timeout: Duration) -> DialPeers {
         self.connector.timeout = Duration::from_secs(5) + 2 * election_timeout;
         self.connector.round_trip_timeout = Duration::from_secs(1) + election_timeout;
@@ -189,7 +192,7 @@ pub fn authority(url: &Url) -> Option<Authority> {
     }
 }
 
-/// Opens a connection within [`DIAL_TIMEOUT`], from the local address `from` if it is set. `protocol` is its ALPN name.
+/// Opens a connection within 10 s, from the local address `from` if it is set. `protocol` is its ALPN name.
 pub async fn connect(
     url: Url,
     tls: Arc<Tls>,

@@ -39,6 +39,7 @@ impl Deadline {
 }
 
 /// Connects to `host:port`. `timeout` includes the DNS lookup.
+#[doc(hidden)]
 pub async fn connect(address: &str, timeout: Duration) -> io::Result<TcpStream> {
     let deadline = Deadline::after(timeout);
     connect_any(&resolve(address, None, deadline).await?, None, deadline).await

@@ -10,6 +10,7 @@ pub mod certificates;
 mod cluster;
 pub mod dns_server;
 pub mod load;
+#[doc(hidden)]
 pub mod network;
 mod output;
 mod ports;

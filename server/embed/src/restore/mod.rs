@@ -64,6 +64,7 @@ pub fn restore(arguments: Arguments, seed: u64) -> Result<String, String> {
 }
 
 /// Like [`restore`], but the member starts on standby only if `has_standby`.
+#[doc(hidden)]
 pub fn restore_with_standby(arguments: Arguments, seed: u64, has_standby: bool) -> Result<String, String> {
     let Arguments { file: path, bump_revision, skips_hash_check, settings } = arguments;
     let Settings { server, .. } = *settings;

@@ -80,6 +80,7 @@ impl Tls {
     }
 
     /// Reloads changed files now.
+    #[doc(hidden)]
     pub fn look(&self) {
         if self.sources.reload() {
             let configs =

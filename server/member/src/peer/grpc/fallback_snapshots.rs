@@ -16,6 +16,7 @@ use tokio_stream::wrappers::ReceiverStream;
 use tonic::transport::Channel;
 use tonic::{Code, Request, Response, Status, Streaming};
 
+#[doc(hidden)]
 #[tonic::async_trait]
 impl FallbackSnapshots for PeerService {
     type PullStream = BoxStream<'static, Result<SnapshotChunk, Status>>;

@@ -23,6 +23,7 @@ const PING_INTERVAL_MS: u64 = 1000;
 /// its listener and its subscription can outlast the connection.
 const REDIAL_DELAYS_MS: [u64; 5] = [10, 10, 20, 40, 80];
 
+#[doc(hidden)]
 #[tonic::async_trait]
 impl Probe for PeerService {
     async fn ping(&self, request: Request<PingRequest>) -> Result<Response<Done>, Status> {
