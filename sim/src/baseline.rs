@@ -33,7 +33,6 @@ impl Case {
             busy_turn_us: 0,
             scrub_interval_ms: 0,
             skips_pre_votes: false,
-            limits_catch_up: false,
             small_sizes: Vec::new(),
             network: baseline_network(),
             disk: baseline_disk(),
@@ -62,7 +61,6 @@ impl Swarm {
         self.load = Load { clients, ..baseline_load() };
         (self.uneven, self.clocks, self.rates) = (Vec::new(), Vec::new(), Rates::default());
         (self.busy_turn_us, self.scrub_interval_ms, self.skips_pre_votes) = (0, 0, false);
-        self.limits_catch_up = false;
         self.small_sizes.clear();
         self.tier.reset_to_baseline();
     }

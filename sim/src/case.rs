@@ -2,7 +2,7 @@
 //! case stores what was drawn.
 //!
 //! ```text
-//!   { "format": 1, "story": "..", "broke": ".." | null, "bug": ".." | null, "reaches": "..", "swarm": { .. } }
+//!   { "format": 2, "story": "..", "broke": ".." | null, "bug": ".." | null, "reaches": "..", "swarm": { .. } }
 //! ```
 //!
 //! Errors name the file and the field. Saving never overwrites a file.
@@ -10,15 +10,15 @@
 use crate::bugs;
 use crate::probes::PROBES;
 use crate::random::Seed;
-use crate::swarm::Swarm;
+use crate::swarm::{SizeGroup, Swarm};
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 use std::fs::OpenOptions;
 use std::io::{ErrorKind, Write};
 use std::path::{Path, PathBuf};
 
-/// The only format that is read and written. Another one is a file of another version of the simulator.
-pub const FORMAT: u64 = 1;
+/// The format that is written. Format 1 is read too.
+pub const FORMAT: u64 = 2;
 /// More are not simulated.
 const MEMBERS_MAX: usize = 9;
 /// How many variants of a saved case are searched.
@@ -89,11 +89,16 @@ impl Case {
     pub fn parse(text: &str) -> Result<Case, String> {
         let value: Value = serde_json::from_str(text).map_err(|error| format!("not JSON: {error}"))?;
         let format = value.get("format").ok_or("field format: missing")?;
-        if format.as_u64() != Some(FORMAT) {
+        if !matches!(format.as_u64(), Some(1 | FORMAT)) {
             return Err(format!("field format: {format} is not known; expected {FORMAT}"));
         }
-        let case: Case = serde_path_to_error::deserialize(&mut serde_json::Deserializer::from_str(text))
+        let mut case: Case = serde_path_to_error::deserialize(&mut serde_json::Deserializer::from_str(text))
             .map_err(|error| format!("field {}: {}", error.path(), error.inner()))?;
+        if case.format == 1 {
+            // These cases were found when followers caught up only from memory.
+            case.swarm.small_sizes.push(SizeGroup::CatchUpEntries);
+            case.format = FORMAT;
+        }
         case.check().map_err(|error| format!("field {error}"))?;
         Ok(case)
     }

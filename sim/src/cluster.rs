@@ -187,7 +187,7 @@ impl Cluster {
             busy_turn: Duration::from_micros(swarm.busy_turn_us),
             scrub_interval_ms: swarm.scrub_interval_ms,
             skips_pre_votes: swarm.skips_pre_votes,
-            limits_catch_up: swarm.limits_catch_up,
+            limits_catch_up: swarm.limits_catch_up(),
             memory_budget_bytes: swarm.memory_budget_bytes(),
             links,
             ends,

@@ -41,9 +41,6 @@ pub struct Swarm {
     /// `--pre-vote=false`.
     #[serde(default)]
     pub skips_pre_votes: bool,
-    /// Members have a `--snapshot-catchup-entries` that matches their `log_bytes_max`, so snapshots are frequent.
-    #[serde(default = "limited_before_the_setting")]
-    pub limits_catch_up: bool,
     /// The engine's constants that are small in this run. All others have their shipped values.
     #[serde(default = "SizeGroup::original")]
     pub small_sizes: Vec<SizeGroup>,
@@ -86,6 +83,11 @@ impl Swarm {
             load.add_service_clients(seed);
             tier = Tier::Server(Served::draw(seed, members, load.clients.len(), plan.ends_ms));
         }
+        let mut small_sizes = SizeGroup::draw(seed);
+        // It is a flag, so it also occurs with the shipped constants.
+        if seed.stream("swarm/catch-up").happens(600_000) {
+            small_sizes.push(SizeGroup::CatchUpEntries);
+        }
         Swarm {
             seed,
             members,
@@ -94,9 +96,8 @@ impl Swarm {
             clocks: clocks(seed, members),
             busy_turn_us: busy_turn_us(seed),
             skips_pre_votes: seed.stream("swarm/pre-votes").happens(125_000),
-            limits_catch_up: seed.stream("swarm/catch-up").happens(600_000),
             scrub_interval_ms: seed.stream("swarm/scrub").pick(&[0, 0, 700, 4000]),
-            small_sizes: SizeGroup::draw(seed),
+            small_sizes,
             network: NetworkProfile::draw(seed, members),
             disk: DiskProfile::draw(seed),
             tier,
@@ -109,6 +110,11 @@ impl Swarm {
     /// A member's knobs.
     pub fn knobs_of(&self, place: usize) -> Knobs {
         self.uneven.get(place).copied().unwrap_or(self.knobs)
+    }
+
+    /// Whether members have a `--snapshot-catchup-entries`.
+    pub(crate) fn limits_catch_up(&self) -> bool {
+        self.small_sizes.contains(&SizeGroup::CatchUpEntries)
     }
 
     /// `--memory-budget-bytes`. If clients free space, it is so small that the index outgrows it and large reads are
@@ -130,11 +136,6 @@ impl Swarm {
         flatten("", &whole, &mut rows);
         rows
     }
-}
-
-/// Case files without the setting were found when followers caught up only from memory.
-fn limited_before_the_setting() -> bool {
-    true
 }
 
 /// Values of objects are rows of their own, under their path; lists are one.

@@ -15,7 +15,7 @@ const WRITES_FOR: Duration = Duration::from_secs(3);
 impl Run {
     pub(super) async fn absent_member_needs_no_snapshot(&self) -> Result<(), String> {
         let mut stream = self.swarm.seed.stream("absence");
-        if !stream.happens(RUNS_PER_MILLION) || self.swarm.limits_catch_up || !self.can_lose_a_member() {
+        if !stream.happens(RUNS_PER_MILLION) || self.swarm.limits_catch_up() || !self.can_lose_a_member() {
             return Ok(());
         }
         retune(Tunable::RetainedWalBytes, None);

@@ -45,10 +45,12 @@ pub enum SizeGroup {
     Ranges,
     /// Members have a memory budget (`Swarm::memory_budget_bytes`).
     Memory,
+    /// Members have a `--snapshot-catchup-entries` that matches their `log_bytes_max`, so snapshots are frequent.
+    CatchUpEntries,
 }
 
 impl SizeGroup {
-    /// Every group.
+    /// The groups that `draw` chooses from.
     pub(crate) fn all() -> Vec<SizeGroup> {
         [
             SizeGroup::original(),
@@ -130,7 +132,7 @@ impl SizeGroup {
                 (T::RangePieceBytes, 100),
                 (T::RangePieceKeys, 2),
             ],
-            SizeGroup::Memory => &[],
+            SizeGroup::Memory | SizeGroup::CatchUpEntries => &[],
             SizeGroup::ApplySlices => &[(T::ApplySliceKeys, 1), (T::ApplySliceMs, 30)],
         }
     }

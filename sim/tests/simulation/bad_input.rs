@@ -27,7 +27,7 @@ fn a_bad_file_is_named_with_its_field() {
     for (what, text, said) in [
         ("not JSON", "{".to_owned(), &["not JSON", "line 1"][..]),
         ("no format", "{}".to_owned(), &["field format: missing"]),
-        ("a later format", case_with("/format", json!(2)), &["field format: 2 is not known"]),
+        ("a later format", case_with("/format", json!(3)), &["field format: 3 is not known"]),
         ("a format in words", case_with("/format", json!("1")), &["field format: \"1\" is not known"]),
         (
             "a field too many",
