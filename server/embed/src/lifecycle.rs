@@ -9,6 +9,7 @@ use detcd_member::member::{Member, MemberError};
 use detcd_member::metrics::Metrics;
 use detcd_member::peer::grpc::PeerService;
 use detcd_member::scrub;
+use futures_util::future::BoxFuture;
 use std::error::Error;
 use std::fs::File;
 use std::io::{self, Read};
@@ -78,8 +79,7 @@ impl Launch {
         let listeners = Listeners::bind(&settings).await?;
         let encryption = Encryption::of(&settings)?;
         let (member, dialer) =
-            Box::pin(startup::start(&mut settings, disk, metrics, &encryption.peers, &listeners.peers))
-                .await?;
+            startup::start(&mut settings, disk, metrics, &encryption.peers, &listeners.peers).await?;
         let handle = member.handle();
         let peer_service = PeerService::new(member.peer_inbox());
         let (stop, stop_requested) = oneshot::channel();
@@ -130,36 +130,38 @@ async fn wait_until_ready(handle: MemberHandle) {
 }
 
 /// Stops the member on request. Removal is a clean stop, as in etcd, so that a service manager does not restart the member.
-async fn supervise(
+fn supervise(
     mut member: Member,
-    corrupt: impl Future<Output = MemberError>,
+    corrupt: BoxFuture<'static, MemberError>,
     mut stop_requested: oneshot::Receiver<()>,
     removed: oneshot::Sender<()>,
     failed: oneshot::Sender<MemberError>,
-) {
-    let failure = tokio::select! {
-        biased;
-        failure = member.failed() => Some(failure),
-        failure = corrupt => Some(failure),
-        _ = &mut stop_requested => None,
-    };
-    match failure {
-        None => {}
-        Some(failure @ MemberError::Removed) => {
-            warn!(error = %failure, "server error");
-            warn!("data-dir used by this member must be removed");
-            // If nothing receives this, the member is already stopping.
-            if removed.send(()).is_ok() {
-                drop(stop_requested.await);
+) -> BoxFuture<'static, ()> {
+    Box::pin(async move {
+        let failure = tokio::select! {
+            biased;
+            failure = member.failed() => Some(failure),
+            failure = corrupt => Some(failure),
+            _ = &mut stop_requested => None,
+        };
+        match failure {
+            None => {}
+            Some(failure @ MemberError::Removed) => {
+                warn!(error = %failure, "server error");
+                warn!("data-dir used by this member must be removed");
+                // If nothing receives this, the member is already stopping.
+                if removed.send(()).is_ok() {
+                    drop(stop_requested.await);
+                }
+            }
+            Some(failure) => {
+                _ = failed.send(failure);
+                // Keep the data directory locked, and do not let a concurrent stop finish as if it were clean.
+                std::future::pending::<()>().await;
             }
         }
-        Some(failure) => {
-            _ = failed.send(failure);
-            // Keep the data directory locked, and do not let a concurrent stop finish as if it were clean.
-            std::future::pending::<()>().await;
-        }
-    }
-    member.stop().await;
+        member.stop().await;
+    })
 }
 
 /// Reads `--config-file`, but at most one byte beyond the limit: the path may be a device.

@@ -22,6 +22,7 @@ use detcd_net::listen::Bound;
 use detcd_net::tls::Tls;
 use detcd_net::{peer_urls, resources};
 use detcd_telemetry::audit_log::AuditLog;
+use futures_util::future::LocalBoxFuture;
 use std::error::Error;
 use std::hash::{BuildHasher, Hasher, RandomState};
 use std::io;
@@ -39,47 +40,50 @@ pub(crate) fn disk(config: &ServerConfig, metrics: &Metrics) -> io::Result<RealD
 }
 
 /// Starts the member, and returns it with the dialer of its peers.
-pub(crate) async fn start(
-    settings: &mut Settings,
+pub(crate) fn start<'a>(
+    settings: &'a mut Settings,
     disk: Arc<dyn Disk>,
     metrics: Metrics,
-    peer_tls: &Arc<Tls>,
-    peer_listeners: &[Bound],
-) -> Result<(Member, Arc<DialPeers>), Box<dyn Error>> {
-    if !settings.server.data_dir.join("member/meta").exists() {
-        peer_urls::match_advertised(&mut settings.server, peer_urls::RESOLVE_MAX).await;
-    }
-    let config = &settings.server;
-    Box::pin(restore::take_over(config, seed())).await?;
-    let clock: Arc<dyn Clock> = Arc::new(RealClock::start());
-    let dialer = DialPeers::new(Arc::clone(peer_tls), settings.local_address)?;
-    let dialer = Arc::new(dialer.with_election_timeout(Duration::from_millis(config.election_timeout_ms)));
-    let callers = Arc::new(callers(&settings.auth, Arc::clone(&clock))?);
-    metrics.tasks.call_slow_after(settings.slow_turn_after);
-    let deps = Deps {
-        disk,
-        clock: Arc::clone(&clock),
-        transport: Arc::new(GrpcTransport::new(
-            clock,
-            Arc::<DialPeers>::clone(&dialer),
-            Arc::clone(&metrics.peers),
-        )),
-        encode_events: wire::encode_batch,
-        readers: Arc::new(ReaderThreads::start("reads", Priority::Low)?),
-        callers,
-        metrics,
-        observer: None,
-    };
-    let member = Box::pin(restart_or_bootstrap(settings, deps, &dialer, peer_listeners)).await?;
-    let ids = (member.handle().cluster_id(), member.handle().member_id());
-    for ignored in initial_flags::ignored(config, &settings.flags_given, ids, member.membership()) {
-        ignored.warn();
-    }
-    let wal_dir = config.wal_dir.as_deref();
-    if let Some(found) = wal_dir.and_then(|wal_dir| log_dir::found_elsewhere(&config.data_dir, wal_dir)) {
-        warn!(wal_dir = %found.display(), "--wal-dir is ignored: this member's WAL is already in another directory");
-    }
-    Ok((member, dialer))
+    peer_tls: &'a Arc<Tls>,
+    peer_listeners: &'a [Bound],
+) -> LocalBoxFuture<'a, Result<(Member, Arc<DialPeers>), Box<dyn Error>>> {
+    Box::pin(async move {
+        if !settings.server.data_dir.join("member/meta").exists() {
+            peer_urls::match_advertised(&mut settings.server, peer_urls::RESOLVE_MAX).await;
+        }
+        let config = &settings.server;
+        Box::pin(restore::take_over(config, seed())).await?;
+        let clock: Arc<dyn Clock> = Arc::new(RealClock::start());
+        let dialer = DialPeers::new(Arc::clone(peer_tls), settings.local_address)?;
+        let dialer =
+            Arc::new(dialer.with_election_timeout(Duration::from_millis(config.election_timeout_ms)));
+        let callers = Arc::new(callers(&settings.auth, Arc::clone(&clock))?);
+        metrics.tasks.call_slow_after(settings.slow_turn_after);
+        let deps = Deps {
+            disk,
+            clock: Arc::clone(&clock),
+            transport: Arc::new(GrpcTransport::new(
+                clock,
+                Arc::<DialPeers>::clone(&dialer),
+                Arc::clone(&metrics.peers),
+            )),
+            encode_events: wire::encode_batch,
+            readers: Arc::new(ReaderThreads::start("reads", Priority::Low)?),
+            callers,
+            metrics,
+            observer: None,
+        };
+        let member = Box::pin(restart_or_bootstrap(settings, deps, &dialer, peer_listeners)).await?;
+        let ids = (member.handle().cluster_id(), member.handle().member_id());
+        for ignored in initial_flags::ignored(config, &settings.flags_given, ids, member.membership()) {
+            ignored.warn();
+        }
+        let wal_dir = config.wal_dir.as_deref();
+        if let Some(found) = wal_dir.and_then(|wal_dir| log_dir::found_elsewhere(&config.data_dir, wal_dir)) {
+            warn!(wal_dir = %found.display(), "--wal-dir is ignored: this member's WAL is already in another directory");
+        }
+        Ok((member, dialer))
+    })
 }
 
 fn member_options(settings: &Settings) -> Options {

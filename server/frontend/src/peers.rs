@@ -8,7 +8,7 @@ use crate::http::Site;
 use detcd_member::peer::grpc::FRAME_BYTES_MAX;
 use detcd_net::listen::{Acceptor, Bound, Listener, stopped};
 use detcd_net::tls::Tls;
-use futures_util::future::{join_all, pending};
+use futures_util::future::{BoxFuture, join_all, pending};
 use futures_util::{FutureExt, StreamExt, stream};
 use std::sync::Arc;
 use std::time::Duration;
@@ -27,18 +27,20 @@ pub const LIMITS: Limits =
 
 /// Serves other members on all listeners, until `stop` becomes true and open calls have ended. Connections
 /// beyond `connections_max` are closed at once.
-pub async fn serve(
+pub fn serve(
     listeners: Vec<(Listener, Arc<Port>)>,
     connections_max: usize,
     stop: watch::Receiver<bool>,
-) {
-    let unread = Unread::new(UNREAD_BYTES_MAX);
-    let slots = Arc::new(Semaphore::new(connections_max));
-    let mut serving = JoinSet::new();
-    for (listener, port) in listeners {
-        serving.spawn(serve_one(listener, port, Arc::clone(&slots), unread.clone(), stop.clone()));
-    }
-    while serving.join_next().await.is_some() {}
+) -> BoxFuture<'static, ()> {
+    Box::pin(async move {
+        let unread = Unread::new(UNREAD_BYTES_MAX);
+        let slots = Arc::new(Semaphore::new(connections_max));
+        let mut serving = JoinSet::new();
+        for (listener, port) in listeners {
+            serving.spawn(serve_one(listener, port, Arc::clone(&slots), unread.clone(), stop.clone()));
+        }
+        while serving.join_next().await.is_some() {}
+    })
 }
 
 async fn serve_one(
@@ -63,21 +65,26 @@ async fn serve_one(
 
 /// Tells other founders that this member has no data, for as long as it is polled. They can then distinguish it from a member
 /// that has data and responds slowly.
-pub async fn serve_bootstrap(listeners: &[Bound], tls: &Arc<Tls>) {
-    let serve = async |bound: &Bound| {
-        let handshake = Handshake::new(Side::Peer, bound.is_plain(), bound.is_tls().then(|| Arc::clone(tls)));
-        let http = Some(Arc::new(Site::Bootstrap));
-        let port = Arc::new(Port { handshake, services: None, http, limits: LIMITS, is_audited: false });
-        let connections = stream::repeat(()).then(|()| bound.listener.accept());
-        let serving =
-            connections.for_each_concurrent(BOOTSTRAP_CONNECTIONS_MAX, async |accepted| match accepted {
-                Ok((socket, remote)) => {
-                    Arc::clone(&port).serve(socket, remote, Unread::new(0), pending()).await
-                }
-                Err(_) => tokio::time::sleep(Duration::from_secs(1)).await,
-            });
-        serving.await;
-    };
-    join_all(listeners.iter().map(serve)).await;
-    pending::<()>().await;
+pub fn serve_bootstrap<'a>(listeners: &'a [Bound], tls: &'a Arc<Tls>) -> BoxFuture<'a, ()> {
+    Box::pin(async move {
+        let serve = async |bound: &Bound| {
+            let handshake =
+                Handshake::new(Side::Peer, bound.is_plain(), bound.is_tls().then(|| Arc::clone(tls)));
+            let http = Some(Arc::new(Site::Bootstrap));
+            let port = Arc::new(Port { handshake, services: None, http, limits: LIMITS, is_audited: false });
+            // The same type of stop signal as on other ports, so that the connection code is compiled once.
+            let (_never_sent, stop) = watch::channel(false);
+            let connections = stream::repeat(()).then(|()| bound.listener.accept());
+            let serving =
+                connections.for_each_concurrent(BOOTSTRAP_CONNECTIONS_MAX, async |accepted| match accepted {
+                    Ok((socket, remote)) => {
+                        Arc::clone(&port).serve(socket, remote, Unread::new(0), stopped(stop.clone())).await
+                    }
+                    Err(_) => tokio::time::sleep(Duration::from_secs(1)).await,
+                });
+            serving.await;
+        };
+        join_all(listeners.iter().map(serve)).await;
+        pending::<()>().await;
+    })
 }

@@ -27,6 +27,7 @@ use detcd_member::peer::pb::peer_server::PeerServer;
 use detcd_member::peer::pb::probe_server::ProbeServer;
 use detcd_member::wire::EncodedTxn;
 use detcd_telemetry::metrics::{Call, CallMetrics, MethodMetrics, counted};
+use futures_util::future::BoxFuture;
 use http::HeaderMap;
 use prometheus::Registry;
 use prost::Message;
@@ -223,36 +224,38 @@ impl Method {
 
 impl Services {
     /// For clients, within `--max-request-bytes`.
-    pub async fn of_clients(
+    pub fn of_clients(
         service: Service,
         request_bytes_max: usize,
         metrics: &Arc<CallMetrics>,
-    ) -> Services {
-        metrics.resolve_users_with(&service);
-        let (health, health_service) = tonic_health::server::health_reporter();
-        health.set_service_status("", ServingStatus::Serving).await;
-        let direct = Arc::new(service.clone());
-        tokio::spawn(probe::report_health(Arc::downgrade(&direct), health));
-        let mut routes = Routes::builder();
-        // The size of a message is bounded before tonic sees it.
-        routes
-            .add_service(KvServer::new(service.clone()).max_decoding_message_size(usize::MAX))
-            .add_service(WatchServer::new(service.clone()).max_decoding_message_size(usize::MAX))
-            .add_service(LeaseServer::new(service.clone()).max_decoding_message_size(usize::MAX))
-            .add_service(ClusterServer::new(service.clone()).max_decoding_message_size(usize::MAX))
-            .add_service(MaintenanceServer::new(service.clone()).max_decoding_message_size(usize::MAX))
-            .add_service(AuthServer::new(service.clone()).max_decoding_message_size(usize::MAX))
-            .add_service(LockServer::new(service.clone()).max_decoding_message_size(usize::MAX))
-            .add_service(ElectionServer::new(service.clone()).max_decoding_message_size(usize::MAX))
-            .add_service(OperationsServer::new(service.clone()).max_decoding_message_size(usize::MAX))
-            .add_service(health_service);
-        Services {
-            methods: CLIENT_METHODS,
-            direct: Some(direct),
-            others: Others::Here(routes.routes().prepare()),
-            message_bytes_max: request_bytes_max + OVERHEAD_BYTES,
-            metrics: counted_methods(CLIENT_METHODS, metrics),
-        }
+    ) -> BoxFuture<'_, Services> {
+        Box::pin(async move {
+            metrics.resolve_users_with(&service);
+            let (health, health_service) = tonic_health::server::health_reporter();
+            health.set_service_status("", ServingStatus::Serving).await;
+            let direct = Arc::new(service.clone());
+            tokio::spawn(probe::report_health(Arc::downgrade(&direct), health));
+            let mut routes = Routes::builder();
+            // The size of a message is bounded before tonic sees it.
+            routes
+                .add_service(KvServer::new(service.clone()).max_decoding_message_size(usize::MAX))
+                .add_service(WatchServer::new(service.clone()).max_decoding_message_size(usize::MAX))
+                .add_service(LeaseServer::new(service.clone()).max_decoding_message_size(usize::MAX))
+                .add_service(ClusterServer::new(service.clone()).max_decoding_message_size(usize::MAX))
+                .add_service(MaintenanceServer::new(service.clone()).max_decoding_message_size(usize::MAX))
+                .add_service(AuthServer::new(service.clone()).max_decoding_message_size(usize::MAX))
+                .add_service(LockServer::new(service.clone()).max_decoding_message_size(usize::MAX))
+                .add_service(ElectionServer::new(service.clone()).max_decoding_message_size(usize::MAX))
+                .add_service(OperationsServer::new(service.clone()).max_decoding_message_size(usize::MAX))
+                .add_service(health_service);
+            Services {
+                methods: CLIENT_METHODS,
+                direct: Some(direct),
+                others: Others::Here(routes.routes().prepare()),
+                message_bytes_max: request_bytes_max + OVERHEAD_BYTES,
+                metrics: counted_methods(CLIENT_METHODS, metrics),
+            }
+        })
     }
 
     /// Those of the cluster that this process is a proxy of.
@@ -372,8 +375,7 @@ impl Services {
                 let Ok(response) = tower::Service::call(&mut routes.clone(), request).await;
                 response
             }
-            // On the heap: what a proxy needs is not to make the calls of members larger.
-            Others::Cluster(cluster) => Box::pin(cluster.answer(request)).await,
+            Others::Cluster(cluster) => cluster.answer(request).await,
         };
         counted::response(response, call)
     }

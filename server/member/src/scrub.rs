@@ -18,6 +18,7 @@ use detcd_engine::mvcc::{RecordRef, Rehash, View};
 use detcd_engine::probe;
 use detcd_engine::request::RequestError;
 use detcd_engine::state::MemoryDamage;
+use futures_util::future::BoxFuture;
 use std::collections::BTreeSet;
 
 /// A start needs one of two snapshots and the log from there on: with two new ones it needs nothing that is older.
@@ -28,14 +29,20 @@ const VERIFIED_ENTRIES_BYTES: u64 = 256 * 1024;
 const VERIFIED_BYTES_PER_MS: usize = 100_000;
 
 /// Looks again and again, with so much time in between (0: never), until memory is found damaged.
-pub async fn damage_found(member: MemberHandle, files: FilesAtRest, interval_ms: u64) -> MemberError {
-    if interval_ms > 0
-        && let Ok(damage) = look_on(&member, &files, interval_ms).await
-    {
-        return damage;
-    }
-    // Nobody asked, or the member has stopped.
-    std::future::pending().await
+pub fn damage_found(
+    member: MemberHandle,
+    files: FilesAtRest,
+    interval_ms: u64,
+) -> BoxFuture<'static, MemberError> {
+    Box::pin(async move {
+        if interval_ms > 0
+            && let Ok(damage) = look_on(&member, &files, interval_ms).await
+        {
+            return damage;
+        }
+        // Nobody asked, or the member has stopped.
+        std::future::pending().await
+    })
 }
 
 async fn look_on(

@@ -81,13 +81,15 @@ impl Forward {
     }
 
     /// Answers a client's call.
-    pub async fn answer(&self, request: Request<Body>) -> Response<Body> {
-        if let Some(advertised) = &self.0.advertised
-            && request.uri().path() == neighbours::MEMBER_LIST
-        {
-            return neighbours::answer(self, advertised, request.into_parts().0.headers).await;
-        }
-        self.relay(request).await
+    pub fn answer(&self, request: Request<Body>) -> BoxFuture<'_, Response<Body>> {
+        Box::pin(async move {
+            if let Some(advertised) = &self.0.advertised
+                && request.uri().path() == neighbours::MEMBER_LIST
+            {
+                return neighbours::answer(self, advertised, request.into_parts().0.headers).await;
+            }
+            self.relay(request).await
+        })
     }
 
     async fn relay(&self, request: Request<Body>) -> Response<Body> {
@@ -129,48 +131,56 @@ impl Forward {
     }
 
     /// The body of an HTTP GET from the first member that responds.
-    pub async fn fetch(&self, path: &str) -> Result<Bytes, String> {
-        let get = |member: Arc<Member>| async move {
-            let url = &member.url;
-            let page = async {
-                let connection =
-                    dial::connect(url.clone(), Arc::clone(&self.0.members.tls), None, HTTP1).await?;
-                fetch(connection, url, path, PAGE_BYTES_MAX).await
+    pub fn fetch<'a>(&'a self, path: &'a str) -> BoxFuture<'a, Result<Bytes, String>> {
+        Box::pin(async move {
+            let get = |member: Arc<Member>| async move {
+                let url = &member.url;
+                let page = async {
+                    let connection =
+                        dial::connect(url.clone(), Arc::clone(&self.0.members.tls), None, HTTP1).await?;
+                    fetch(connection, url, path, PAGE_BYTES_MAX).await
+                };
+                page.await.map(|(_, page)| page).map_err(|error| format!("{url}: {error}"))
             };
-            page.await.map(|(_, page)| page).map_err(|error| format!("{url}: {error}"))
-        };
-        let page = first_success(&RealClock::start(), self.0.members.in_turn().map(get).collect()).await;
-        page.map_err(|mut errors| errors.pop().unwrap_or_else(|| "no endpoints are available".to_owned()))
+            let page = first_success(&RealClock::start(), self.0.members.in_turn().map(get).collect()).await;
+            page.map_err(|mut errors| errors.pop().unwrap_or_else(|| "no endpoints are available".to_owned()))
+        })
     }
 
     /// Asks the cluster again and again who its members are, and calls those.
-    pub async fn follow_members(self, interval: Duration) {
-        loop {
-            tokio::time::sleep(interval).await;
-            match ClusterClient::new(self.clone()).member_list(MemberListRequest { linearizable: true }).await
-            {
-                Ok(list) => {
-                    // Without a name it has not started yet, and a learner serves few calls.
-                    let members = list.into_inner().members.into_iter();
-                    let members = members.filter(|member| !member.name.is_empty() && !member.is_learner);
-                    let urls = members.flat_map(|member| member.client_ur_ls);
-                    let urls: Vec<Url> = urls.filter_map(|url| Url::parse(&url).ok()).collect();
-                    if !urls.is_empty() {
-                        self.0.members.replace(urls);
+    pub fn follow_members(self, interval: Duration) -> BoxFuture<'static, ()> {
+        Box::pin(async move {
+            loop {
+                tokio::time::sleep(interval).await;
+                match ClusterClient::new(self.clone())
+                    .member_list(MemberListRequest { linearizable: true })
+                    .await
+                {
+                    Ok(list) => {
+                        // Without a name it has not started yet, and a learner serves few calls.
+                        let members = list.into_inner().members.into_iter();
+                        let members = members.filter(|member| !member.name.is_empty() && !member.is_learner);
+                        let urls = members.flat_map(|member| member.client_ur_ls);
+                        let urls: Vec<Url> = urls.filter_map(|url| Url::parse(&url).ok()).collect();
+                        if !urls.is_empty() {
+                            self.0.members.replace(urls);
+                        }
+                    }
+                    Err(status) => {
+                        warn!(error = status.message(), "failed to fetch the cluster's member list")
                     }
                 }
-                Err(status) => {
-                    warn!(error = status.message(), "failed to fetch the cluster's member list")
-                }
             }
-        }
+        })
     }
 
     /// Is among the proxies of its cluster for as long as it is polled, where that is wanted.
-    pub async fn stay_registered(self) {
-        if let Some(advertised) = &self.0.advertised {
-            neighbours::stay_registered(&self, advertised).await;
-        }
+    pub fn stay_registered(self) -> BoxFuture<'static, ()> {
+        Box::pin(async move {
+            if let Some(advertised) = &self.0.advertised {
+                neighbours::stay_registered(&self, advertised).await;
+            }
+        })
     }
 }
 

@@ -17,6 +17,7 @@ use crate::storage::at_rest::FilesAtRest;
 use detcd_engine::config::Config;
 use detcd_engine::engine::Engine;
 use detcd_engine::interface::Setup;
+use futures_util::future::BoxFuture;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
@@ -30,15 +31,17 @@ const QUERIES_WAITING: usize = 64;
 const SNAPSHOT_QUOTAS_MAX: u64 = 2;
 const SNAPSHOT_BYTES_MAX_MIN: u64 = 8 * 1024 * 1024 * 1024;
 
-pub(super) async fn open_and_start(
+/// The future is boxed, because every caller would compile it again and copy it on its stack, whose pages stay resident.
+pub(super) fn open_and_start(
     opening: Opening,
     setup: Setup,
     deps: Deps,
     seed: u64,
-) -> Result<Member, StartError> {
-    // Boxed, because every caller would copy this large future on its stack, whose pages stay resident.
-    let recovery = Box::pin(open::open(&opening, &deps.disk, &*deps.clock, seed)).await?;
-    Ok(start(recovery, setup, deps, seed))
+) -> BoxFuture<'static, Result<Member, StartError>> {
+    Box::pin(async move {
+        let recovery = open::open(&opening, &deps.disk, &*deps.clock, seed).await?;
+        Ok(start(recovery, setup, deps, seed))
+    })
 }
 
 #[expect(clippy::too_many_lines, reason = "it only connects channels and tasks, without branches")]
