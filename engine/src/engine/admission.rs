@@ -58,8 +58,7 @@ impl Engine {
         if self.state.has_alarm(AlarmKind::NoSpace) && !self.state.has_alarm(AlarmKind::Corrupt) {
             return Err(RequestError::NoSpace);
         }
-        let has_room =
-            self.state.mvcc.state_bytes() + cost(command) <= self.config.quota_bytes && !self.is_index_full();
+        let has_room = !self.is_over_quota(cost(command));
         probe!("index_exceeded_memory_budget", self.is_index_full());
         probe!("quota_exceeded", !has_room);
         Ok((!has_room).then_some(Alarm { kind: AlarmKind::NoSpace, member: self.config.member }))
@@ -67,21 +66,21 @@ impl Engine {
 
     /// Called for each applied command. Writes through other members bypass `admit_growth`, and their quota may be larger.
     pub(super) fn note_growth(&mut self, proposal: &Proposal, is_ok: bool) {
-        if !self.is_over_quota() || self.state.has_alarm(AlarmKind::NoSpace) {
+        if !self.is_over_quota(0) || self.state.has_alarm(AlarmKind::NoSpace) {
             self.needs_quota_alarm = false;
         } else if is_ok && proposal.id.member != self.config.member && grows(&proposal.command) {
             self.needs_quota_alarm = true;
         }
     }
 
-    fn is_over_quota(&self) -> bool {
-        self.state.mvcc.state_bytes() > self.config.quota_bytes || self.is_index_full()
+    fn is_over_quota(&self, added_bytes: u64) -> bool {
+        self.exceeds(self.config.quota_bytes, |total| total.bytes + added_bytes) || self.is_index_full()
     }
 
     /// Proposes NOSPACE until it is raised. This runs on a timer and not during apply, so that replaying an excess that was
     /// since resolved raises nothing.
     pub(super) fn enforce_quota(&mut self) {
-        let is_exceeded = self.needs_quota_alarm && self.is_over_quota();
+        let is_exceeded = self.needs_quota_alarm && self.is_over_quota(0);
         if is_exceeded && self.raft.leader().is_some() && self.now >= self.backoff.quota {
             self.backoff.quota = self.now.plus_ms(self.config.election_timeout_ms);
             self.propose_own(Command::AlarmActivate(Alarm {

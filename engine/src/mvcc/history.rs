@@ -184,6 +184,13 @@ impl History {
         total
     }
 
+    /// The versions of `revision` that a compaction at `revision` keeps and any later one removes.
+    pub(crate) fn transient_at(&self, revision: i64) -> Total {
+        let mut total = self.tree.summary_before((revision.saturating_add(1), 0)).past;
+        total.subtract(self.tree.summary_before((revision, 0)).past);
+        total
+    }
+
     /// Replaces the record of the change at the same position.
     #[cfg(feature = "simulation")]
     pub(super) fn replace(&mut self, record: &RecordRef) {

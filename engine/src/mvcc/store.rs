@@ -95,9 +95,14 @@ impl Store {
         self.kept.bytes
     }
 
-    /// An estimate of the memory that the kept versions of a paged store take, without write buffers.
-    pub(crate) fn index_bytes(&self) -> u64 {
-        self.kept.resident_bytes()
+    /// The versions that count towards the quota and the memory budget.
+    ///
+    /// The tombstones of the compacted revision do not. Only a later compaction removes them, and that needs a later
+    /// revision, so they must not prevent writes.
+    pub(crate) fn charged(&self) -> Total {
+        let mut charged = self.kept;
+        charged.subtract(self.current.history.transient_at(self.compacted_revision()));
+        charged
     }
 
     pub(crate) fn values_mut(&mut self) -> &mut Values {

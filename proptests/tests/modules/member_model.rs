@@ -1,6 +1,6 @@
 //! What a member should be: a cluster of one, its leader's clock and its quota.
 
-use crate::mvcc::state_bytes;
+use crate::mvcc::charged_bytes;
 use detcd_engine::ids::LeaseId;
 use detcd_engine::request::LeaseTimeToLiveResponse;
 use detcd_proptests::reference;
@@ -44,7 +44,7 @@ impl Model {
     /// Writes by clients who ask at one time: all are admitted, or not, before any is applied. What each is answered, and the
     /// revision behind it.
     pub(crate) fn write_all(&mut self, writes: &[Write]) -> Vec<Result<(Answer, i64), Refusal>> {
-        let state_bytes = state_bytes(&self.cluster.store);
+        let charged_bytes = charged_bytes(&self.cluster.store);
         let mut admitted = Vec::new();
         for write in writes {
             let checked = match write {
@@ -54,7 +54,7 @@ impl Model {
             };
             let checked = checked.and_then(|write| self.no_space.admit(&write).map(|()| write));
             admitted.push(checked.map(|write| {
-                let has_room = self.quota.admits(&write, state_bytes);
+                let has_room = self.quota.admits(&write, charged_bytes);
                 (write, has_room)
             }));
         }

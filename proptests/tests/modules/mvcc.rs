@@ -267,6 +267,17 @@ pub(crate) fn state_bytes(reference: &Reference) -> u64 {
     reference.kept().iter().map(|version| size(&version.is)).sum()
 }
 
+/// What counts towards the quota: all but the versions of the compacted revision that any later compaction removes.
+pub(crate) fn charged_bytes(reference: &Reference) -> u64 {
+    let (kept, compacted) = (reference.kept(), reference.compacted());
+    let at_compacted = || kept.iter().filter(|version| version.is.mod_revision == compacted);
+    let is_transient = |version: &&Version| {
+        version.is_deletion()
+            || at_compacted().any(|later| later.is.key == version.is.key && later.sub > version.sub)
+    };
+    state_bytes(reference) - at_compacted().filter(is_transient).map(|version| size(&version.is)).sum::<u64>()
+}
+
 fn size(is: &KeyValue) -> u64 {
     RECORD_OVERHEAD_BYTES + (is.key.len() + is.value.len()) as u64
 }

@@ -112,10 +112,9 @@ async fn the_gateway_serves_a_range_that_exceeds_the_request_limit() {
     assert!(socket.next().await.unwrap().unwrap().is_close());
 }
 
-#[tokio::test]
-async fn an_index_above_the_budget_raises_nospace_and_logs_the_cause() {
-    let cluster = Cluster::alone(&[BUDGET]).await;
-    let (member, mut written) = (&cluster.members[0], 0);
+/// Puts keys of 1 MiB until NOSPACE is raised.
+async fn fill_index(member: &Process) {
+    let mut written = 0;
     let error = loop {
         match member.kv().put(put(vec![written; MIB as usize], "")).await {
             Ok(_) => written += 1,
@@ -128,7 +127,24 @@ async fn an_index_above_the_budget_raises_nospace_and_logs_the_cause() {
         (Code::ResourceExhausted, "etcdserver: mvcc: database space exceeded")
     );
     assert!(written >= 31, "only {written} MiB were accepted");
+}
+
+#[tokio::test]
+async fn a_full_index_raises_nospace_and_the_documented_remedy_frees_it() {
+    let cluster = Cluster::alone(&[BUDGET]).await;
+    let member = &cluster.members[0];
+    fill_index(member).await;
     member.has_logged("raise --memory-budget-bytes").await;
+    let delete = pb::DeleteRangeRequest { key: "\0".into(), range_end: "\0".into(), prev_kv: false };
+    let header = member.kv().delete_range(delete).await.unwrap().into_inner().header.unwrap();
+    member.kv().compact(pb::CompactionRequest { revision: header.revision, physical: true }).await.unwrap();
+    let disarm = pb::AlarmRequest {
+        action: pb::alarm_request::AlarmAction::Deactivate.into(),
+        member_id: header.member_id,
+        alarm: pb::AlarmType::Nospace.into(),
+    };
+    member.maintenance().alarm(disarm).await.unwrap();
+    fill_index(member).await;
 }
 
 #[tokio::test]
