@@ -287,6 +287,7 @@ impl Engine {
             disk: self.disk_waits(),
             handover: self.take_handover(),
             is_index_full: self.is_index_full(),
+            is_compacting,
             is_on_standby: self.standby.is_some(),
         }
     }

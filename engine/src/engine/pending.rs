@@ -163,20 +163,20 @@ impl Pending {
         }
     }
 
-    /// A request that has run out of time.
+    /// Removes a request that has timed out.
     pub(super) fn take_expired(&mut self, now: Time) -> Option<PendingRequest> {
-        let oldest = self.by_counter.first_entry()?;
-        if oldest.get().until > now {
-            return None;
-        }
-        let expired = oldest.remove();
-        forget_command(&mut self.commands, &expired);
-        Some(expired)
+        let id = self.next_to_expire().filter(|oldest| oldest.until <= now)?.id;
+        self.take(id)
     }
 
-    /// When the next one does.
+    /// When the next request times out.
     pub(super) fn next_at(&self) -> Option<Time> {
-        self.by_counter.values().next().map(|waiting| waiting.until)
+        self.next_to_expire().map(|oldest| oldest.until)
+    }
+
+    /// An applied compaction has no timeout, as in etcd: its duration depends on the size of the state.
+    fn next_to_expire(&self) -> Option<&PendingRequest> {
+        self.by_counter.values().find(|waiting| !matches!(waiting.what, WaitsFor::Compaction))
     }
 
     /// Whether a client waits for the command of this number.
@@ -345,5 +345,18 @@ mod tests {
         assert!(pending.take_unsent_lease_requests(Time::from_ms(99), Time::from_ms(99)).is_empty());
         assert_eq!(pending.take_unsent_lease_requests(Time::from_ms(100), Time::from_ms(200)).len(), 1);
         assert_eq!(pending.asked(id(1)).map(lease_of), Some(LeaseId(5)));
+    }
+
+    #[test]
+    fn an_applied_compaction_never_times_out_and_delays_no_other_timeout() {
+        let (mut pending, at) = (Pending::default(), Time::from_ms);
+        let [compaction, other] = [1, 2].map(|counter| RequestId { member: MemberId(1), boot: 1, counter });
+        pending.add(compaction, at(0), at(10), WaitsFor::Compaction);
+        pending.add(other, at(5), at(15), WaitsFor::Leader);
+        assert_eq!(pending.next_at(), Some(at(15)));
+        let mut expired = |now_ms| pending.take_expired(at(now_ms)).map(|request| request.id);
+        assert_eq!([expired(14), expired(15), expired(1_000_000)], [None, Some(other), None]);
+        assert_eq!(pending.next_at(), None);
+        assert!(pending.waits_for_compaction(compaction));
     }
 }

@@ -16,6 +16,12 @@ pub trait Clock: Send + Sync + fmt::Debug {
     fn now(&self) -> Time;
     /// Ends at `when`, or at once where that has passed. May end late, never early.
     fn sleep_until(&self, when: Time) -> BoxFuture<'static, ()>;
+
+    /// Lets other tasks run between two slices of long work. A simulated clock should advance, as the work takes time.
+    #[doc(hidden)]
+    fn yield_now(&self) -> BoxFuture<'static, ()> {
+        self.sleep_until(self.now())
+    }
 }
 
 /// Seconds since 1970, by the machine's calendar. It may be wrong, and go back: nothing is measured by it.
@@ -67,6 +73,11 @@ impl Clock for RealClock {
         // From the start in full precision: from `now`, which is rounded down, a sleep could end a millisecond early.
         let left = Duration::from_millis(when.as_ms()).saturating_sub(self.start.elapsed());
         Box::pin(tokio::time::sleep(left))
+    }
+
+    /// Even a sleep of zero waits for the timer's next tick, which takes longer than a slice.
+    fn yield_now(&self) -> BoxFuture<'static, ()> {
+        Box::pin(tokio::task::yield_now())
     }
 }
 

@@ -119,6 +119,7 @@ impl MainLoop {
             let (began, inputs) = (Stopwatch::start(), turn.len());
             self.handle_turn(&mut turn);
             let output = self.engine.poll();
+            turn.is_continuation = output.is_compacting;
             self.dispatch(output);
             self.outlets.logs.note_turn(&*self.clock, inputs, began.elapsed(), &self.outlets.metrics.tasks);
         }

@@ -34,6 +34,8 @@ pub(super) struct Turn {
     pub(super) watches: Vec<(StreamId, WatchCall)>,
     pub(super) requests: Vec<RequestCall>,
     pub(super) queries: Vec<Query>,
+    /// The previous turn left work, so this one does not wait for a timer.
+    pub(super) is_continuation: bool,
 }
 
 impl Turn {
@@ -50,7 +52,7 @@ impl Inboxes {
         // Creating and dropping a timer is expensive, so a busy loop avoids it.
         let is_idle = events.is_empty() && peers.is_empty() && watches.is_empty() && requests.is_empty();
         if is_idle || clock.now() >= wake_at {
-            let sleep = clock.sleep_until(wake_at);
+            let sleep = if turn.is_continuation { clock.yield_now() } else { clock.sleep_until(wake_at) };
             tokio::select! {
                 biased;
                 _ = stop => return false,
@@ -106,7 +108,8 @@ fn fill<T>(into: &mut Vec<T>, mut next: impl FnMut() -> Option<T>) {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::clock::tests::Hasty;
+    use crate::clock::RealClock;
+    use crate::clock::tests::{Hasty, in_time};
     use detcd_engine::input::Input;
     use detcd_engine::request::{Caller, Request};
     use detcd_engine::watch::WatchInput;
@@ -188,6 +191,13 @@ mod tests {
         let mut turn = Turn::default();
         assert!(inboxes.wait(&mut turn, &clock, LATER).await);
         assert_eq!((turn.len(), clock.now()), (0, LATER));
+    }
+
+    #[tokio::test]
+    async fn a_continuation_waits_for_no_timer() {
+        let (mut inboxes, _outside) = inboxes();
+        let mut turn = Turn { is_continuation: true, ..Turn::default() };
+        assert!(in_time(inboxes.wait(&mut turn, &RealClock::start(), LATER)).await);
     }
 
     /// However much comes in; and where the member was dropped.
