@@ -102,14 +102,17 @@ async fn the_gateway_serves_a_range_that_exceeds_the_request_limit() {
     let kvs = json["kvs"].as_array().unwrap().iter();
     assert!(kvs.map(|kv| STANDARD.decode(kv["value"].as_str().unwrap()).unwrap()).eq((0..144).map(value)));
 
-    let upgrade = "GET /v3/kv/range HTTP/1.1\r\nHost: a\r\nConnection: Upgrade\r\nUpgrade: websocket\r\n\
-                   Sec-WebSocket-Version: 13\r\nSec-WebSocket-Key: AAAAAAAAAAAAAAAAAAAAAA==\r\n\r\n";
-    let (stream, config) =
-        (http(member, upgrade, "101").await, WebSocketConfig::default().max_message_size(None));
-    let mut socket = WebSocketStream::from_raw_socket(stream, Role::Client, Some(config)).await;
+    let mut socket = range_socket(member).await;
     socket.send(Message::text(body)).await.unwrap();
     assert!(socket.next().await.unwrap().unwrap() == Message::text(text), "the same text, in one message");
     assert!(socket.next().await.unwrap().unwrap().is_close());
+}
+
+async fn range_socket(member: &Process) -> WebSocketStream<TcpStream> {
+    let upgrade = "GET /v3/kv/range HTTP/1.1\r\nHost: a\r\nConnection: Upgrade\r\nUpgrade: websocket\r\n\
+                   Sec-WebSocket-Version: 13\r\nSec-WebSocket-Key: AAAAAAAAAAAAAAAAAAAAAA==\r\n\r\n";
+    let config = WebSocketConfig::default().max_message_size(None);
+    WebSocketStream::from_raw_socket(http(member, upgrade, "101").await, Role::Client, Some(config)).await
 }
 
 /// Puts keys of 1 MiB until NOSPACE is raised.
@@ -143,7 +146,7 @@ async fn a_full_index_raises_nospace_and_the_documented_remedy_frees_it() {
         member_id: header.member_id,
         alarm: pb::AlarmType::Nospace.into(),
     };
-    member.maintenance().alarm(disarm).await.unwrap();
+    pb::maintenance_client::MaintenanceClient::new(member.channel()).alarm(disarm).await.unwrap();
     fill_index(member).await;
 }
 
@@ -168,6 +171,11 @@ async fn a_corrupt_value_is_reported_and_never_served() {
     for (prefix, code) in [("key/000", Code::DataLoss), ("key/00", Code::Internal)] {
         assert_eq!(member.kv().range(local_range(prefix)).await.unwrap_err().code(), code);
     }
+    let mut socket = range_socket(member).await;
+    let range = serde_json::json!({"key": STANDARD.encode("key/"), "range_end": STANDARD.encode("l")});
+    socket.send(Message::text(range.to_string())).await.unwrap();
+    let Message::Close(Some(close)) = socket.next().await.unwrap().unwrap() else { panic!("no close code") };
+    assert_eq!((u16::from(close.code), close.reason.as_str()), (1011, "etcdserver: corrupt cluster"));
     let intact = member.kv().range(local_range("key/001")).await.unwrap().into_inner();
     assert!(intact.kvs[0].value() == value(1));
     // Overwriting the key repairs it.

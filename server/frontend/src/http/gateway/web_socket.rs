@@ -22,7 +22,7 @@ use std::convert::Infallible;
 use tokio::sync::mpsc;
 use tokio_tungstenite::WebSocketStream;
 use tokio_tungstenite::tungstenite::protocol::frame;
-use tokio_tungstenite::tungstenite::protocol::frame::coding::{Data, OpCode};
+use tokio_tungstenite::tungstenite::protocol::frame::coding::{CloseCode, Data, OpCode};
 use tokio_tungstenite::tungstenite::protocol::{Message, Role, WebSocketConfig};
 use tonic::Status;
 use tonic::body::Body;
@@ -30,6 +30,8 @@ use tonic::body::Body;
 /// Behind a client's key, RFC 6455 section 4.2.2.
 const KEY_SUFFIX: &[u8] = b"258EAFA5-E914-47DA-95CA-C5AB0DC85B11";
 const VERSION: &str = "13";
+/// RFC 6455 section 5.5: a control frame holds 125 bytes, two of which are the close code.
+const CLOSE_REASON_BYTES_MAX: usize = 123;
 /// The protocol that a browser names to show a token in the next one: it can set no other header.
 const BEARER: &str = "Bearer";
 /// A cookie that shows one.
@@ -118,7 +120,15 @@ pub(super) async fn serve(gateway: &Gateway, mut request: Parts, socket: Upgrade
                 Some(Ok(Ok(text))) => (text, body.is_end_stream()),
                 Some(Ok(Err(_trailers))) => continue,
                 None if kind == Data::Continue => (Bytes::new(), true),
-                None | Some(Err(_)) => break,
+                None => break,
+                // A message that has begun cannot be replaced by an error, but a close frame may interrupt it.
+                Some(Err(status)) => {
+                    let reason =
+                        &status.message()[..status.message().floor_char_boundary(CLOSE_REASON_BYTES_MAX)];
+                    let close = frame::CloseFrame { code: CloseCode::Error, reason: reason.into() };
+                    _ = answers.send(Message::Close(Some(close))).await;
+                    break;
+                }
             };
             if answers
                 .send(Message::Frame(frame::Frame::message(text, OpCode::Data(kind), is_final)))
