@@ -8,19 +8,29 @@
 set -euo pipefail
 shopt -s nullglob
 
-[ $# = 1 ] || [ $# = 2 ] || { echo "usage: $0 DIR [BINARY]" >&2; exit 2; }
+fail() {
+  echo "$*" >&2
+  exit 1
+}
+
+if [[ $# != [12] || $1 == -* || ${2:-} == -* || -f $1 ]]; then
+  echo "usage: $0 DIR [BINARY]" >&2
+  exit 2
+fi
 here=$(realpath "$(dirname "$0")")
 root=$(realpath "$here/../..")
-out=$1
 # Stale files would be checksummed and published with the new ones.
-[ ! -e "$out" ] || [ -z "$(ls -A "$out")" ] || { echo "$out is not empty" >&2; exit 1; }
+[ ! -e "$1" ] || [ -z "$(ls -A "$1")" ] || fail "$1 is not empty; remove it or choose another directory"
+command -v dpkg-shlibdeps >/dev/null || fail "dpkg-shlibdeps was not found; install dpkg-dev"
+[ -n "${SOURCE_DATE_EPOCH:-}" ] || git -C "$root" rev-parse HEAD >/dev/null 2>&1 ||
+  fail "$root is not a Git checkout; set SOURCE_DATE_EPOCH to the timestamp that the files should have"
 
 # The notices are read from the unpacked sources of every crate, which `cargo fetch` provides.
 (cd "$root" && cargo fetch --locked)
 version=$(cd "$root" && cargo pkgid -p detcd)
 version=${version##*[#@]}
 [ "${RELEASE_TAG:-v$version}" = "v$version" ] ||
-  { echo "the tag $RELEASE_TAG does not match the version $version in Cargo.toml" >&2; exit 1; }
+  fail "the tag $RELEASE_TAG does not match the version $version in Cargo.toml"
 
 if [ $# = 2 ]; then
   binary=$(realpath -e "$2")
@@ -32,6 +42,8 @@ fi
 
 work=$(mktemp -d)
 trap 'rm -rf "$work"' EXIT
+# DIR stays empty until every step has passed, so that a failed run can be repeated.
+out=$work/out
 archive=$("$here/archive.sh" "$binary" "$out")
 # Test the stripped binary that users get.
 tar -C "$work" --strip-components=1 -xf "$archive"
@@ -44,3 +56,5 @@ for package in "$out"/*~*.deb; do
   mv "$package" "$out/${name//\~/.}"
 done
 "$here/checksums.sh" "$out"
+mkdir -p "$1"
+mv "$out"/* "$1"
