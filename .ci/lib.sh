@@ -95,7 +95,9 @@ run_step() {
 require_steps() {
   local name
   for name; do
-    declare -F "step_$name" >/dev/null || { echo "unknown step: $name" >&2; exit 2; }
+    declare -F "step_$name" >/dev/null && continue
+    echo "unknown step: $name; the steps are: $(compgen -A function step_ | sed 's/^step_//' | xargs)" >&2
+    exit 2
   done
 }
 

@@ -21,6 +21,8 @@ var (
 	from = flag.String("from", "detcd", "binary that bootstraps the cluster")
 	to   = flag.String("to", "detcd", "binary to upgrade to")
 	port = flag.Int("port", 15500, "first of six free loopback ports")
+
+	convert = flag.Bool("convert", true, "convert the data directories to format 1 before the downgrade")
 )
 
 const size = 3
@@ -95,8 +97,8 @@ func TestRollingUpgrade(t *testing.T) {
 			}
 			must(0, member.Stop())
 			if converts {
-				convert := exec.Command(*to, "convert", "--to-format=1", fmt.Sprintf("--data-dir=%s/m%d", dir, i))
-				if output, err := convert.CombinedOutput(); err != nil {
+				command := exec.Command(*to, "convert", "--to-format=1", fmt.Sprintf("--data-dir=%s/m%d", dir, i))
+				if output, err := command.CombinedOutput(); err != nil {
 					t.Fatalf("detcd convert: %v: %s", err, output)
 				}
 			}
@@ -113,7 +115,7 @@ func TestRollingUpgrade(t *testing.T) {
 		watches = append(watches, connect(t, clientURL(i%size)).Watch(ctx, "end", clientv3.WithRev(1)))
 	}
 	roll(*to, false)
-	roll(*from, true)
+	roll(*from, *convert)
 	done.Store(true)
 	writers.Wait()
 	revision := must(connect(t, clientURL(0)).Put(ctx, "end", "")).Header.Revision
