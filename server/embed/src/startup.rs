@@ -39,6 +39,8 @@ pub(crate) fn disk(config: &ServerConfig, metrics: &Metrics) -> io::Result<RealD
     Ok(disk.without_syncs())
 }
 
+type MemberWithDialer = (Member, Arc<DialPeers>);
+
 /// Starts the member, and returns it with the dialer of its peers.
 pub(crate) fn start<'a>(
     settings: &'a mut Settings,
@@ -46,7 +48,7 @@ pub(crate) fn start<'a>(
     metrics: Metrics,
     peer_tls: &'a Arc<Tls>,
     peer_listeners: &'a [Bound],
-) -> LocalBoxFuture<'a, Result<(Member, Arc<DialPeers>), Box<dyn Error>>> {
+) -> LocalBoxFuture<'a, Result<MemberWithDialer, Box<dyn Error>>> {
     Box::pin(async move {
         if !settings.server.data_dir.join("member/meta").exists() {
             peer_urls::match_advertised(&mut settings.server, peer_urls::RESOLVE_MAX).await;
