@@ -287,7 +287,7 @@ impl Engine {
             disk: self.disk_waits(),
             handover: self.take_handover(),
             is_index_full: self.is_index_full(),
-            is_compacting,
+            has_more_work: is_compacting || has_watch_work,
             is_on_standby: self.standby.is_some(),
         }
     }

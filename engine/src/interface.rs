@@ -105,8 +105,8 @@ pub struct Output {
     pub handover: Option<Handover>,
     /// Whether the index exceeds `Limits::index_bytes`, so that writes raise NOSPACE.
     pub is_index_full: bool,
-    /// Whether a compaction has more slices to run. The next turn should then begin without a pause.
-    pub is_compacting: bool,
+    /// Whether a compaction or a watcher's catch-up has more slices to run. The next turn should then begin without a pause.
+    pub has_more_work: bool,
     /// Whether the member still holds the leases of a restored cluster.
     pub is_on_standby: bool,
 }

@@ -40,7 +40,7 @@ pub use crate::mvcc::{
     FileId, FilesUpdate, IndexRun, KeptVersions, Location, Missing, Provided, ValueFile, Values,
 };
 pub use crate::snapshot::{FileList, named_files};
-pub use cleanup::{Cleanup, NewIndex, Rewrite};
+pub use cleanup::{Cleanup, NewIndex, Rewrite, Urgency, reclaimable_bytes, reserve_bytes};
 pub use flush::{Flush, FlushChunk};
 pub use offline::missing_for_entry;
 pub use run::{RunReader, RunWriter};

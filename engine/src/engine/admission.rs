@@ -50,8 +50,7 @@ impl Engine {
         if !grows(command) {
             return Ok(None);
         }
-        // Between two attempts to flush, which fail only on a full disk.
-        if !self.has_log_room || self.are_buffers_full() && self.checkpoints.has_failed() {
+        if !self.has_log_room || self.is_flush_blocked() || self.is_quorum_full() {
             return Err(RequestError::NoSpace);
         }
         // Beside a CORRUPT alarm the command goes on, to be refused for that when it applies, as in etcd.

@@ -38,6 +38,8 @@ pub(super) struct Checkpoints {
     being_written: Option<Place>,
     /// One was given up: the next is due at this time.
     again_at: Option<Time>,
+    /// The last attempt that ended found no room.
+    has_failed: bool,
     /// So many more are due at once.
     wanted: u8,
     /// Of the state in the last snapshot.
@@ -68,6 +70,7 @@ impl Checkpoints {
             vouched_for: Place::of(written, state),
             being_written: None,
             again_at: None,
+            has_failed: false,
             wanted: 0,
             state_bytes: state.mvcc.state_bytes(),
             log_bytes: 0,
@@ -84,7 +87,7 @@ impl Checkpoints {
     }
 
     pub(super) fn has_failed(&self) -> bool {
-        self.again_at.is_some()
+        self.has_failed
     }
 
     pub(super) fn applied(&mut self, entry_bytes: usize) {
@@ -105,11 +108,13 @@ impl Checkpoints {
     pub(super) fn written(&mut self, index: u64) {
         let done = self.being_written.take().filter(|done| done.index == index && index > self.written.index);
         self.written = done.unwrap_or(self.written);
+        self.has_failed = false;
     }
 
     pub(super) fn abandoned(&mut self, now: Time) {
         self.being_written = None;
         self.again_at = Some(now.plus_ms(REST_MS));
+        self.has_failed = true;
     }
 
     /// More than that is never wanted at a time.
@@ -120,6 +125,7 @@ impl Checkpoints {
     /// A snapshot of the leader's took the state's place: its file is durable already.
     pub(super) fn installed(&mut self, index: u64, state: &State) {
         self.written = Place::of(index, state);
+        self.has_failed = false;
         self.state_bytes = state.mvcc.state_bytes();
         self.log_bytes = 0;
         self.commands = 0;
@@ -143,7 +149,7 @@ impl Engine {
             || values.is_paged()
                 && (values.active.size_bytes >= buffer_bytes || has_enough_bytes || has_shrunk);
         let is_due = match due.again_at {
-            Some(again_at) => self.now >= again_at,
+            Some(again_at) => self.now >= again_at || has_shrunk,
             None => is_outweighed || due.wanted > 0 || self.state.cluster_version() < due.written.reader,
         };
         // A staged entry still appends to a copy of the write buffer.

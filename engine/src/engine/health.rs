@@ -45,6 +45,8 @@ pub(super) struct Health {
     links: BTreeMap<MemberId, Link>,
     reports: BTreeMap<MemberId, Report>,
     handovers: Handovers,
+    /// The leader's last probe said that the members with free disk space are no quorum.
+    is_quorum_full: bool,
 }
 
 impl Health {
@@ -74,6 +76,7 @@ impl Health {
         self.links.clear();
         self.reports.clear();
         self.measures_links_until = Time::ZERO;
+        self.is_quorum_full = false;
         self.handovers.leader_changed();
     }
 }
@@ -127,7 +130,12 @@ impl Engine {
         let is_leader = self.raft.is_leader();
         let wants_links = is_leader && !self.has_quorum_of_links(|link| !link.is_suspect());
         let is_due = match is_leader {
-            true => self.now >= self.health.probe_at || wants_links || self.is_disk_suspect(),
+            true => {
+                self.now >= self.health.probe_at
+                    || wants_links
+                    || self.is_disk_suspect()
+                    || self.health.reports.values().any(|report| report.is_full)
+            }
             false => self.now < self.health.measures_links_until,
         };
         if is_due {
@@ -140,7 +148,8 @@ impl Engine {
 
     fn send_probes(&mut self, wants_links: bool, is_punctual: bool) {
         self.health.probe_at = self.now.plus_ms(self.config.election_timeout_ms);
-        let probe = Probe { sent_at: self.now, needed_after: self.raft.needed_after(), wants_links };
+        let (needed_after, is_quorum_full) = (self.raft.needed_after(), self.is_quorum_full());
+        let probe = Probe { sent_at: self.now, needed_after, wants_links, is_quorum_full };
         for &member in self.state.members().keys().filter(|member| **member != self.config.member) {
             if is_punctual {
                 self.health.links.entry(member).or_default().probed(self.now);
@@ -161,6 +170,7 @@ impl Engine {
     fn on_probe(&mut self, from: MemberId, probe: Probe) {
         if self.raft.leader() == Some(from) {
             self.raft.set_needed_after(probe.needed_after);
+            self.health.is_quorum_full = probe.is_quorum_full;
             if probe.wants_links {
                 if self.now >= self.health.measures_links_until {
                     self.health.links.clear();
@@ -214,6 +224,18 @@ impl Engine {
 
     pub(super) fn is_disk_full(&self) -> bool {
         !self.has_log_room || self.checkpoints.has_failed()
+    }
+
+    /// Whether a write would need a member whose disk is full. What is left of its WAL must be kept for deletes.
+    pub(super) fn is_quorum_full(&self) -> bool {
+        if !self.raft.is_leader() {
+            return self.health.is_quorum_full;
+        }
+        let reports = &self.health.reports;
+        let has_room = |voter: &MemberId| reports.get(voter).is_none_or(|report| !report.is_full);
+        reports.values().any(|report| report.is_full)
+            && self.other_voters().filter(has_room).count() + usize::from(!self.is_disk_full())
+                < self.quorum()
     }
 
     fn is_wal_slow(&self) -> bool {

@@ -84,6 +84,11 @@ impl Engine {
         self.state.values().buffered_bytes() > BUFFERS_MAX * self.limits.buffer_bytes
     }
 
+    /// Whether a full write buffer has found no room on disk. More would have to be flushed before any space is freed.
+    pub(super) fn is_flush_blocked(&self) -> bool {
+        self.checkpoints.has_failed() && self.state.values().buffered_bytes() >= self.limits.buffer_bytes
+    }
+
     /// Like `are_buffers_full`, for a follower. Its limit is higher, so that the leader normally slows down first.
     pub(super) fn are_buffers_overfull(&self) -> bool {
         self.state.values().buffered_bytes() > 2 * BUFFERS_MAX * self.limits.buffer_bytes

@@ -6,7 +6,7 @@ use crate::snapshot::{Reader, SnapshotError, Writer};
 use crate::state::{State, StateView};
 use crate::storage::{
     Cleanup, CleanupPlan, FileId, FilesUpdate, Flush, Location, Missing, NewIndex, Provided, RunReader,
-    RunWriter, ValueFile, ValueFileWriter, Values, named_files,
+    RunWriter, Urgency, ValueFile, ValueFileWriter, Values, named_files,
 };
 use bytes::Bytes;
 use std::collections::BTreeMap;
@@ -108,7 +108,7 @@ impl MemoryFiles {
         plan: CleanupPlan,
         file_bytes: u64,
     ) -> Vec<FilesUpdate> {
-        let rewrites = Cleanup::begin(state.clone(), file_bytes)
+        let rewrites = Cleanup::begin(state.clone(), file_bytes, Urgency::default())
             .and_then(|mut cleanup| std::iter::repeat_with(|| cleanup.step()).flatten().next());
         let mut updates = Vec::new();
         for rewrite in rewrites.unwrap_or_default() {

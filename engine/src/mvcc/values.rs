@@ -143,6 +143,11 @@ impl Values {
         })
     }
 
+    /// The number of each value file of this view, and the bytes of its values.
+    pub fn files(&self) -> impl Iterator<Item = (u64, u64)> {
+        self.files.iter().flat_map(|files| &files.values).map(|file| (file.id.number(), file.data_bytes))
+    }
+
     /// The numbers of this view's index runs.
     pub fn run_numbers(&self) -> impl Iterator<Item = u64> {
         self.files.iter().flat_map(|files| &files.runs).map(|run| run.id.number())

@@ -147,6 +147,12 @@ impl View {
         self.index.get(key)?.live_before((revision.saturating_add(1), 0)).cloned()
     }
 
+    /// The put at this position, unless it is compacted or not applied yet.
+    pub(crate) fn kept_put(&self, key: &[u8], (main, sub): Position) -> Option<&RecordRef> {
+        let end = if main < self.compacted { (self.compacted + 1, 0) } else { (main, sub.checked_add(1)?) };
+        self.index.get(key)?.live_before(end).filter(|record| record.position() == (main, sub))
+    }
+
     /// The changes of main revision `revision` and later, in order; those before the compacted revision are gone.
     pub fn history_from(&self, revision: i64) -> impl Iterator<Item = &RecordRef> + use<'_> {
         self.history.iter_from((revision.max(self.compacted), 0)).map(|change| &change.record)

@@ -7,6 +7,7 @@ use super::chunk_bytes;
 use super::run::RunWriter;
 use crate::mvcc::{FileId, Files, FilesUpdate, KeptVersions, RecordRef, Recount, ValueFile, Values};
 use crate::state::{MemoryDamage, StateView};
+use std::collections::BTreeSet;
 use std::ops::Range;
 use std::sync::Arc;
 
@@ -23,6 +24,30 @@ fn files_of(state: &StateView) -> Option<&Arc<Files>> {
 
 fn has_too_many(count: usize, needed: u64) -> bool {
     count as u64 > needed + tunable!(SmallFilesMax, SMALL_FILES_MAX)
+}
+
+/// The bytes in files and write buffers that compactions have made unreachable.
+pub fn reclaimable_bytes(state: &StateView) -> u64 {
+    let values = &state.mvcc.values;
+    let Some(files) = &values.files else { return 0 };
+    let data_bytes: u64 = values.files().map(|(_, data_bytes)| data_bytes).sum();
+    let run_bytes: u64 = files.runs.iter().map(|run| run.weight_bytes).sum();
+    (data_bytes + run_bytes + values.buffered_bytes()).saturating_sub(state.kept.bytes)
+}
+
+/// The free space that the checkpoint after a delete can need: the live values of two write buffers, and a tombstone for
+/// every key. It is never more than deleting everything would free.
+pub fn reserve_bytes(state: &StateView, buffer_bytes: u64) -> u64 {
+    (2 * buffer_bytes + state.kept.resident_bytes() / 2).min(state.kept.bytes)
+}
+
+/// Reasons to rewrite value files that are not yet sparse.
+#[derive(Clone, Debug, Default)]
+pub struct Urgency {
+    /// The numbers of files with a corrupt value or footer.
+    pub corrupt_files: BTreeSet<u64>,
+    /// Even a small gain is worth a rewrite.
+    pub is_disk_full: bool,
 }
 
 /// One run that replaces all runs of a state. Runs are replaced together, because a tombstone must outlive the
@@ -102,6 +127,7 @@ pub struct Cleanup {
     state: StateView,
     files: Arc<Files>,
     file_bytes: u64,
+    urgency: Urgency,
     versions: KeptVersions,
     usage: Vec<Usage>,
     /// Indexes into `files.values`, each with its stubs. `None` during the first pass.
@@ -109,15 +135,17 @@ pub struct Cleanup {
 }
 
 impl Cleanup {
-    /// `None` unless a third of the value bytes on disk are compacted, or there are many small files.
-    pub fn begin(state: StateView, file_bytes: u64) -> Option<Cleanup> {
+    /// `None` unless a third of the value bytes on disk are compacted, there are many small files, or it is urgent.
+    pub fn begin(state: StateView, file_bytes: u64, urgency: Urgency) -> Option<Cleanup> {
         let files = Arc::clone(files_of(&state)?);
         let data_bytes: u64 = files.values.iter().map(|file| file.data_bytes).sum();
         let kept_bytes = state.kept.external_bytes;
         let is_due = data_bytes > kept_bytes + kept_bytes / 2 + file_bytes
-            || has_too_many(files.values.len(), 8 * data_bytes / file_bytes);
+            || has_too_many(files.values.len(), 8 * data_bytes / file_bytes)
+            || urgency.is_disk_full && data_bytes > kept_bytes
+            || files.values.iter().any(|file| urgency.corrupt_files.contains(&file.id.number()));
         let (versions, usage) = (state.mvcc.kept_versions(), vec![Usage::default(); files.values.len()]);
-        is_due.then_some(Cleanup { state, files, file_bytes, versions, usage, groups: None })
+        is_due.then_some(Cleanup { state, files, file_bytes, urgency, versions, usage, groups: None })
     }
 
     /// Does a few milliseconds of work. Returns the rewrites once they are known.
@@ -146,21 +174,30 @@ impl Cleanup {
         None
     }
 
-    /// Groups of adjacent files that are sparse or small. A sparse file frees at least half as much as is copied.
+    /// Groups of adjacent files that are sparse, small or corrupt. A sparse file frees at least half as much as is copied,
+    /// or on a full disk a seventh.
     fn choose(&self) -> Vec<Range<usize>> {
-        let is_sparse =
-            |file: usize| 3 * self.usage[file].kept_bytes < 2 * self.files.values[file].data_bytes;
+        let parts = if self.urgency.is_disk_full { 8 } else { 3 };
+        let is_sparse = |file: usize| {
+            parts * self.usage[file].kept_bytes < (parts - 1) * self.files.values[file].data_bytes
+        };
+        let is_corrupt =
+            |file: usize| self.urgency.corrupt_files.contains(&self.files.values[file].id.number());
         let mut groups: Vec<Range<usize>> = Vec::new();
         let (mut group_bytes, mut moved_versions) = (0, 0);
         for (file, Usage { kept_bytes, versions }) in self.usage.iter().copied().enumerate() {
-            let is_wanted = is_sparse(file) || kept_bytes < self.file_bytes / 4;
+            let is_wanted = is_sparse(file) || is_corrupt(file) || kept_bytes < self.file_bytes / 4;
             if !is_wanted || (versions > 0 && moved_versions >= MOVED_VERSIONS_MAX) {
                 continue;
             }
             moved_versions += versions;
             // A file without kept values is not grouped with others, so that it is freed even on a full disk.
             let fits = (group_bytes == 0) == (kept_bytes == 0) && group_bytes + kept_bytes <= self.file_bytes;
-            match groups.last_mut().filter(|group| group.end == file && fits) {
+            // A corrupt file stays alone, because its rewrite fails if a value cannot be repaired.
+            let joins = |group: &Range<usize>| {
+                group.end == file && fits && !is_corrupt(file) && !is_corrupt(group.start)
+            };
+            match groups.last_mut().filter(|group| joins(group)) {
                 Some(group) => (group.end, group_bytes) = (file + 1, group_bytes + kept_bytes),
                 None => {
                     groups.push(file..file + 1);
@@ -168,7 +205,7 @@ impl Cleanup {
                 }
             }
         }
-        groups.retain(|group| group.len() > 1 || is_sparse(group.start));
+        groups.retain(|group| group.len() > 1 || is_sparse(group.start) || is_corrupt(group.start));
         groups
     }
 

@@ -1,14 +1,17 @@
 //! Turns the sealed write buffers of a state into the contents of an index run and a value file.
+//!
+//! Puts that are already compacted are left out, so that a member with a full disk can flush once its keys are deleted.
+//! Tombstones are always written, because they hide versions in older runs.
 
 use super::chunk_bytes;
-use crate::mvcc::{Files, FilesUpdate, IndexRun, Position, RecordRef, ValueFile};
+use crate::mvcc::{Files, FilesUpdate, IndexRun, Position, RecordRef, ValueFile, View};
 use crate::state::{MemoryDamage, StateView};
 use std::sync::Arc;
 
 /// A flush in progress.
 pub struct Flush {
     files: Arc<Files>,
-    revision: i64,
+    view: View,
     next: Position,
     /// The sum of the hashes of the versions before `next`.
     hash: u128,
@@ -35,7 +38,7 @@ impl Flush {
         probe!("several_buffers_flushed", files.sealed.len() >= 2);
         Some(Flush {
             files,
-            revision: state.mvcc.revision(),
+            view: state.mvcc.clone(),
             next: (0, 0),
             hash: 0,
             values_bytes: 0,
@@ -57,11 +60,15 @@ impl Flush {
             if let Some(loaded) = &version.loaded {
                 // A stub's hash does not cover its own copy of the key.
                 self.check(hash, if version.indexed.key() == loaded.key() { loaded.hash() } else { !hash })?;
-                chunk.values.extend_from_slice(loaded.value());
             }
             self.hash = self.hash.wrapping_add(hash);
             size_bytes += version.indexed.size_bytes();
-            chunk.records.push(version.indexed.clone());
+            if self.is_needed(&version.indexed) {
+                chunk.values.extend_from_slice(version.loaded.as_ref().map_or(&[], RecordRef::value));
+                chunk.records.push(version.indexed.clone());
+            } else {
+                probe!("compacted_version_not_flushed");
+            }
             self.next = (version.indexed.mod_revision(), version.indexed.sub() + 1);
         }
         if size_bytes == 0 {
@@ -75,11 +82,17 @@ impl Flush {
         Ok((size_bytes > 0).then_some(chunk))
     }
 
+    fn is_needed(&self, record: &RecordRef) -> bool {
+        record.mod_revision() >= self.view.compacted_revision()
+            || record.is_tombstone()
+            || self.view.kept_put(record.key(), record.position()).is_some()
+    }
+
     fn check(&self, expected: u128, found: u128) -> Result<(), MemoryDamage> {
         if expected == found {
             Ok(())
         } else {
-            Err(MemoryDamage { revision: self.revision, expected, found })
+            Err(MemoryDamage { revision: self.view.revision(), expected, found })
         }
     }
 

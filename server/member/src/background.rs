@@ -7,7 +7,7 @@ use crate::log_task::LogJob;
 use crate::metrics::Metrics;
 use crate::peer::{Transport, snapshot};
 use crate::readers::Readers;
-use crate::storage::checkpoint::{CHECKPOINT, clean_up, is_cleanup_due, write_manifest};
+use crate::storage::checkpoint::{CHECKPOINT, clean_up, frees_space, is_cleanup_due, write_manifest};
 use crate::storage::pending_reads::PendingReads;
 use crate::storage::snapshot_file::{self, SnapshotWriter};
 use crate::storage::value_store::{Caching, ValueStore, WriteError};
@@ -19,7 +19,7 @@ use detcd_engine::probe;
 use detcd_engine::raft::LogRead;
 use detcd_engine::snapshot::{Checkpoint, OutgoingSnapshot};
 use detcd_engine::state::StateView;
-use detcd_engine::storage::{CleanupPlan, Missing};
+use detcd_engine::storage::{CleanupPlan, Missing, Urgency};
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -58,28 +58,39 @@ struct CheckpointTask {
 
 impl CheckpointTask {
     /// A checkpoint that finds no room is abandoned. Any other error ends the member.
-    async fn run(self, checkpoint: Checkpoint, cleanup: Option<CleanupPlan>) -> Result<(), WriteError> {
+    async fn run(self, mut checkpoint: Checkpoint, cleanup: Option<CleanupPlan>) -> Result<(), WriteError> {
         let (index, _held) = (checkpoint.meta.index, self.metrics.views.hold());
-        let (state, input) = match self.write(checkpoint).await {
-            Ok(state) => (Some(state), Input::CheckpointWritten { index }),
+        let (mut is_disk_full, mut released) = (self.store.reserve.is_disk_full(), None);
+        let (state, input) = loop {
+            if is_disk_full && frees_space(&self.store, &checkpoint.state) {
+                released = Some(self.store.reserve.release().await?);
+            }
+            let error = match self.write(&mut checkpoint).await {
+                Ok(()) => break (Some(checkpoint.state), Input::CheckpointWritten { index }),
+                Err(WriteError::Disk(error)) if error.is_no_room() => error,
+                Err(error) => return Err(error),
+            };
             // The manifest has no name yet, and the log before it stays.
-            Err(WriteError::Disk(error)) if error.is_no_room() => {
+            SnapshotWriter::remove(&*self.disk, &self.dir, CHECKPOINT).await?;
+            self.store.collect(&self.store.unused()).await?;
+            if std::mem::replace(&mut is_disk_full, true) || !frees_space(&self.store, &checkpoint.state) {
                 tracing::error!(
                     %error,
                     snapshot_index = index,
                     "failed to save a snapshot because the disk is full; will retry later"
                 );
-                SnapshotWriter::remove(&*self.disk, &self.dir, CHECKPOINT).await?;
-                (None, Input::CheckpointAbandoned)
+                drop(checkpoint);
+                break (None, Input::CheckpointAbandoned);
             }
-            Err(error) => return Err(error),
         };
         let Some(plan) = cleanup else {
             self.report(input);
             return Ok(());
         };
         let rewrites_index = plan == CleanupPlan::SparseFilesAndIndex;
-        let Some(state) = state.filter(|state| rewrites_index || is_cleanup_due(&self.store, state)) else {
+        let urgency = Urgency { is_disk_full, ..Urgency::default() };
+        let is_due = |state: &StateView| rewrites_index || is_cleanup_due(&self.store, state, &urgency);
+        let Some(state) = state.filter(is_due) else {
             // First, so that the next checkpoint may run a cleanup.
             self.report(StorageEvent::CleanupEnded);
             self.report(input);
@@ -87,12 +98,13 @@ impl CheckpointTask {
         };
         self.report(input);
         let publish = |update| self.report(StorageEvent::Rewritten(update));
-        match clean_up(&self.store, &*self.readers, state, rewrites_index, publish).await {
+        match clean_up(&self.store, &*self.readers, state, rewrites_index, urgency, publish).await {
             Err(WriteError::Disk(error)) if error.is_no_room() => {
                 tracing::error!(%error, "failed to reclaim space because the disk is full; will retry later");
             }
             cleaned => cleaned?,
         }
+        drop(released);
         self.report(StorageEvent::CleanupEnded);
         Ok(())
     }
@@ -101,8 +113,8 @@ impl CheckpointTask {
         drop(self.events.send(event.into()));
     }
 
-    /// Returns the flushed state.
-    async fn write(&self, mut checkpoint: Checkpoint) -> Result<StateView, WriteError> {
+    /// Leaves the checkpoint's state flushed.
+    async fn write(&self, checkpoint: &mut Checkpoint) -> Result<(), WriteError> {
         let (index, began) = (checkpoint.meta.index, Stopwatch::start());
         let flushed = self.store.flush(&checkpoint.state).await;
         probe!("memory_corruption_found_writing_snapshot", matches!(flushed, Err(WriteError::Memory(_))));
@@ -110,13 +122,14 @@ impl CheckpointTask {
             checkpoint.state.update_files(update.clone());
             self.report(StorageEvent::Flushed(update));
         }
-        let state = checkpoint.state.clone();
-        write_manifest(&self.disk, &self.dir, checkpoint).await?;
+        let (meta, state) = (checkpoint.meta.clone(), checkpoint.state.clone());
+        write_manifest(&self.disk, &self.dir, Checkpoint { meta, state }).await?;
+        self.store.checkpointed(&checkpoint.state).await?;
         let oldest_kept = snapshot_file::keep_two(&*self.disk, &self.dir, index).await?;
         self.metrics.tasks.checkpointed(began.elapsed());
         tracing::info!(snapshot_index = index, "saved snapshot to disk");
         drop(self.log.send(LogJob::RemoveUpTo(oldest_kept)));
-        Ok(state)
+        Ok(())
     }
 }
 

@@ -7,6 +7,7 @@ use crate::metrics::TaskMetrics;
 use crate::peer::Transport;
 use crate::query::Fate;
 use crate::storage::snapshot_file::{Named, SnapshotName, SnapshotTmp};
+use crate::storage::value_store::ValueStore;
 use crate::storage::wal::Wal;
 use detcd_engine::effects::Persist;
 use detcd_engine::ids::PersistId;
@@ -51,6 +52,7 @@ pub(crate) struct TakenSnapshot {
 /// The log, and what is done with it.
 pub(crate) struct LogTask {
     pub(crate) wal: Wal,
+    pub(crate) store: Arc<ValueStore>,
     pub(crate) jobs: mpsc::UnboundedReceiver<LogJob>,
     pub(crate) transport: Arc<dyn Transport>,
     pub(crate) events: mpsc::UnboundedSender<Event>,
@@ -232,10 +234,10 @@ impl LogTask {
         Ok(())
     }
 
-    /// Whether there is room for the next segment: the engine hears of it before this one is full.
+    /// Checks that there is room for the reserve and the next segment, so that the engine knows before this one is full.
     async fn look_for_room(&mut self) -> Result<(), DiskError> {
         if self.room.looks_at.is_none_or(|looks_at| looks_at <= self.clock.now()) {
-            let has_room = self.wal.make_room().await?;
+            let has_room = self.store.reserve.restore().await? && self.wal.make_room().await?;
             self.room_is(has_room);
         }
         Ok(())
@@ -251,6 +253,7 @@ impl LogTask {
                      space is freed"
                 );
             }
+            self.store.reserve.set_disk_full(!has_room);
             drop(self.events.send(Input::LogRoom(has_room).into()));
         }
         self.room.looks_at = (!has_room).then(|| self.clock.now().plus_ms(LOOKS_FOR_ROOM_MS));

@@ -94,6 +94,7 @@ impl Running {
         let (told, inputs) = mpsc::unbounded_channel();
         let task = LogTask {
             wal,
+            store: ValueStore::unused_by_test(),
             jobs: queue,
             transport: Arc::clone(&post) as Arc<dyn Transport>,
             events: told,

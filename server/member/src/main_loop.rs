@@ -119,7 +119,7 @@ impl MainLoop {
             let (began, inputs) = (Stopwatch::start(), turn.len());
             self.handle_turn(&mut turn);
             let output = self.engine.poll();
-            turn.is_continuation = output.is_compacting;
+            turn.is_continuation = output.has_more_work;
             self.dispatch(output);
             self.outlets.logs.note_turn(&*self.clock, inputs, began.elapsed(), &self.outlets.metrics.tasks);
         }
@@ -202,6 +202,7 @@ impl MainLoop {
 
     fn survey_storage(&mut self, now: Time) {
         self.survey_at = now.plus_ms(SURVEY_INTERVAL_MS);
+        self.outlets.store.survey(now, &self.outlets.metrics.storage);
         let survey = Survey {
             wal_removed_index: self.outlets.wal.removed_index(),
             oldest_catch_up_read: self.outlets.wal.pending.oldest(),

@@ -73,7 +73,7 @@ const SERVER: &[Layer] = &[
     ("compaction_hashes", "readers"),
     ("disk", "clock metrics"),
     ("failure", "disk"),
-    ("storage", "clock readers disk"),
+    ("storage", "clock metrics readers disk"),
     ("query", "storage"),
     ("peer", "clock config line_limit metrics readers disk failure storage query"),
     ("log_task", "clock metrics disk failure storage query peer"),

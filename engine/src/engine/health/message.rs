@@ -22,6 +22,8 @@ pub(super) struct Probe {
     pub(super) needed_after: u64,
     /// From a leader: its links are suspect, so the other voters should measure theirs.
     pub(super) wants_links: bool,
+    /// From a leader: the voters with free disk space are no quorum.
+    pub(super) is_quorum_full: bool,
 }
 
 /// How well a member could lead.
@@ -43,8 +45,8 @@ pub(super) struct Report {
 impl Message {
     pub(super) fn encode(self) -> PeerBody {
         PeerBody::health(match self {
-            Message::Probe(Probe { sent_at, needed_after, wants_links }) => {
-                vec![PROBE, sent_at.as_ms(), needed_after, wants_links.into()]
+            Message::Probe(Probe { sent_at, needed_after, wants_links, is_quorum_full }) => {
+                vec![PROBE, sent_at.as_ms(), needed_after, wants_links.into(), is_quorum_full.into()]
             }
             Message::Report(report) => {
                 let Report { probed_at, latency_ms, is_full, is_stalled, is_resting, has_good_links } =
@@ -57,11 +59,13 @@ impl Message {
 
     /// `None` for a message that this release does not know.
     pub(super) fn decode(numbers: &[u64]) -> Option<Message> {
+        let is_set = |flag: Option<&u64>| flag.is_some_and(|flag| *flag != 0);
         match *numbers {
-            [PROBE, sent_at, needed_after, wants_links, ..] => Some(Message::Probe(Probe {
+            [PROBE, sent_at, needed_after, wants_links, ref later @ ..] => Some(Message::Probe(Probe {
                 sent_at: Time::from_ms(sent_at),
                 needed_after,
                 wants_links: wants_links != 0,
+                is_quorum_full: is_set(later.first()),
             })),
             [REPORT, probed_at, wal, checkpoint, load, catch_up, full, stalled, resting, links, ..] => {
                 Some(Message::Report(Report {
@@ -85,7 +89,7 @@ mod tests {
     #[test]
     fn the_encoding_is_stable_and_extensible() {
         let at = Time::from_ms(7);
-        let probe = Probe { sent_at: at, needed_after: 40, wants_links: true };
+        let probe = Probe { sent_at: at, needed_after: 40, wants_links: true, is_quorum_full: false };
         let report = Report {
             probed_at: at,
             latency_ms: [3, 4, 5, 6],
@@ -95,7 +99,7 @@ mod tests {
             has_good_links: true,
         };
         for (message, numbers) in [
-            (Message::Probe(probe), vec![1, 7, 40, 1]),
+            (Message::Probe(probe), vec![1, 7, 40, 1, 0]),
             (Message::Report(report), vec![2, 7, 3, 4, 5, 6, 1, 0, 0, 1]),
         ] {
             assert_eq!(

@@ -23,7 +23,7 @@ use detcd_engine::raft::{HardState, LogRecord, SnapshotMeta};
 use detcd_engine::release::TooNew;
 use detcd_engine::snapshot::{Checkpoint, meta_of};
 use detcd_engine::state::State;
-use detcd_engine::storage::Limits;
+use detcd_engine::storage::{Limits, Urgency};
 use detcd_engine::survivor::Unfit;
 use detcd_engine::wal::{LogReplay, ReplayError, WalError};
 use std::io;
@@ -160,7 +160,8 @@ pub(super) async fn open(
             }
             whole => whole?,
         };
-    let (needs_cleanup, runs) = (is_cleanup_due(&store, &state.view()), state.values().run_numbers().count());
+    let (needs_cleanup, runs) =
+        (is_cleanup_due(&store, &state.view(), &Urgency::default()), state.values().run_numbers().count());
     let Opened { mut wal, replay } = opened;
     let rejected = |error| replay_error(error, dir, data_dir.wal(), name.path(&snap));
     let replay = StateReplay::new(replay, &snapshot, state, meta.member, opening.engine.release);
@@ -185,7 +186,14 @@ pub(super) async fn open(
     let covered = snapshot_file::keep_two(&**disk, &snap, name.index).await?;
     let (mut snapshot, mut replayed) = (snapshot.index, Some(replayed));
     // This also raises the directory's format, which must precede the first manifest.
-    let Meta { cluster, member, incarnation, boot } = data_dir.count_boot(meta).await?;
+    let Meta { cluster, member, incarnation, boot } = match data_dir.count_boot(meta).await {
+        Err(DataDirError::Disk(error)) if error.is_no_room() => {
+            drop(store.reserve.release().await?);
+            data_dir.count_boot(meta).await?
+        }
+        counted => counted?,
+    };
+    store.reserve.size_for(&recovered.state.view()).await?;
     if opening.is_survivor {
         survivor::provide_values(&mut recovered, &store).await?;
         let survivor = survivor::of(&meta, opening.engine.release, &recovered);

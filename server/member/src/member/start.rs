@@ -159,6 +159,7 @@ fn start(recovery: Recovery, mut setup: Setup, deps: Deps, seed: u64) -> Member 
         FilesAtRest { disk, clock: Arc::clone(&clock), snap: data_dir.snap(), wal: wal.config().clone() };
     let log_task = LogTask {
         wal,
+        store: Arc::clone(&store),
         jobs,
         transport: Arc::clone(&transport),
         events: events.clone(),

@@ -9,6 +9,7 @@
 mod disk;
 mod peers;
 mod requests;
+mod storage;
 mod tasks;
 mod views;
 
@@ -16,6 +17,7 @@ pub use disk::{DiskMetrics, FileKind};
 pub(crate) use peers::Arriving;
 pub use peers::PeerMetrics;
 pub use requests::{Kind, RequestMetrics};
+pub(crate) use storage::StorageMetrics;
 pub use tasks::TaskMetrics;
 pub use views::{HeldView, HeldViews};
 
@@ -40,6 +42,7 @@ pub struct Metrics {
     pub tasks: Arc<TaskMetrics>,
     /// Of what long work holds.
     pub views: HeldViews,
+    pub(crate) storage: Arc<StorageMetrics>,
 }
 
 impl Metrics {
@@ -49,7 +52,8 @@ impl Metrics {
         let names = Names(&registry);
         let (disk, peers) = (Arc::new(DiskMetrics::new(names)), Arc::new(PeerMetrics::new(names)));
         let (requests, tasks) = (Arc::new(RequestMetrics::new(names)), Arc::new(TaskMetrics::new(names)));
-        Metrics { registry, disk, peers, requests, tasks, views: HeldViews::default() }
+        let storage = Arc::new(StorageMetrics::new(names));
+        Metrics { registry, storage, disk, peers, requests, tasks, views: HeldViews::default() }
     }
 
     /// Where whoever serves the member registers what it measures itself, and where all of it is gathered.

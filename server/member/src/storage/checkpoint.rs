@@ -7,7 +7,7 @@ use crate::storage::value_store::{ValueStore, WriteError};
 use detcd_engine::probe;
 use detcd_engine::snapshot::Checkpoint;
 use detcd_engine::state::StateView;
-use detcd_engine::storage::{Cleanup, FilesUpdate, NewIndex, Rewrite};
+use detcd_engine::storage::{Cleanup, FilesUpdate, NewIndex, Rewrite, Urgency, reclaimable_bytes};
 use std::io;
 use std::path::Path;
 use std::sync::Arc;
@@ -26,10 +26,16 @@ pub(crate) async fn write_manifest(
     file.name(name).await.map(drop)
 }
 
+/// Whether a checkpoint of this state leads to files being deleted.
+pub(crate) fn frees_space(store: &ValueStore, state: &StateView) -> bool {
+    reclaimable_bytes(state) >= store.limits().buffer_bytes / 2 || !store.unused().is_empty()
+}
+
 /// Whether `clean_up` has anything to do for a flushed state.
-pub(crate) fn is_cleanup_due(store: &ValueStore, state: &StateView) -> bool {
+pub(crate) fn is_cleanup_due(store: &ValueStore, state: &StateView, urgency: &Urgency) -> bool {
     let file_bytes = store.limits().buffer_bytes;
-    NewIndex::is_due(state, file_bytes) || Cleanup::begin(state.clone(), file_bytes).is_some()
+    NewIndex::is_due(state, file_bytes)
+        || Cleanup::begin(state.clone(), file_bytes, urgency.clone()).is_some()
 }
 
 /// Rewrites files of a flushed state, and passes on each update as soon as it is durable.
@@ -38,10 +44,11 @@ pub(crate) async fn clean_up(
     readers: &dyn Readers,
     state: StateView,
     rewrites_index: bool,
+    urgency: Urgency,
     mut publish: impl FnMut(FilesUpdate),
 ) -> Result<(), WriteError> {
     let file_bytes = store.limits().buffer_bytes;
-    let mut rewrites = match Cleanup::begin(state.clone(), file_bytes) {
+    let mut rewrites = match Cleanup::begin(state.clone(), file_bytes, urgency) {
         Some(cleanup) => plan(cleanup, readers).await,
         None => Vec::new(),
     };

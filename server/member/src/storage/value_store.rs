@@ -6,6 +6,8 @@
 mod collect;
 mod load;
 mod read;
+mod registry;
+mod reserve;
 mod verify;
 mod write;
 
@@ -15,14 +17,18 @@ pub(crate) use read::{Import, StateError, ValueChunks};
 pub(crate) use write::WriteError;
 
 use crate::disk::{Context, Disk, DiskError};
+use crate::metrics::StorageMetrics;
 use detcd_engine::mvcc::RecordRef;
-use detcd_engine::storage::{FileId, Limits};
+use detcd_engine::state::StateView;
+use detcd_engine::storage::Limits;
+use detcd_engine::time::Time;
 use quick_cache::Weighter;
 use quick_cache::unsync::Cache;
-use std::collections::BTreeMap;
+use registry::Registry;
+use reserve::Reserve;
 use std::fmt;
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 /// Sizes the cache's table.
 const TYPICAL_RECORD_BYTES: u64 = 4096;
@@ -69,13 +75,6 @@ impl Weighter<(i64, u32), RecordRef> for BySize {
     }
 }
 
-/// The files that exist or are being written.
-#[derive(Default)]
-struct Registry {
-    next_number: u64,
-    files: BTreeMap<u64, (Kind, Weak<u64>)>,
-}
-
 /// One member's value files and index runs.
 pub(crate) struct ValueStore {
     disk: Arc<dyn Disk>,
@@ -83,6 +82,7 @@ pub(crate) struct ValueStore {
     snap_dir: PathBuf,
     limits: Limits,
     registry: Mutex<Registry>,
+    pub(crate) reserve: Reserve,
     /// By position, which identifies a version on every member and across snapshots.
     cache: Mutex<Cache<(i64, u32), RecordRef, BySize>>,
 }
@@ -101,6 +101,7 @@ impl ValueStore {
             snap_dir: snap_dir.to_owned(),
             limits,
             registry: Mutex::default(),
+            reserve: Reserve::new(disk, Dir::beside(snap_dir).0, limits.buffer_bytes),
             cache: Mutex::new(Cache::with_weighter(items, limits.cache_bytes, BySize)),
         })
     }
@@ -116,10 +117,8 @@ impl ValueStore {
         disk.create_dir(dir).await.context("create", dir)?;
         disk.sync_dir(parent).await.context("sync", parent)?;
         let names = disk.list(dir).await.context("list", dir)?;
-        let files = names.iter().filter_map(|name| Kind::parse(name));
-        let files: BTreeMap<_, _> = files.map(|(number, kind)| (number, (kind, Weak::new()))).collect();
-        let next_number = files.last_key_value().map_or(1, |(last, _)| last.saturating_add(1));
-        *lock(&store.registry) = Registry { next_number, files };
+        *lock(&store.registry) = Registry::of(names.iter().filter_map(|name| Kind::parse(name)));
+        store.reserve.adopt(&names).await?;
         Ok(store)
     }
 
@@ -134,20 +133,26 @@ impl ValueStore {
         self.limits
     }
 
-    /// The ID of a file that is about to be created.
-    fn allocate(&self, kind: Kind) -> FileId {
-        let mut registry = lock(&self.registry);
-        let id = FileId::new(registry.next_number);
-        registry.next_number += 1;
-        registry.files.insert(id.number(), (kind, id.downgrade()));
-        id
+    /// Called for each durable checkpoint.
+    pub(crate) async fn checkpointed(&self, state: &StateView) -> Result<(), DiskError> {
+        lock(&self.registry).checkpointed(state.store().values());
+        self.reserve.size_for(state).await
     }
 
-    /// The ID of a file that a manifest names. Only one state at a time is read from manifests.
-    fn pin(&self, number: u64, kind: Kind) -> FileId {
-        let id = FileId::new(number);
-        lock(&self.registry).files.insert(number, (kind, id.downgrade()));
-        id
+    /// Enforces the limit on pinned files, and updates the gauges. Called about twice a second.
+    pub(crate) fn survey(&self, now: Time, metrics: &StorageMetrics) {
+        let mut registry = lock(&self.registry);
+        let files = registry.revoke_excess(now, self.limits.buffer_bytes, self.reserve.is_disk_full());
+        if files > 0 {
+            tracing::warn!(
+                files,
+                "deleting obsolete value files that slow watches, ranges or backups still use"
+            );
+            metrics.revoked_files.inc_by(files);
+        }
+        metrics.pinned_bytes.set(registry.pinned_bytes().cast_signed());
+        metrics.cache_bytes.set(lock(&self.cache).weight().cast_signed());
+        metrics.reserve_bytes.set(self.reserve.held_bytes().cast_signed());
     }
 }
 
@@ -161,7 +166,7 @@ impl fmt::Debug for ValueStore {
 impl ValueStore {
     /// For tests whose states have no files.
     pub(crate) fn unused_by_test() -> Arc<ValueStore> {
-        let disk = crate::disk::testing::power::Machine::with(&BTreeMap::new()).boot();
+        let disk = crate::disk::testing::power::Machine::with(&std::collections::BTreeMap::new()).boot();
         ValueStore::new(&disk, Path::new("/snap"), Limits::of_budget(0))
     }
 }

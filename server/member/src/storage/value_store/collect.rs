@@ -14,9 +14,7 @@ const PREFIX_BYTES: usize = 64 * 1024;
 impl ValueStore {
     /// The numbers of the files that no view uses. They never come into use again.
     pub(crate) fn unused(&self) -> Vec<u64> {
-        let registry = lock(&self.registry);
-        let unused = registry.files.iter().filter(|(_, (_, pin))| pin.strong_count() == 0);
-        unused.map(|(number, _)| *number).collect()
+        lock(&self.registry).unused()
     }
 
     /// Deletes those of `unused` that no manifest names, and returns the others. `unused` must be determined first: a
@@ -39,7 +37,7 @@ impl ValueStore {
             self.disk.sync_dir(&self.snap_dir).await.context("sync", &self.snap_dir)?;
         }
         for number in obsolete {
-            let Some((kind, _)) = lock(&self.registry).files.remove(&number) else { continue };
+            let Some(kind) = lock(&self.registry).remove(number) else { continue };
             let path = self.dir.path(number, kind);
             probe!("obsolete_file_deleted");
             self.disk.remove(&path).await.context("remove", &path)?;

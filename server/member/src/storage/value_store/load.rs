@@ -120,6 +120,9 @@ impl Loader {
                 lock(&self.store.cache).insert(record.position(), record.clone());
             }
         };
+        if !records.is_empty() {
+            lock(&self.store.registry).note_read(self.values.files().map(|(number, _)| number));
+        }
         let _pending = self.pending.as_ref().map(PendingReads::begin);
         read_values(&*self.store.disk, &self.store.dir, &self.values, records, cache).await
     }

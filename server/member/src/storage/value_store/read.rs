@@ -2,7 +2,7 @@
 
 use super::load::read_values;
 use super::write::{ValueWriter, WriteError};
-use super::{Dir, Kind, ValueStore};
+use super::{Dir, Kind, ValueStore, lock};
 use crate::disk::{Context, Disk, DiskError, File};
 use detcd_engine::probe;
 use detcd_engine::raft::SnapshotMeta;
@@ -176,7 +176,7 @@ impl ValueStore {
         }
         let (meta, state) = match import.reader.files().cloned() {
             Some(files) => {
-                let pin = |number, kind| self.pin(number, kind);
+                let pin = |number, kind| lock(&self.registry).pin(number, kind);
                 FileReader { disk: &*self.disk, dir: &self.dir, pin: &pin }
                     .read(import.reader, &files)
                     .await?

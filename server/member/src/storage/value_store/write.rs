@@ -1,6 +1,6 @@
 //! Writes value files and index runs. Each function returns once its files and their names are durable.
 
-use super::{Caching, Kind, ValueStore};
+use super::{Caching, Kind, ValueStore, lock};
 use crate::disk::{Context, DiskError, File};
 use detcd_engine::mvcc::RecordRef;
 use detcd_engine::probe;
@@ -32,7 +32,7 @@ struct Appender {
 
 impl Appender {
     async fn create(store: &ValueStore, kind: Kind) -> Result<Appender, DiskError> {
-        let id = store.allocate(kind);
+        let id = lock(&store.registry).allocate(kind);
         let path = store.dir.path(id.number(), kind);
         let file = store.disk.create(&path).await.context("create", &path)?;
         Ok(Appender { id, path, file, length: 0 })
@@ -117,7 +117,9 @@ impl ValueStore {
         let mut values = ValueWriter::new(self);
         while let Some(chunk) = flush.next_chunk()? {
             values.append(&chunk.records, chunk.values).await?;
-            run_file.append(run.push(&chunk.records)).await?;
+            if !chunk.records.is_empty() {
+                run_file.append(run.push(&chunk.records)).await?;
+            }
             yield_now().await;
         }
         let (last_bytes, run) = run.finish(run_file.id.clone());

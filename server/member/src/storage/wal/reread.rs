@@ -3,7 +3,7 @@
 use super::recover::{DECODED_BYTES, OpenError, PIECE_BYTES};
 use super::{Wal, WalConfig, segment_path};
 use crate::clock::Clock;
-use crate::disk::{Context, File};
+use crate::disk::{Context, DiskError, File};
 use crate::storage::value_store::ValueStore;
 use detcd_engine::engine::{StateReplay, StateReplayError};
 use detcd_engine::probe;
@@ -33,7 +33,7 @@ pub(crate) async fn reread(
     clock: &dyn Clock,
 ) -> Result<(), RereadError> {
     let snapshot_index = replay.applied_index();
-    let mut pass = Pass { replay, store, clock, report_at: clock.now() };
+    let mut pass = Pass { replay, store, clock, report_at: clock.now(), is_disk_full: false };
     let WalConfig { ref dir, cluster, member, incarnation, .. } = wal.config;
     for (position, segment) in wal.segments.iter().enumerate() {
         if pass.is_complete() {
@@ -62,6 +62,7 @@ struct Pass<'a> {
     store: &'a Arc<ValueStore>,
     clock: &'a dyn Clock,
     report_at: Time,
+    is_disk_full: bool,
 }
 
 impl Pass<'_> {
@@ -102,20 +103,25 @@ impl Pass<'_> {
                 }
                 self.store.prepare(self.replay.state_mut(), &entry).await.map_err(OpenError::Disk)?;
                 self.replay.push(&LogRecord::Append { hard_state: None, entries: vec![entry] })?;
-                match self
-                    .store
-                    .flush_offline(self.replay.state_mut(), self.store.limits().buffer_bytes)
-                    .await
-                {
-                    // The buffer stays in memory, so that the member can start and an operator can delete keys.
-                    Err(error) if error.is_no_room() => {
-                        tracing::warn!(%error, "failed to flush during WAL replay")
-                    }
-                    flushed => flushed.map_err(OpenError::Disk)?,
-                }
+                self.flush().await.map_err(OpenError::Disk)?;
             }
         }
         Ok(())
+    }
+
+    /// On a full disk the values stay in memory, so that the member can start and an operator can delete keys.
+    async fn flush(&mut self) -> Result<(), DiskError> {
+        if self.is_disk_full {
+            return Ok(());
+        }
+        match self.store.flush_offline(self.replay.state_mut(), self.store.limits().buffer_bytes).await {
+            Err(error) if error.is_no_room() => {
+                tracing::warn!(%error, "failed to flush during WAL replay");
+                self.is_disk_full = true;
+                self.store.collect(&self.store.unused()).await.map(drop)
+            }
+            flushed => flushed,
+        }
     }
 
     fn report_progress(&mut self) {

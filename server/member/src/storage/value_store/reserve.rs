@@ -1,0 +1,124 @@
+//! Disk space that is set aside for the checkpoints that free space.
+//!
+//! Old files are deleted only after new ones are durable, so a member whose disk is completely full could never shrink.
+//! On a volume that is filling up, the member therefore keeps a few preallocated files, `reserve-N`, which hold no data.
+//! A checkpoint that will free space removes them first. Until they are back, the disk counts as full and writes that
+//! grow the state are rejected.
+
+use crate::disk::{Context, Disk, DiskError};
+use detcd_engine::probe;
+use detcd_engine::state::StateView;
+use detcd_engine::storage::reserve_bytes;
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use tokio::sync::{Mutex, MutexGuard};
+
+const PREFIX: &str = "reserve-";
+/// No reserve is kept while this much, and four times the reserve, is free.
+const ROOMY_BYTES: u64 = 1 << 30;
+const FILES_MAX: u64 = 1024;
+
+#[derive(Debug)]
+pub(crate) struct Reserve {
+    disk: Arc<dyn Disk>,
+    dir: PathBuf,
+    file_bytes: u64,
+    /// The files that exist, numbered from 0. Changed only while `user` is locked.
+    held: AtomicU64,
+    wanted: AtomicU64,
+    user: Mutex<()>,
+    is_disk_full: AtomicBool,
+}
+
+/// Keeps the space free until it is dropped.
+pub(crate) type Released<'a> = MutexGuard<'a, ()>;
+
+impl Reserve {
+    pub(super) fn new(disk: &Arc<dyn Disk>, dir: PathBuf, file_bytes: u64) -> Reserve {
+        let (held, wanted, user, is_disk_full) = Default::default();
+        Reserve { disk: Arc::clone(disk), dir, file_bytes, held, wanted, user, is_disk_full }
+    }
+
+    fn path(&self, number: u64) -> PathBuf {
+        self.dir.join(format!("{PREFIX}{number}"))
+    }
+
+    /// Keeps the complete files among the directory's `names`, and removes what a crash or another budget has left.
+    pub(super) async fn adopt(&self, names: &[String]) -> Result<(), DiskError> {
+        let mut numbers: Vec<u64> =
+            names.iter().filter_map(|name| name.strip_prefix(PREFIX)?.parse().ok()).collect();
+        numbers.sort_unstable();
+        let mut held = 0;
+        for number in numbers {
+            let path = self.path(number);
+            let file = self.disk.open(&path).await.context("open", &path)?;
+            if number == held && file.length().await.context("measure", &path)? == self.file_bytes {
+                held += 1;
+            } else {
+                self.disk.remove(&path).await.context("remove", &path)?;
+            }
+        }
+        self.held.store(held, Ordering::Relaxed);
+        self.wanted.store(held, Ordering::Relaxed);
+        Ok(())
+    }
+
+    /// Decides the size that `restore` aims for.
+    pub(crate) async fn size_for(&self, state: &StateView) -> Result<(), DiskError> {
+        let needed_bytes = reserve_bytes(state, self.file_bytes);
+        let free_bytes = self.disk.free_bytes(&self.dir).await.context("measure", &self.dir)?;
+        let is_filling = free_bytes.is_some_and(|free_bytes| free_bytes < ROOMY_BYTES + 4 * needed_bytes);
+        let files = (needed_bytes + self.file_bytes / 2) / self.file_bytes;
+        self.wanted.store(if is_filling { files.min(FILES_MAX) } else { 0 }, Ordering::Relaxed);
+        Ok(())
+    }
+
+    /// Returns whether the reserve is complete. It does no I/O if nothing has changed.
+    pub(crate) async fn restore(&self) -> Result<bool, DiskError> {
+        let Ok(_user) = self.user.try_lock() else { return Ok(false) };
+        let wanted = self.wanted.load(Ordering::Relaxed);
+        self.shrink_to(wanted).await?;
+        for number in self.held.load(Ordering::Relaxed)..wanted {
+            let path = self.path(number);
+            let allocate = async { self.disk.create(&path).await?.preallocate(self.file_bytes).await };
+            match allocate.await.context("allocate space for", &path) {
+                Ok(()) => self.held.store(number + 1, Ordering::Relaxed),
+                Err(error) if error.is_no_room() => {
+                    return self.disk.remove(&path).await.context("remove", &path).map(|()| false);
+                }
+                Err(error) => return Err(error),
+            }
+        }
+        Ok(true)
+    }
+
+    /// Frees the reserved space.
+    pub(crate) async fn release(&self) -> Result<Released<'_>, DiskError> {
+        let user = self.user.lock().await;
+        probe!("disk_reserve_used", self.held_bytes() > 0);
+        self.shrink_to(0).await.map(|()| user)
+    }
+
+    async fn shrink_to(&self, count: u64) -> Result<(), DiskError> {
+        for number in (count..self.held.load(Ordering::Relaxed)).rev() {
+            let path = self.path(number);
+            self.disk.remove(&path).await.context("remove", &path)?;
+            self.held.store(number, Ordering::Relaxed);
+        }
+        Ok(())
+    }
+
+    pub(crate) fn held_bytes(&self) -> u64 {
+        self.held.load(Ordering::Relaxed) * self.file_bytes
+    }
+
+    /// Whether the last attempt to restore the reserve or to extend the WAL found no room.
+    pub(crate) fn is_disk_full(&self) -> bool {
+        self.is_disk_full.load(Ordering::Relaxed)
+    }
+
+    pub(crate) fn set_disk_full(&self, is_full: bool) {
+        self.is_disk_full.store(is_full, Ordering::Relaxed);
+    }
+}
