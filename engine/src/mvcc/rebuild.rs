@@ -223,6 +223,10 @@ fn check(
 /// revision itself some may be missing, or all: a revision that was moved on without a change is compacted at once, and
 /// old releases of etcd forget the tombstones of that revision.
 fn check_order(history: &[Slot], revision: i64, compacted: i64) -> Result<(), String> {
+    let of_compacted = history.partition_point(|slot| slot.change.record.mod_revision() <= compacted);
+    if let Some(pair) = history[..of_compacted].windows(2).find(|pair| pair[0].order == pair[1].order) {
+        return Err(format!("duplicate change {}.{}", pair[0].order.0, pair[0].order.1));
+    }
     let mut expected = ((compacted + 1).max(2), 0);
     for found in
         history.iter().map(|slot| slot.change.record.position()).filter(|(main, _)| *main > compacted)

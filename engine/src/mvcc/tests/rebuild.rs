@@ -36,6 +36,7 @@ fn unsound_records_are_refused() {
         (2, -1, vec![put("a", 2, 0, 2, 1), put("b", 2, 0, 2, 1)], order),
         (2, -1, vec![put("a", 2, 0, 2, 1), put("b", 2, 2, 2, 1)], order),
         (2, -1, vec![put("a", 2, 0, 2, 1), put("a", 2, 0, 2, 1)], "duplicate"),
+        (3, 3, vec![gone("a", 3, 0), gone("b", 3, 0)], "duplicate change 3.0"),
         (2, -1, vec![put("a", 2, 0, 2, 2)], follow),
         (2, -1, vec![put("a", 2, 0, 1, 1)], follow),
         (2, -1, vec![put("a", 2, 0, 2, -1)], follow),
