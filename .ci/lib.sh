@@ -3,6 +3,7 @@
 #
 # A check is a command. It passes with exit status 0, is skipped with status 77, and otherwise fails and ends the run. It gives
 # the reason for a skip by appending a line to $CI_SKIP_FILE. A check that does so and exits with 0 is reported as partial.
+# If it fails, the summary shows those lines too.
 
 work=$(mktemp -d)
 # A nested run adds to the summary of the outermost one.
@@ -43,7 +44,7 @@ check() {
     0:*) record partial "$label, without:"$'\n'"$reasons" ;;
     # Without a reason, 77 is some program's error code, such as curl's for an unreadable CA file.
     77:?*) record skipped "$label"$'\n'"$reasons" ;;
-    *) record FAILED "$label"; exit 1 ;;
+    *) record FAILED "$label${reasons:+$'\n'}$reasons"; exit 1 ;;
   esac
 }
 
