@@ -56,7 +56,7 @@ impl From<StorageEvent> for Event {
 #[derive(Debug)]
 #[non_exhaustive]
 pub enum StorageEvent {
-    /// Answers `Job::Load`.
+    /// Answers `Job::Load`. After a failure it has only some of the values, and the engine asks again.
     Loaded(Provided),
     /// Answers `Job::ReadLog`, also after a failure.
     LogRead(LogRead),
@@ -74,6 +74,8 @@ pub enum StorageEvent {
     IndexCorrupt,
     /// A scrub found a corrupt WAL segment or manifest, so the WAL must not be read for other members.
     WalCorrupt,
+    /// Whether there are values that this member cannot read and no peer has supplied. It should then not lead.
+    Damaged(bool),
 }
 
 /// Facts about the storage that change without an event.
@@ -172,6 +174,8 @@ pub enum HandoverCause {
     Stalled(DiskWork),
     /// There is no room for the WAL or a checkpoint.
     DiskFull,
+    /// Some values cannot be read.
+    Damaged,
     /// Syncs take much longer than on another member.
     SlowWal,
     /// The links to a quorum are slow or lossy.
@@ -180,8 +184,9 @@ pub enum HandoverCause {
 
 impl HandoverCause {
     /// In order of urgency.
-    pub const ALL: [HandoverCause; 7] = [
+    pub const ALL: [HandoverCause; 8] = [
         HandoverCause::Stalled(DiskWork::Wal),
+        HandoverCause::Damaged,
         HandoverCause::Stalled(DiskWork::Checkpoint),
         HandoverCause::Stalled(DiskWork::Load),
         HandoverCause::Stalled(DiskWork::CatchUp),
@@ -198,6 +203,7 @@ impl HandoverCause {
             HandoverCause::Stalled(DiskWork::Load) => "value_read_stalled",
             HandoverCause::Stalled(DiskWork::CatchUp) => "catch_up_stalled",
             HandoverCause::DiskFull => "disk_full",
+            HandoverCause::Damaged => "damaged",
             HandoverCause::SlowWal => "wal_slow",
             HandoverCause::BadLinks => "network_slow",
         }

@@ -6,15 +6,18 @@
 //! hash, which the reader compares with the hash of what it built. A file that ends early is not a snapshot.
 
 mod manifest;
-mod reader;
+pub(crate) mod reader;
 mod sections;
 #[cfg(test)]
 mod tests;
 mod transfer;
 mod writer;
 
+use crate::ids::MemberId;
+use crate::membership::Member;
 use crate::raft::SnapshotMeta;
 use crate::state::State;
+use std::collections::BTreeMap;
 
 #[doc(hidden)]
 pub use manifest::{FileList, named_files};
@@ -28,12 +31,15 @@ pub use writer::Writer;
 /// Where a state stands in the log, and who votes there. A member that joins knows of no voters yet, itself included:
 /// with those that it was told of, two that join at once could elect each other, and neither has what was committed.
 pub fn meta_of(state: &State) -> SnapshotMeta {
-    let (index, term) = state.applied();
-    if state.is_joining() {
+    meta_at(state.applied(), state.members())
+}
+
+pub(crate) fn meta_at((index, term): (u64, u64), members: &BTreeMap<MemberId, Member>) -> SnapshotMeta {
+    if index == 0 {
         return SnapshotMeta::default();
     }
     let ids = |is_learner| {
-        let members = state.members().values().filter(move |member| member.is_learner == is_learner);
+        let members = members.values().filter(move |member| member.is_learner == is_learner);
         members.map(|member| member.id).collect()
     };
     SnapshotMeta { index, term, voters: ids(false), learners: ids(true) }

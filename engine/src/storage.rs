@@ -12,7 +12,8 @@
 //! 2. **Flushed.** A checkpoint seals the buffer. [`Flush`] turns it into a value file and an index run, and
 //!    `StorageEvent::Flushed` replaces the buffer with those files. Once a manifest names them, the WAL may be removed.
 //! 3. **Read.** Replies and watch events leave the engine with stubs. The server loads them from a buffer, its cache or
-//!    a file, and checks what it reads against the stub's hash. Where the engine itself needs a value, to compare, sort
+//!    a file, and checks what it reads against the stub's hash; a corrupt value is fetched from a peer.
+//!    Where the engine itself needs a value, to compare, sort
 //!    or copy it, it reports what is [`Missing`] and waits until that is [`Provided`]. Waiting can change when a command
 //!    runs, but never its result.
 //! 4. **Compacted.** The stub leaves the index. The value stays in its file, as dead space.
@@ -36,9 +37,14 @@ mod scheduler;
 mod tests;
 mod value_file;
 
+use crate::mvcc::{RecordRef, View};
+use crate::raft::SnapshotMeta;
+use crate::state::StateView;
+
 pub use crate::mvcc::{
-    FileId, FilesUpdate, IndexRun, KeptVersions, Location, Missing, Provided, ValueFile, Values,
+    ByAddress, FileId, FilesUpdate, IndexRun, KeptVersions, Location, Missing, Provided, ValueFile, Values,
 };
+pub use crate::snapshot::reader::named_members;
 pub use crate::snapshot::{FileList, named_files};
 pub use cleanup::{Cleanup, NewIndex, Rewrite, Urgency, reclaimable_bytes, reserve_bytes};
 pub use flush::{Flush, FlushChunk};
@@ -47,6 +53,16 @@ pub use run::{RunReader, RunWriter};
 pub use scheduler::CleanupPlan;
 pub(crate) use scheduler::Scheduler;
 pub use value_file::ValueFileWriter;
+
+/// The put at this main and sub revision, unless it is compacted or not applied yet.
+pub fn kept_put<'a>(view: &'a View, key: &[u8], position: (i64, u32)) -> Option<&'a RecordRef> {
+    view.kept_put(key, position)
+}
+
+/// The position and the membership of a view, for a snapshot of it.
+pub fn snapshot_meta(state: &StateView) -> SnapshotMeta {
+    crate::snapshot::meta_at(state.applied, &state.members)
+}
 
 /// The bytes of a chunk that is encoded or copied at once.
 pub(crate) fn chunk_bytes() -> u64 {

@@ -17,9 +17,11 @@
 use crate::codec::DecodeError;
 use crate::engine::{Recovered, apply_offline};
 use crate::ids::MemberId;
+use crate::key_range::KeyRange;
 use crate::membership::Member;
 use crate::release::{Release, TooNew};
 use crate::state::State;
+use bytes::Bytes;
 use std::collections::BTreeMap;
 
 /// What etcd advises for a snapshot that is restored: more than a cluster writes in a week, at 1,500 writes a second. A
@@ -83,6 +85,29 @@ pub fn alone(me: MemberId, this: Release, recovered: &Recovered) -> Result<Optio
     state.check_version(me, this)?;
     move_on(&mut state, term).ok_or(Unfit::Exhausted)?;
     Ok(Some(state))
+}
+
+/// The state of a cluster of this member alone, without `lost_keys`. As with [`alone`], the history is compacted and the
+/// revision skips ahead. `state` includes the whole log, and `term` is the highest that the member may have reached.
+///
+/// # Errors
+/// The member has no state that a cluster could continue from.
+#[doc(hidden)]
+pub fn salvaged(me: MemberId, mut state: State, term: u64, lost_keys: &[Bytes]) -> Result<State, Unfit> {
+    if state.is_joining() {
+        return Err(Unfit::Joining);
+    }
+    let mine = state.members().get(&me).cloned().ok_or(Unfit::Removed)?;
+    let mut write = state.mvcc.write();
+    for deleted in lost_keys.iter().flat_map(|key| write.delete_range(&KeyRange::One(key.clone()))) {
+        state.leases.detach_key(deleted.lease(), deleted.key());
+    }
+    write.finish();
+    leave_only(&mut state, mine);
+    state.check_version(me, Release::THIS)?;
+    let term = term.max(state.applied.1);
+    move_on(&mut state, term).ok_or(Unfit::Exhausted)?;
+    Ok(state)
 }
 
 fn is_only_voter(state: &State, me: MemberId) -> bool {

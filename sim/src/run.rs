@@ -2,6 +2,7 @@
 
 mod busy_apply;
 mod catch_up;
+mod corruption;
 mod given_back;
 mod lasting_fault;
 mod leader_churn;
@@ -148,9 +149,7 @@ pub(crate) async fn execute(case: Case, trace: Trace, handles: RunHandles) -> Re
         }
         restored.goes_on().await?;
     } else {
-        run.leases_survive_busy_apply().await?;
-        run.absent_member_needs_no_snapshot().await?;
-        run.majority_outlasts_a_fault().await?;
+        run.last_phases().await?;
     }
     let Run { swarm, cluster, history, trace, .. } = run;
     let operations = history.operations();
@@ -185,6 +184,13 @@ fn spawn_at(home: Option<&NodeHandle>, work: impl Future<Output = ()> + Send + '
 }
 
 impl Run {
+    /// Each is drawn for some of the runs. A lasting fault never ends, so nothing can follow it.
+    async fn last_phases(&self) -> Result<(), String> {
+        self.leases_survive_busy_apply().await?;
+        self.absent_member_needs_no_snapshot().await?;
+        if self.majority_outlasts_a_fault().await? { Ok(()) } else { self.corruption_is_repaired().await }
+    }
+
     /// The transport of one client, by its place, or of a reader of the event log.
     fn client_transport(&self, whose: &str, client: Option<usize>) -> Arc<dyn ClientTransport> {
         let load = &self.swarm.load;

@@ -47,6 +47,7 @@ pub(super) struct Health {
     handovers: Handovers,
     /// The leader's last probe said that the members with free disk space are no quorum.
     is_quorum_full: bool,
+    pub(super) is_damaged: bool,
 }
 
 impl Health {
@@ -126,7 +127,7 @@ impl Engine {
         let is_punctual = self.now.ms_since(tick_at) <= heartbeat_ms.max(CHECK_MS_MIN) / 4;
         self.health.links.values_mut().for_each(|link| link.score(is_punctual));
         let own = self.report(self.now);
-        self.raft.set_reluctant(own.is_resting || own.is_full || own.is_stalled);
+        self.raft.set_reluctant(own.is_resting || own.is_full || own.is_stalled || own.is_damaged);
         let is_leader = self.raft.is_leader();
         let wants_links = is_leader && !self.has_quorum_of_links(|link| !link.is_suspect());
         let is_due = match is_leader {
@@ -200,6 +201,7 @@ impl Engine {
             probed_at,
             latency_ms: self.health.latency.each_ref().map(|latency| latency.worst_ms(self.now)),
             is_full: self.is_disk_full(),
+            is_damaged: self.health.is_damaged,
             is_stalled: DiskWork::ALL
                 .into_iter()
                 .any(|work| self.disk_wait_ms(work) >= self.overdue_ms(work)),

@@ -31,6 +31,7 @@ impl Engine {
                 self.scheduler.index_is_corrupt();
                 needs_checkpoint = true;
             }
+            StorageEvent::Damaged(is_damaged) => self.health.is_damaged = is_damaged,
             StorageEvent::WalCorrupt => self.raft.wal_truncated(self.raft.last_index()),
         }
         self.checkpoints.wanted(u8::from(needs_checkpoint));

@@ -16,8 +16,9 @@ const STEP_BYTES: usize = 512 * 1024;
 /// Yields the versions that hold their value, in key order, and then the stubs by address. It takes a pointer of memory
 /// per version.
 #[derive(Debug)]
-pub(crate) struct ByAddress {
-    unscanned: KeptVersions,
+pub struct ByAddress {
+    /// `None` after the scan, so that the view is not held any longer.
+    unscanned: Option<KeptVersions>,
     buckets: BTreeMap<Option<u64>, Vec<RecordRef>>,
     sorted: IntoIter<RecordRef>,
 }
@@ -27,14 +28,22 @@ fn address(record: &RecordRef) -> Option<u64> {
 }
 
 impl ByAddress {
-    pub(crate) fn new(view: &View) -> ByAddress {
-        ByAddress { unscanned: view.kept_versions(), buckets: BTreeMap::new(), sorted: IntoIter::default() }
+    /// Scans nothing yet.
+    pub fn new(view: &View) -> ByAddress {
+        ByAddress {
+            unscanned: Some(view.kept_versions()),
+            buckets: BTreeMap::new(),
+            sorted: IntoIter::default(),
+        }
     }
 
     /// Scans a part of the index. Returns false once there is nothing left to scan.
-    pub(crate) fn scan_step(&mut self) -> bool {
+    pub fn scan_step(&mut self) -> bool {
         let step_bytes = tunable!(StorageChunkBytes, STEP_BYTES) as u64;
-        let Some(records) = self.unscanned.next_versions(step_bytes) else { return false };
+        let Some(records) = self.unscanned.as_mut().and_then(|rest| rest.next_versions(step_bytes)) else {
+            self.unscanned = None;
+            return false;
+        };
         for record in records {
             let bucket = address(&record).map(|address| address / BUCKET_BYTES);
             self.buckets.entry(bucket).or_default().push(record);

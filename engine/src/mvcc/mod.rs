@@ -45,7 +45,8 @@ mod values;
 mod view;
 mod write;
 
-pub(crate) use by_address::ByAddress;
+#[doc(hidden)]
+pub use by_address::ByAddress;
 pub use by_revision::ByRevision;
 pub(crate) use files::{Extent, Files};
 #[doc(hidden)]

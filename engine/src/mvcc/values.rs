@@ -83,6 +83,12 @@ impl Missing {
         &mut self.records[self.done..]
     }
 
+    /// The values before the first one that is still pending. `None` if there are none.
+    pub fn finish_early(mut self) -> Option<Provided> {
+        self.pending();
+        (self.done > 0).then_some(self.provided)
+    }
+
     /// Panics if any record is pending.
     pub fn finish(mut self) -> Provided {
         assert!(self.pending().is_empty(), "not all missing values were loaded");

@@ -204,6 +204,14 @@ impl Reader {
     }
 }
 
+/// The members in a `.snap` file, from its first bytes. Empty unless its header is intact.
+pub fn named_members(prefix: &[u8]) -> Vec<Member> {
+    let mut reader = Reader::paged(true);
+    // The header has a checksum of its own, so corruption behind it does not matter.
+    _ = reader.push(prefix);
+    reader.header.map(|header| header.members.into_values().collect()).unwrap_or_default()
+}
+
 fn read_header(mut from: Decoder) -> Result<Header, DecodeError> {
     let cluster = ClusterId(from.u64("cluster id")?);
     let index = read_counter(&mut from, "snapshot index")?;

@@ -84,7 +84,12 @@ impl Launch {
         let peer_service = PeerService::new(member.peer_inbox());
         let (stop, stop_requested) = oneshot::channel();
         let (tell_removed, removed) = oneshot::channel();
-        let corrupt = scrub::damage_found(handle.clone(), member.files_at_rest(), settings.scrub_interval_ms);
+        let corrupt = match settings.scrub_interval_ms {
+            0 if !settings.flags_given.contains("corrupt-check-time") => {
+                scrub::run(handle.clone(), member.files_at_rest(), None)
+            }
+            interval_ms => scrub::damage_found(handle.clone(), member.files_at_rest(), interval_ms),
+        };
         let supervisor = tokio::spawn(supervise(member, corrupt, stop_requested, tell_removed, tell_failure));
         let started = Started {
             removed,

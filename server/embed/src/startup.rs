@@ -61,14 +61,17 @@ pub(crate) fn start<'a>(
             Arc::new(dialer.with_election_timeout(Duration::from_millis(config.election_timeout_ms)));
         let callers = Arc::new(callers(&settings.auth, Arc::clone(&clock))?);
         metrics.tasks.call_slow_after(settings.slow_turn_after);
+        let transport = GrpcTransport::new(
+            Arc::clone(&clock),
+            Arc::<DialPeers>::clone(&dialer),
+            Arc::clone(&metrics.peers),
+        );
+        let others = config.initial_cluster.iter().filter(|(name, _)| **name != config.name);
+        let peer_urls = others.map(|(_, urls)| urls.iter().map(ToString::to_string).collect());
         let deps = Deps {
             disk,
-            clock: Arc::clone(&clock),
-            transport: Arc::new(GrpcTransport::new(
-                clock,
-                Arc::<DialPeers>::clone(&dialer),
-                Arc::clone(&metrics.peers),
-            )),
+            clock,
+            transport: Arc::new(transport.with_configured_peers(peer_urls)),
             encode_events: wire::encode_batch,
             readers: Arc::new(ReaderThreads::start("reads", Priority::Low)?),
             callers,

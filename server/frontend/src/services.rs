@@ -25,6 +25,7 @@ use detcd_member::peer::pb::fallback_server::FallbackServer;
 use detcd_member::peer::pb::fallback_snapshots_server::FallbackSnapshotsServer;
 use detcd_member::peer::pb::peer_server::PeerServer;
 use detcd_member::peer::pb::probe_server::ProbeServer;
+use detcd_member::peer::pb::repair_server::RepairServer;
 use detcd_member::wire::EncodedTxn;
 use detcd_telemetry::metrics::{Call, CallMetrics, MethodMetrics, counted};
 use futures_util::future::BoxFuture;
@@ -174,6 +175,7 @@ const PEER_METHODS: Methods = &[
     ("detcd.peer.Fallback", &[("Subscribe", ServerStream)]),
     ("detcd.peer.FallbackSnapshots", &[("Pull", Streaming)]),
     ("detcd.peer.Probe", &[("Ping", Unary)]),
+    ("detcd.peer.Repair", &[("Fetch", ServerStream)]),
 ];
 
 /// Everything that is served on one port.
@@ -276,6 +278,7 @@ impl Services {
         routes.add_service(FallbackServer::new(service.clone()));
         routes.add_service(FallbackSnapshotsServer::new(service.clone()));
         routes.add_service(ProbeServer::new(service.clone()));
+        routes.add_service(RepairServer::new(service.clone()).max_decoding_message_size(usize::MAX));
         routes.add_service(PeerServer::new(service).max_decoding_message_size(usize::MAX));
         Services {
             methods: PEER_METHODS,

@@ -1,16 +1,17 @@
 //! Background work that the engine requests: checkpoints, loading values for apply, and sending snapshots to peers.
 
 use crate::clock::{Clock, Stopwatch};
-use crate::disk::Disk;
+use crate::disk::{Disk, DiskError};
 use crate::failure::MemberError;
 use crate::log_task::LogJob;
 use crate::metrics::Metrics;
 use crate::peer::{Transport, snapshot};
 use crate::readers::Readers;
 use crate::storage::checkpoint::{CHECKPOINT, clean_up, frees_space, is_cleanup_due, write_manifest};
+use crate::storage::data_dir;
 use crate::storage::pending_reads::PendingReads;
 use crate::storage::snapshot_file::{self, SnapshotWriter};
-use crate::storage::value_store::{Caching, ValueStore, WriteError};
+use crate::storage::value_store::{Caching, Unreadable, ValueStore, Verdict, WriteError};
 use crate::storage::wal::WalReader;
 use detcd_engine::ids::{ClusterId, MemberId};
 use detcd_engine::input::Input;
@@ -21,10 +22,13 @@ use detcd_engine::snapshot::{Checkpoint, OutgoingSnapshot};
 use detcd_engine::state::StateView;
 use detcd_engine::storage::{CleanupPlan, Missing, Urgency};
 use std::collections::BTreeMap;
+use std::io;
 use std::path::PathBuf;
 use std::sync::Arc;
 use tokio::sync::{mpsc, oneshot};
 use tokio::task::JoinHandle;
+
+const LOAD_RETRY_MS: u64 = 200;
 
 /// Starts the tasks, each with what it needs of the member.
 #[derive(Debug)]
@@ -88,7 +92,7 @@ impl CheckpointTask {
             return Ok(());
         };
         let rewrites_index = plan == CleanupPlan::SparseFilesAndIndex;
-        let urgency = Urgency { is_disk_full, ..Urgency::default() };
+        let urgency = Urgency { is_disk_full, corrupt_files: self.store.damage.files() };
         let is_due = |state: &StateView| rewrites_index || is_cleanup_due(&self.store, state, &urgency);
         let Some(state) = state.filter(is_due) else {
             // First, so that the next checkpoint may run a cleanup.
@@ -148,11 +152,28 @@ impl Background {
         self.spawn_fallible(task.run(checkpoint, cleanup));
     }
 
-    /// Loads the values that apply is waiting for. A member that cannot read them cannot continue.
-    pub(crate) fn provide(&mut self, missing: Missing) {
-        let (store, events) = (Arc::clone(&self.store), self.events.clone());
+    /// Loads the values that apply is waiting for. After a failure the engine asks again, unless a snapshot has replaced
+    /// the entry.
+    pub(crate) fn provide(&mut self, mut missing: Missing) {
+        let (store, events, clock) = (Arc::clone(&self.store), self.events.clone(), Arc::clone(&self.clock));
+        let (disk, member_dir) = (Arc::clone(&self.disk), self.snap_dir.with_file_name(""));
         self.spawn_fallible(async move {
-            drop(events.send(StorageEvent::Loaded(store.provide(missing).await?).into()));
+            let (filled, provided) = (store.fill_for_apply(&mut missing).await, missing.finish_early());
+            let error = filled.err().filter(|_| provided.is_none());
+            let verdict = error.as_ref().and_then(Unreadable::of).map(|unreadable| unreadable.verdict);
+            store.damage.set_apply_blocked(verdict == Some(Verdict::Lost));
+            match error {
+                Some(error) if verdict == Some(Verdict::CompactedByPeer) => {
+                    probe!("state_requested_for_compacted_value");
+                    data_dir::request_refetch(&*disk, &member_dir).await?;
+                    let cause =
+                        io::Error::other(format!("{}; the next start fetches their state", error.cause));
+                    return Err(DiskError { cause, ..error }.into());
+                }
+                Some(_) => clock.sleep_until(clock.now().plus_ms(LOAD_RETRY_MS)).await,
+                None => {}
+            }
+            drop(events.send(StorageEvent::Loaded(provided.unwrap_or_default()).into()));
             Ok(())
         });
     }

@@ -237,6 +237,10 @@ impl MemberHandle {
         let audited = self.callers.audit().and_then(|audit| Audited::new(audit, &caller, &request));
         let (kind, began) = (Kind::of(&request), Stopwatch::start());
         let permit = match write_bytes(&request) {
+            // It could not be applied before the directory is salvaged.
+            Some(_) if self.store.damage.is_apply_blocked() => {
+                return Answer::Done(Err(RequestError::Corrupt));
+            }
             Some(bytes) => match self.admission.admit(&caller, bytes).await {
                 Ok(permit) => Some(permit),
                 Err(timeout) => {
@@ -280,6 +284,12 @@ impl MemberHandle {
     /// The member's current status.
     pub fn status(&self) -> Status {
         self.status.borrow().clone()
+    }
+
+    /// How many values this member cannot read, and has not got from a peer.
+    #[doc(hidden)]
+    pub fn damaged_values(&self) -> usize {
+        self.store.damage.version_count()
     }
 
     /// Whether this member is a learner.

@@ -32,6 +32,7 @@ pub mod readers;
 mod reads;
 pub mod recipes;
 mod released;
+mod repair;
 mod replies;
 pub mod scrub;
 mod storage;

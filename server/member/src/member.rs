@@ -2,6 +2,9 @@
 
 mod open;
 mod options;
+mod refetch;
+#[doc(hidden)]
+pub mod salvage;
 mod start;
 mod survivor;
 
@@ -18,6 +21,7 @@ use crate::handle::MemberHandle;
 use crate::metrics::Metrics;
 use crate::peer::{PeerInbox, Transport};
 use crate::readers::Readers;
+use crate::repair::Repairer;
 use crate::storage::at_rest::FilesAtRest;
 use crate::storage::data_dir::DataDir;
 use crate::storage::value_store::ValueChunks;
@@ -78,6 +82,8 @@ pub struct Member {
     files: FilesAtRest,
     membership: BTreeMap<MemberId, membership::Member>,
     inbox: PeerInbox,
+    /// The store and the inbox only refer to it.
+    _repairer: Arc<Repairer>,
     transport: Arc<dyn Transport>,
     clock: Arc<dyn Clock>,
     election_timeout_ms: u64,

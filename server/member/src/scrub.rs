@@ -1,73 +1,98 @@
-//! `--corrupt-check-time`: periodically checks memory and data files for corruption.
+//! Periodically checks memory and data files for corruption.
 //!
 //! The hashes that members compare are maintained incrementally, so a bit flip in memory does not change them, and
 //! clients would read data that was never written. The reader threads therefore rehash every key version periodically,
 //! in the background.
 //!
 //! The files are then re-read. A corrupt manifest, index run or WAL segment loses no data while memory is intact: the
-//! member writes new ones, and deletes the corrupt file with the others that they make obsolete. A corrupt value has no
-//! second copy on this member, and is reported.
+//! member writes new ones, and deletes the corrupt file with the others that they make obsolete. A corrupt value file
+//! is rewritten with values from the other members (see `repair`).
 
 use crate::clock::Stopwatch;
 use crate::failure::MemberError;
 use crate::handle::MemberHandle;
 use crate::readers::LOOKS_AT_ONCE;
 use crate::storage::at_rest::{DamagedFile, FilesAtRest};
+use crate::storage::value_store::WINDOW_BYTES;
 use detcd_engine::interface::StorageEvent;
 use detcd_engine::mvcc::{RecordRef, Rehash, View};
 use detcd_engine::probe;
 use detcd_engine::request::RequestError;
 use detcd_engine::state::MemoryDamage;
+use detcd_engine::storage::{ByAddress, kept_put};
 use futures_util::future::BoxFuture;
-use std::collections::BTreeSet;
 
 /// A start needs one of two snapshots and the log from there on: with two new ones it needs nothing that is older.
 const SNAPSHOTS_KEPT: u8 = 2;
-/// The index entries whose values are checked between two pauses.
-const VERIFIED_ENTRIES_BYTES: u64 = 256 * 1024;
+/// Without `--corrupt-check-time`, each pause is this many times as long as the check before it, and at least `PAUSE_MS_MIN`.
+const PAUSE_FACTOR: u64 = 50;
+const PAUSE_MS_MIN: u64 = 20_000;
+/// The most versions that are checked between two pauses.
+const VERIFIED_VERSIONS_MAX: usize = 4096;
 /// Values are checked at about 100 MB/s.
 const VERIFIED_BYTES_PER_MS: usize = 100_000;
 
-/// Looks again and again, with so much time in between (0: never), until memory is found damaged.
+/// Checks memory and files at this interval (0: never), and returns when memory is corrupt.
 pub fn damage_found(
     member: MemberHandle,
     files: FilesAtRest,
     interval_ms: u64,
 ) -> BoxFuture<'static, MemberError> {
+    if interval_ms == 0 { Box::pin(std::future::pending()) } else { run(member, files, Some(interval_ms)) }
+}
+
+/// Like `damage_found`. Without an interval, the checks take about 2% of the time, whatever the size of the data.
+#[doc(hidden)]
+pub fn run(
+    member: MemberHandle,
+    files: FilesAtRest,
+    interval_ms: Option<u64>,
+) -> BoxFuture<'static, MemberError> {
     Box::pin(async move {
-        if interval_ms > 0
-            && let Ok(damage) = look_on(&member, &files, interval_ms).await
-        {
-            return damage;
+        let mut pause_ms = interval_ms.unwrap_or(PAUSE_MS_MIN);
+        loop {
+            member.clock.sleep_until(member.clock.now().plus_ms(pause_ms)).await;
+            let began = member.clock.now();
+            match Box::pin(check(&member, &files, interval_ms.is_some())).await {
+                Ok(None) => {}
+                Ok(Some(damage)) => return damage,
+                // The member has stopped.
+                Err(_) => return std::future::pending().await,
+            }
+            let took_ms = member.clock.now().ms_since(began);
+            pause_ms = interval_ms.unwrap_or((PAUSE_FACTOR * took_ms).max(PAUSE_MS_MIN));
         }
-        // Nobody asked, or the member has stopped.
-        std::future::pending().await
     })
 }
 
-async fn look_on(
+async fn check(
     member: &MemberHandle,
     files: &FilesAtRest,
-    interval_ms: u64,
-) -> Result<MemberError, RequestError> {
-    loop {
-        member.clock.sleep_until(member.clock.now().plus_ms(interval_ms)).await;
-        let began = Stopwatch::start();
-        let state = member.state().await?;
-        if let Some(damage) = look(member, state.store().clone(), state.store_hash()).await? {
-            probe!("memory_corruption_found_by_scrub");
-            return Ok(damage);
-        }
-        let (revision, took) = (state.store().revision(), began.elapsed());
-        tracing::info!(revision, ?took, "memory corruption check passed");
-        drop(state);
-        look_at_files(member, files).await;
+    logs_success: bool,
+) -> Result<Option<MemberError>, RequestError> {
+    let (began, state) = (Stopwatch::start(), member.state().await?);
+    if let Some(damage) = look(member, state.store().clone(), state.store_hash()).await? {
+        probe!("memory_corruption_found_by_scrub");
+        return Ok(Some(damage));
     }
+    if logs_success {
+        tracing::info!(revision = state.store().revision(), took = ?began.elapsed(), "memory corruption check passed");
+    }
+    drop(state);
+    check_files(member, files, logs_success).await;
+    member.metrics.storage.scrubs.inc();
+    Ok(None)
 }
 
 /// Looks once, and has what is damaged replaced.
 pub async fn look_at_files(member: &MemberHandle, files: &FilesAtRest) {
-    look_at_store(member, files).await;
+    check_files(member, files, true).await;
+}
+
+async fn check_files(member: &MemberHandle, files: &FilesAtRest, logs_success: bool) {
+    if check_store(member, files).await.is_err() {
+        return;
+    }
     let damaged = match files.damaged().await {
         Ok(damaged) => damaged,
         // The log's own writes decide whether a member can go on with its disk.
@@ -77,9 +102,9 @@ pub async fn look_at_files(member: &MemberHandle, files: &FilesAtRest) {
         let file = path.display();
         tracing::error!(%file, problem, "corrupt data file; writing a new snapshot from memory");
     }
-    if damaged.is_empty() {
+    if damaged.is_empty() && logs_success {
         tracing::info!("snapshot and WAL corruption check passed");
-    } else {
+    } else if !damaged.is_empty() {
         member.metrics().tasks.found_damaged(damaged.len());
         probe!("damaged_file_replaced");
         member.report(StorageEvent::WalCorrupt);
@@ -87,11 +112,10 @@ pub async fn look_at_files(member: &MemberHandle, files: &FilesAtRest) {
     }
 }
 
-/// Checks the index runs and every kept value.
-async fn look_at_store(member: &MemberHandle, files: &FilesAtRest) {
-    let Ok(state) = member.state().await else { return };
-    let (values, mut versions) = (state.store().values(), state.store().kept_versions());
-    for path in member.store.run_paths(values) {
+/// Checks the index runs, the footers and every kept value. It holds no view while it reads, which can take hours.
+async fn check_store(member: &MemberHandle, files: &FilesAtRest) -> Result<(), RequestError> {
+    let runs = member.store.run_paths(member.state().await?.store().values());
+    for path in runs {
         if let Err(problem) = files.check_snapshot(&path).await {
             tracing::error!(file = %path.display(), problem, "corrupt index run; writing a new one from memory");
             member.metrics().tasks.found_damaged(1);
@@ -99,19 +123,41 @@ async fn look_at_store(member: &MemberHandle, files: &FilesAtRest) {
             member.report(StorageEvent::IndexCorrupt);
         }
     }
-    let mut reported = BTreeSet::new();
-    while let Some(records) = versions.next_versions(VERIFIED_ENTRIES_BYTES) {
-        for records in records.chunks(16) {
-            if let Err(error) = member.store.verify(values, records).await
-                && reported.insert(error.path.clone())
-            {
-                tracing::error!(%error, "a value file failed the corruption check");
-                member.metrics().tasks.found_damaged(1);
-            }
-        }
-        let pause_ms = 1 + records.iter().map(RecordRef::value_bytes).sum::<usize>() / VERIFIED_BYTES_PER_MS;
+    let values = member.state().await?.store().values().clone();
+    for (number, data_bytes) in values.files().collect::<Vec<_>>() {
+        member.store.verify_footer(number, data_bytes).await;
+    }
+    drop(values);
+    let versions = ByAddress::new(member.state().await?.store());
+    let ((), mut versions) =
+        member.elsewhere_in_pieces(versions, |versions| (!versions.scan_step()).then_some(())).await?;
+    loop {
+        let view = member.state().await?.store().clone();
+        let (window, view, rest) =
+            member.elsewhere(move || (next_window(&mut versions, &view), view, versions)).await?;
+        versions = rest;
+        let Some(mut window) = window else { return Ok(()) };
+        let pause_ms = 1 + window.iter().map(RecordRef::value_bytes).sum::<usize>() / VERIFIED_BYTES_PER_MS;
+        // The store has each corrupt file rewritten, which finds the values that cannot be repaired.
+        member.store.verify(view.values(), &mut window).await;
+        drop((window, view));
         member.clock.sleep_until(member.clock.now().plus_ms(pause_ms as u64)).await;
     }
+}
+
+/// The next stubs, about a megabyte of values, as far as the view still keeps them. `None` at the end.
+fn next_window(versions: &mut ByAddress, view: &View) -> Option<Vec<RecordRef>> {
+    let mut window = vec![versions.next()?];
+    let mut size_bytes = window[0].value_bytes();
+    while size_bytes < WINDOW_BYTES
+        && window.len() < VERIFIED_VERSIONS_MAX
+        && let Some(record) = versions.next()
+    {
+        size_bytes += record.value_bytes();
+        window.push(record);
+    }
+    let stubs = window.iter().filter(|record| !record.is_loaded());
+    Some(stubs.filter_map(|stub| kept_put(view, stub.key(), stub.position()).cloned()).collect())
 }
 
 /// Looks once: whether the versions that this view has give the hash that was kept of them.

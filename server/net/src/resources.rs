@@ -88,9 +88,13 @@ fn host_memory_bytes(meminfo: &str) -> Option<u64> {
 fn memory_limit_bytes(groups: &str, mount: &Path) -> Option<u64> {
     let limits = groups.lines().filter_map(|line| {
         let (controller, group) = line.split_once(':')?.1.split_once(":/")?;
-        let file = if controller.is_empty() { "memory.max" } else { "memory.limit_in_bytes" };
-        let read = |group| std::fs::read_to_string(mount.join(controller).join(group).join(file)).ok();
-        Path::new(group).ancestors().filter_map(|group| read(group)?.trim().parse::<u64>().ok()).min()
+        // Above memory.high the kernel throttles the process until it nearly stops.
+        let files: &[&str] =
+            if controller.is_empty() { &["memory.max", "memory.high"] } else { &["memory.limit_in_bytes"] };
+        let paths = Path::new(group)
+            .ancestors()
+            .flat_map(|group| files.iter().map(move |file| mount.join(controller).join(group).join(file)));
+        paths.filter_map(|path| std::fs::read_to_string(path).ok()?.trim().parse::<u64>().ok()).min()
     });
     // cgroup v1 reports "unlimited" as a number just below 2^63.
     limits.min().filter(|limit| *limit < 1 << 62)
@@ -117,6 +121,7 @@ mod tests {
         for (file, limit) in [
             ("pod/memory.max", "500\n"),
             ("pod/a/memory.max", "max\n"),
+            ("pod/a/memory.high", "400\n"),
             ("pod/a/b/memory.max", "900\n"),
             ("memory/memory.limit_in_bytes", "9223372036854771712\n"),
             ("memory/old/memory.limit_in_bytes", "700\n"),
@@ -128,7 +133,7 @@ mod tests {
         let groups = ["0::/pod/a/b\n", "5:cpu:/pod\n4:memory:/old\n", "4:memory:/\n", "0::/\n"];
         assert_eq!(
             groups.map(|groups| memory_limit_bytes(groups, mount.path())),
-            [Some(500), Some(700), None, None]
+            [Some(400), Some(700), None, None]
         );
     }
 }

@@ -9,6 +9,7 @@ use detcd_testkit::{Cluster, Process, detcd, eventually, local_range, output, pu
 use futures_util::{SinkExt, StreamExt};
 use std::fs;
 use std::os::unix::fs::FileExt;
+use std::path::PathBuf;
 use std::process::Output;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
@@ -18,6 +19,7 @@ use tonic::Code;
 
 /// Write buffers of 1 MiB, a cache of 8 MiB, and an index of at most 32 MiB.
 const BUDGET: &str = "--memory-budget-bytes=67108864";
+const READYZ: &str = "GET /readyz HTTP/1.0\r\nHost: a\r\n\r\n";
 const MIB: u64 = 1024 * 1024;
 const VALUE_BYTES: usize = 128 * 1024;
 
@@ -161,24 +163,118 @@ async fn a_corrupt_value_is_reported_and_never_served() {
     member.add_flag("--corrupt-check-time=100ms");
     member.start();
     member.ready().await;
-    member.has_logged("a value file failed the corruption check").await;
-    assert!(
-        member.log().contains(&format!(
-            "{name}: the value of revision 2 at offset 0 is corrupt; replace this member"
-        ))
-    );
+    member.has_logged("this member is damaged").await;
+    assert!(member.log().contains(&format!("{name}: the value of revision 2 at offset 0 is corrupt")));
+    assert!(member.log().contains("key/000"));
+    http(member, READYZ, "503").await;
     // A large response has begun when the corruption is found, so its stream is reset.
     for (prefix, code) in [("key/000", Code::DataLoss), ("key/00", Code::Internal)] {
         assert_eq!(member.kv().range(local_range(prefix)).await.unwrap_err().code(), code);
     }
-    let mut socket = range_socket(member).await;
-    let range = serde_json::json!({"key": STANDARD.encode("key/"), "range_end": STANDARD.encode("l")});
-    socket.send(Message::text(range.to_string())).await.unwrap();
-    let Message::Close(Some(close)) = socket.next().await.unwrap().unwrap() else { panic!("no close code") };
-    assert_eq!((u16::from(close.code), close.reason.as_str()), (1011, "etcdserver: corrupt cluster"));
+    let body = r#"{"key":"aw==","range_end":"bA=="}"#;
+    let post =
+        format!("POST /v3/kv/range HTTP/1.0\r\nHost: a\r\nContent-Length: {}\r\n\r\n{body}", body.len());
+    http(member, &post, "500").await;
     let intact = member.kv().range(local_range("key/001")).await.unwrap().into_inner();
     assert!(intact.kvs[0].value() == value(1));
-    // Overwriting the key repairs it.
+    // The documented remedy.
+    let revision =
+        member.kv().put(put("key/000", value(0))).await.unwrap().into_inner().header.unwrap().revision;
+    member.kv().compact(pb::CompactionRequest { revision, physical: true }).await.unwrap();
+    member.has_logged("replaced a corrupt value file").await;
+    http(member, READYZ, "200").await;
+    assert_filled(member, 32).await;
+}
+
+/// Flips a byte of the first file with this extension.
+fn flip(member: &Process, dir: &str, extension: &str, offset: u64) -> PathBuf {
+    let dir = member.data_dir.join("member").join(dir);
+    let path = dir.join(files(&dir, extension).remove(0));
+    let (file, mut byte) = (fs::File::options().read(true).write(true).open(&path).unwrap(), [0]);
+    file.read_exact_at(&mut byte, offset).unwrap();
+    file.write_all_at(&[!byte[0]], offset).unwrap();
+    path
+}
+
+/// A put that reads the stored value when it is applied.
+fn touch(key: &str) -> pb::PutRequest {
+    pb::PutRequest { ignore_value: true, ..put(key.to_owned(), "") }
+}
+
+async fn three_filled(count: u8) -> Cluster {
+    let mut cluster = Cluster::of(3, &[BUDGET]);
+    cluster.members.iter_mut().for_each(Process::start);
+    for member in &mut cluster.members {
+        member.ready().await;
+    }
+    for number in 0..count {
+        cluster.members[0].kv().put(put(format!("key/{number:03}"), value(number))).await.unwrap();
+    }
+    for member in &cluster.members {
+        let dir = member.data_dir.join("member/values");
+        eventually("three flushes", || async { (files(&dir, ".val").len() >= 3).then_some(()) }).await;
+    }
+    cluster
+}
+
+#[tokio::test]
+async fn values_that_are_corrupt_on_different_members_are_repaired() {
+    let cluster = three_filled(32).await;
+    let flipped = |(member, number)| flip(member, "values", ".val", number * VALUE_BYTES as u64);
+    let paths: Vec<PathBuf> = cluster.members.iter().zip(0..).map(flipped).collect();
+    cluster.members[1].kv().put(touch("key/000")).await.unwrap();
+    for (member, path) in cluster.members.iter().zip(paths) {
+        assert_filled(member, 32).await;
+        eventually("the corrupt file is deleted", || async { (!path.exists()).then_some(()) }).await;
+        http(member, READYZ, "200").await;
+    }
+}
+
+#[tokio::test]
+async fn a_start_replaces_a_corrupt_index_or_wal_with_a_peers_state() {
+    let mut cluster = three_filled(32).await;
+    for (member, (dir, extension)) in cluster.members.iter_mut().zip([("values", ".idx"), ("wal", ".wal")]) {
+        member.kill();
+        let newest = member.data_dir.join("member").join(dir);
+        for name in files(&newest, extension) {
+            fs::File::options()
+                .write(true)
+                .open(newest.join(name))
+                .unwrap()
+                .write_all_at(b"corrupt", 20)
+                .unwrap();
+        }
+        member.start();
+        member.ready().await;
+        assert!(member.log().contains("replaced the corrupt files with another member's state"));
+        restart(member).await;
+        member.kv().put(touch("key/000")).await.unwrap();
+        assert_filled(member, 32).await;
+    }
+}
+
+#[tokio::test]
+async fn salvage_lists_the_lost_key_and_unblocks_a_lone_member() {
+    let mut cluster = filled(32).await;
+    let member = &mut cluster.members[0];
+    flip(member, "values", ".val", 10);
+    let mut kv = member.kv();
+    let blocked = tokio::spawn(async move { kv.put(touch("key/000")).await });
+    member.has_logged("this member is damaged").await;
+    member.kill();
+    blocked.await.unwrap().unwrap_err();
+    let salvage = |flags: &[&str]| {
+        let done = output(detcd().args(["util", "salvage", "--data-dir"]).arg(&member.data_dir).args(flags));
+        assert!(done.status.success(), "{done:?}");
+        String::from_utf8(done.stdout).unwrap()
+    };
+    for flags in [&["--dry-run"][..], &[]] {
+        assert!(salvage(flags).starts_with("lost key \"key/000\" (value of revision 34)\n"));
+    }
+    assert!(salvage(&[]).starts_with("nothing is lost"));
+    member.start();
+    member.ready().await;
+    assert!(member.kv().range(local_range("key/000")).await.unwrap().into_inner().kvs.is_empty());
     member.kv().put(put("key/000", value(0))).await.unwrap();
     assert_filled(member, 32).await;
 }

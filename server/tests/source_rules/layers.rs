@@ -49,7 +49,7 @@ const ENGINE: &[Layer] = &[
         "engine",
         "simulation time random ids codec key_range release membership config mvcc request lease command txn state raft peer_message snapshot storage wal watch input effects interface",
     ),
-    ("survivor", "ids codec release membership state engine"),
+    ("survivor", "ids codec key_range release membership state engine"),
     (
         "memory_member",
         "time ids membership config mvcc request state raft peer_message snapshot storage wal frame input effects interface engine survivor",
@@ -89,6 +89,7 @@ const SERVER: &[Layer] = &[
         "handle",
         "clock metrics readers compaction_hashes storage query replies encoded_events audit admission callers reads",
     ),
+    ("repair", "clock line_limit disk storage peer callers handle"),
     ("scrub", "clock readers failure storage handle"),
     ("log_in", "readers callers handle"),
     ("recipes", "wire handle"),
@@ -103,7 +104,7 @@ const SERVER: &[Layer] = &[
     ),
     (
         "member",
-        "clock metrics readers compaction_hashes disk failure storage peer log_task background replies admission callers handle logging main_loop",
+        "clock metrics readers compaction_hashes disk failure storage peer log_task background replies admission callers handle repair logging main_loop",
     ),
     ("released", "pb disk storage encoded_events wire reads grpc member"),
 ];

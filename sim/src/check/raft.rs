@@ -12,8 +12,8 @@ use detcd_engine::membership::{InitialCluster, Member};
 use detcd_engine::peer_message::{PeerBody, PeerMessage};
 use detcd_engine::raft::{LogRecord, RaftMessage, RaftMessageKind};
 use server_sim::clock::BoxFuture;
-use server_sim::peer::pb::{SnapshotAck, SnapshotChunk};
-use server_sim::peer::{PeerInbox, Transport};
+use server_sim::peer::pb::{FetchRequest, SnapshotAck, SnapshotChunk};
+use server_sim::peer::{Fetched, PeerInbox, Transport};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex};
 use twox_hash::XxHash3_128;
@@ -251,6 +251,14 @@ impl<T: Transport> Transport for CheckedTransport<T> {
 
     fn send_chunk(&self, to: MemberId, chunk: SnapshotChunk) -> BoxFuture<'static, Option<SnapshotAck>> {
         self.inner.send_chunk(to, chunk)
+    }
+
+    fn fetch(&self, from: &Member, request: FetchRequest) -> Fetched {
+        self.inner.fetch(from, request)
+    }
+
+    fn configured_peers(&self) -> Vec<Member> {
+        self.inner.configured_peers()
     }
 
     fn detach(&self) {

@@ -53,6 +53,22 @@ impl Machine {
         Some(path)
     }
 
+    /// Flips a bit in each copy of `pattern` in the value files.
+    pub(crate) fn corrupt_values(&self, pattern: &[u8]) {
+        let mut state = self.lock();
+        for (path, at) in state.filesystem.find_values(pattern) {
+            let inode = state.filesystem.open(&path).expect("it was just read");
+            state.filesystem.file(inode).expect("it is a file").damage(Damage::FlippedBit, at, usize::MAX);
+            state.trace.event(&state.name, format_args!("FlippedBit in {} at {at}", path.display()), &[]);
+            state.damaged.push(path);
+        }
+    }
+
+    /// Whether a value file contains `pattern`.
+    pub(crate) fn has_value(&self, pattern: &[u8]) -> bool {
+        !self.lock().filesystem.find_values(pattern).is_empty()
+    }
+
     /// Removes all files.
     pub fn wipe(&self) {
         let mut state = self.lock();
@@ -77,6 +93,19 @@ impl Machine {
 }
 
 impl SimFilesystem {
+    fn find_values(&mut self, pattern: &[u8]) -> Vec<(PathBuf, usize)> {
+        let mut found = Vec::new();
+        for path in
+            self.durable_files().into_iter().filter(|path| path.extension().is_some_and(|end| end == "val"))
+        {
+            let Ok(image) = self.open(&path).and_then(|inode| self.file(inode)) else { continue };
+            let bytes = image.read(0, image.settled());
+            let matches = bytes.windows(pattern.len()).enumerate().filter(|(_, window)| *window == pattern);
+            found.extend(matches.map(|(at, _)| (path.clone(), at)));
+        }
+        found
+    }
+
     fn damage(&mut self, file: DamagedFile, damage: Damage, at_per_million: u32) -> Option<(PathBuf, usize)> {
         let mut found: Vec<PathBuf> = self.durable_files();
         found.retain(|path| match file {

@@ -4,10 +4,16 @@ use super::{Network, State};
 use detcd_engine::ids::MemberId;
 use detcd_engine::membership::Member;
 use detcd_engine::peer_message::PeerMessage;
+use futures_util::stream::{self, StreamExt, TryStreamExt};
 use madsim::time::sleep;
 use server_sim::clock::BoxFuture;
-use server_sim::peer::pb::{SnapshotAck, SnapshotChunk};
-use server_sim::peer::{PeerInbox, Transport};
+use server_sim::peer::pb::{FetchRequest, SnapshotAck, SnapshotChunk};
+use server_sim::peer::{Fetched, PeerInbox, Transport};
+use std::io;
+use std::time::Duration;
+
+const RETRANSMISSIONS_MAX: u32 = 20;
+const RETRANSMISSION_DELAY: Duration = Duration::from_millis(100);
 
 /// The transport of one boot to the other members.
 #[derive(Clone, Debug)]
@@ -52,12 +58,51 @@ impl Transport for SimTransport {
         Box::pin(async move { carried.await.ok()? })
     }
 
+    fn fetch(&self, from: &Member, request: FetchRequest) -> Fetched {
+        let (network, me, peer) = (self.network.clone(), self.member, from.id);
+        let call = async move {
+            transmit(&network, me, peer, 64).await?;
+            let (node, inbox) = network.inbox(peer).ok_or(io::ErrorKind::ConnectionRefused)?;
+            // On the peer's node, so that the call ends with the peer.
+            let responses = node
+                .spawn(async move { inbox.serve_fetch(request) })
+                .await
+                .map_err(|_| io::ErrorKind::ConnectionReset)?;
+            io::Result::Ok(responses.and_then(move |response| {
+                let network = network.clone();
+                async move { transmit(&network, peer, me, 64 + response.piece.len()).await.map(|()| response) }
+            }))
+        };
+        stream::once(call).try_flatten().boxed()
+    }
+
+    fn configured_peers(&self) -> Vec<Member> {
+        let others =
+            self.network.lock().members.keys().copied().filter(|id| *id != self.member).collect::<Vec<_>>();
+        others.into_iter().map(|id| Member::new(id, Vec::new(), false)).collect()
+    }
+
     fn detach(&self) {
         let mut state = self.network.lock();
         if self.is_current(&state) {
             state.members.get_mut(&self.member).expect("a member of the cluster").inbox = None;
         }
     }
+}
+
+/// One message of a call. As with TCP, a lost one is retransmitted for a while.
+async fn transmit(network: &Network, from: MemberId, to: MemberId, bytes: usize) -> io::Result<()> {
+    for _ in 0..RETRANSMISSIONS_MAX {
+        let takes = {
+            let mut state = network.lock();
+            state.links.contains_key(&(from, to)).then(|| state.piece_takes(from, to, bytes)).flatten()
+        };
+        sleep(takes.unwrap_or(RETRANSMISSION_DELAY)).await;
+        if takes.is_some() {
+            return Ok(());
+        }
+    }
+    Err(io::ErrorKind::TimedOut.into())
 }
 
 async fn carry_chunk(

@@ -141,7 +141,7 @@ pub enum Fault {
         /// For so long.
         for_ms: u64,
     },
-    /// Durable data of a file is damaged. A member that notices stays down.
+    /// Durable data of a file is damaged. A member that cannot replace it from its peers stays down.
     Rot {
         /// Whose.
         member: usize,

@@ -87,14 +87,15 @@ impl Lasting {
 }
 
 impl Run {
-    pub(super) async fn majority_outlasts_a_fault(&self) -> Result<(), String> {
+    /// Returns whether this run has the phase.
+    pub(super) async fn majority_outlasts_a_fault(&self) -> Result<bool, String> {
         let mut stream = self.swarm.seed.stream("lasting fault");
         let (is_drawn, fault) = (stream.happens(RUNS_PER_MILLION), stream.pick(&Lasting::ALL));
         let size = self.cluster.size();
         // Without pre-vote, a member with bad links deposes the leader by design.
         let is_disruptive = fault.is_of_links() && self.swarm.skips_pre_votes;
         if !is_drawn || is_disruptive || !self.can_lose_a_member() {
-            return Ok(());
+            return Ok(false);
         }
         // A member that handed over during the earlier faults would still be resting.
         for place in 0..size {
@@ -149,7 +150,7 @@ impl Run {
                 || self.cluster.leader().is_none().then(|| format!("{what} no successor was elected"));
             self.until(Promise::Progress, missing).await?;
         }
-        Ok(())
+        Ok(true)
     }
 
     /// Whether all of at least three members are intact, with room for more data.

@@ -96,16 +96,25 @@ fn a_failed_sync_ends_a_member_which_comes_back() {
 }
 
 #[test]
-fn a_damaged_member_stays_down_and_the_others_go_on() {
+fn a_member_replaces_corrupt_files_from_its_peers_unless_it_has_lost_its_identity() {
     for file in [DamagedFile::Log, DamagedFile::Snapshot, DamagedFile::Meta] {
         in_cluster(quiet(), move |cluster| async move {
             let damage = Damage::FlippedBit;
             inject(&cluster, Fault::Rot { member: 0, file, damage, at_per_million: 0, kills: true }).await;
-            assert!(cluster.is_lost(0), "{file:?}");
-            assert_eq!(cluster.living(), [1, 2]);
-            assert!(serves(&cluster, 1) && serves(&cluster, 2), "{file:?}");
+            assert_eq!(cluster.is_lost(0), file == DamagedFile::Meta, "{file:?}");
+            assert!(cluster.living().into_iter().all(|member| serves(&cluster, member)), "{file:?}");
         });
     }
+}
+
+#[test]
+fn a_member_with_a_corrupt_wal_stays_down_while_the_others_have_no_quorum() {
+    in_cluster(quiet(), |cluster| async move {
+        cluster.hold(1);
+        let (file, damage) = (DamagedFile::Log, Damage::FlippedBit);
+        inject(&cluster, Fault::Rot { member: 0, file, damage, at_per_million: 0, kills: true }).await;
+        assert!(cluster.handle(0).is_none() && cluster.leader().is_none());
+    });
 }
 
 #[test]

@@ -55,9 +55,11 @@ impl Engine {
     }
 
     /// Greater is better.
-    fn fitness(&self, member: MemberId) -> [bool; 3] {
+    fn fitness(&self, member: MemberId) -> [bool; 4] {
         let report = self.health.reports.get(&member);
-        report.map_or([true; 3], |report| [!report.is_stalled, !report.is_full, !report.is_resting])
+        report.map_or([true; 4], |report| {
+            [!report.is_stalled, !report.is_damaged, !report.is_full, !report.is_resting]
+        })
     }
 
     /// The leader's part of a health check.
@@ -105,13 +107,13 @@ impl Engine {
                 self.disk_wait_ms(work) >= self.timeouts_ms(PATIENCE_TIMEOUTS)
                     && (work != DiskWork::Checkpoint || self.are_buffers_full())
             }
-            HandoverCause::DiskFull => true,
+            HandoverCause::DiskFull | HandoverCause::Damaged => true,
             HandoverCause::SlowWal | HandoverCause::BadLinks => false,
         };
         self.raft.best_transferee_by(|member| {
             let fitness = self.fitness(member);
             let is_able = better.contains(&member) && !self.raft.is_far_behind(member);
-            (is_able && (is_emergency || fitness == [true; 3])).then_some(fitness)
+            (is_able && (is_emergency || fitness == [true; 4])).then_some(fitness)
         })
     }
 
@@ -140,6 +142,10 @@ impl Engine {
                         && (work != DiskWork::Wal || is_ahead)
                 }
                 HandoverCause::DiskFull => self.is_disk_full() && !report.is_full && !report.is_stalled,
+                // The successor has no other fault, or it would hand leadership back.
+                HandoverCause::Damaged => {
+                    self.health.is_damaged && !(report.is_damaged || report.is_full || report.is_stalled)
+                }
                 HandoverCause::SlowWal => {
                     has_lasted(handovers.slow_wal_since, SLOW_WAL_TIMEOUTS)
                         && self.is_wal_slow()
@@ -162,6 +168,7 @@ impl Engine {
             handover.cause == HandoverCause::Stalled(DiskWork::Checkpoint)
         );
         probe!("handover_for_stalled_load", handover.cause == HandoverCause::Stalled(DiskWork::Load));
+        probe!("handover_for_damage", handover.cause == HandoverCause::Damaged);
         probe!("handover_for_slow_wal", handover.cause == HandoverCause::SlowWal);
         probe!("handover_for_bad_links", handover.cause == HandoverCause::BadLinks);
         let (first_ms, longest_ms) = (self.timeouts_ms(REST_TIMEOUTS.0), self.timeouts_ms(REST_TIMEOUTS.1));

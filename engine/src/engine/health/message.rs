@@ -40,6 +40,8 @@ pub(super) struct Report {
     pub(super) is_resting: bool,
     /// It has measured good links to a quorum.
     pub(super) has_good_links: bool,
+    /// Some of its values cannot be read.
+    pub(super) is_damaged: bool,
 }
 
 impl Message {
@@ -49,9 +51,16 @@ impl Message {
                 vec![PROBE, sent_at.as_ms(), needed_after, wants_links.into(), is_quorum_full.into()]
             }
             Message::Report(report) => {
-                let Report { probed_at, latency_ms, is_full, is_stalled, is_resting, has_good_links } =
-                    report;
-                let flags = [is_full, is_stalled, is_resting, has_good_links].map(u64::from);
+                let Report {
+                    probed_at,
+                    latency_ms,
+                    is_full,
+                    is_stalled,
+                    is_resting,
+                    has_good_links,
+                    is_damaged,
+                } = report;
+                let flags = [is_full, is_stalled, is_resting, has_good_links, is_damaged].map(u64::from);
                 [&[REPORT, probed_at.as_ms()][..], &latency_ms, &flags].concat()
             }
         })
@@ -67,16 +76,27 @@ impl Message {
                 wants_links: wants_links != 0,
                 is_quorum_full: is_set(later.first()),
             })),
-            [REPORT, probed_at, wal, checkpoint, load, catch_up, full, stalled, resting, links, ..] => {
-                Some(Message::Report(Report {
-                    probed_at: Time::from_ms(probed_at),
-                    latency_ms: [wal, checkpoint, load, catch_up],
-                    is_full: full != 0,
-                    is_stalled: stalled != 0,
-                    is_resting: resting != 0,
-                    has_good_links: links != 0,
-                }))
-            }
+            [
+                REPORT,
+                probed_at,
+                wal,
+                checkpoint,
+                load,
+                catch_up,
+                full,
+                stalled,
+                resting,
+                links,
+                ref later @ ..,
+            ] => Some(Message::Report(Report {
+                probed_at: Time::from_ms(probed_at),
+                latency_ms: [wal, checkpoint, load, catch_up],
+                is_full: full != 0,
+                is_stalled: stalled != 0,
+                is_resting: resting != 0,
+                has_good_links: links != 0,
+                is_damaged: is_set(later.first()),
+            })),
             _ => None,
         }
     }
@@ -97,10 +117,11 @@ mod tests {
             is_stalled: false,
             is_resting: false,
             has_good_links: true,
+            is_damaged: false,
         };
         for (message, numbers) in [
             (Message::Probe(probe), vec![1, 7, 40, 1, 0]),
-            (Message::Report(report), vec![2, 7, 3, 4, 5, 6, 1, 0, 0, 1]),
+            (Message::Report(report), vec![2, 7, 3, 4, 5, 6, 1, 0, 0, 1, 0]),
         ] {
             assert_eq!(
                 message.encode(),
@@ -108,7 +129,8 @@ mod tests {
             );
             assert_eq!(Message::decode(&numbers), Some(message));
             assert_eq!(Message::decode(&[&numbers[..], &[9]].concat()), Some(message));
-            assert_eq!(Message::decode(&numbers[..numbers.len() - 1]), None);
+            assert_eq!(Message::decode(&numbers[..numbers.len() - 1]), Some(message), "the last is optional");
+            assert_eq!(Message::decode(&numbers[..numbers.len() - 2]), None);
         }
     }
 }

@@ -3,8 +3,8 @@
 use super::command::{Command, Does, PLAIN};
 use super::commands::{
     alarm, auth, check, compaction, del, downgrade, du, elect, endpoint, gateway, get, grpc_proxy, history,
-    lease, lock, maintenance, make_mirror, member, offline, put, revert, role, snapshot, top, txn, user,
-    version, watch,
+    lease, lock, maintenance, make_mirror, member, offline, put, revert, role, salvage, snapshot, top, txn,
+    user, version, watch,
 };
 use super::flag::{Flag, Kind};
 use super::{completion, global_flags, help};
@@ -49,7 +49,7 @@ pub(super) static CTL: Command = Command {
 
 /// Those of `etcdutl`.
 pub(super) static UTIL: Command = Command {
-    about: "Offline tools for snapshot files, compatible with etcdutl",
+    about: "Offline tools for snapshot files and data directories, compatible with etcdutl",
     shared_flags: &[
         Flag::new(Kind::Duration, "timeout", "10s", "Ignored: no file lock is taken"),
         Flag::text("write-out", "simple", "Output format").letter('w').one_of(global_flags::FORMATS),
@@ -61,6 +61,7 @@ pub(super) static UTIL: Command = Command {
         &help::HELP,
         &offline::MIGRATE,
         &help::OPTIONS,
+        &salvage::COMMAND,
         &offline::SNAPSHOT,
         &version::UTIL,
     ]),

@@ -9,7 +9,7 @@ pub(super) const FLAGS: &[Flag] = &[
         "corrupt-check-time",
         Form::Duration,
         "0s",
-        "Interval between corruption checks of memory and data files; 0s disables them",
+        "Interval between corruption checks; an explicit 0s disables them, and without the flag they take 2% of the time",
     ),
     means_nothing(
         "compact-hash-check-time",

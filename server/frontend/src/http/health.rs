@@ -48,7 +48,7 @@ impl Check {
                 let alarms = member.status().alarms;
                 match alarms.iter().any(|alarm| alarm.kind == AlarmKind::Corrupt) {
                     true => Err(format!("alarm activated: {}", alarm_name(AlarmKind::Corrupt))),
-                    false => Ok(()),
+                    false => damage(member).map_or(Ok(()), Err),
                 }
             }
             SerializableRead => probe::read(member, true).await.map_err(|error| error.to_string()),
@@ -65,6 +65,12 @@ async fn linearizable_read(member: &MemberHandle) -> Result<(), String> {
         return Err(format!("a WAL write has not completed for {} s; check the disk", took.as_secs()));
     }
     probe::read(member, false).await.map_err(|error| error.to_string())
+}
+
+/// It names no key, because these endpoints need no credentials.
+fn damage(member: &MemberHandle) -> Option<String> {
+    let count = Some(member.damaged_values()).filter(|count| *count > 0)?;
+    Some(format!("damaged: {count} values cannot be read or repaired; the log names a key"))
 }
 
 fn alarm_name(kind: AlarmKind) -> &'static str {
@@ -90,6 +96,8 @@ pub(super) async fn health(
         status.alarms.iter().find(|alarm| !excluded.iter().any(|name| name == alarm_name(alarm.kind)));
     let reason = if let Some(alarm) = alarm {
         format!("ALARM {}", alarm_name(alarm.kind))
+    } else if let Some(damage) = damage(member).filter(|_| !serializable) {
+        damage
     } else if !serializable && status.leader.is_none() {
         "RAFT NO LEADER".to_owned()
     } else if let Err(error) =

@@ -70,6 +70,14 @@ pub trait Disk: Send + Sync + fmt::Debug {
         });
         Box::pin(futures_util::future::join_all(reads))
     }
+    /// Like `read_ranges`, but never queued behind its calls. It is for the values that apply is waiting for.
+    #[doc(hidden)]
+    fn read_ranges_urgently(
+        &self,
+        ranges: Vec<(PathBuf, u64, usize)>,
+    ) -> BoxFuture<'static, Vec<io::Result<Vec<u8>>>> {
+        self.read_ranges(ranges)
+    }
     /// The space that is available for new files in a directory, if that is known.
     fn free_bytes(&self, _dir: &Path) -> BoxFuture<'static, io::Result<Option<u64>>> {
         Box::pin(std::future::ready(Ok(None)))
@@ -129,6 +137,11 @@ impl DiskError {
     pub fn is_no_room(&self) -> bool {
         matches!(self.cause.kind(), io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded)
     }
+}
+
+/// Whether the device cannot read these bytes (`EIO`), as opposed to a lack of resources or permissions.
+pub(crate) fn is_media_error(error: &DiskError) -> bool {
+    error.operation == "read" && error.cause.raw_os_error() == Some(5)
 }
 
 /// Adds operation and path to an `io::Error`.

@@ -34,8 +34,11 @@ const UNSYNCED_BYTES_MAX: u64 = 4 * 1024 * 1024;
 /// signal interrupts every attempt.
 const CANNOT_PREALLOCATE: [Errno; 4] = [Errno::OPNOTSUPP, Errno::NOTSUP, Errno::NOSYS, Errno::INTR];
 
-/// Reads of value files that can wait for the disk at once.
+/// Reads of value files that can wait for the disk at once, for clients and again for apply.
 const READ_THREADS: usize = 8;
+
+/// Each thread is started when it is first needed, with the number of its queued jobs.
+type ReadPool = [(OnceLock<Worker>, Arc<AtomicUsize>); READ_THREADS];
 
 /// Shared by all calls that are queued or in flight. Once nobody has a share: the lock is given back, and after
 /// that, in the order of the pair, its end is told.
@@ -105,8 +108,8 @@ impl Worker {
 #[derive(Debug)]
 pub struct RealDisk {
     directories: Worker,
-    /// Each is started when it is first needed, with the number of its queued jobs.
-    readers: [(OnceLock<Worker>, Arc<AtomicUsize>); READ_THREADS],
+    readers: ReadPool,
+    urgent_readers: ReadPool,
     metrics: Arc<DiskMetrics>,
     /// Where the log of a new member is made; `None`: in its data directory.
     log_dir: Option<PathBuf>,
@@ -121,7 +124,8 @@ impl RealDisk {
     /// The system refuses another thread.
     pub fn start(metrics: Arc<DiskMetrics>) -> io::Result<RealDisk> {
         let directories = Worker::start("detcd-dirs", Usage::new())?;
-        Ok(RealDisk { directories, readers: Default::default(), metrics, log_dir: None, syncs: true })
+        let (readers, urgent_readers) = Default::default();
+        Ok(RealDisk { directories, readers, urgent_readers, metrics, log_dir: None, syncs: true })
     }
 
     /// With the log of a new member in this directory.
@@ -137,13 +141,25 @@ impl RealDisk {
         RealDisk { syncs: false, ..self }
     }
 
-    /// The first of the least busy readers, so that a light load starts only one thread.
-    fn reader(&self) -> (&Worker, &Arc<AtomicUsize>) {
-        let least_busy = self.readers.iter().min_by_key(|(_, queued)| queued.load(Ordering::Relaxed));
+    /// Uses the first of the least busy threads, so that a light load starts only one.
+    fn read_in(
+        &self,
+        pool: &ReadPool,
+        ranges: Vec<(PathBuf, u64, usize)>,
+    ) -> BoxFuture<'static, Vec<io::Result<Vec<u8>>>> {
+        let least_busy = pool.iter().min_by_key(|(_, queued)| queued.load(Ordering::Relaxed));
         let (worker, queued) = least_busy.expect("there are readers");
         // If the system refuses another thread, reads share the one that exists.
         let start = || Worker::start("detcd-values", self.directories.usage.clone());
-        (worker.get_or_init(|| start().unwrap_or_else(|_| self.directories.clone())), queued)
+        let worker = worker.get_or_init(|| start().unwrap_or_else(|_| self.directories.clone()));
+        let (queued, count) = (Arc::clone(queued), ranges.len());
+        queued.fetch_add(1, Ordering::Relaxed);
+        let read = worker.run(move || {
+            let read = read_ranges(&ranges);
+            queued.fetch_sub(1, Ordering::Relaxed);
+            Ok(read)
+        });
+        Box::pin(async move { read.await.unwrap_or_else(|_| (0..count).map(|_| Err(closed())).collect()) })
     }
 
     fn file(&self, path: &Path, options: fs::OpenOptions) -> BoxFuture<'static, io::Result<Arc<dyn File>>> {
@@ -230,15 +246,14 @@ impl Disk for RealDisk {
         &self,
         ranges: Vec<(PathBuf, u64, usize)>,
     ) -> BoxFuture<'static, Vec<io::Result<Vec<u8>>>> {
-        let ((worker, queued), count) = (self.reader(), ranges.len());
-        let queued = Arc::clone(queued);
-        queued.fetch_add(1, Ordering::Relaxed);
-        let read = worker.run(move || {
-            let read = read_ranges(&ranges);
-            queued.fetch_sub(1, Ordering::Relaxed);
-            Ok(read)
-        });
-        Box::pin(async move { read.await.unwrap_or_else(|_| (0..count).map(|_| Err(closed())).collect()) })
+        self.read_in(&self.readers, ranges)
+    }
+
+    fn read_ranges_urgently(
+        &self,
+        ranges: Vec<(PathBuf, u64, usize)>,
+    ) -> BoxFuture<'static, Vec<io::Result<Vec<u8>>>> {
+        self.read_in(&self.urgent_readers, ranges)
     }
 
     fn free_bytes(&self, dir: &Path) -> BoxFuture<'static, io::Result<Option<u64>>> {

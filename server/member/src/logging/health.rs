@@ -45,6 +45,7 @@ impl HealthLog {
             let remedy = match cause {
                 HandoverCause::Stalled(DiskWork::Wal) | HandoverCause::SlowWal => "check the disk of the WAL",
                 HandoverCause::Stalled(_) => "check the disk of the data directory",
+                HandoverCause::Damaged => "see docs/storage.md#corruption",
                 HandoverCause::DiskFull => "free disk space",
                 HandoverCause::BadLinks => "check this member's network",
             };

@@ -4,10 +4,11 @@
 //! A member that bootstraps a cluster starts at index 1, with the same state as every other initial member. A joining
 //! member starts empty at index 0, and receives the leader's snapshot before it serves clients.
 
-use super::{MemberConfig, survivor};
-use crate::clock::Clock;
-use crate::disk::{Disk, DiskError, NEXT_STEP_OF_A_LOSS};
+use super::refetch::{Refetch, RefetchError};
+use super::{Deps, MemberConfig, survivor};
+use crate::disk::{Disk, DiskError, NEXT_STEP_OF_A_LOSS, is_media_error};
 use crate::failure::NEXT_STEP_OF_REMOVED;
+use crate::repair::Peers;
 use crate::storage::checkpoint::{is_cleanup_due, write_manifest};
 use crate::storage::data_dir::{DataDir, DataDirError, Meta};
 use crate::storage::snapshot_file::{self, ReadError, SnapshotName};
@@ -26,6 +27,7 @@ use detcd_engine::state::State;
 use detcd_engine::storage::{Limits, Urgency};
 use detcd_engine::survivor::Unfit;
 use detcd_engine::wal::{LogReplay, ReplayError, WalError};
+use futures_util::future::BoxFuture;
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -132,67 +134,49 @@ pub(super) struct Recovery {
     pub(super) store: Arc<ValueStore>,
     /// To finish a conversion or an interrupted cleanup, or to name the files that the replay wrote.
     pub(super) checkpoints_wanted: u8,
+    pub(super) peers: Peers,
 }
 
 /// Locks and reads the data directory; makes it on a first start.
-pub(super) async fn open(
-    opening: &Opening,
-    disk: &Arc<dyn Disk>,
-    clock: &dyn Clock,
-    seed: u64,
-) -> Result<Recovery, StartError> {
-    let dir = &opening.data_dir;
-    let (data_dir, meta) = lock(opening, disk, seed).await?;
-    let wal_config = wal_config(opening, data_dir.wal(), &meta);
+pub(super) async fn open(opening: &Opening, deps: &Deps, seed: u64) -> Result<Recovery, StartError> {
+    let (dir, Deps { disk, clock, transport, .. }) = (&opening.data_dir, deps);
+    let (data_dir, mut meta) = lock(opening, disk, seed).await?;
+    let wal_config = wal_config(opening.wal_segment_bytes, data_dir.wal(), &meta);
     let snap = data_dir.snap();
     snapshot_file::sync_names(&**disk, &snap).await?;
     let store = ValueStore::open(disk, &snap, opening.limits).await?;
     // An interrupted conversion or transfer may have left as much as the next one needs.
     store.collect(&store.unused()).await?;
-    let Whole { name, meta: snapshot, state, is_converted, opened, damaged } =
-        match newest_whole(disk, &store, &snap, &wal_config, opening).await {
-            Err(StartError::Wal(OpenError::Segment {
-                cause: WalError::Version { found: legacy::WAL_VERSION },
-                ..
-            })) => {
-                upgrade(disk, &wal_config, &snap).await?;
-                newest_whole(disk, &store, &snap, &wal_config, opening).await?
-            }
-            whole => whole?,
+    let (transport, election_timeout_ms) = (Arc::clone(transport), opening.engine.election_timeout_ms);
+    let peers = Peers { transport, clock: Arc::clone(clock), me: meta, election_timeout_ms };
+    let files = Refetch { disk, store: &store, snap: &snap, wal: &wal_config, peers: &peers };
+    let is_refetch_requested = data_dir.take_refetch_request().await?;
+    let mut read = read_files(opening, &files).await;
+    if !opening.is_survivor && read.as_ref().map_or_else(is_corruption, |_| is_refetch_requested) {
+        let error = read.err();
+        error.iter().for_each(
+            |error| tracing::error!(%error, "corrupt data files; trying to replace them from another member"),
+        );
+        let is_replaced = Box::pin(refetch(&files, &data_dir, &mut meta)).await?;
+        deps.metrics.storage.fetched_states.inc_by(u64::from(is_replaced));
+        read = match error.filter(|_| !is_replaced) {
+            Some(error) => Err(error),
+            None => read_files(opening, &files).await,
         };
-    let (needs_cleanup, runs) =
-        (is_cleanup_due(&store, &state.view(), &Urgency::default()), state.values().run_numbers().count());
-    let Opened { mut wal, replay } = opened;
-    let rejected = |error| replay_error(error, dir, data_dir.wal(), name.path(&snap));
-    let replay = StateReplay::new(replay, &snapshot, state, meta.member, opening.engine.release);
-    probe!("log_does_not_match_snapshot", matches!(replay, Err(StateReplayError::Log(_))));
-    let mut replay = replay.map_err(rejected)?;
-    wal::reread(&wal, &mut replay, &store, clock).await.map_err(|error| match error {
-        RereadError::Wal(error) => error.into(),
-        RereadError::Replay(error) => rejected(error),
-    })?;
-    let (mut recovered, replayed) = replay.finish().map_err(rejected)?;
+    }
+    let ReadFiles { name, damaged, mut wal, mut recovered, replayed, checkpoints_wanted } = read?;
     wal.remove_skipped().await?;
-    let has_flushed = recovered.state.values().run_numbers().count() > runs;
-    let checkpoints_wanted = if is_converted { 2 } else { u8::from(needs_cleanup || has_flushed) };
     for damaged in damaged {
         let file = damaged.path(&snap);
         probe!("damaged_snapshot_set_aside");
-        tracing::warn!(file = %file.display(), snapshot = snapshot.index, "renamed a corrupt snapshot to .damaged");
+        tracing::warn!(file = %file.display(), snapshot = name.index, "renamed a corrupt snapshot to .damaged");
         snapshot_file::set_aside(&**disk, &snap, damaged).await?;
     }
     snapshot_file::remove_newer(&**disk, &snap, name).await?;
     // A loss of power brings back what was removed just before it.
     let covered = snapshot_file::keep_two(&**disk, &snap, name.index).await?;
-    let (mut snapshot, mut replayed) = (snapshot.index, Some(replayed));
-    // This also raises the directory's format, which must precede the first manifest.
-    let Meta { cluster, member, incarnation, boot } = match data_dir.count_boot(meta).await {
-        Err(DataDirError::Disk(error)) if error.is_no_room() => {
-            drop(store.reserve.release().await?);
-            data_dir.count_boot(meta).await?
-        }
-        counted => counted?,
-    };
+    let (mut snapshot, mut replayed) = (name.index, Some(replayed));
+    let Meta { cluster, member, incarnation, boot } = count_boot(&data_dir, meta, &store).await?;
     store.reserve.size_for(&recovered.state.view()).await?;
     if opening.is_survivor {
         survivor::provide_values(&mut recovered, &store).await?;
@@ -207,7 +191,112 @@ pub(super) async fn open(
     let entries = recovered.meta.index - snapshot + recovered.log.entries.len() as u64;
     tracing::info!(%member, %cluster, boot, snapshot, entries, "recovered");
     let config = Config { cluster, member, incarnation, boot, ..opening.engine.clone() };
-    Ok(Recovery { data_dir, config, recovered, replayed, wal, covered, store, checkpoints_wanted })
+    Ok(Recovery { data_dir, config, recovered, replayed, wal, covered, store, checkpoints_wanted, peers })
+}
+
+/// This also raises the directory's format, which must precede the first manifest.
+async fn count_boot(data_dir: &DataDir, meta: Meta, store: &ValueStore) -> Result<Meta, DataDirError> {
+    match data_dir.count_boot(meta).await {
+        Err(DataDirError::Disk(error)) if error.is_no_room() => {
+            let _released = store.reserve.release().await?;
+            data_dir.count_boot(meta).await
+        }
+        counted => counted,
+    }
+}
+
+/// A snapshot, and the WAL after it.
+struct ReadFiles {
+    name: SnapshotName,
+    /// Newer snapshots that are corrupt.
+    damaged: Vec<SnapshotName>,
+    wal: Wal,
+    recovered: Recovered,
+    replayed: Replayed,
+    checkpoints_wanted: u8,
+}
+
+fn read_files<'a>(
+    opening: &'a Opening,
+    files: &'a Refetch<'a>,
+) -> BoxFuture<'a, Result<ReadFiles, StartError>> {
+    let Refetch { disk, store, snap, wal: wal_config, peers } = *files;
+    Box::pin(async move {
+        let (mut log_bytes_max, mut is_upgraded) = (opening.engine.log_bytes_max, false);
+        loop {
+            let whole = match newest_whole(files, opening, log_bytes_max).await {
+                Err(StartError::Wal(OpenError::Segment {
+                    cause: WalError::Version { found: legacy::WAL_VERSION },
+                    ..
+                })) if !std::mem::replace(&mut is_upgraded, true) => {
+                    upgrade(disk, wal_config, snap).await?;
+                    continue;
+                }
+                whole => whole?,
+            };
+            let Whole { name, meta: snapshot, state, is_converted, opened: Opened { wal, replay }, damaged } =
+                whole;
+            let needs_cleanup = is_cleanup_due(store, &state.view(), &Urgency::default());
+            let runs = state.values().run_numbers().count();
+            let rejected =
+                |error| replay_error(error, &opening.data_dir, wal_config.dir.clone(), name.path(snap));
+            let replay = StateReplay::new(replay, &snapshot, state, peers.me.member, opening.engine.release);
+            probe!("log_does_not_match_snapshot", matches!(replay, Err(StateReplayError::Log(_))));
+            let mut replay = replay.map_err(rejected)?;
+            match wal::reread(&wal, &mut replay, store, &*peers.clock).await {
+                Ok(()) => {}
+                Err(RereadError::Wal(error)) => return Err(error.into()),
+                Err(RereadError::Replay(error)) => return Err(rejected(error)),
+                // Only a running member can repair it, and its peers may be waiting for this one's values.
+                Err(RereadError::Value(error)) => {
+                    probe!("replay_left_to_engine");
+                    tracing::warn!(%error, "failed to read a value during WAL replay; keeping the WAL in memory");
+                    log_bytes_max = usize::MAX;
+                    continue;
+                }
+            }
+            let (recovered, replayed) = replay.finish().map_err(rejected)?;
+            let has_flushed = recovered.state.values().run_numbers().count() > runs;
+            let checkpoints_wanted = if is_converted { 2 } else { u8::from(needs_cleanup || has_flushed) };
+            return Ok(ReadFiles { name, damaged, wal, recovered, replayed, checkpoints_wanted });
+        }
+    })
+}
+
+fn is_corruption(error: &StartError) -> bool {
+    match error {
+        StartError::Wal(error) => error.is_corruption(),
+        StartError::Snapshot(ReadError::Damaged { .. }) => true,
+        StartError::Disk(error) => is_media_error(error),
+        _ => false,
+    }
+}
+
+/// Returns whether the files were replaced. Otherwise it logs why not.
+async fn refetch(files: &Refetch<'_>, data_dir: &DataDir, meta: &mut Meta) -> Result<bool, StartError> {
+    let obsolete = obsolete_index(&snapshot_file::list(&**files.disk, files.snap).await?);
+    let log = match wal::open_with(files.disk, files.wal.clone(), LogReplay::after(u64::MAX), obsolete).await
+    {
+        Err(error) if error.is_corruption() => None,
+        opened => Some(opened?),
+    };
+    match files.fetch(log.as_ref()).await {
+        Ok(fetched) => {
+            *meta = count_boot(data_dir, *meta, files.store).await?;
+            files.install(fetched, log).await?;
+            Ok(true)
+        }
+        Err(RefetchError::Disk(error)) => Err(error.into()),
+        Err(error) => {
+            tracing::error!(%error, "failed to replace the corrupt files");
+            Ok(false)
+        }
+    }
+}
+
+/// No start needs the WAL up to this index, even if it falls back to the older snapshot.
+fn obsolete_index(names: &[SnapshotName]) -> u64 {
+    names.iter().rev().nth(1).map_or(0, |name| name.index)
 }
 
 /// Locks the data directory, and initializes it on a first start.
@@ -260,17 +349,15 @@ struct Whole {
 
 /// Reads the newest snapshot that the log vouches for (I17) and whose bytes are whole, and the log with it.
 async fn newest_whole(
-    disk: &Arc<dyn Disk>,
-    store: &Arc<ValueStore>,
-    snap: &Path,
-    wal_config: &WalConfig,
+    files: &Refetch<'_>,
     opening: &Opening,
+    log_bytes_max: usize,
 ) -> Result<Whole, StartError> {
+    let Refetch { disk, store, snap, wal: wal_config, .. } = *files;
     let mut names = snapshot_file::list(&**disk, snap).await?;
-    // A start may fall back to the older snapshot.
-    let obsolete = names.iter().rev().nth(1).map_or(0, |name| name.index);
+    let obsolete = obsolete_index(&names);
     let open_after = |index| {
-        let replay = LogReplay::bounded(index, opening.engine.log_bytes_max);
+        let replay = LogReplay::bounded(index, log_bytes_max);
         wal::open_with(disk, wal_config.clone(), replay, obsolete)
     };
     let newest_file = names.last().map_or(0, |name| name.index);
@@ -304,9 +391,9 @@ async fn newest_whole(
     Err(newest_damage.map_or(missing.into(), StartError::Snapshot))
 }
 
-fn wal_config(opening: &Opening, dir: PathBuf, meta: &Meta) -> WalConfig {
+pub(super) fn wal_config(segment_bytes: u64, dir: PathBuf, meta: &Meta) -> WalConfig {
     let Meta { cluster, member, incarnation, .. } = *meta;
-    WalConfig { dir, cluster, member, incarnation, segment_bytes: opening.wal_segment_bytes }
+    WalConfig { dir, cluster, member, incarnation, segment_bytes }
 }
 
 /// Makes the directory of a member that has not started yet.
@@ -344,7 +431,7 @@ async fn first_start(
         None => store.import_state(first).await?,
     };
     write_manifest(disk, &snap_dir, Checkpoint { meta: meta.clone(), state: state.view() }).await?;
-    let mut wal = Wal::create(disk, wal_config(opening, wal_dir, &begun)).await?;
+    let mut wal = Wal::create(disk, wal_config(opening.wal_segment_bytes, wal_dir, &begun)).await?;
     let hard_state = HardState { term: meta.term, vote: MemberId(0), commit: meta.index };
     wal.append_all(&[vec![LogRecord::Installed { hard_state, meta }]]).await?;
     data_dir.finish_first_start(&begun).await?;

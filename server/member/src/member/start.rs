@@ -12,6 +12,7 @@ use crate::logging::Logs;
 use crate::main_loop::{Inboxes, MainLoop, Outlets};
 use crate::peer::snapshot::receiver::{Receiver, ReceiverConfig};
 use crate::peer::{Addresses, PeerInbox, WAITING_BYTES_MAX, WAITING_PIECES_BYTES_MAX};
+use crate::repair::Repairer;
 use crate::replies::Replies;
 use crate::storage::at_rest::FilesAtRest;
 use detcd_engine::config::Config;
@@ -39,14 +40,14 @@ pub(super) fn open_and_start(
     seed: u64,
 ) -> BoxFuture<'static, Result<Member, StartError>> {
     Box::pin(async move {
-        let recovery = open::open(&opening, &deps.disk, &*deps.clock, seed).await?;
+        let recovery = open::open(&opening, &deps, seed).await?;
         Ok(start(recovery, setup, deps, seed))
     })
 }
 
 #[expect(clippy::too_many_lines, reason = "it only connects channels and tasks, without branches")]
 fn start(recovery: Recovery, mut setup: Setup, deps: Deps, seed: u64) -> Member {
-    let Recovery { data_dir, config, recovered, replayed, wal, covered, store, checkpoints_wanted } =
+    let Recovery { data_dir, config, recovered, replayed, wal, covered, store, checkpoints_wanted, peers } =
         recovery;
     let Deps { disk, clock, transport, encode_events, readers, metrics, callers, observer } = deps;
     let Config {
@@ -92,6 +93,29 @@ fn start(recovery: Recovery, mut setup: Setup, deps: Deps, seed: u64) -> Member 
     });
     let compaction_hashes = CompactionHashes::new(Arc::clone(&readers));
 
+    let handle = MemberHandle {
+        cluster,
+        me,
+        admission: Arc::new(Admission::new(Arc::clone(&clock), request_timeout_ms)),
+        requests,
+        watches,
+        events: events.clone(),
+        queries: queries.clone(),
+        status,
+        flags: Arc::clone(&flags),
+        streams: Arc::new(AtomicU64::new(1)),
+        readers: Arc::clone(&readers),
+        store: Arc::clone(&store),
+        clock: Arc::clone(&clock),
+        metrics: metrics.clone(),
+        callers: Arc::clone(&callers),
+        compaction_hashes: compaction_hashes.clone(),
+        proof: Proof::None,
+        is_application: true,
+    };
+    let repairer = Arc::new(Repairer::new(handle.clone(), peers));
+    store.set_repair(Arc::<Repairer>::downgrade(&repairer));
+
     let receiver = Receiver::new(ReceiverConfig {
         disk: Arc::clone(&disk),
         clock: Arc::clone(&clock),
@@ -116,6 +140,7 @@ fn start(recovery: Recovery, mut setup: Setup, deps: Deps, seed: u64) -> Member 
         readers: Arc::clone(&readers),
         receiver: Arc::new(tokio::sync::Mutex::new(receiver)),
         refusals: Arc::default(),
+        donor: Arc::<Repairer>::downgrade(&repairer),
         metrics: Arc::clone(&metrics.peers),
     };
     transport.attach(inbox.clone());
@@ -172,31 +197,12 @@ fn start(recovery: Recovery, mut setup: Setup, deps: Deps, seed: u64) -> Member 
     let main_loop = MainLoop::new(engine, Arc::clone(&clock), inboxes, outlets, Replies::new(me, boot));
     let main_loop = tokio::spawn(main_loop.run(first_output));
 
-    let handle = MemberHandle {
-        cluster,
-        me,
-        admission: Arc::new(Admission::new(Arc::clone(&clock), request_timeout_ms)),
-        requests,
-        watches,
-        events,
-        queries,
-        status,
-        flags,
-        streams: Arc::new(AtomicU64::new(1)),
-        readers,
-        store,
-        clock: Arc::clone(&clock),
-        metrics,
-        callers,
-        compaction_hashes,
-        proof: Proof::None,
-        is_application: true,
-    };
     Member {
         handle,
         files,
         membership,
         inbox,
+        _repairer: repairer,
         transport,
         clock,
         election_timeout_ms,

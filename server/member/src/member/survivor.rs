@@ -19,6 +19,7 @@ use detcd_engine::release::Release;
 use detcd_engine::snapshot::{Checkpoint, meta_of};
 use detcd_engine::state::State;
 use detcd_engine::survivor::{self, Unfit};
+use std::io;
 use std::path::Path;
 use std::sync::Arc;
 
@@ -29,11 +30,14 @@ pub(super) async fn provide_values(
 ) -> Result<(), DiskError> {
     let mut ahead = recovered.state.clone();
     for entry in &recovered.log.entries {
-        store
-            .prepare(&mut ahead, entry)
-            .await?
-            .into_iter()
-            .for_each(|provided| recovered.state.provide(provided));
+        let provided = store.prepare(&mut ahead, entry).await.map_err(|error| {
+            let remedy = "to continue without it, run `detcd util salvage --force-new-cluster`";
+            DiskError {
+                cause: io::Error::new(error.cause.kind(), format!("{}; {remedy}", error.cause)),
+                ..error
+            }
+        })?;
+        provided.into_iter().for_each(|provided| recovered.state.provide(provided));
         // `of` reports the error.
         if apply_offline(&mut ahead, entry).is_err() {
             break;

@@ -9,11 +9,34 @@ pub(crate) struct StorageMetrics {
     pub(crate) pinned_bytes: IntGauge,
     pub(crate) revoked_files: IntCounter,
     pub(crate) reserve_bytes: IntGauge,
+    pub(crate) damaged_values: IntGauge,
+    pub(crate) fetched_values: IntCounter,
+    pub(crate) repaired_files: IntCounter,
+    pub(crate) fetched_states: IntCounter,
+    pub(crate) scrubs: IntCounter,
 }
 
 impl StorageMetrics {
     pub(super) fn new(names: Names<'_>) -> StorageMetrics {
         StorageMetrics {
+            scrubs: names.counter(
+                "detcd_corruption_checks_total",
+                "Total completed checks of memory and all data files.",
+            ),
+            damaged_values: names.gauge(
+                "detcd_damaged_values",
+                "Number of values that this member cannot read and no peer has supplied.",
+            ),
+            fetched_values: names.counter(
+                "detcd_repair_values_total",
+                "Total unreadable values that were fetched from a peer.",
+            ),
+            repaired_files: names
+                .counter("detcd_repair_files_total", "Total corrupt value files that were replaced."),
+            fetched_states: names.counter(
+                "detcd_repair_states_total",
+                "1 if this start replaced corrupt files with a peer's state.",
+            ),
             cache_bytes: names.gauge("detcd_value_cache_bytes", "Size of the value cache."),
             pinned_bytes: names.gauge(
                 "detcd_pinned_file_bytes",

@@ -5,15 +5,16 @@ mod fallback;
 mod fallback_snapshots;
 mod link;
 mod probe;
+mod repair;
 mod repeated_acks;
 mod sending;
 
 use super::addresses::STRANGERS_MAX;
 use super::pb::peer_client::PeerClient;
 use super::pb::peer_server::Peer;
-use super::pb::{Done, Frame, InspectRequest, InspectResponse, SnapshotAck, SnapshotChunk};
+use super::pb::{Done, FetchRequest, Frame, InspectRequest, InspectResponse, SnapshotAck, SnapshotChunk};
 use super::streams::{Place, Streams};
-use super::{Inspection, PeerInbox, Transport};
+use super::{Fetched, Inspection, PeerInbox, Transport};
 use crate::clock::{BoxFuture, Clock};
 use crate::metrics::PeerMetrics;
 use control::Router;
@@ -120,6 +121,7 @@ pub struct GrpcTransport {
     dialer: Arc<dyn Dial>,
     metrics: Arc<PeerMetrics>,
     peers: Mutex<Peers>,
+    configured: Vec<Member>,
 }
 
 #[derive(Debug, Default)]
@@ -147,7 +149,14 @@ struct Outgoing {
 impl GrpcTransport {
     /// Without peers, until it is attached.
     pub fn new(clock: Arc<dyn Clock>, dialer: Arc<dyn Dial>, metrics: Arc<PeerMetrics>) -> GrpcTransport {
-        GrpcTransport { clock, dialer, metrics, peers: Mutex::default() }
+        GrpcTransport { clock, dialer, metrics, peers: Mutex::default(), configured: Vec::new() }
+    }
+
+    /// With the peer URLs of the other members in `--initial-cluster`.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn with_configured_peers(self, urls: impl Iterator<Item = Vec<String>>) -> GrpcTransport {
+        GrpcTransport { configured: urls.map(|urls| Member::new(MemberId(0), urls, false)).collect(), ..self }
     }
 
     fn peers(&self) -> std::sync::MutexGuard<'_, Peers> {
@@ -282,6 +291,19 @@ impl Transport for GrpcTransport {
                 (Err(error), None) => Err(error),
             }
         })
+    }
+
+    fn fetch(&self, from: &Member, request: FetchRequest) -> Fetched {
+        match self.peers().others.get(&from.id) {
+            Some(peer) => {
+                repair::fetch(std::future::ready(peer.link.bulk().map_err(io::Error::other)), request)
+            }
+            None => repair::fetch(repair::connect(Arc::clone(&self.dialer), from.peer_urls.clone()), request),
+        }
+    }
+
+    fn configured_peers(&self) -> Vec<Member> {
+        self.configured.clone()
     }
 
     fn detach(&self) {

@@ -25,10 +25,12 @@ use detcd_engine::interface::Event;
 use detcd_engine::membership::Member;
 use detcd_engine::peer_message::{PeerBody, PeerMessage};
 use detcd_engine::time::Time;
-use pb::{SnapshotAck, SnapshotChunk};
+use futures_util::stream::{self, BoxStream, StreamExt};
+use pb::{FetchRequest, FetchResponse, SnapshotAck, SnapshotChunk};
 use snapshot::receiver::{Receiver, give_up_when_idle};
 use std::fmt;
-use std::sync::Arc;
+use std::io;
+use std::sync::{Arc, Weak};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, oneshot};
 
 /// Of messages that wait for the main loop, all members' together. A member that sends as fast as it can has 4 MiB of
@@ -59,8 +61,27 @@ pub trait Transport: Send + Sync + fmt::Debug {
         let sending = self.send_chunk(to, chunk);
         Box::pin(async move { sending.await.ok_or_else(|| "the peer is unreachable".to_owned()) })
     }
+    /// Requests data for a repair, also before `attach`. The error's kind is `Unsupported` for an older release.
+    #[doc(hidden)]
+    fn fetch(&self, _from: &Member, _request: FetchRequest) -> Fetched {
+        stream::iter([Err(io::ErrorKind::Unsupported.into())]).boxed()
+    }
+    /// The peers to ask when no manifest is readable. An ID is 0 if only the URLs are known.
+    #[doc(hidden)]
+    fn configured_peers(&self) -> Vec<Member> {
+        Vec::new()
+    }
     /// Ends all connections.
     fn detach(&self);
+}
+
+/// The responses to a `FetchRequest`. An error is the last item.
+#[doc(hidden)]
+pub type Fetched = BoxStream<'static, io::Result<FetchResponse>>;
+
+/// Answers other members' requests for data.
+pub(crate) trait Donor: Send + Sync + fmt::Debug {
+    fn serve(self: Arc<Self>, request: FetchRequest) -> Fetched;
 }
 
 /// Where a transport puts what arrives. Cheap to clone.
@@ -79,6 +100,7 @@ pub struct PeerInbox {
     pub(crate) readers: Arc<dyn Readers>,
     pub(crate) receiver: Arc<tokio::sync::Mutex<Receiver>>,
     pub(crate) refusals: Arc<LineLimit>,
+    pub(crate) donor: Weak<dyn Donor>,
     pub(crate) metrics: Arc<PeerMetrics>,
 }
 
@@ -172,6 +194,15 @@ impl PeerInbox {
         }));
         // It ends early only with the whole process.
         acknowledged.await.unwrap_or(refusal)
+    }
+
+    /// Answers a peer's `Transport::fetch`.
+    #[doc(hidden)]
+    pub fn serve_fetch(&self, request: FetchRequest) -> Fetched {
+        match self.donor.upgrade() {
+            Some(donor) => donor.serve(request),
+            None => stream::iter([Err(io::Error::other("the member is stopping"))]).boxed(),
+        }
     }
 
     /// The member's term, applied index and state hash; `None` when it stops.

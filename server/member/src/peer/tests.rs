@@ -52,6 +52,7 @@ pub(super) fn inbox(me: u64, members: &[Member]) -> (PeerInbox, Arrived) {
         readers: Arc::new(crate::readers::OnTheSpot),
         receiver: Arc::new(tokio::sync::Mutex::new(receiver)),
         refusals: Arc::default(),
+        donor: std::sync::Weak::<crate::repair::Repairer>::new(),
         metrics: Arc::clone(&metrics.peers),
     };
     (inbox, Arrived { messages, inputs, queries, metrics })

@@ -4,14 +4,13 @@
 //! values that it sends. A streamed response keeps a [`Source`] instead, and loads one window at a time.
 
 use crate::disk::DiskError;
-use crate::storage::value_store::{Caching, ValueStore, window_len};
+use crate::storage::value_store::{Caching, Unreadable, ValueStore, Verdict, window_len};
 use crate::wire::KeyValue;
 use detcd_engine::mvcc::RecordRef;
 use detcd_engine::probe;
 use detcd_engine::request::{Reply, RequestError};
 use detcd_engine::storage::{Missing, Provided, Values};
 use detcd_engine::watch::EventBatch;
-use std::io;
 use std::sync::Arc;
 
 /// Larger responses bypass the cache, which they would flush.
@@ -143,11 +142,10 @@ impl Source {
 
 fn read_failed(error: DiskError) -> RequestError {
     tracing::error!(%error, "failed to read a value for a client");
-    // After an I/O error, clients should retry, perhaps on another member.
-    if error.cause.kind() == io::ErrorKind::InvalidData {
-        RequestError::Corrupt
-    } else {
-        RequestError::Timeout
+    match Unreadable::of(&error).map(|unreadable| unreadable.verdict) {
+        Some(Verdict::Lost) => RequestError::Corrupt,
+        // The client should retry, perhaps on another member.
+        _ => RequestError::Timeout,
     }
 }
 

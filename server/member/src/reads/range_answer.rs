@@ -11,6 +11,7 @@ use super::evaluate::RangeEncoding;
 use super::load::{Purpose, Source};
 use crate::metrics::HeldView;
 use crate::pb;
+use crate::storage::value_store::window_len;
 use crate::wire::KeyValue;
 use crate::wire::kv::count;
 use bytes::{BufMut, Bytes, BytesMut};
@@ -192,6 +193,30 @@ impl RangeAnswer {
             let mut piece = BytesMut::with_capacity(capacity);
             Ok(answer.next_piece(&mut piece).then(|| (piece.freeze(), answer)))
         })
+    }
+
+    /// Reads all values once, for a transport that cannot report an error after the response has begun.
+    ///
+    /// # Errors
+    /// A value cannot be read.
+    #[doc(hidden)]
+    pub async fn check_values(&self) -> Result<(), RequestError> {
+        let Some(source) = self.source.as_ref().filter(|_| !self.keys_only) else { return Ok(()) };
+        let (mut found, mut scan) = match &self.records {
+            Records::Found(found) => (found.clone(), None),
+            Records::Scanned { found, scan, .. } => (found.clone(), Some(scan.clone())),
+        };
+        loop {
+            while found.len() > 0 {
+                let length = window_len(found.as_slice().iter().take(PIECE_KEYS));
+                let mut window: Vec<_> = found.by_ref().take(length).collect();
+                source.load(window.as_mut_slice(), Purpose::STREAM).await?;
+                tokio::task::yield_now().await;
+            }
+            let Some(scan) = scan.as_mut().filter(|scan| !scan.is_done()) else { return Ok(()) };
+            found = scan.next_keys(PIECE_KEYS).into_iter();
+            tokio::task::yield_now().await;
+        }
     }
 
     /// The message that a client decodes from the pieces.

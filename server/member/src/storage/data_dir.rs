@@ -187,6 +187,17 @@ impl DataDir {
         Ok(self.list("member").await?.is_some_and(|names| names.iter().any(|name| name == "removed")))
     }
 
+    /// Whether `request_refetch` was called since the last start.
+    pub(crate) async fn take_refetch_request(&self) -> Result<bool, DataDirError> {
+        let is_requested =
+            self.list("member").await?.is_some_and(|names| names.iter().any(|name| name == REFETCH));
+        if is_requested {
+            let path = self.dir.join("member").join(REFETCH);
+            self.disk.remove(&path).await.context("remove", &path)?;
+        }
+        Ok(is_requested)
+    }
+
     /// Finds a directory that cannot be written to when the member starts, not when its log needs the next segment.
     pub async fn prove_writable(&self) -> Result<(), DataDirError> {
         for dir in [self.wal(), self.snap()] {
@@ -253,6 +264,13 @@ impl Drop for DataDir {
         drop(self.close());
     }
 }
+
+/// Makes the next start replace the state with a peer's. It is only a hint: a start that ignores it finds the cause again.
+pub(crate) async fn request_refetch(disk: &dyn Disk, member_dir: &Path) -> Result<(), DiskError> {
+    replace(disk, member_dir, REFETCH, Vec::new()).await
+}
+
+const REFETCH: &str = "refetch";
 
 /// Where the name of a directory is.
 fn parent(dir: &Path) -> &Path {

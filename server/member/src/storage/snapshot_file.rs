@@ -237,6 +237,15 @@ pub async fn remove_newer(disk: &dyn Disk, dir: &Path, than: SnapshotName) -> Re
     Ok(())
 }
 
+/// Removes every snapshot but this one, durably.
+pub(crate) async fn keep_only(disk: &dyn Disk, dir: &Path, kept: SnapshotName) -> Result<(), DiskError> {
+    for name in list(disk, dir).await?.into_iter().filter(|name| *name != kept) {
+        let path = name.path(dir);
+        disk.remove(&path).await.context("remove", &path)?;
+    }
+    disk.sync_dir(dir).await.context("sync", dir)
+}
+
 /// Gives a damaged snapshot a name that does not count, for whoever wants to look at it. Not
 /// synced: a start that finds it under its old name does this again.
 pub async fn set_aside(disk: &dyn Disk, dir: &Path, damaged: SnapshotName) -> Result<(), DiskError> {

@@ -4,6 +4,7 @@
 //! that manifest is written. `collect` deletes a file once no manifest names it and no view uses it.
 
 mod collect;
+mod damage;
 mod load;
 mod read;
 mod registry;
@@ -11,13 +12,14 @@ mod reserve;
 mod verify;
 mod write;
 
-pub(crate) use load::{Caching, Loader, window_len};
-
+pub(crate) use damage::{Repair, Unreadable, Verdict};
+pub(crate) use load::{Caching, Loader, WINDOW_BYTES, window_len};
 pub(crate) use read::{Import, StateError, ValueChunks};
 pub(crate) use write::WriteError;
 
 use crate::disk::{Context, Disk, DiskError};
 use crate::metrics::StorageMetrics;
+use damage::Damage;
 use detcd_engine::mvcc::RecordRef;
 use detcd_engine::state::StateView;
 use detcd_engine::storage::Limits;
@@ -28,7 +30,7 @@ use registry::Registry;
 use reserve::Reserve;
 use std::fmt;
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError, Weak};
 
 /// Sizes the cache's table.
 const TYPICAL_RECORD_BYTES: u64 = 4096;
@@ -83,6 +85,9 @@ pub(crate) struct ValueStore {
     limits: Limits,
     registry: Mutex<Registry>,
     pub(crate) reserve: Reserve,
+    pub(crate) damage: Damage,
+    /// Set once the member runs.
+    repair: OnceLock<Weak<dyn Repair>>,
     /// By position, which identifies a version on every member and across snapshots.
     cache: Mutex<Cache<(i64, u32), RecordRef, BySize>>,
 }
@@ -101,6 +106,8 @@ impl ValueStore {
             snap_dir: snap_dir.to_owned(),
             limits,
             registry: Mutex::default(),
+            damage: Damage::default(),
+            repair: OnceLock::new(),
             reserve: Reserve::new(disk, Dir::beside(snap_dir).0, limits.buffer_bytes),
             cache: Mutex::new(Cache::with_weighter(items, limits.cache_bytes, BySize)),
         })
@@ -131,6 +138,14 @@ impl ValueStore {
 
     pub(crate) fn limits(&self) -> Limits {
         self.limits
+    }
+
+    pub(crate) fn set_repair(&self, repair: Weak<dyn Repair>) {
+        self.repair.set(repair).expect("a store belongs to one member");
+    }
+
+    fn repair(&self) -> Option<Arc<dyn Repair>> {
+        self.repair.get()?.upgrade()
     }
 
     /// Called for each durable checkpoint.

@@ -16,7 +16,8 @@ use tonic::body::Body;
 use tonic::metadata::MetadataMap;
 use tonic::{Code, Status};
 
-/// `request` has its gRPC prefix. A value that cannot be read after the response has begun aborts the body.
+/// `request` has its gRPC prefix. The values are read twice, so that a corrupt one gives an error status: HTTP/1.0
+/// cannot tell an aborted body from a complete one.
 pub(super) async fn answer(
     services: &Services,
     call: &Call,
@@ -27,8 +28,14 @@ pub(super) async fn answer(
     let request = request.slice(PREFIX_BYTES.min(request.len())..);
     call.received(request.len());
     call.keep_request(|| request.clone());
-    let answered = services.answer(Direct::Range, &MetadataMap::from_headers(metadata), request).await;
-    let framed = answered.inspect_err(|status| call.ended(status.code()))?;
+    let answered = async {
+        let framed = services.answer(Direct::Range, &MetadataMap::from_headers(metadata), request).await?;
+        if let Some(rest) = &framed.rest {
+            rest.check_values().await.map_err(status)?;
+        }
+        Ok::<_, Status>(framed)
+    };
+    let framed = answered.await.inspect_err(|status| call.ended(status.code()))?;
     call.sent(1, framed.message_bytes());
     call.ended(Code::Ok);
     let (Framed { first, rest }, mut encoder) = (framed, Encoder::new(output));

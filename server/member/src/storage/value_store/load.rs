@@ -1,5 +1,5 @@
 //! Loads the values of stubs from the write buffers, the cache or the value files. Every value that is read from a file
-//! is verified against the hash in its stub.
+//! is verified against the hash in its stub. One that cannot be read is left to the member's `Repair`.
 
 use super::{Dir, Kind, ValueStore, lock};
 use crate::disk::{Disk, DiskError, NEXT_STEP_OF_A_LOSS};
@@ -11,6 +11,7 @@ use detcd_engine::state::State;
 use detcd_engine::storage::{Location, Missing, Provided, Values, missing_for_entry};
 use detcd_engine::{probe, tunable};
 use futures_util::future::join_all;
+use std::collections::BTreeMap;
 use std::io;
 use std::ops::Range;
 use std::sync::Arc;
@@ -19,9 +20,11 @@ use tokio::task::yield_now;
 /// Values this close in a file are read together.
 const GAP_BYTES_MAX: u64 = 4096;
 /// The values that are read at once, and that a streamed response holds.
-const WINDOW_BYTES: usize = 1024 * 1024;
+pub(crate) const WINDOW_BYTES: usize = 1024 * 1024;
 /// Reads are issued in batches of this many, which run in parallel.
 const BATCH_READS: usize = 64;
+/// The same for apply, which waits for the slowest batch.
+const URGENT_BATCH_READS: usize = 4;
 
 /// Whether values that are read from files enter the cache.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -38,6 +41,7 @@ pub(crate) struct Loader {
     values: Values,
     caching: Caching,
     pending: Option<PendingReads>,
+    is_urgent: bool,
 }
 
 /// One read, and the stubs that it serves.
@@ -60,7 +64,7 @@ pub(crate) fn window_len<'a>(records: impl Iterator<Item = &'a RecordRef>) -> us
 
 impl ValueStore {
     pub(crate) fn loader(self: &Arc<Self>, values: &Values, caching: Caching) -> Loader {
-        Loader { store: Arc::clone(self), values: values.clone(), caching, pending: None }
+        Loader { store: Arc::clone(self), values: values.clone(), caching, pending: None, is_urgent: false }
     }
 
     /// Loads a record without I/O, and returns whether that was possible.
@@ -90,19 +94,32 @@ impl ValueStore {
         Ok(all)
     }
 
-    /// Loads the values that a command or a read is waiting for.
+    /// Loads the values that a read, or a command outside an engine, is waiting for.
     pub(crate) async fn provide(self: &Arc<Self>, mut missing: Missing) -> Result<Provided, DiskError> {
-        let loader = self.loader(missing.values(), Caching::Fill);
-        while !missing.pending().is_empty() {
-            loader.load_window(missing.pending()).await?;
-        }
+        self.loader(missing.values(), Caching::Fill).fill(&mut missing).await?;
         Ok(missing.finish())
+    }
+
+    /// Loads the values that apply is waiting for, ahead of all other reads.
+    pub(crate) async fn fill_for_apply(self: &Arc<Self>, missing: &mut Missing) -> Result<(), DiskError> {
+        Loader { is_urgent: true, ..self.loader(missing.values(), Caching::Fill) }.fill(missing).await
+    }
+
+    pub(super) fn files(&self) -> Files<'_> {
+        Files { disk: &*self.disk, dir: &self.dir, is_urgent: false }
     }
 }
 
 impl Loader {
     pub(crate) fn tracked_in(self, pending: PendingReads) -> Loader {
         Loader { pending: Some(pending), ..self }
+    }
+
+    async fn fill(&self, missing: &mut Missing) -> Result<(), DiskError> {
+        while !missing.pending().is_empty() {
+            self.load_window(missing.pending()).await?;
+        }
+        Ok(())
     }
 
     /// Loads the first records, about a megabyte of them, and returns how many.
@@ -115,16 +132,26 @@ impl Loader {
     /// Replaces each stub with its loaded form.
     pub(crate) async fn load(&self, mut records: Vec<&mut RecordRef>) -> Result<(), DiskError> {
         records.retain_mut(|record| !self.store.load_from_memory(&self.values, record));
-        let cache = |record: &RecordRef| {
-            if self.caching == Caching::Fill {
+        if records.is_empty() {
+            return Ok(());
+        }
+        lock(&self.store.registry).note_read(self.values.files().map(|(number, _)| number));
+        let _pending = self.pending.as_ref().map(PendingReads::begin);
+        let files = Files { is_urgent: self.is_urgent, ..self.store.files() };
+        if let Some((_, error)) = files.read(&self.values, &mut records).await.into_iter().next() {
+            let Some(repair) = self.store.repair() else { return Err(error) };
+            let stubs = records.iter_mut().filter(|record| !record.is_loaded()).map(|stub| &mut **stub);
+            repair.recover(stubs.collect()).await.map_err(|unreadable| DiskError {
+                cause: io::Error::new(io::ErrorKind::InvalidData, unreadable),
+                ..error
+            })?;
+        }
+        if self.caching == Caching::Fill {
+            for record in records {
                 lock(&self.store.cache).insert(record.position(), record.clone());
             }
-        };
-        if !records.is_empty() {
-            lock(&self.store.registry).note_read(self.values.files().map(|(number, _)| number));
         }
-        let _pending = self.pending.as_ref().map(PendingReads::begin);
-        read_values(&*self.store.disk, &self.store.dir, &self.values, records, cache).await
+        Ok(())
     }
 
     /// Loads the values of the next section of a snapshot of this loader's view.
@@ -142,26 +169,93 @@ impl Loader {
     }
 }
 
-/// Replaces each stub with its loaded form from a value file, and shows that to `on_loaded`.
-pub(super) async fn read_values(
-    disk: &dyn Disk,
-    dir: &Dir,
-    values: &Values,
-    stubs: Vec<&mut RecordRef>,
-    on_loaded: impl Fn(&RecordRef),
-) -> Result<(), DiskError> {
-    probe!("value_read_from_file", !stubs.is_empty());
-    let located = stubs.into_iter().map(|stub| Ok((locate(dir, values, stub)?, stub)));
-    let mut stubs: Vec<(Location, &mut RecordRef)> = located.collect::<Result<_, DiskError>>()?;
-    stubs.sort_unstable_by_key(|(location, _)| *location);
-    let mut rest = stubs.as_mut_slice();
-    while !rest.is_empty() {
-        let (window, later) = rest.split_at_mut(window_len(rest.iter().map(|(_, stub)| &**stub)));
-        read_window(disk, dir, window).await?;
-        window.iter().for_each(|(_, loaded)| on_loaded(loaded));
-        rest = later;
+/// Reads values from the value files.
+#[derive(Clone, Copy)]
+pub(super) struct Files<'a> {
+    pub(super) disk: &'a dyn Disk,
+    pub(super) dir: &'a Dir,
+    pub(super) is_urgent: bool,
+}
+
+/// The first error of each file, by its number. `None` stands for values that are in no file.
+pub(crate) type Failures = BTreeMap<Option<u64>, DiskError>;
+
+impl Files<'_> {
+    /// Replaces each stub that can be read with its loaded form.
+    pub(super) async fn read(self, values: &Values, stubs: &mut [&mut RecordRef]) -> Failures {
+        probe!("value_read_from_file", !stubs.is_empty());
+        let (mut located, mut failures) = (Vec::with_capacity(stubs.len()), Failures::new());
+        for stub in stubs {
+            match locate(self.dir, values, stub) {
+                Ok(location) => located.push((location, &mut **stub)),
+                Err(error) => _ = failures.entry(None).or_insert(error),
+            }
+        }
+        located.sort_unstable_by_key(|(location, _)| *location);
+        let mut rest = located.as_mut_slice();
+        while !rest.is_empty() {
+            let (window, later) = rest.split_at_mut(window_len(rest.iter().map(|(_, stub)| &**stub)));
+            // A bad sector fails a whole read, but not the values beside it.
+            let retries = self.read_spans(spans(window), window, &mut failures).await;
+            let singles = retries.into_iter().map(|at| Span::of(window[at].0, window[at].1, at)).collect();
+            self.read_spans(singles, window, &mut failures).await;
+            rest = later;
+        }
+        failures
     }
-    Ok(())
+
+    /// Returns the stubs of the failed reads that served more than one.
+    async fn read_spans(
+        self,
+        spans: Vec<Span>,
+        stubs: &mut [(Location, &mut RecordRef)],
+        failures: &mut Failures,
+    ) -> Vec<usize> {
+        let path = |span: &Span| self.dir.path(span.start.file, Kind::Values);
+        let range =
+            |span: &Span| (path(span), span.start.offset, (span.end_offset - span.start.offset) as usize);
+        let (read, batch_reads): (fn(_, _) -> _, _) = match self.is_urgent {
+            true => (Disk::read_ranges_urgently, URGENT_BATCH_READS),
+            false => (Disk::read_ranges, BATCH_READS),
+        };
+        let reads: Vec<_> = spans
+            .chunks(batch_reads)
+            .map(|batch| read(self.disk, batch.iter().map(range).collect()))
+            .collect();
+        let mut retries = Vec::new();
+        for (span, bytes) in spans.iter().zip(join_all(reads).await.into_iter().flatten()) {
+            let mut fail = |cause| {
+                let error = || DiskError { operation: "read", path: path(span), cause };
+                failures.entry(Some(span.start.file)).or_insert_with(error);
+            };
+            match bytes {
+                Err(error) if span.stubs.len() > 1 && error.kind() != io::ErrorKind::NotFound => {
+                    retries.extend(span.stubs.clone());
+                }
+                Err(error) => fail(error),
+                Ok(bytes) => {
+                    for (location, stub) in &mut stubs[span.stubs.clone()] {
+                        let start = (location.offset - span.start.offset) as usize;
+                        // I22
+                        match bytes
+                            .get(start..start + stub.value_bytes())
+                            .and_then(|value| stub.with_value(value))
+                        {
+                            Some(loaded) => **stub = loaded,
+                            None => fail(corruption(stub, *location)),
+                        }
+                    }
+                }
+            }
+        }
+        retries
+    }
+}
+
+impl Span {
+    fn of(start: Location, stub: &RecordRef, at: usize) -> Span {
+        Span { start, end_offset: start.offset + stub.value_bytes() as u64, stubs: at..at + 1 }
+    }
 }
 
 fn locate(dir: &Dir, values: &Values, stub: &RecordRef) -> Result<Location, DiskError> {
@@ -172,36 +266,11 @@ fn locate(dir: &Dir, values: &Values, stub: &RecordRef) -> Result<Location, Disk
     })
 }
 
-async fn read_window(
-    disk: &dyn Disk,
-    dir: &Dir,
-    stubs: &mut [(Location, &mut RecordRef)],
-) -> Result<(), DiskError> {
-    let spans = spans(stubs);
-    let path = |span: &Span| dir.path(span.start.file, Kind::Values);
-    let range = |span: &Span| (path(span), span.start.offset, (span.end_offset - span.start.offset) as usize);
-    let reads: Vec<_> =
-        spans.chunks(BATCH_READS).map(|batch| disk.read_ranges(batch.iter().map(range).collect())).collect();
-    for (span, bytes) in spans.iter().zip(join_all(reads).await.into_iter().flatten()) {
-        let failed = |cause| DiskError { operation: "read", path: path(span), cause };
-        let bytes = bytes.map_err(failed)?;
-        for (location, stub) in &mut stubs[span.stubs.clone()] {
-            let start = (location.offset - span.start.offset) as usize;
-            // I22
-            let loaded =
-                bytes.get(start..start + stub.value_bytes()).and_then(|value| stub.with_value(value));
-            **stub = loaded.ok_or_else(|| failed(corruption(stub, *location)))?;
-        }
-    }
-    Ok(())
-}
-
 fn corruption(stub: &RecordRef, location: Location) -> io::Error {
     probe!("corrupt_value_detected");
     let (revision, offset) = (stub.mod_revision(), location.offset);
     let problem = format!(
-        "the value of revision {revision} at offset {offset} is corrupt; replace this member, or restore a backup if \
-         it is the only one (see docs/storage.md#corruption)"
+        "the value of revision {revision} at offset {offset} is corrupt (see docs/storage.md#corruption)"
     );
     io::Error::new(io::ErrorKind::InvalidData, problem)
 }
@@ -216,7 +285,7 @@ fn spans(stubs: &[(Location, &mut RecordRef)]) -> Vec<Span> {
         };
         match spans.last_mut().filter(is_near) {
             Some(span) => (span.end_offset, span.stubs.end) = (end_offset, at + 1),
-            None => spans.push(Span { start: *location, end_offset, stubs: at..at + 1 }),
+            None => spans.push(Span::of(*location, stub, at)),
         }
     }
     spans

@@ -1,6 +1,6 @@
 //! Builds a paged state from a manifest and its files, or by importing a snapshot that holds its values.
 
-use super::load::read_values;
+use super::load::Files;
 use super::write::{ValueWriter, WriteError};
 use super::{Dir, Kind, ValueStore, lock};
 use crate::disk::{Context, Disk, DiskError, File};
@@ -142,7 +142,12 @@ impl ValueStore {
         let (mut writer, mut reader) = (Writer::new(meta, state.view()), Reader::new());
         loop {
             let stubs = writer.upcoming().iter_mut().filter(|record| !record.is_loaded());
-            read_values(disk, &dir, state.values(), stubs.collect(), |_| {}).await?;
+            let files = Files { disk, dir: &dir, is_urgent: false };
+            if let Some((_, error)) =
+                files.read(state.values(), &mut stubs.collect::<Vec<_>>()).await.pop_first()
+            {
+                return Err(error.into());
+            }
             match writer.next_piece() {
                 Some(piece) => reader.push(&piece)?,
                 None => return Ok(reader.finish()?),
@@ -184,6 +189,12 @@ impl ValueStore {
             None => import.finish().await?,
         };
         Ok((meta, state, converted_bytes.is_some()))
+    }
+
+    /// Checks that a start could read the footer of a value file.
+    pub(super) async fn check_footer(&self, number: u64, data_bytes: u64) -> Result<(), StateError> {
+        let reader = FileReader { disk: &*self.disk, dir: &self.dir, pin: &|number, _| FileId::new(number) };
+        reader.read_footer(number, data_bytes).await.map(drop)
     }
 
     /// Checks the free space, and returns the snapshot's length.

@@ -122,3 +122,34 @@ impl Reserve {
         self.is_disk_full.store(is_full, Ordering::Relaxed);
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::disk::testing::power::Machine;
+
+    #[tokio::test]
+    async fn released_space_is_free_until_the_user_is_done_and_a_restart_adopts_the_rest() {
+        let (machine, dir) = (Machine::with(&[("/values".into(), None)].into()), PathBuf::from("/values"));
+        let disk = machine.boot();
+        let reserve = Reserve::new(&disk, dir.clone(), 100);
+        machine.has_room_for(Some(350));
+        reserve.wanted.store(3, Ordering::Relaxed);
+        assert!(reserve.restore().await.unwrap());
+        let file = disk.create(&dir.join("checkpoint")).await.unwrap();
+        assert!(file.write_at(0, vec![1; 100]).await.is_err());
+
+        let released = reserve.release().await.unwrap();
+        assert!(!reserve.restore().await.unwrap());
+        file.write_at(0, vec![1; 100]).await.unwrap();
+        drop(released);
+        assert_eq!((reserve.restore().await.unwrap(), reserve.held_bytes()), (false, 200));
+
+        for (file_bytes, held_bytes) in [(100, 200), (50, 0)] {
+            let restarted = Reserve::new(&disk, dir.clone(), file_bytes);
+            restarted.adopt(&disk.list(&dir).await.unwrap()).await.unwrap();
+            assert_eq!(restarted.held_bytes(), held_bytes);
+        }
+        assert_eq!(disk.list(&dir).await.unwrap(), ["checkpoint"]);
+    }
+}

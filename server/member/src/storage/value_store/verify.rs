@@ -1,19 +1,51 @@
-//! Checks the files of a view for corruption, without using the cache.
+//! Checks the files of the current state for corruption, and has corrupt value files rewritten.
 
-use super::load::read_values;
-use super::{Kind, ValueStore};
-use crate::disk::DiskError;
+use super::load::Failures;
+use super::{Kind, StateError, ValueStore};
+use crate::disk::{DiskError, is_media_error};
 use detcd_engine::mvcc::RecordRef;
 use detcd_engine::storage::Values;
+use std::io;
 use std::path::PathBuf;
 
 impl ValueStore {
-    /// Reads the values of those records that are in files.
-    pub(crate) async fn verify(&self, values: &Values, records: &[RecordRef]) -> Result<(), DiskError> {
-        let on_disk =
-            records.iter().filter(|record| !record.is_loaded() && values.buffered(record).is_none());
-        let mut stubs: Vec<RecordRef> = on_disk.cloned().collect();
-        read_values(&*self.disk, &self.dir, values, stubs.iter_mut().collect(), |_| {}).await
+    /// Loads the records that this member can read. Values in files are read from there even if they are cached, so that
+    /// corruption is noticed.
+    pub(crate) async fn verify(&self, values: &Values, records: &mut [RecordRef]) -> Failures {
+        let mut on_disk = Vec::new();
+        for stub in records.iter_mut().filter(|record| !record.is_loaded()) {
+            match values.buffered(stub) {
+                Some(loaded) => *stub = loaded.clone(),
+                None => on_disk.push(stub),
+            }
+        }
+        let failures = self.files().read(values, &mut on_disk).await;
+        on_disk.into_iter().for_each(|record| _ = self.load_from_memory(values, record));
+        for (number, error) in &failures {
+            number.inspect(|number| self.report(*number, error));
+        }
+        failures
+    }
+
+    /// Checks the footer of a value file.
+    pub(crate) async fn verify_footer(&self, number: u64, data_bytes: u64) {
+        match self.check_footer(number, data_bytes).await {
+            Err(StateError::Disk(error)) if is_media_error(&error) => self.report(number, &error),
+            Ok(()) | Err(StateError::Disk(_)) => {}
+            Err(corrupt) => {
+                let cause = io::Error::new(io::ErrorKind::InvalidData, corrupt.to_string());
+                self.report(
+                    number,
+                    &DiskError { operation: "read", path: self.dir.path(number, Kind::Values), cause },
+                );
+            }
+        }
+    }
+
+    fn report(&self, number: u64, error: &DiskError) {
+        if let Some(repair) = self.repair() {
+            repair.file_is_corrupt(number, error);
+        }
     }
 
     /// The index runs of a view.

@@ -10,11 +10,13 @@
 
 mod catch_up;
 mod recover;
+mod replace;
 mod reread;
 
 pub(crate) use catch_up::WalReader;
 pub(crate) use recover::open_with;
 pub use recover::{OpenError, Opened, open};
+pub(crate) use replace::{OldSegments, last_hard_state, read_intact, replace};
 pub(crate) use reread::{RereadError, reread};
 
 use super::pending_reads::PendingReads;

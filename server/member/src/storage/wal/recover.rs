@@ -1,7 +1,7 @@
 //! WAL recovery at startup.
 
 use super::{Segment, Spans, Wal, WalConfig, segment_numbers, segment_path};
-use crate::disk::{Context, Disk, DiskError, File, NEXT_STEP_OF_A_LOSS};
+use crate::disk::{Context, Disk, DiskError, File, NEXT_STEP_OF_A_LOSS, is_media_error};
 use detcd_engine::probe;
 use detcd_engine::raft::LogRecord;
 use detcd_engine::wal::{
@@ -53,6 +53,20 @@ pub enum OpenError {
         /// What does not fit.
         cause: ReplayError,
     },
+}
+
+impl OpenError {
+    /// Whether bytes were lost, as opposed to a mistake that an operator can undo.
+    pub(crate) fn is_corruption(&self) -> bool {
+        match self {
+            OpenError::Segment { cause, .. } => {
+                !matches!(cause, WalError::Version { .. } | WalError::Identity { .. })
+            }
+            OpenError::Missing { .. } => true,
+            OpenError::Disk(error) => is_media_error(error),
+            OpenError::Empty { .. } | OpenError::Replay { .. } => false,
+        }
+    }
 }
 
 fn next_step(cause: &WalError) -> &'static str {
@@ -120,7 +134,12 @@ pub(crate) async fn open_with(
 }
 
 /// Whether a segment has a valid header, and the log before it ends at `index` or earlier.
-async fn begins_by(disk: &dyn Disk, config: &WalConfig, number: u64, index: u64) -> Result<bool, DiskError> {
+pub(super) async fn begins_by(
+    disk: &dyn Disk,
+    config: &WalConfig,
+    number: u64,
+    index: u64,
+) -> Result<bool, DiskError> {
     let (path, WalConfig { cluster, member, incarnation, .. }) = (segment_path(&config.dir, number), config);
     let file = disk.open(&path).await.context("open", &path)?;
     let header = file.read_at(0, HEADER_BYTES).await.context("read", &path)?;
@@ -138,7 +157,7 @@ async fn open_segments(
 ) -> Result<Opened, OpenError> {
     // The newest segment's name may come from a rename whose sync failed; what is appended to it must not go with it.
     disk.sync_dir(&config.dir).await.context("sync", &config.dir)?;
-    let mut added = Added { replay, highest_index: 0, spans: Spans::default() };
+    let mut added = Added::new(replay);
     let mut segments = VecDeque::new();
     let mut newest: Option<Newest> = None;
     for (place, number) in numbers.iter().enumerate() {
@@ -239,14 +258,18 @@ impl Newest {
 }
 
 /// What the segments add up to.
-struct Added {
-    replay: LogReplay,
+pub(super) struct Added {
+    pub(super) replay: LogReplay,
     /// Of an entry, whether or not it was replaced later.
     highest_index: u64,
     spans: Spans,
 }
 
 impl Added {
+    pub(super) fn new(replay: LogReplay) -> Added {
+        Added { replay, highest_index: 0, spans: Spans::default() }
+    }
+
     fn begin_segment(&mut self, header: &SegmentHeader) -> Result<(), ReplayError> {
         self.highest_index = self.highest_index.max(header.tail.last_index);
         self.spans.begin_segment(header.number, encode_header(header).1, self.highest_index);
@@ -263,7 +286,7 @@ impl Added {
 }
 
 /// Reads a segment in pieces: it is mostly zeros, or mostly what a snapshot covers.
-async fn read(
+pub(super) async fn read(
     disk: &dyn Disk,
     path: &Path,
     expected: ExpectedSegment,
@@ -286,12 +309,14 @@ async fn read(
         }
         at += piece.len() as u64;
         for part in piece.chunks(DECODED_BYTES) {
-            reader.push(part).map_err(refused)?;
+            // A salvage keeps the records before an error.
+            let pushed = reader.push(part);
             if let Some(header) = reader.header().filter(|_| !has_begun) {
                 added.begin_segment(header).map_err(does_not_fit)?;
                 has_begun = true;
             }
             added.push(reader.take_records()).map_err(does_not_fit)?;
+            pushed.map_err(refused)?;
             if let Some(chain) = reader.chain() {
                 added.spans.extend(chain, added.highest_index);
             }

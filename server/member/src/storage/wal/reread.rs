@@ -23,6 +23,9 @@ pub(crate) enum RereadError {
     Wal(#[from] OpenError),
     #[error(transparent)]
     Replay(#[from] StateReplayError),
+    /// An entry needs a value that cannot be read.
+    #[error(transparent)]
+    Value(DiskError),
 }
 
 /// Feeds `replay` the segments that hold the entries it needs. Changes no file of the WAL.
@@ -101,7 +104,7 @@ impl Pass<'_> {
                 if !self.replay.is_next(&entry) {
                     continue;
                 }
-                self.store.prepare(self.replay.state_mut(), &entry).await.map_err(OpenError::Disk)?;
+                self.store.prepare(self.replay.state_mut(), &entry).await.map_err(RereadError::Value)?;
                 self.replay.push(&LogRecord::Append { hard_state: None, entries: vec![entry] })?;
                 self.flush().await.map_err(OpenError::Disk)?;
             }

@@ -1,0 +1,98 @@
+//! `detcd util salvage`.
+
+use crate::ctl::command::{Call, Command, Does, PLAIN};
+use crate::ctl::failure::Failure;
+use crate::ctl::flag::Flag;
+use crate::ctl::output;
+use detcd_embed::status_line;
+use detcd_member::disk::Disk;
+use detcd_member::disk::real::RealDisk;
+use detcd_member::member::salvage::{Losses, Salvage};
+use detcd_member::metrics::Metrics;
+use std::path::PathBuf;
+use std::sync::Arc;
+
+pub(in crate::ctl) const COMMAND: Command = Command {
+    name: "salvage",
+    takes: "[flags]",
+    about: "List the data that a stopped member cannot read, and continue without it",
+    flags: &[
+        Flag::text("data-dir", "", "Data directory of a stopped member"),
+        Flag::switch("dry-run", "List the losses, and change nothing"),
+        Flag::switch("force-new-cluster", "Also remove all other members from the cluster, permanently"),
+    ],
+    does: Does::Work(|call| Box::pin(salvage(call))),
+    ..PLAIN
+};
+
+async fn salvage(call: Call) -> Result<(), Failure> {
+    let dir = PathBuf::from(call.given.text("data-dir"));
+    if dir.as_os_str().is_empty() || !call.given.plain.is_empty() {
+        return Err(Failure::bad_arguments("salvage requires --data-dir, and takes no arguments"));
+    }
+    let failed = |error: &dyn std::error::Error| Failure::error(error.to_string());
+    let disk: Arc<dyn Disk> = Arc::new(RealDisk::start(Metrics::new().disk).map_err(|error| failed(&error))?);
+    let bar = status_line::bytes("checking values", 0);
+    let progress = |done_bytes, total_bytes| {
+        bar.set_length(total_bytes);
+        bar.set_position(done_bytes);
+    };
+    let salvage = Salvage::examine(&disk, &dir, &progress).await.map_err(|error| failed(&error))?;
+    drop(bar);
+    if salvage.losses == Losses::default() {
+        return output::line(format!("nothing is lost; {} was left unchanged", dir.display()));
+    }
+    // Before the commit, so that an interruption cannot lose the list.
+    print(&salvage.losses)?;
+    if call.given.is_on("dry-run") {
+        return output::line(format!("dry run: {} was left unchanged", dir.display()));
+    }
+    let others: Vec<String> = salvage.other_members().iter().map(ToString::to_string).collect();
+    if !others.is_empty() && !call.given.is_on("force-new-cluster") {
+        let problem =
+            format!("the cluster has other members ({}), which may have this data", others.join(", "));
+        return Err(Failure::error(problem).hint(
+            "start this member while they are running, and it repairs itself; if they are lost or have the same damage, \
+             stop them and add --force-new-cluster",
+        ));
+    }
+    let revision = salvage.commit().await.map_err(|error| failed(&error))?;
+    if !others.is_empty() {
+        output::line(format!(
+            "removed the members {}; never start them from their data directories again",
+            others.join(", ")
+        ))?;
+    }
+    output::line(format!(
+        "salvaged {}: the history is compacted, and the revision is now {revision}",
+        dir.display()
+    ))
+}
+
+fn print(losses: &Losses) -> Result<(), Failure> {
+    for (key, revision) in &losses.keys {
+        output::line(format!("lost key \"{}\" (value of revision {revision})", key.escape_ascii()))?;
+    }
+    if losses.old_versions > 0 {
+        output::line(format!(
+            "lost {} values that were already overwritten or deleted",
+            losses.old_versions
+        ))?;
+    }
+    for (key, revision) in &losses.reads {
+        let key = key.escape_ascii();
+        output::line(format!(
+            "a write after revision {revision} reads the lost value of \"{key}\", and may have another result now"
+        ))?;
+    }
+    if let Some((segment, revision)) = &losses.log {
+        output::line(format!(
+            "lost any writes after revision {revision}, because {} is corrupt or missing",
+            segment.display()
+        ))?;
+    }
+    if losses.is_covered_log_corrupt {
+        output::line("an old WAL segment is corrupt or missing, but no write is lost with it")?;
+    }
+    Ok(())
+}

@@ -1,0 +1,241 @@
+//! `detcd util salvage`: continues a stopped member as a cluster of its own, without the data that it cannot read.
+//!
+//! [`Salvage::examine`] finds the losses and changes nothing that a start reads. [`Salvage::commit`] deletes the keys whose
+//! values are lost, and then proceeds like `--force-new-cluster`: the revision skips ahead and the history is compacted,
+//! so clients list their keys again.
+
+use super::open::{StartError, wal_config};
+use crate::disk::{Disk, DiskError, is_media_error};
+use crate::storage::checkpoint::write_manifest;
+use crate::storage::data_dir::{DataDir, DataDirError, Meta};
+use crate::storage::snapshot_file::{self, ReadError, SnapshotName};
+use crate::storage::value_store::{ValueStore, window_len};
+use crate::storage::wal::{self, OldSegments, OpenError, SEGMENT_BYTES, WalConfig};
+use bytes::Bytes;
+use detcd_engine::engine::apply_offline;
+use detcd_engine::ids::MemberId;
+use detcd_engine::mvcc::RecordRef;
+use detcd_engine::raft::{HardState, LogEntry};
+use detcd_engine::snapshot::{Checkpoint, meta_of};
+use detcd_engine::state::State;
+use detcd_engine::storage::{ByAddress, Limits, Values, missing_for_entry};
+use detcd_engine::survivor::{self, Unfit};
+use detcd_engine::wal::{LogReplay, LogTail};
+use std::io::ErrorKind;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+/// Stands in for each byte of a lost value that a WAL entry reads.
+const FILLER: u8 = 0xf5;
+
+/// Why a directory was not salvaged.
+#[derive(Debug, thiserror::Error)]
+#[non_exhaustive]
+pub enum SalvageError {
+    /// The directory cannot be opened, or has no readable index.
+    #[error(transparent)]
+    Start(#[from] StartError),
+    /// The member has no state that a cluster could continue from.
+    #[error("{0}; use another member's data directory, or restore a backup")]
+    Unfit(#[from] Unfit),
+}
+
+impl From<DiskError> for SalvageError {
+    fn from(error: DiskError) -> SalvageError {
+        StartError::from(error).into()
+    }
+}
+
+impl From<DataDirError> for SalvageError {
+    fn from(error: DataDirError) -> SalvageError {
+        StartError::from(error).into()
+    }
+}
+
+/// What a salvage gives up.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Losses {
+    /// The keys whose current value is lost, with its revision. They are deleted.
+    pub keys: Vec<(Bytes, i64)>,
+    /// The number of lost values that were already overwritten or deleted.
+    pub old_versions: u64,
+    /// The lost keys that writes in the WAL compare or copy, each with the revision before the write. The write is applied
+    /// as if the key had another value.
+    pub reads: Vec<(Bytes, i64)>,
+    /// The corrupt or missing WAL segment, and the last revision before it. All later writes are lost.
+    pub log: Option<(PathBuf, i64)>,
+    /// The WAL cannot be opened, but only because of entries that the manifest covers.
+    pub is_covered_log_corrupt: bool,
+}
+
+/// An examined directory. It stays locked until this is dropped.
+#[derive(Debug)]
+pub struct Salvage {
+    /// What `commit` gives up.
+    pub losses: Losses,
+    state: State,
+    term: u64,
+    meta: Meta,
+    disk: Arc<dyn Disk>,
+    store: Arc<ValueStore>,
+    wal: WalConfig,
+    data_dir: DataDir,
+}
+
+impl Salvage {
+    /// Reads the whole directory. `progress` receives the bytes that were checked, and their total.
+    ///
+    /// # Errors
+    /// See `SalvageError`.
+    pub async fn examine(
+        disk: &Arc<dyn Disk>,
+        dir: &Path,
+        progress: &(dyn Fn(u64, u64) + Sync),
+    ) -> Result<Salvage, SalvageError> {
+        let not_begun = || StartError::NotBegun { dir: dir.to_owned() };
+        if !DataDir::is_begun(&**disk, dir).await? {
+            return Err(not_begun().into());
+        }
+        let data_dir = DataDir::lock(disk, dir).await?;
+        let meta = data_dir.read_meta().await?.ok_or_else(not_begun)?;
+        if data_dir.is_retired().await? {
+            return Err(Unfit::Removed.into());
+        }
+        let (wal, snap) = (wal_config(SEGMENT_BYTES, data_dir.wal(), &meta), data_dir.snap());
+        let store = ValueStore::open(disk, &snap, Limits::default()).await?;
+        let (state, replay, corrupt_segment) = newest_readable(disk, &store, &snap, &wal).await?;
+        let (term, disk, losses) = (replay.tail().hard_state.term, Arc::clone(disk), Losses::default());
+        let mut salvage = Salvage { losses, state, term, meta, disk, store, wal, data_dir };
+        for entry in replay.finish(&meta_of(&salvage.state)).map(|log| log.entries).unwrap_or_default() {
+            salvage.apply(&entry).await?;
+        }
+        salvage.losses.log = corrupt_segment.map(|path| (path, salvage.state.store().revision()));
+        let (_, problem) = wal::read_intact(&*salvage.disk, &salvage.wal, 0).await?;
+        salvage.losses.is_covered_log_corrupt = salvage.losses.log.is_none() && problem.is_some();
+        salvage.find_lost_values(progress).await?;
+        Ok(salvage)
+    }
+
+    /// The members that `commit` removes.
+    pub fn other_members(&self) -> Vec<MemberId> {
+        self.state.members().keys().copied().filter(|id| *id != self.meta.member).collect()
+    }
+
+    async fn apply(&mut self, entry: &LogEntry) -> Result<(), SalvageError> {
+        self.state.forget_provided();
+        while let Some(mut missing) = missing_for_entry(&self.state, entry) {
+            let values = missing.values().clone();
+            let records = missing.pending();
+            self.read(&values, records).await?;
+            for stub in records.iter_mut().filter(|record| !record.is_loaded()) {
+                self.losses.reads.push((Bytes::copy_from_slice(stub.key()), self.state.store().revision()));
+                *stub = RecordRef::new(stub.header(), stub.key(), &vec![FILLER; stub.value_bytes()]);
+            }
+            self.state.provide(missing.finish());
+        }
+        apply_offline(&mut self.state, entry).map_err(|cause| Unfit::Entry { index: entry.index, cause })?;
+        Ok(())
+    }
+
+    /// Leaves the lost values as stubs. An error that says nothing about the data, such as a denied permission, ends the salvage.
+    async fn read(&self, values: &Values, records: &mut [RecordRef]) -> Result<(), DiskError> {
+        let is_loss = |error: &DiskError| {
+            matches!(error.cause.kind(), ErrorKind::InvalidData | ErrorKind::NotFound)
+                || is_media_error(error)
+        };
+        self.store
+            .verify(values, records)
+            .await
+            .into_values()
+            .find(|error| !is_loss(error))
+            .map_or(Ok(()), Err)
+    }
+
+    async fn find_lost_values(&mut self, progress: &(dyn Fn(u64, u64) + Sync)) -> Result<(), DiskError> {
+        let view = self.state.store().view();
+        let (mut records, mut done_bytes): (Vec<RecordRef>, u64) = (ByAddress::new(&view).collect(), 0);
+        let mut rest = records.as_mut_slice();
+        while !rest.is_empty() {
+            let (stubs, later) = rest.split_at_mut(window_len(rest.iter()));
+            let mut window = stubs.to_vec();
+            self.read(view.values(), &mut window).await?;
+            for record in &window {
+                done_bytes += record.size_bytes();
+                // A put that keeps the value has copied the filler.
+                let is_lost = !record.is_loaded()
+                    || self.losses.reads.iter().any(|(key, _)| key == record.key())
+                        && record.value().first() == Some(&FILLER)
+                        && record.value().iter().all(|byte| *byte == FILLER);
+                if is_lost && view.get(record.key()).is_some_and(|live| live.position() == record.position())
+                {
+                    self.losses.keys.push((Bytes::copy_from_slice(record.key()), record.mod_revision()));
+                } else {
+                    self.losses.old_versions += u64::from(is_lost);
+                }
+            }
+            progress(done_bytes, self.state.store().state_bytes());
+            rest = later;
+        }
+        self.losses.keys.sort();
+        Ok(())
+    }
+
+    /// Writes the salvaged state, and returns its revision. After an interruption, salvage the directory again.
+    ///
+    /// # Errors
+    /// See `SalvageError`.
+    pub async fn commit(self) -> Result<i64, SalvageError> {
+        let Salvage { losses, state, term, meta, disk, store, wal, data_dir } = self;
+        let keys: Vec<Bytes> = losses.keys.into_iter().map(|(key, _)| key).collect();
+        let mut state = survivor::salvaged(meta.member, state, term, &keys)?;
+        let _released = store.reserve.release().await?;
+        // This also raises the directory's format, which must precede the first manifest.
+        data_dir.count_boot(meta).await?;
+        store.flush_offline(&mut state, 0).await?;
+        let (at, snap) = (meta_of(&state), data_dir.snap());
+        write_manifest(&disk, &snap, Checkpoint { meta: at.clone(), state: state.view() }).await?;
+        let hard_state = HardState { term: at.term, vote: MemberId(0), commit: at.index };
+        let old = if losses.log.is_some() { OldSegments::Keep } else { OldSegments::Remove };
+        wal::replace(&*disk, &wal, LogTail { hard_state, last_index: at.index, last_term: at.term }, old)
+            .await?;
+        snapshot_file::keep_only(&*disk, &snap, SnapshotName::of(&at)).await?;
+        data_dir.release().await;
+        Ok(state.store().revision())
+    }
+}
+
+/// The newest readable state, the intact part of the log after it, and the segment in which that ends early.
+async fn newest_readable(
+    disk: &Arc<dyn Disk>,
+    store: &Arc<ValueStore>,
+    snap: &Path,
+    wal: &WalConfig,
+) -> Result<(State, LogReplay, Option<PathBuf>), StartError> {
+    let mut first_error = None;
+    for name in snapshot_file::list(&**disk, snap).await?.into_iter().rev() {
+        let (replay, problem) = wal::read_intact(&**disk, wal, name.index).await?;
+        let corrupt_segment = match problem {
+            Some(problem) if !problem.is_corruption() => return Err(problem.into()),
+            Some(
+                OpenError::Segment { path, .. }
+                | OpenError::Missing { path }
+                | OpenError::Disk(DiskError { path, .. }),
+            ) => Some(path),
+            _ => None,
+        };
+        if !replay.vouches_for(name.index, name.term) && corrupt_segment.is_none() {
+            continue;
+        }
+        let path = name.path(snap);
+        match store.read_state(&path).await.map_err(|error| ReadError::of(error, &path)) {
+            Ok((_, state, _)) => return Ok((state, replay, corrupt_segment)),
+            Err(ReadError::Disk(error)) if !is_media_error(&error) => return Err(error.into()),
+            Err(error) => _ = first_error.get_or_insert(error),
+        }
+    }
+    let missing = || {
+        DataDirError::Incomplete { dir: snap.to_owned(), missing: "a snapshot that matches the WAL" }.into()
+    };
+    Err(first_error.map_or_else(missing, StartError::Snapshot))
+}

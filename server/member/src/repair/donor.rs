@@ -1,0 +1,140 @@
+//! The serving side of the Repair service. It only uses this member's own copy, and never asks a third member.
+
+use super::{Repairer, VALUES_MAX};
+use crate::callers::Proof;
+use crate::peer::pb::fetch_request::Wanted;
+use crate::peer::pb::fetched_value::Outcome;
+use crate::peer::pb::{FetchRequest, FetchResponse, FetchedValue, PeerMember, PeerStatus, WantedValue};
+use crate::peer::{Donor, Fetched};
+use crate::storage::value_store::{Caching, window_len};
+use bytes::Bytes;
+use detcd_engine::ids::{Incarnation, MemberId};
+use detcd_engine::mvcc::RecordRef;
+use detcd_engine::request::Request;
+use detcd_engine::snapshot::Writer;
+use detcd_engine::state::StateView;
+use detcd_engine::storage::{kept_put, snapshot_meta};
+use futures_util::StreamExt;
+use std::io;
+use std::sync::Arc;
+use tokio::sync::mpsc;
+use tokio_stream::wrappers::ReceiverStream;
+
+const POLL_MS: u64 = 20;
+
+type Responses = mpsc::Sender<io::Result<FetchResponse>>;
+
+impl Donor for Repairer {
+    fn serve(self: Arc<Self>, request: FetchRequest) -> Fetched {
+        let ((responses, queue), readers) = (mpsc::channel(1), Arc::clone(&self.member.readers));
+        drop(readers.spawn(Box::pin(async move {
+            let served = tokio::select! {
+                biased;
+                () = responses.closed() => Ok(()),
+                () = self.member.stopped() => Err(io::Error::other("the member is stopping")),
+                served = self.respond(request, &responses) => served,
+            };
+            if let Err(error) = served {
+                // The caller may have left.
+                _ = responses.send(Err(error)).await;
+            }
+        })));
+        ReceiverStream::new(queue).boxed()
+    }
+}
+
+impl Repairer {
+    async fn respond(&self, request: FetchRequest, responses: &Responses) -> io::Result<()> {
+        let (member, from) = (&self.member, MemberId(request.from));
+        let mut state = member.state().await.map_err(io::Error::other)?;
+        let recorded = state.members().get(&from).and_then(|caller| caller.incarnation);
+        if request.cluster != member.cluster.0 || recorded != Some(Incarnation(request.incarnation)) {
+            return Err(io::Error::other("unknown cluster, member or incarnation"));
+        }
+        let mut response = FetchResponse::default();
+        match request.wanted.ok_or_else(|| io::Error::other("unknown request"))? {
+            Wanted::Values(wanted) => response.values = self.values(&state, &wanted.values).await?,
+            Wanted::Status(_) => response.status = Some(self.status(&state)),
+            Wanted::State(wanted) => {
+                if wanted.whole_log {
+                    state = self.state_after_whole_log().await?;
+                }
+                tracing::info!(remote_peer_id = %from, "sending the state to a member with corrupt files");
+                return self.send_state(state, responses).await;
+            }
+        }
+        responses.send(Ok(response)).await.map_err(|_| io::ErrorKind::BrokenPipe.into())
+    }
+
+    async fn values(&self, state: &StateView, wanted: &[WantedValue]) -> io::Result<Vec<FetchedValue>> {
+        let view = state.store();
+        let find = |wanted: &WantedValue| {
+            let found = kept_put(view, &wanted.key, (wanted.revision, wanted.sub_revision));
+            found.filter(|record| record.hash().to_le_bytes() == *wanted.hash).cloned()
+        };
+        let kept: Vec<Option<RecordRef>> = wanted.iter().take(VALUES_MAX).map(find).collect();
+        let mut records: Vec<RecordRef> = kept.iter().flatten().cloned().collect();
+        if kept.len() < wanted.len() || window_len(records.iter()) < records.len() {
+            return Err(io::Error::other("too many values in one request"));
+        }
+        self.member.store.verify(view.values(), &mut records).await;
+        let mut records = records.into_iter();
+        let fetched = |(wanted, kept): (&WantedValue, Option<RecordRef>)| {
+            let (outcome, value) = match kept.and_then(|_| records.next()) {
+                Some(record) if record.is_loaded() => {
+                    (Outcome::Found, Bytes::copy_from_slice(record.value()))
+                }
+                Some(_) => (Outcome::Unreadable, Bytes::new()),
+                None if wanted.revision > view.revision() => (Outcome::NotApplied, Bytes::new()),
+                None => (Outcome::Compacted, Bytes::new()),
+            };
+            FetchedValue { outcome: outcome.into(), value }
+        };
+        Ok(wanted.iter().zip(kept).map(fetched).collect())
+    }
+
+    fn status(&self, state: &StateView) -> PeerStatus {
+        let members = state.members().values().map(|member| PeerMember {
+            id: member.id.0,
+            urls: member.peer_urls.clone(),
+            is_learner: member.is_learner,
+        });
+        let status = self.member.status();
+        PeerStatus {
+            member: self.member.me.0,
+            term: status.term,
+            is_leader: status.is_leader,
+            applied_index: snapshot_meta(state).index,
+            members: members.collect(),
+        }
+    }
+
+    /// I24: a state that includes every entry that the caller can have acknowledged and that can still be committed.
+    async fn state_after_whole_log(&self) -> io::Result<StateView> {
+        let member = self.member.on_behalf_of(Proof::OfTheProcess);
+        let before = member.status();
+        // The caller is down, so the quorum that confirms this read excludes it.
+        member.request(Request::MemberList { linearizable: true }, true).await.map_err(io::Error::other)?;
+        loop {
+            let now = member.status();
+            if !before.is_leader || !now.is_leader || now.term != before.term {
+                return Err(io::Error::other("the member is not the leader"));
+            }
+            if now.applied >= before.last_index {
+                return member.state().await.map_err(io::Error::other);
+            }
+            member.clock.sleep_until(member.clock.now().plus_ms(POLL_MS)).await;
+        }
+    }
+
+    async fn send_state(&self, state: StateView, responses: &Responses) -> io::Result<()> {
+        let _held = self.member.metrics.views.hold();
+        let loader = self.member.store.loader(state.store().values(), Caching::Bypass);
+        let mut writer = Writer::sequential(snapshot_meta(&state), state);
+        while let Some(piece) = loader.next_piece(&mut writer).await.map_err(io::Error::other)? {
+            let response = FetchResponse { piece: piece.into(), ..FetchResponse::default() };
+            responses.send(Ok(response)).await.map_err(|_| io::ErrorKind::BrokenPipe)?;
+        }
+        Ok(())
+    }
+}

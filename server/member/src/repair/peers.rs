@@ -1,0 +1,56 @@
+//! The calling side of the Repair service: this member's credentials, and timeouts.
+
+use crate::clock::Clock;
+use crate::peer::pb::fetch_request::Wanted;
+use crate::peer::pb::{FetchRequest, FetchResponse};
+use crate::peer::{Fetched, Transport};
+use crate::storage::data_dir::Meta;
+use detcd_engine::membership::Member;
+use futures_util::StreamExt;
+use std::io;
+use std::sync::Arc;
+
+#[derive(Clone, Debug)]
+pub(crate) struct Peers {
+    pub(crate) transport: Arc<dyn Transport>,
+    pub(crate) clock: Arc<dyn Clock>,
+    pub(crate) me: Meta,
+    pub(crate) election_timeout_ms: u64,
+}
+
+impl Peers {
+    pub(crate) fn fetch(&self, peer: &Member, wanted: Wanted) -> Fetched {
+        let Meta { cluster, member, incarnation, .. } = self.me;
+        let request = FetchRequest {
+            cluster: cluster.0,
+            from: member.0,
+            incarnation: incarnation.0,
+            wanted: Some(wanted),
+        };
+        self.transport.fetch(peer, request)
+    }
+
+    /// For a request with one response.
+    pub(crate) async fn ask(&self, peer: &Member, wanted: Wanted) -> io::Result<FetchResponse> {
+        let response = self.next(&mut self.fetch(peer, wanted), self.timeouts_ms(3)).await?;
+        response.ok_or_else(|| io::Error::other("the call ended without a response"))
+    }
+
+    pub(crate) async fn next(
+        &self,
+        responses: &mut Fetched,
+        timeout_ms: u64,
+    ) -> io::Result<Option<FetchResponse>> {
+        let timeout = self.clock.sleep_until(self.clock.now().plus_ms(timeout_ms));
+        tokio::select! {
+            biased;
+            response = responses.next() => response.transpose(),
+            () = timeout => Err(io::Error::new(io::ErrorKind::TimedOut, format!("no response within {timeout_ms} ms"))),
+        }
+    }
+
+    /// This many election timeouts, or seconds if that is longer.
+    pub(crate) fn timeouts_ms(&self, count: u64) -> u64 {
+        self.election_timeout_ms.max(1000).saturating_mul(count)
+    }
+}

@@ -1,0 +1,138 @@
+//! What is known to be corrupt in the value files, and the error for a value that could not be repaired.
+
+use super::lock;
+use crate::disk::DiskError;
+use detcd_engine::mvcc::RecordRef;
+use detcd_engine::time::Time;
+use futures_util::future::BoxFuture;
+use std::collections::{BTreeMap, BTreeSet};
+use std::fmt;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Mutex};
+
+/// Bounds the memory and the retries when a whole disk is unreadable.
+const VERSIONS_MAX: usize = 4096;
+/// Errors show this much of a key.
+const KEY_BYTES_MAX: usize = 256;
+
+/// Finds values elsewhere after a read has failed.
+pub(crate) trait Repair: Send + Sync + fmt::Debug {
+    /// Loads as many of the stubs as possible. The error is about the first that is left.
+    fn recover<'a>(self: Arc<Self>, stubs: Vec<&'a mut RecordRef>) -> BoxFuture<'a, Result<(), Unreadable>>;
+
+    /// Has a value file rewritten.
+    fn file_is_corrupt(self: Arc<Self>, number: u64, error: &DiskError);
+}
+
+/// Why a value could not be loaded, in ascending order of what is known.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Verdict {
+    /// No member has a good copy.
+    Lost,
+    /// A member that may have one did not respond.
+    Unavailable,
+    /// This member is behind, and a peer has compacted the value.
+    CompactedByPeer,
+    /// This member has compacted it since the view was taken.
+    Compacted,
+}
+
+/// A value that could not be loaded.
+#[derive(Clone, Debug, thiserror::Error)]
+pub(crate) struct Unreadable {
+    pub(crate) stub: RecordRef,
+    pub(crate) verdict: Verdict,
+}
+
+impl Unreadable {
+    pub(crate) fn of(error: &DiskError) -> Option<&Unreadable> {
+        error.cause.get_ref()?.downcast_ref()
+    }
+}
+
+impl fmt::Display for Unreadable {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let (key, revision) = (self.stub.key(), self.stub.mod_revision());
+        let (shown, ellipsis) =
+            if key.len() > KEY_BYTES_MAX { (&key[..KEY_BYTES_MAX], "...") } else { (key, "") };
+        write!(f, "the value of key \"{}{ellipsis}\" at revision {revision} ", shown.escape_ascii())?;
+        f.write_str(match self.verdict {
+            Verdict::Lost => {
+                "is corrupt, and no member can supply it; overwrite or delete the key and compact, or stop the member \
+                 and run `detcd util salvage` (see docs/storage.md#corruption)"
+            }
+            Verdict::Unavailable => "cannot be read, and no other member has supplied it yet; retry, or use another member",
+            Verdict::CompactedByPeer => "cannot be read, and the other members have compacted it",
+            Verdict::Compacted => "was compacted while this request was running; retry, and read the response without pauses",
+        })
+    }
+}
+
+#[derive(Debug, Default)]
+struct Known {
+    files: BTreeSet<u64>,
+    /// By position, with the time of the first failure.
+    versions: BTreeMap<(i64, u32), (RecordRef, Time)>,
+}
+
+/// The corrupt files that are not rewritten yet, and the values in them that no member has supplied.
+#[derive(Debug, Default)]
+pub(crate) struct Damage {
+    known: Mutex<Known>,
+    /// Copies for the request path.
+    has_versions: AtomicBool,
+    is_apply_blocked: AtomicBool,
+}
+
+impl Damage {
+    /// Returns whether that is news.
+    pub(crate) fn add_file(&self, number: u64) -> bool {
+        lock(&self.known).files.insert(number)
+    }
+
+    pub(crate) fn files(&self) -> BTreeSet<u64> {
+        lock(&self.known).files.clone()
+    }
+
+    pub(crate) fn remove_file(&self, number: u64) {
+        lock(&self.known).files.remove(&number);
+    }
+
+    /// Returns when the value first failed.
+    pub(crate) fn add_version(&self, stub: &RecordRef, now: Time) -> Time {
+        let versions = &mut lock(&self.known).versions;
+        if versions.len() < VERSIONS_MAX {
+            versions.entry(stub.position()).or_insert_with(|| (stub.clone(), now));
+        }
+        self.has_versions.store(true, Ordering::Relaxed);
+        versions.get(&stub.position()).map_or(Time::ZERO, |(_, since)| *since)
+    }
+
+    pub(crate) fn remove_version(&self, position: (i64, u32)) {
+        let versions = &mut lock(&self.known).versions;
+        versions.remove(&position);
+        self.has_versions.store(!versions.is_empty(), Ordering::Relaxed);
+    }
+
+    pub(crate) fn versions(&self) -> Vec<RecordRef> {
+        lock(&self.known).versions.values().map(|(stub, _)| stub.clone()).collect()
+    }
+
+    pub(crate) fn version_count(&self) -> usize {
+        lock(&self.known).versions.len()
+    }
+
+    /// Whether the member is in the *damaged* state.
+    pub(crate) fn has_versions(&self) -> bool {
+        self.has_versions.load(Ordering::Relaxed)
+    }
+
+    /// Whether apply is waiting for a lost value.
+    pub(crate) fn is_apply_blocked(&self) -> bool {
+        self.has_versions() && self.is_apply_blocked.load(Ordering::Relaxed)
+    }
+
+    pub(crate) fn set_apply_blocked(&self, is_blocked: bool) {
+        self.is_apply_blocked.store(is_blocked, Ordering::Relaxed);
+    }
+}

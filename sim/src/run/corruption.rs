@@ -1,0 +1,100 @@
+//! A last phase: different values are corrupt on each member, and then a file that a start needs. No request may fail,
+//! and every member must end up with good copies, without an operator.
+
+use super::Run;
+use crate::check::Promise;
+use crate::disk::{Damage, DamagedFile};
+use crate::workload::client::put;
+use bytes::Bytes;
+use detcd_engine::key_range::KeyRange;
+use detcd_engine::request::{PutRequest, PutValue, RangeRequest, Request, Response};
+use server_sim::handle::MemberHandle;
+
+const RUNS_PER_MILLION: u32 = 150_000;
+const KEYS: usize = 6;
+/// Enough to fill any write buffer of a run with a small budget.
+const FILLER_VALUES: usize = 12;
+
+fn key(number: usize) -> Bytes {
+    format!("corruption/{number}").into()
+}
+
+/// It starts with a marker that occurs nowhere else.
+fn value(number: usize) -> Bytes {
+    format!("<value {number}>{}", "v".repeat(600)).into()
+}
+
+impl Run {
+    pub(super) async fn corruption_is_repaired(&self) -> Result<(), String> {
+        let (mut stream, size) = (self.swarm.seed.stream("corruption"), self.cluster.size());
+        if !stream.happens(RUNS_PER_MILLION) || !self.can_lose_a_member() {
+            return Ok(());
+        }
+        self.make_steady().await?;
+        for number in 0..KEYS + FILLER_VALUES {
+            self.must_serve(0, Request::Put(put(&key(number), value(number)))).await?;
+        }
+        self.until(Promise::Converges, || self.diverging()).await?;
+        let mut corrupt = Vec::new();
+        for (number, place) in (0..KEYS).map(|number| (number, number % size)) {
+            if self.cluster.machine(place).has_value(&value(number)) {
+                self.cluster.machine(place).corrupt_values(&value(number));
+                corrupt.push((number, place));
+            }
+        }
+        // A restart empties the caches.
+        (0..size).for_each(|place| self.restart(place));
+        self.make_steady().await?;
+        for &(number, place) in &corrupt {
+            if stream.happens(500_000) {
+                let touch = PutRequest { value: PutValue::Keep, ..put(&key(number), Bytes::new()) };
+                self.must_serve(place, Request::Put(touch)).await?;
+            }
+            self.must_read(place, number).await?;
+        }
+        let is_damaged = |member: MemberHandle| member.damaged_values() > 0;
+        let damaged = || (0..size).find(|place| self.cluster.handle(*place).is_none_or(is_damaged));
+        self.until(Promise::Progress, || damaged().map(|place| format!("member {place} is still damaged")))
+            .await?;
+
+        let (place, file) =
+            (stream.index(size), stream.pick(&[DamagedFile::Log, DamagedFile::Index, DamagedFile::Snapshot]));
+        let at_per_million = stream.pick(&[0, 300_000, 700_000, 999_999]);
+        self.cluster.machine(place).damage(file, Damage::FlippedBit, at_per_million);
+        self.restart(place);
+        let is_down = || self.cluster.handle(place).is_none();
+        self.until(Promise::Starts, || {
+            is_down().then(|| format!("member {place} did not repair its {file:?}"))
+        })
+        .await?;
+        self.make_steady().await?;
+        for number in 0..KEYS {
+            self.must_read(place, number).await?;
+        }
+        Ok(())
+    }
+
+    fn restart(&self, place: usize) {
+        self.cluster.abort(place);
+        self.cluster.start(place);
+    }
+
+    async fn must_serve(&self, place: usize, request: Request) -> Result<Response, String> {
+        let failed =
+            |cause: String| Promise::Answers.broken(format!("with corrupt files, member {place} {cause}"));
+        let member = self.cluster.handle(place).ok_or_else(|| failed("is down".to_owned()))?;
+        let reply = member.request(request, false).await;
+        reply.map(|reply| reply.response).map_err(|error| failed(format!("responded: {error}")))
+    }
+
+    async fn must_read(&self, place: usize, number: usize) -> Result<(), String> {
+        match self.must_serve(place, Request::Range(RangeRequest::of(KeyRange::One(key(number))))).await? {
+            Response::Range(found) if found.kvs.first().is_some_and(|kv| kv.value() == value(number)) => {
+                Ok(())
+            }
+            wrong => {
+                Err(Promise::SameHistory.broken(format!("member {place} has {wrong:?} for key {number}")))
+            }
+        }
+    }
+}
