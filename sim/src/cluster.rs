@@ -317,7 +317,8 @@ impl Cluster {
             (Arc::new(transport), Arc::new(ImposterObserver::new(name.clone())))
         } else {
             let (agreement, trace) = (self.0.agreement.clone(), self.0.trace.clone());
-            let checked = CheckedTransport::new(transport, agreement.raft().clone());
+            let checked =
+                CheckedTransport::new(transport, agreement.raft().clone()).with_disk(slot.machine.clone());
             (Arc::new(checked), Arc::new(MemberObserver::new(id, place, name.clone(), agreement, trace)))
         };
         let deps = Deps {

@@ -5,6 +5,7 @@
 //! member restarts after a crash: it must know its term, and have the entry.
 
 use super::promise::Promise;
+use crate::disk::Machine;
 use detcd_engine::effects::Effects;
 use detcd_engine::engine::Status;
 use detcd_engine::ids::MemberId;
@@ -12,6 +13,7 @@ use detcd_engine::membership::{InitialCluster, Member};
 use detcd_engine::peer_message::{PeerBody, PeerMessage};
 use detcd_engine::raft::{LogRecord, RaftMessage, RaftMessageKind};
 use server_sim::clock::BoxFuture;
+use server_sim::peer::pb::fetch_request::Wanted;
 use server_sim::peer::pb::{FetchRequest, SnapshotAck, SnapshotChunk};
 use server_sim::peer::{Fetched, PeerInbox, Transport};
 use std::collections::{BTreeMap, BTreeSet};
@@ -226,12 +228,18 @@ impl Inner {
 pub struct CheckedTransport<T> {
     inner: T,
     raft: Raft,
+    disk: Option<Machine>,
 }
 
 impl<T> CheckedTransport<T> {
     /// Checks what is sent over it.
     pub fn new(inner: T, raft: Raft) -> CheckedTransport<T> {
-        CheckedTransport { inner, raft }
+        CheckedTransport { inner, raft, disk: None }
+    }
+
+    /// Also checks that the member repairs only faults of this disk. Otherwise repairs would hide bugs of its storage.
+    pub(crate) fn with_disk(self, disk: Machine) -> CheckedTransport<T> {
+        CheckedTransport { disk: Some(disk), ..self }
     }
 }
 
@@ -254,6 +262,15 @@ impl<T: Transport> Transport for CheckedTransport<T> {
     }
 
     fn fetch(&self, from: &Member, request: FetchRequest) -> Fetched {
+        let is_explained = self.disk.as_ref().is_none_or(|disk| disk.is_damaged() || disk.has_failed());
+        let promise = if matches!(request.wanted, Some(Wanted::Values(_))) {
+            Promise::StaysUp
+        } else {
+            Promise::Starts
+        };
+        let how =
+            || format!("member {} needs a repair, although its disk had no fault", MemberId(request.from));
+        assert!(is_explained, "{}", promise.broken(how()));
         self.inner.fetch(from, request)
     }
 
