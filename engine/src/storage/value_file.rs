@@ -57,6 +57,13 @@ impl ValueFileWriter {
 }
 
 impl ValueFile {
+    /// The likely layout of a file whose footer is lost: its values follow those of the file before it, without gaps.
+    /// A wrong guess only makes values unreadable, because each is verified against its hash.
+    pub fn guess(id: FileId, data_bytes: u64, previous: Option<&ValueFile>) -> ValueFile {
+        let address = previous.map_or(0, |previous| previous.span().end);
+        ValueFile { id, extents: vec![Extent { address, offset: 0 }], data_bytes }
+    }
+
     /// Decodes what follows the `data_bytes` bytes of values.
     ///
     /// # Errors

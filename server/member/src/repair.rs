@@ -176,7 +176,7 @@ impl Repairer {
     }
 
     /// Tells the engine and the metrics, and starts the retries.
-    fn damage_changed(self: &Arc<Self>) {
+    pub(crate) fn damage_changed(self: &Arc<Self>) {
         let (damage, mut progress) = (&self.member.store.damage, self.progress());
         let count = damage.version_count();
         self.member.metrics.storage.damaged_values.set(count as i64);

@@ -254,6 +254,27 @@ async fn a_start_replaces_a_corrupt_index_or_wal_with_a_peers_state() {
 }
 
 #[tokio::test]
+async fn members_that_all_lost_a_footer_start_and_rewrite_the_file() {
+    let mut cluster = three_filled(32).await;
+    let mut paths = Vec::new();
+    for member in &mut cluster.members {
+        member.kill();
+        let dir = member.data_dir.join("member/values");
+        paths.push(dir.join(files(&dir, ".val").remove(0)));
+    }
+    for (member, path) in cluster.members.iter_mut().zip(&paths) {
+        let file = fs::File::options().write(true).open(path).unwrap();
+        file.set_len(file.metadata().unwrap().len() - 1).unwrap();
+        member.start();
+    }
+    for (member, path) in cluster.members.iter_mut().zip(paths) {
+        member.ready().await;
+        eventually("the corrupt file is deleted", || async { (!path.exists()).then_some(()) }).await;
+    }
+    assert_filled(&cluster.members[2], 32).await;
+}
+
+#[tokio::test]
 async fn salvage_lists_the_lost_key_and_unblocks_a_lone_member() {
     let mut cluster = filled(32).await;
     let member = &mut cluster.members[0];

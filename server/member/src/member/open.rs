@@ -13,7 +13,7 @@ use crate::storage::checkpoint::{is_cleanup_due, write_manifest};
 use crate::storage::data_dir::{DataDir, DataDirError, Meta};
 use crate::storage::snapshot_file::{self, ReadError, SnapshotName};
 use crate::storage::upgrade::upgrade;
-use crate::storage::value_store::{ValueChunks, ValueStore};
+use crate::storage::value_store::{Footers, ValueChunks, ValueStore};
 use crate::storage::wal::{self, OpenError, Opened, RereadError, Wal, WalConfig};
 use detcd_engine::config::Config;
 use detcd_engine::engine::{Recovered, Replayed, StateReplay, StateReplayError};
@@ -223,8 +223,16 @@ fn read_files<'a>(
     let Refetch { disk, store, snap, wal: wal_config, peers } = *files;
     Box::pin(async move {
         let (mut log_bytes_max, mut is_upgraded) = (opening.engine.log_bytes_max, false);
+        let mut footers = Footers::Require;
         loop {
-            let whole = match newest_whole(files, opening, log_bytes_max).await {
+            let whole = match newest_whole(files, opening, log_bytes_max, footers).await {
+                // An older snapshot is better, because the WAL restores all values. Otherwise they are repaired one by one.
+                Err(StartError::Snapshot(ReadError::Damaged { path, .. }))
+                    if footers == Footers::Require && path.extension().is_some_and(|end| end == "val") =>
+                {
+                    footers = Footers::Guess;
+                    continue;
+                }
                 Err(StartError::Wal(OpenError::Segment {
                     cause: WalError::Version { found: legacy::WAL_VERSION },
                     ..
@@ -352,6 +360,7 @@ async fn newest_whole(
     files: &Refetch<'_>,
     opening: &Opening,
     log_bytes_max: usize,
+    footers: Footers,
 ) -> Result<Whole, StartError> {
     let Refetch { disk, store, snap, wal: wal_config, .. } = *files;
     let mut names = snapshot_file::list(&**disk, snap).await?;
@@ -372,7 +381,7 @@ async fn newest_whole(
     let mut newest_damage = None;
     while let Some(name) = names.pop() {
         let path = name.path(snap);
-        match store.read_state(&path).await.map_err(|error| ReadError::of(error, &path)) {
+        match store.read_state(&path, footers).await.map_err(|error| ReadError::of(error, &path)) {
             Ok((meta, state, is_converted)) => {
                 if name.index < newest_file {
                     // The entries behind an older one are wanted too.

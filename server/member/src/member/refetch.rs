@@ -43,7 +43,9 @@ const HEADER_BYTES_MAX: usize = 4 * 1024 * 1024;
 pub(super) enum RefetchError {
     #[error(transparent)]
     Disk(#[from] DiskError),
-    #[error("no other member is known; to continue without the lost data, run `detcd util salvage`")]
+    #[error(
+        "no other member is known; if only the WAL is corrupt, `detcd util salvage` continues without its lost part"
+    )]
     Alone,
     #[error("{0}; start this member again while the other members are running, or replace it")]
     Peers(String),

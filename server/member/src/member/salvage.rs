@@ -9,7 +9,7 @@ use crate::disk::{Disk, DiskError, is_media_error};
 use crate::storage::checkpoint::write_manifest;
 use crate::storage::data_dir::{DataDir, DataDirError, Meta};
 use crate::storage::snapshot_file::{self, ReadError, SnapshotName};
-use crate::storage::value_store::{ValueStore, window_len};
+use crate::storage::value_store::{Footers, ValueStore, window_len};
 use crate::storage::wal::{self, OldSegments, OpenError, SEGMENT_BYTES, WalConfig};
 use bytes::Bytes;
 use detcd_engine::engine::apply_offline;
@@ -228,7 +228,7 @@ async fn newest_readable(
             continue;
         }
         let path = name.path(snap);
-        match store.read_state(&path).await.map_err(|error| ReadError::of(error, &path)) {
+        match store.read_state(&path, Footers::Guess).await.map_err(|error| ReadError::of(error, &path)) {
             Ok((_, state, _)) => return Ok((state, replay, corrupt_segment)),
             Err(ReadError::Disk(error)) if !is_media_error(&error) => return Err(error.into()),
             Err(error) => _ = first_error.get_or_insert(error),

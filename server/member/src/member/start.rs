@@ -115,6 +115,7 @@ fn start(recovery: Recovery, mut setup: Setup, deps: Deps, seed: u64) -> Member 
     };
     let repairer = Arc::new(Repairer::new(handle.clone(), peers));
     store.set_repair(Arc::<Repairer>::downgrade(&repairer));
+    repairer.damage_changed();
 
     let receiver = Receiver::new(ReceiverConfig {
         disk: Arc::clone(&disk),

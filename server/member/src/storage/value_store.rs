@@ -14,7 +14,7 @@ mod write;
 
 pub(crate) use damage::{Repair, Unreadable, Verdict};
 pub(crate) use load::{Caching, Loader, WINDOW_BYTES, window_len};
-pub(crate) use read::{Import, StateError, ValueChunks};
+pub(crate) use read::{Footers, Import, StateError, ValueChunks};
 pub(crate) use write::WriteError;
 
 use crate::disk::{Context, Disk, DiskError};

@@ -1,5 +1,6 @@
 //! Builds a paged state from a manifest and its files, or by importing a snapshot that holds its values.
 
+use super::damage::Damage;
 use super::load::Files;
 use super::write::{ValueWriter, WriteError};
 use super::{Dir, Kind, ValueStore, lock};
@@ -22,6 +23,14 @@ const FOOTER_BYTES_MAX: u64 = 1 << 28;
 
 /// The values of a restored state, from `ValuePass`.
 pub(crate) type ValueChunks<'a> = &'a mut (dyn Iterator<Item = io::Result<FlushChunk>> + Send);
+
+/// What to do about a value file that is missing, or whose footer is corrupt.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Footers {
+    Require,
+    /// Guess its layout, and add it to the corrupt files.
+    Guess,
+}
 
 /// Why a state could not be built.
 #[derive(Debug, thiserror::Error)]
@@ -136,9 +145,10 @@ impl ValueStore {
             reader.push(&file.read_at(offset, READ_BYTES).await.context("read", manifest)?)?;
         }
         let files = reader.files().cloned().unwrap_or_default();
-        let (meta, state) = FileReader { disk, dir: &dir, pin: &|number, _| FileId::new(number) }
-            .read(reader, &files)
-            .await?;
+        let (meta, state) =
+            FileReader { disk, dir: &dir, pin: &|number, _| FileId::new(number), damage: None }
+                .read(reader, &files)
+                .await?;
         let (mut writer, mut reader) = (Writer::new(meta, state.view()), Reader::new());
         loop {
             let stubs = writer.upcoming().iter_mut().filter(|record| !record.is_loaded());
@@ -160,6 +170,7 @@ impl ValueStore {
     pub(crate) async fn read_state(
         self: &Arc<Self>,
         path: &Path,
+        footers: Footers,
     ) -> Result<(SnapshotMeta, State, bool), StateError> {
         let file = self.disk.open(path).await.context("open", path)?;
         let mut import = Import { reader: Reader::paged(true), ..self.import() };
@@ -182,9 +193,14 @@ impl ValueStore {
         let (meta, state) = match import.reader.files().cloned() {
             Some(files) => {
                 let pin = |number, kind| lock(&self.registry).pin(number, kind);
-                FileReader { disk: &*self.disk, dir: &self.dir, pin: &pin }
-                    .read(import.reader, &files)
-                    .await?
+                FileReader {
+                    disk: &*self.disk,
+                    dir: &self.dir,
+                    pin: &pin,
+                    damage: (footers == Footers::Guess).then_some(&self.damage),
+                }
+                .read(import.reader, &files)
+                .await?
             }
             None => import.finish().await?,
         };
@@ -193,7 +209,12 @@ impl ValueStore {
 
     /// Checks that a start could read the footer of a value file.
     pub(super) async fn check_footer(&self, number: u64, data_bytes: u64) -> Result<(), StateError> {
-        let reader = FileReader { disk: &*self.disk, dir: &self.dir, pin: &|number, _| FileId::new(number) };
+        let reader = FileReader {
+            disk: &*self.disk,
+            dir: &self.dir,
+            pin: &|number, _| FileId::new(number),
+            damage: None,
+        };
         reader.read_footer(number, data_bytes).await.map(drop)
     }
 
@@ -221,13 +242,22 @@ struct FileReader<'a> {
     disk: &'a dyn Disk,
     dir: &'a Dir,
     pin: &'a (dyn Fn(u64, Kind) -> FileId + Sync),
+    /// `None` if footers are required.
+    damage: Option<&'a Damage>,
 }
 
 impl FileReader<'_> {
     async fn read(&self, mut reader: Reader, files: &FileList) -> Result<(SnapshotMeta, State), StateError> {
         let (mut values, mut runs) = (Vec::new(), Vec::new());
         for (number, data_bytes) in &files.values {
-            values.push(self.read_footer(*number, *data_bytes).await?);
+            values.push(match (self.read_footer(*number, *data_bytes).await, self.damage) {
+                (Err(StateError::Corrupt { path, cause }), Some(damage)) => {
+                    tracing::error!(file = ?path, error = %cause, "a value file is corrupt; guessing its layout");
+                    damage.add_file(*number);
+                    ValueFile::guess((self.pin)(*number, Kind::Values), *data_bytes, values.last())
+                }
+                (footer, _) => footer?,
+            });
         }
         for number in &files.runs {
             runs.push(self.read_run(*number, &mut reader).await?);
