@@ -12,6 +12,7 @@ use detcd_engine::ids::MemberId;
 use detcd_engine::membership::{InitialCluster, Member};
 use detcd_engine::peer_message::{PeerBody, PeerMessage};
 use detcd_engine::raft::{LogRecord, RaftMessage, RaftMessageKind};
+use detcd_engine::simulation::memory;
 use server_sim::clock::BoxFuture;
 use server_sim::peer::pb::fetch_request::Wanted;
 use server_sim::peer::pb::{FetchRequest, SnapshotAck, SnapshotChunk};
@@ -237,7 +238,8 @@ impl<T> CheckedTransport<T> {
         CheckedTransport { inner, raft, disk: None }
     }
 
-    /// Also checks that the member repairs only faults of this disk. Otherwise repairs would hide bugs of its storage.
+    /// Also checks that the member repairs only faults of this disk or its memory.
+    /// Otherwise repairs would hide bugs of its storage.
     pub(crate) fn with_disk(self, disk: Machine) -> CheckedTransport<T> {
         CheckedTransport { disk: Some(disk), ..self }
     }
@@ -262,7 +264,8 @@ impl<T: Transport> Transport for CheckedTransport<T> {
     }
 
     fn fetch(&self, from: &Member, request: FetchRequest) -> Fetched {
-        let is_explained = self.disk.as_ref().is_none_or(|disk| disk.is_damaged() || disk.has_failed());
+        let is_explained = self.disk.as_ref().is_none_or(|disk| disk.is_damaged() || disk.has_failed())
+            || memory::is_damaged(request.from);
         let promise = if matches!(request.wanted, Some(Wanted::Values(_))) {
             Promise::StaysUp
         } else {
