@@ -12,7 +12,10 @@ impl Engine {
     pub(super) fn run_timers(&mut self) {
         self.note_late_heartbeat();
         #[cfg(feature = "simulation")]
-        crate::simulation::memory::flip_if_due(self.config.member.0, |at| self.state.mvcc.flip_bit(at));
+        crate::simulation::memory::flip_if_due(self.config.member.0, |at| {
+            // A staged copy would replace the corrupt state.
+            !self.backlog.is_staging() && self.state.mvcc.flip_bit(at)
+        });
         self.check_health();
         self.raft.tick(self.now);
         self.note_leadership();
