@@ -71,15 +71,17 @@ impl Driver {
         self.failover = Some(failover);
     }
 
-    /// Gives way to a pre-candidate that this member will vote for. Of two pre-candidates, the lower ID goes on.
+    /// Gives way to a pre-candidate that this member will vote for. Of two pre-candidates, the lower ID goes on. That also
+    /// applies to elections by timeout: on slow disks, a split vote costs many timeouts.
     pub(super) fn yield_to(&mut self, from: MemberId, pre_vote: &RaftMessage) {
         let (role, term) = (self.role(), self.term());
-        let Some(failover) = self.failover.as_mut().filter(|failover| failover.term == term) else { return };
         let gets_vote =
             pre_vote.term > term && self.raw.raft.raft_log.is_up_to_date(pre_vote.index, pre_vote.log_term);
         if gets_vote && role == Role::PreCandidate && from < self.me {
             self.raw.raft.become_follower(term, raft::INVALID_ID);
         }
-        failover.skips_turn |= gets_vote && (role == Role::Follower || from < self.me);
+        if let Some(failover) = self.failover.as_mut().filter(|failover| failover.term == term) {
+            failover.skips_turn |= gets_vote && (role == Role::Follower || from < self.me);
+        }
     }
 }
