@@ -39,7 +39,9 @@ impl Engine {
         entries.into_iter().for_each(|entry| self.backlog.push(decode(entry)));
         let (before, _) = self.state.applied();
         let mut keys_left = self.backlog.slice_keys();
-        while let Some((entry, staged)) = self.backlog.pop(&self.state, self.now, &mut keys_left) {
+        while !self.watches.is_publishing()
+            && let Some((entry, staged)) = self.backlog.pop(&self.state, self.now, &mut keys_left)
+        {
             self.note_committed_term(entry.term);
             self.checkpoints.applied(entry.size_bytes);
             self.checkpoints.applied_commands(entry.proposals.len() as u64);

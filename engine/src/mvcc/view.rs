@@ -158,12 +158,12 @@ impl View {
         self.history.iter_from((revision.max(self.compacted), 0)).map(|change| &change.record)
     }
 
-    /// The position of each change from `position` on, with the live version that it superseded.
+    /// Each change from `position` on, with the live version that it superseded.
     pub(crate) fn superseded_from(
         &self,
         position: Position,
-    ) -> impl Iterator<Item = (Position, Option<&RecordRef>)> + use<'_> {
-        self.history.iter_from(position).map(|change| (change.record.position(), change.superseded()))
+    ) -> impl Iterator<Item = (&RecordRef, Option<&RecordRef>)> + use<'_> {
+        self.history.iter_from(position).map(|change| (&change.record, change.superseded()))
     }
 
     /// How many changes were made after main revision `revision`; those before the compacted revision are gone.

@@ -40,6 +40,8 @@ pub enum Tunable {
     WatchWindowBytes,
     /// Batches of history that lagging watchers read per turn.
     WatchCatchUpSlices,
+    /// The changes of a large revision whose events are prepared at once.
+    WatchSliceChanges,
     /// The largest value that a paged store keeps in its index.
     InlineValueBytes,
     /// The write buffer, and a value file.
@@ -54,9 +56,9 @@ pub enum Tunable {
     LoadWindowBytes,
     /// The most keys of a read that is evaluated on the client's task.
     SmallReadKeys,
-    /// The largest Range response that is loaded before it is sent.
+    /// The largest response that is loaded before it is sent.
     RangeFoundBytes,
-    /// One piece of a streamed Range response.
+    /// One piece of a streamed response.
     RangePieceBytes,
     /// The keys that are scanned for one such piece.
     RangePieceKeys,

@@ -5,6 +5,7 @@
 //! but those whose streams ran full: they keep the revision they could not be sent, and wait for room.
 
 use super::hub::{Hub, is_window_full};
+use super::large_revision::slice_changes;
 use super::range_map::Slot;
 use super::watcher::Position;
 use crate::mvcc::{RecordRef, Store};
@@ -17,6 +18,9 @@ impl Hub {
     pub(super) fn catch_up(&mut self, store: &Store) -> bool {
         for _ in 0..tunable!(WatchCatchUpSlices, SLICES_PER_PUMP) {
             self.cancel_compacted_watchers(store);
+            if self.continue_large_revision(store) {
+                continue;
+            }
             let Some(&(from, _)) = self.catching_up.first() else { return false };
             // I8: whoever is here was not cancelled, so its history is.
             let compacted = store.compacted_revision();
@@ -25,7 +29,11 @@ impl Hub {
             probe!("watcher_caught_up_from_history");
             probe!("history_read_from_the_compacted_revision", from == store.compacted_revision());
             // I6
-            assert!(end > from, "a slice of history from {from} ended at {end}");
+            assert!(end >= from, "a slice of history from {from} ended at {end}");
+            if end == from {
+                self.begin_large_revision(from, false, store);
+                continue;
+            }
             for (slot, cursor) in self.fan_out(&window, Position::CatchingUp, store) {
                 self.place(slot, cursor);
                 // `place` may find room again for nobody: only draining makes room.
@@ -47,14 +55,20 @@ impl Hub {
     }
 }
 
-/// Whole revisions of history from `from` on, and the first revision after them.
+/// Whole revisions of history from `from` on, and the first revision after them. It ends before a large revision.
 fn slice(store: &Store, from: i64) -> (Vec<RecordRef>, i64) {
     let mut window: Vec<RecordRef> = Vec::new();
-    let mut bytes = 0;
+    let (mut bytes, mut revision_start) = (0, 0);
     for record in store.history_from(from) {
         let is_full = is_window_full(window.len(), bytes);
         let is_new_revision = window.last().is_some_and(|last| last.mod_revision() != record.mod_revision());
         if is_full && is_new_revision {
+            return (window, record.mod_revision());
+        }
+        if is_new_revision {
+            revision_start = window.len();
+        } else if window.len() - revision_start >= slice_changes() {
+            window.truncate(revision_start);
             return (window, record.mod_revision());
         }
         bytes += record.key().len() + record.value_bytes();

@@ -79,27 +79,34 @@ impl<'a> FanOut<'a> {
         let is_dense = prev_kv && positions.len() * DENSE_FACTOR >= self.window.len();
         let mut history = is_dense.then(|| self.store.current().superseded_from(self.window[0].position()));
         let event = |record: &RecordRef| {
-            let known = history.as_mut().and_then(|history| history.find(|(at, _)| *at >= record.position()));
+            let at = record.position();
+            let known =
+                history.as_mut().and_then(|history| history.find(|(change, _)| change.position() >= at));
             let superseded =
-                known.and_then(|(at, superseded)| superseded.filter(|_| at == record.position()));
-            self.event(record.clone(), prev_kv, superseded)
+                known.and_then(|(change, superseded)| superseded.filter(|_| change.position() == at));
+            event(self.store, record.clone(), prev_kv, superseded)
         };
         records.map(event).collect()
     }
+}
 
-    /// A change, and the key as the revision before left it. A creation has none before it, even where its own
-    /// revision deleted the key first. `superseded` is the key's version before this one, if that is at hand.
-    fn event(&self, record: RecordRef, prev_kv: bool, superseded: Option<&RecordRef>) -> Event {
-        let before = record.mod_revision() - 1;
-        let is_creation = record.create_revision() == record.mod_revision();
-        let is_known = prev_kv && !is_creation && before >= self.store.compacted_revision();
-        let prev = match superseded {
-            _ if !is_known => None,
-            Some(superseded) if superseded.mod_revision() <= before => Some(superseded.clone()),
-            _ => self.store.get_at(record.key(), before),
-        };
-        Event { record, prev }
-    }
+/// A change, with the key as the previous revision left it. A creation has no previous key, even if its own revision
+/// deleted the key first. `superseded` is the key's version before this one, if the caller has it.
+pub(super) fn event(
+    store: &Store,
+    record: RecordRef,
+    prev_kv: bool,
+    superseded: Option<&RecordRef>,
+) -> Event {
+    let before = record.mod_revision() - 1;
+    let is_creation = record.create_revision() == record.mod_revision();
+    let is_known = prev_kv && !is_creation && before >= store.compacted_revision();
+    let prev = match superseded {
+        _ if !is_known => None,
+        Some(superseded) if superseded.mod_revision() <= before => Some(superseded.clone()),
+        _ => store.get_at(record.key(), before),
+    };
+    Event { record, prev }
 }
 
 /// Cuts events into responses: between revisions where the next would not fit, and inside one only if `fragment`.

@@ -8,7 +8,8 @@
 //! Invariant: every watcher is in exactly one place by its `Position`: in `synced`; in `lagging` and `catching_up`;
 //! or in its stream's `blocked`.
 
-use super::fan_out::{FanOut, by_watcher};
+use super::fan_out::{FanOut, Part, by_watcher};
+use super::large_revision::{LargeRevision, slice_changes};
 use super::range_map::{RangeMap, Slot, next_random};
 use super::stream::Stream;
 use super::watcher::{Position, Watcher};
@@ -23,6 +24,9 @@ use std::collections::{BTreeMap, BTreeSet};
 pub(super) const WINDOW_RECORDS_MAX: usize = 1_000;
 /// As `WINDOW_RECORDS_MAX`, in bytes of keys and values.
 const WINDOW_BYTES_MAX: usize = 1024 * 1024;
+/// Making this many watchers lag takes as long as a slice of a large revision, so the more there are, the larger a revision
+/// must be for slicing to shorten the pause.
+const REWINDS_PER_SLICE: usize = 1024;
 
 pub(super) fn is_window_full(records: usize, bytes: usize) -> bool {
     records >= tunable!(WatchWindowRecords, WINDOW_RECORDS_MAX)
@@ -48,6 +52,7 @@ pub struct Hub {
     /// Published and not yet fanned out.
     window: Vec<RecordRef>,
     window_bytes: usize,
+    pub(super) large: Option<LargeRevision>,
     /// Fanned out and not yet taken.
     pub(super) ready: WatchEffects,
     /// Since when there has been no leader, and when streams that require one have waited long enough.
@@ -75,6 +80,7 @@ impl Hub {
             progress_due: BTreeSet::new(),
             window: Vec::new(),
             window_bytes: 0,
+            large: None,
             ready: WatchEffects::default(),
             leaderless: None,
         }
@@ -94,6 +100,15 @@ impl Hub {
         assert!(is_next, "revision {revision} published after {}", self.revision);
         self.revision = revision;
         if self.synced.is_empty() {
+            return;
+        }
+        let watchers = self.watchers.len() - self.free.len();
+        if changes.len() > slice_changes() * (1 + watchers / REWINDS_PER_SLICE) {
+            self.fan_out_window(store);
+            self.rewind_synced(revision);
+            if !self.is_publishing() {
+                self.begin_large_revision(revision, true, store);
+            }
             return;
         }
         self.window_bytes +=
@@ -134,13 +149,19 @@ impl Hub {
         );
         self.fan_out_window(store);
         let next = self.revision + 1;
+        probe!("watcher_behind_a_snapshot", !self.synced.is_empty() && next <= store.revision());
         self.revision = store.revision();
+        self.large = None;
+        self.rewind_synced(next);
+    }
+
+    /// Has the synced watchers read the history from `next` on, which they have not been sent.
+    fn rewind_synced(&mut self, next: i64) {
         let slots: Vec<Slot> =
             self.streams.values().flat_map(|stream| stream.watchers.values().copied()).collect();
         for slot in slots {
             let watcher = self.watcher_mut(slot);
             if watcher.position == Position::Synced {
-                probe!("watcher_behind_a_snapshot", watcher.next_revision.max(next) <= store.revision());
                 let cursor = watcher.next_revision.max(next);
                 self.place(slot, cursor);
             }
@@ -199,23 +220,35 @@ impl Hub {
             let watcher = self.watchers[slot.0 as usize].as_mut().expect("a mapped slot is taken");
             let (prev_kv, fragment) = (watcher.prev_kv, watcher.fragment);
             let (batch, parts) = shared.batch(&positions, prev_kv, fragment, &mut self.ready.batches);
-            let stream = self.streams.get_mut(&watcher.stream).expect("a watcher's stream is open");
-            for part in parts {
-                // I7: a revision that has begun goes on, whether there is room or not.
-                if !part.continues && !stream.has_room(self.fragment_bytes) {
-                    probe!("stream_ran_full");
-                    stopped.push((slot, part.revision));
-                    break;
-                }
-                let (id, revision) = (watcher.id, store.revision());
-                let events = EventRange { batch, first: part.first, end: part.end };
-                let response = WatchResponse::Events { id, revision, events, fragment: part.fragment };
-                stream.outstanding_bytes += part.bytes;
-                self.ready.responses.push((watcher.stream, response));
-                watcher.progress.iter_mut().for_each(|clock| clock.sent_event = true);
-            }
+            stopped.extend(self.send_parts(slot, batch, parts, store).map(|revision| (slot, revision)));
         }
         stopped
+    }
+
+    /// Sends a watcher parts of a batch. If its stream fills up, returns the first revision that was not sent.
+    pub(super) fn send_parts(
+        &mut self,
+        slot: Slot,
+        batch: usize,
+        parts: &[Part],
+        store: &Store,
+    ) -> Option<i64> {
+        let watcher = self.watchers[slot.0 as usize].as_mut().expect("a mapped slot is taken");
+        let stream = self.streams.get_mut(&watcher.stream).expect("a watcher's stream is open");
+        for part in parts {
+            // I7: a revision that has begun goes on, whether there is room or not.
+            if !part.continues && !stream.has_room(self.fragment_bytes) {
+                probe!("stream_ran_full");
+                return Some(part.revision);
+            }
+            let (id, revision) = (watcher.id, store.revision());
+            let events = EventRange { batch, first: part.first, end: part.end };
+            let response = WatchResponse::Events { id, revision, events, fragment: part.fragment };
+            stream.outstanding_bytes += part.bytes;
+            self.ready.responses.push((watcher.stream, response));
+            watcher.progress.iter_mut().for_each(|clock| clock.sent_event = true);
+        }
+        None
     }
 
     /// Puts a watcher where it belongs with its cursor at `cursor`, from wherever it is.

@@ -19,6 +19,7 @@ mod counts;
 mod fan_out;
 mod hub;
 mod input;
+mod large_revision;
 mod progress;
 mod range_map;
 mod response;

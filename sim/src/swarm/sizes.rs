@@ -112,9 +112,12 @@ impl SizeGroup {
                 (T::BackupMessageBytes, 1024),
             ],
             SizeGroup::WatchStreams => &[(T::WatchFragmentBytes, 4096), (T::WatchDrainedBytes, 1024)],
-            SizeGroup::WatchBatches => {
-                &[(T::WatchWindowRecords, 16), (T::WatchWindowBytes, 2048), (T::WatchCatchUpSlices, 1)]
-            }
+            SizeGroup::WatchBatches => &[
+                (T::WatchWindowRecords, 16),
+                (T::WatchWindowBytes, 2048),
+                (T::WatchCatchUpSlices, 1),
+                (T::WatchSliceChanges, 3),
+            ],
             SizeGroup::WalTimeSlice => &[(T::WalPreemptionMs, 40)],
             SizeGroup::ValueFiles => &[
                 (T::InlineValueBytes, 0),

@@ -1,0 +1,192 @@
+//! Prepares the events of a large revision in slices, so that a delete of millions of watched keys does not pause the
+//! member.
+//!
+//! Its watchers lag behind it meanwhile, like any that read history. Those with the same range and options share one
+//! batch, and nothing is sent before all batches are complete.
+
+use super::fan_out::{self, Part};
+use super::hub::Hub;
+use super::range_map::{RangeMap, Slot};
+use super::response::{Event, EventBatch, RESPONSE_BYTES};
+use super::watcher::Watcher;
+use crate::mvcc::Store;
+use bytes::Bytes;
+use std::collections::BTreeMap;
+
+/// The changes and events of one slice: about a millisecond of work. A revision with more changes is large.
+pub(super) fn slice_changes() -> usize {
+    tunable!(WatchSliceChanges, 4096)
+}
+
+/// What decides the events that a watcher gets.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+struct Interest {
+    range: (Bytes, Bytes),
+    no_put: bool,
+    no_delete: bool,
+    prev_kv: bool,
+}
+
+impl Interest {
+    fn of(watcher: &Watcher) -> Interest {
+        let Watcher { no_put, no_delete, prev_kv, .. } = *watcher;
+        Interest { range: watcher.range.clone().into_pair(), no_put, no_delete, prev_kv }
+    }
+}
+
+/// The events of one interest so far.
+#[derive(Debug)]
+struct Group {
+    interest: Interest,
+    events: Vec<Event>,
+    fragments: Vec<Part>,
+    /// Its position among the output's batches, once a watcher has been sent it.
+    batch: Option<usize>,
+}
+
+impl Group {
+    fn push(&mut self, event: Event, fragment_bytes: usize) {
+        let (at, revision, bytes) = (self.events.len(), event.record.mod_revision(), event.size_bytes());
+        self.events.push(event);
+        match self.fragments.last_mut() {
+            Some(last) if last.bytes + bytes <= fragment_bytes => {
+                (last.end, last.bytes) = (at + 1, last.bytes + bytes);
+            }
+            last => {
+                last.into_iter().for_each(|last| last.fragment = true);
+                let (continues, bytes) = (at > 0, RESPONSE_BYTES + bytes);
+                self.fragments.push(Part {
+                    first: at,
+                    end: at + 1,
+                    revision,
+                    fragment: false,
+                    continues,
+                    bytes,
+                });
+            }
+        }
+    }
+
+    /// All events as one response. `None` if there are none.
+    fn whole(&self) -> Option<Part> {
+        let bytes =
+            RESPONSE_BYTES + self.fragments.iter().map(|part| part.bytes - RESPONSE_BYTES).sum::<usize>();
+        Some(Part { first: 0, continues: false, bytes, ..*self.fragments.last()? })
+    }
+}
+
+/// A revision whose events are being prepared.
+#[derive(Debug)]
+pub(super) struct LargeRevision {
+    revision: i64,
+    next_sub: u32,
+    /// When the work began.
+    compacted_revision: i64,
+    /// Its watchers were up to date when it was published.
+    pub(super) is_new: bool,
+    groups: Vec<Group>,
+    /// The slots of these two are positions in `groups`.
+    by_interest: BTreeMap<Interest, Slot>,
+    by_key: RangeMap,
+}
+
+impl LargeRevision {
+    /// Returns whether the revision is finished.
+    fn prepare_slice(&mut self, store: &Store, fragment_bytes: usize) -> bool {
+        let mut work = 0;
+        for (record, superseded) in store.current().superseded_from((self.revision, self.next_sub)) {
+            let (revision, sub) = record.position();
+            if revision != self.revision {
+                break;
+            }
+            if work >= slice_changes() {
+                self.next_sub = sub;
+                return false;
+            }
+            let mut matches = 0;
+            self.by_key.for_each(record.key(), &mut |slot| {
+                let group = &mut self.groups[slot.0 as usize];
+                let Interest { no_put, no_delete, prev_kv, .. } = group.interest;
+                if !if record.is_tombstone() { no_delete } else { no_put } {
+                    group.push(fan_out::event(store, record.clone(), prev_kv, superseded), fragment_bytes);
+                }
+                matches += 1;
+            });
+            work += matches.max(1);
+        }
+        true
+    }
+}
+
+impl Hub {
+    /// Whether the watchers that were up to date still wait for a published revision. Apply waits too, so that no
+    /// compaction overtakes them.
+    pub(crate) fn is_publishing(&self) -> bool {
+        self.large.as_ref().is_some_and(|large| large.is_new)
+    }
+
+    fn waiting_for(&self, revision: i64) -> impl Iterator<Item = Slot> {
+        self.catching_up.range((revision, Slot(0))..(revision + 1, Slot(0))).map(|(_, slot)| *slot)
+    }
+
+    /// Starts to prepare a revision for the watchers whose cursors are at it.
+    pub(super) fn begin_large_revision(&mut self, revision: i64, is_new: bool, store: &Store) {
+        probe!("large_revision_prepared_in_slices");
+        let (mut groups, mut by_interest, mut by_key) =
+            (Vec::new(), BTreeMap::new(), RangeMap::new(self.random));
+        for slot in self.waiting_for(revision) {
+            let watcher = self.watchers[slot.0 as usize].as_ref().expect("a lagging watcher exists");
+            by_interest.entry(Interest::of(watcher)).or_insert_with_key(|interest| {
+                let group = Slot(u32::try_from(groups.len()).expect("no more groups than watchers"));
+                by_key.insert(&watcher.range, group);
+                let interest = interest.clone();
+                groups.push(Group { interest, events: Vec::new(), fragments: Vec::new(), batch: None });
+                group
+            });
+        }
+        let compacted_revision = store.compacted_revision();
+        self.large = Some(LargeRevision {
+            revision,
+            next_sub: 0,
+            compacted_revision,
+            is_new,
+            groups,
+            by_interest,
+            by_key,
+        });
+    }
+
+    /// Prepares one slice, and sends the events after the last. Returns false if no revision is being prepared.
+    pub(super) fn continue_large_revision(&mut self, store: &Store) -> bool {
+        let Some(mut large) = self.large.take() else { return false };
+        let compacted = store.compacted_revision();
+        // The previous values in the batches can no longer be loaded.
+        let is_outdated = compacted >= large.revision && compacted != large.compacted_revision;
+        if is_outdated || self.waiting_for(large.revision).next().is_none() {
+            return false;
+        }
+        match large.prepare_slice(store, self.fragment_bytes) {
+            true => self.send_large_revision(large, store),
+            false => self.large = Some(large),
+        }
+        true
+    }
+
+    fn send_large_revision(&mut self, mut large: LargeRevision, store: &Store) {
+        for slot in self.waiting_for(large.revision).collect::<Vec<_>>() {
+            let watcher = self.watcher_mut(slot);
+            // A watcher that came later, with another interest, has the revision prepared again.
+            let Some(group) = large.by_interest.get(&Interest::of(watcher)) else { continue };
+            let (group, takes_fragments) = (&mut large.groups[group.0 as usize], watcher.fragment);
+            let unsent = group.whole().and_then(|whole| {
+                let batch = *group.batch.get_or_insert_with(|| {
+                    self.ready.batches.push(EventBatch { events: std::mem::take(&mut group.events) });
+                    self.ready.batches.len() - 1
+                });
+                let parts = if takes_fragments { &group.fragments } else { std::slice::from_ref(&whole) };
+                self.send_parts(slot, batch, parts, store)
+            });
+            self.place(slot, unsent.unwrap_or(large.revision + 1));
+        }
+    }
+}
