@@ -30,6 +30,7 @@
 
 mod cleanup;
 mod flush;
+mod index_size;
 mod offline;
 mod run;
 mod scheduler;
@@ -48,6 +49,8 @@ pub use crate::snapshot::reader::named_members;
 pub use crate::snapshot::{FileList, named_files};
 pub use cleanup::{Cleanup, NewIndex, Rewrite, Urgency, reclaimable_bytes, reserve_bytes};
 pub use flush::{Flush, FlushChunk};
+pub use index_size::index_bytes;
+pub(crate) use index_size::index_exceeds;
 pub use offline::missing_for_entry;
 pub use run::{RunReader, RunWriter};
 pub use scheduler::CleanupPlan;
@@ -75,21 +78,22 @@ pub(crate) fn chunk_bytes() -> u64 {
 pub struct Limits {
     /// A write buffer of this size is flushed. It is also the size of a value file.
     pub buffer_bytes: u64,
-    /// Above this size of the index, the member raises NOSPACE.
+    /// Above this `index_bytes`, the member raises NOSPACE.
     pub index_bytes: u64,
     /// The size of the server's value cache.
     pub cache_bytes: u64,
-    /// The most that one request may load at once. Streamed responses are not limited.
+    /// The most that requests may load at once, all together. Streamed responses are not limited.
     pub request_bytes: u64,
 }
 
 impl Limits {
-    /// Divides a member's memory. The index gets half, because a member that receives a snapshot has two for a while.
+    /// Divides a member's memory. The index gets a third, because it doubles for a while when all keys are deleted, and when
+    /// a snapshot is received.
     pub fn of_budget(memory_bytes: u64) -> Limits {
         const MIB: u64 = 1024 * 1024;
         Limits {
             buffer_bytes: tunable!(WriteBufferBytes, (memory_bytes / 64).clamp(1024, 16 * MIB)),
-            index_bytes: memory_bytes / 2,
+            index_bytes: memory_bytes / 3,
             cache_bytes: tunable!(ValueCacheBytes, (memory_bytes / 8).min(128 * MIB)),
             request_bytes: (memory_bytes / 4).min(2048 * MIB),
         }

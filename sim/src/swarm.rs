@@ -120,7 +120,7 @@ impl Swarm {
     /// `--memory-budget-bytes`. If clients free space, it is so small that the index outgrows it and large reads are
     /// rejected. Otherwise it only sizes the buffers and the cache.
     pub(crate) fn memory_budget_bytes(&self) -> Option<u64> {
-        let kibibytes = if self.load.frees_space { [2, 8, 64] } else { [8 * 1024, 16 * 1024, 256 * 1024] };
+        let kibibytes = if self.load.frees_space { [6, 24, 192] } else { [8 * 1024, 16 * 1024, 256 * 1024] };
         let budget_bytes = 1024 * self.seed.stream("swarm/memory").pick(&kibibytes);
         self.small_sizes.contains(&SizeGroup::Memory).then_some(budget_bytes)
     }

@@ -73,7 +73,9 @@ impl Engine {
     }
 
     fn is_over_quota(&self, added_bytes: u64) -> bool {
-        self.exceeds(self.config.quota_bytes, |total| total.bytes + added_bytes) || self.is_index_full()
+        let (store, is_over) = (&self.state.mvcc, |bytes: u64| bytes + added_bytes > self.config.quota_bytes);
+        // The first comparison is implied by the second. It saves two tree lookups for every write.
+        (is_over(store.kept.bytes) && is_over(store.charged().bytes)) || self.is_index_full()
     }
 
     /// Proposes NOSPACE until it is raised. This runs on a timer and not during apply, so that replaying an excess that was

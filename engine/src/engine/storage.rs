@@ -2,7 +2,8 @@
 
 use super::Engine;
 use crate::interface::{DiskWork, Job, StorageEvent, Survey};
-use crate::mvcc::{FilesUpdate, Total};
+use crate::mvcc::FilesUpdate;
+use crate::storage::index_exceeds;
 
 /// A leader stops proposing while this many write buffers wait for the disk.
 const BUFFERS_MAX: u64 = 8;
@@ -71,13 +72,7 @@ impl Engine {
 
     /// Whether the index has outgrown its share of the memory budget.
     pub(super) fn is_index_full(&self) -> bool {
-        self.state.values().is_paged() && self.exceeds(self.limits.index_bytes, Total::resident_bytes)
-    }
-
-    /// Whether `size` of the charged versions is above the limit.
-    pub(super) fn exceeds(&self, limit_bytes: u64, size: impl Fn(&Total) -> u64) -> bool {
-        // The first comparison is implied by the second. It saves two tree lookups in every turn and for every write.
-        size(&self.state.mvcc.kept) > limit_bytes && size(&self.state.mvcc.charged()) > limit_bytes
+        self.state.values().is_paged() && index_exceeds(&self.state, self.limits.index_bytes)
     }
 
     /// Whether flushes have fallen so far behind that the write buffers would exceed the memory budget.

@@ -7,6 +7,10 @@ use bytes::Bytes;
 use std::cmp::Ordering;
 use std::fmt;
 
+/// The memory of an attached key besides its bytes, and of a lease's tree besides its keys.
+const KEY_BYTES: u64 = 96;
+const TREE_BYTES: u64 = 224;
+
 #[derive(Clone)]
 struct Key(Bytes);
 
@@ -64,12 +68,15 @@ impl fmt::Debug for LeaseKeys {
 struct Entry {
     id: LeaseId,
     keys: LeaseKeys,
+    /// The total length of the keys.
+    key_bytes: u64,
 }
 
 impl Item for Entry {
     type Key<'a> = LeaseId;
     type Separator = LeaseId;
-    type Summary = ();
+    /// Their memory in bytes.
+    type Summary = u64;
 
     fn key(&self) -> LeaseId {
         self.id
@@ -83,7 +90,9 @@ impl Item for Entry {
     fn compare_separator(separator: &LeaseId, id: LeaseId) -> Ordering {
         separator.cmp(&id)
     }
-    fn summary(&self) {}
+    fn summary(&self) -> u64 {
+        TREE_BYTES + self.keys.len() * KEY_BYTES + self.key_bytes
+    }
 }
 
 /// The keys of all leases.
@@ -96,16 +105,24 @@ impl Attachments {
         self.0.get(id).map(|entry| &entry.keys)
     }
 
+    pub(super) fn memory_bytes(&self) -> u64 {
+        self.0.summary()
+    }
+
     pub(super) fn attach(&mut self, id: LeaseId, key: Bytes) {
         if self.0.get(id).is_none() {
-            self.0.insert(Entry { id, keys: LeaseKeys::default() });
+            self.0.insert(Entry { id, keys: LeaseKeys::default(), key_bytes: 0 });
         }
-        self.0.modify(id, |entry| entry.keys.0.insert(Key(key)));
+        self.0.modify(id, |entry| {
+            let (before, key_bytes) = (entry.keys.len(), key.len() as u64);
+            entry.keys.0.insert(Key(key));
+            entry.key_bytes += (entry.keys.len() - before) * key_bytes;
+        });
     }
 
     pub(super) fn detach(&mut self, id: LeaseId, key: &[u8]) {
         let is_empty = self.0.modify(id, |entry| {
-            entry.keys.0.remove(key);
+            entry.key_bytes -= entry.keys.0.remove(key).map_or(0, |removed| removed.0.len() as u64);
             entry.keys.0.is_empty()
         });
         if is_empty == Some(true) {

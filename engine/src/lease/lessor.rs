@@ -161,6 +161,11 @@ impl Lessor {
         self.detach_key(id, key);
     }
 
+    /// The memory of the attached keys.
+    pub(crate) fn attachments_bytes(&self) -> u64 {
+        self.attached.memory_bytes()
+    }
+
     pub(crate) fn detach_key(&mut self, id: LeaseId, key: &[u8]) {
         self.attached.detach(id, key);
     }

@@ -19,13 +19,14 @@ pub(crate) struct Total {
     pub(crate) bytes: u64,
     /// The part of `bytes` that is the values of stubs.
     pub(crate) external_bytes: u64,
+    pub(crate) versions: u64,
 }
 
 impl Total {
     /// The total of one version.
     pub(crate) fn of(record: &RecordRef) -> Total {
         let bytes = record.size_bytes();
-        Total { hash: record.hash(), bytes, external_bytes: bytes - record.resident_bytes() }
+        Total { hash: record.hash(), bytes, external_bytes: bytes - record.resident_bytes(), versions: 1 }
     }
 
     pub(crate) fn resident_bytes(&self) -> u64 {
@@ -38,11 +39,13 @@ impl Summary for Total {
         self.hash = self.hash.wrapping_add(other.hash);
         self.bytes += other.bytes;
         self.external_bytes += other.external_bytes;
+        self.versions += other.versions;
     }
     fn subtract(&mut self, other: Total) {
         self.hash = self.hash.wrapping_sub(other.hash);
         self.bytes -= other.bytes;
         self.external_bytes -= other.external_bytes;
+        self.versions -= other.versions;
     }
 }
 
