@@ -12,7 +12,7 @@ use std::fmt;
 use tonic::Code;
 
 const KEY_BYTES: usize = 32;
-const PUTS_PER_TXN: usize = 50;
+pub(crate) const PUTS_PER_TXN: usize = 50;
 const TXNS_IN_FLIGHT: usize = 8;
 
 #[derive(Clone)]
@@ -57,7 +57,7 @@ impl Dataset {
         }
     }
 
-    fn txn(&self, first: u64, version: u64, lease: i64) -> TxnRequest {
+    pub(crate) fn txn(&self, first: u64, version: u64, lease: i64) -> TxnRequest {
         let puts = (first..self.keys.count()).take(PUTS_PER_TXN).map(|number| {
             let put = PutRequest { lease, ..put(self.keys.key(number), self.value(number, version)) };
             RequestOp { request: Some(request_op::Request::RequestPut(put)) }

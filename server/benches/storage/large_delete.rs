@@ -61,7 +61,7 @@ async fn measure(
 ) {
     let progress = Progress::wait("starting the other clients");
     let leader = &cluster.members[cluster.leader().await];
-    let watcher = OptionFuture::from(watched.then(|| Watcher::start(leader, dataset))).await;
+    let watcher = OptionFuture::from(watched.then(|| Watcher::start(leader, dataset, true))).await;
     let bystanders = Bystanders::start(&cluster.members, leader).await;
     let term = highest_term(cluster).await;
     drop(progress);

@@ -5,6 +5,7 @@
 
 #![allow(clippy::unwrap_used, reason = "a benchmark fails by panicking")]
 
+mod budget;
 mod bystanders;
 mod cold_reads;
 mod data_dir;
@@ -75,6 +76,7 @@ async fn run_all(options: &Options, report: &mut Report) -> bool {
 async fn run(scenario: &Scenario, server: &Server, measurements: &mut Measurements) {
     match scenario.workload {
         Workload::Restart => restart::run(server, &scenario.dataset, measurements).await,
+        Workload::Budget(load) => budget::run(server, &scenario.dataset, load, measurements).await,
         Workload::LargeDelete { request, watched } => {
             large_delete::run(server, &scenario.dataset, request, watched, measurements).await;
         }

@@ -34,7 +34,12 @@ impl Server {
 
     /// Starts a new cluster with default timeouts. It does not wait for the members to serve.
     pub(crate) fn start_cluster(&self, size: usize) -> Cluster {
-        let flags: Vec<&str> = self.flags.iter().map(String::as_str).collect();
+        self.start_cluster_with(size, &[])
+    }
+
+    pub(crate) fn start_cluster_with(&self, size: usize, more_flags: &[&str]) -> Cluster {
+        let flags: Vec<&str> =
+            self.flags.iter().map(String::as_str).chain(more_flags.iter().copied()).collect();
         let mut cluster = Cluster::in_dir(&self.dir, size, &flags);
         for member in &mut cluster.members {
             if self.kind == Kind::Etcd {

@@ -34,10 +34,9 @@ pub(crate) struct Delivery {
 
 impl Watcher {
     /// Returns once the server has created the watcher.
-    pub(crate) async fn start(member: &Process, dataset: &Dataset) -> Watcher {
+    pub(crate) async fn start(member: &Process, dataset: &Dataset, fragment: bool) -> Watcher {
         let (key, range_end) = Keys::all();
-        let create =
-            WatchCreateRequest { key, range_end, prev_kv: true, fragment: true, ..Default::default() };
+        let create = WatchCreateRequest { key, range_end, prev_kv: true, fragment, ..Default::default() };
         let request =
             WatchRequest { request_union: Some(watch_request::RequestUnion::CreateRequest(create)) };
         // The server may end a stream whose client has finished sending.

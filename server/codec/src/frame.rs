@@ -1,6 +1,7 @@
 //! gRPC message framing: a five-byte prefix holds the compression flag and the length.
 
 use bytes::{BufMut, Bytes, BytesMut};
+use detcd_member::grpc::Outgoing;
 use detcd_member::wire::RangeAnswer;
 use prost::Message;
 use tonic::Status;
@@ -36,6 +37,18 @@ impl Framed {
     pub fn message_bytes(&self) -> usize {
         let length = self.first.get(1..PREFIX_BYTES).and_then(|length| length.try_into().ok());
         length.map_or(0, |length| u32::from_be_bytes(length) as usize)
+    }
+
+    /// `whole` or `in_pieces`.
+    ///
+    /// # Errors
+    /// As `whole`.
+    #[doc(hidden)]
+    pub fn of(response: Outgoing<impl Message>) -> Result<Framed, Status> {
+        match response {
+            Outgoing::Whole(message) => Framed::whole(&message),
+            Outgoing::Streamed(answer) => Framed::in_pieces(*answer),
+        }
     }
 
     /// Of an answer that may be large.

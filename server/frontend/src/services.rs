@@ -1,13 +1,15 @@
 //! Routes gRPC methods to their handlers.
 //!
-//! The most frequent calls go directly from the message to the handler; the others go through tonic's services. An
+//! The calls in `direct` go from the message to the handler; the others go through tonic's services. An
 //! unimplemented method is rejected with grpc-go's message, because clients show it to users.
+
+mod direct;
+
+pub(crate) use direct::{Handler, Responses, StreamHandler, UnaryHandler};
 
 use crate::forward::Forward;
 use crate::probe;
 use bytes::Bytes;
-use detcd_codec::frame::Framed;
-use detcd_member::activity::CLIENT_ADDRESS;
 use detcd_member::grpc::Service;
 use detcd_member::pb;
 use detcd_member::pb::auth_server::AuthServer;
@@ -18,7 +20,6 @@ use detcd_member::pb::lease_server::LeaseServer;
 use detcd_member::pb::maintenance_server::MaintenanceServer;
 use detcd_member::pb::v3electionpb::election_server::ElectionServer;
 use detcd_member::pb::v3lockpb::lock_server::LockServer;
-use detcd_member::pb::watch_server::WatchServer;
 use detcd_member::peer::grpc::{FRAME_BYTES_MAX, PeerService};
 use detcd_member::peer::pb::control_server::ControlServer;
 use detcd_member::peer::pb::fallback_server::FallbackServer;
@@ -26,7 +27,6 @@ use detcd_member::peer::pb::fallback_snapshots_server::FallbackSnapshotsServer;
 use detcd_member::peer::pb::peer_server::PeerServer;
 use detcd_member::peer::pb::probe_server::ProbeServer;
 use detcd_member::peer::pb::repair_server::RepairServer;
-use detcd_member::wire::EncodedTxn;
 use detcd_telemetry::metrics::{Call, CallMetrics, MethodMetrics, counted};
 use futures_util::future::BoxFuture;
 use http::HeaderMap;
@@ -37,7 +37,6 @@ use std::sync::{Arc, LazyLock};
 use std::time::Duration;
 use tonic::Status;
 use tonic::body::Body;
-use tonic::metadata::MetadataMap;
 use tonic::service::Routes;
 use tonic_health::ServingStatus;
 
@@ -57,7 +56,7 @@ pub enum Method {
     Streaming,
 }
 
-/// A method whose handler is called directly.
+/// A method that `Services::answer` serves.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Direct {
     Range,
@@ -241,7 +240,6 @@ impl Services {
             // The size of a message is bounded before tonic sees it.
             routes
                 .add_service(KvServer::new(service.clone()).max_decoding_message_size(usize::MAX))
-                .add_service(WatchServer::new(service.clone()).max_decoding_message_size(usize::MAX))
                 .add_service(LeaseServer::new(service.clone()).max_decoding_message_size(usize::MAX))
                 .add_service(ClusterServer::new(service.clone()).max_decoding_message_size(usize::MAX))
                 .add_service(MaintenanceServer::new(service.clone()).max_decoding_message_size(usize::MAX))
@@ -337,40 +335,9 @@ impl Services {
         }
     }
 
-    /// The handler of `path`, if that is `LeaseKeepAlive` and this is a member.
-    pub(crate) fn keepalive_handler(&self, path: &str) -> Option<&Arc<Service>> {
-        self.direct.as_ref().filter(|_| path == "/etcdserverpb.Lease/LeaseKeepAlive")
-    }
-
-    /// Answers a direct method: a message for a message.
-    pub async fn answer(
-        &self,
-        method: Direct,
-        metadata: &MetadataMap,
-        message: Bytes,
-    ) -> Result<Framed, Status> {
-        let service = self.direct.as_ref().expect("only a port with direct methods lists them");
-        match method {
-            Direct::Range => Framed::in_pieces(service.range_answer(metadata, decoded(message)?).await?),
-            Direct::Put => Framed::whole(&service.put(metadata, decoded(message)?).await?),
-            Direct::Txn => {
-                let request = decoded::<EncodedTxn>(message)?;
-                service.txn(metadata, request, |answer| Framed::whole(&answer)).await?
-            }
-        }
-    }
-
     /// Answers a call that is not direct, and counts what goes in and comes out.
     pub(crate) async fn route(&self, request: http::Request<Body>, call: Arc<Call>) -> http::Response<Body> {
-        let mut request = counted::request(request, &call);
-        if request.uri().path().ends_with(".Watch/Watch") {
-            let address = call
-                .remote()
-                .map(|remote| SocketAddr::new(remote.ip().to_canonical(), remote.port()).to_string());
-            request
-                .headers_mut()
-                .insert(CLIENT_ADDRESS, address.unwrap_or_default().parse().expect("an address is ASCII"));
-        }
+        let request = counted::request(request, &call);
         let response = match &self.others {
             Others::Here(routes) => {
                 let is_reflection = request.uri().path().starts_with("/grpc.reflection.");

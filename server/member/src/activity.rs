@@ -15,9 +15,6 @@ use std::net::SocketAddr;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard};
 
-/// Metadata with the client's address, which the frontend sets on `Watch` calls.
-pub const CLIENT_ADDRESS: &str = "x-detcd-client-address";
-
 pub(crate) const ROWS_MAX: usize = 100;
 pub(crate) const RECORDINGS_MAX: usize = 16;
 const NAME_BYTES_MAX: usize = 256;

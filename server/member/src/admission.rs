@@ -72,6 +72,11 @@ impl Admission {
         self.state.lock().expect("no panic while it is held")
     }
 
+    /// The number of writes in the queue.
+    pub(crate) fn waiting(&self) -> usize {
+        self.state().queue.len()
+    }
+
     /// Waits until a write of this size may go to the main loop.
     pub(crate) async fn admit(&self, caller: &Caller, bytes: u64) -> Result<Permit<'_>, RequestError> {
         let (mut permit, admitted) = self.enter(caller, bytes);

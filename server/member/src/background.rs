@@ -160,8 +160,10 @@ impl Background {
         self.spawn_fallible(async move {
             let (filled, provided) = (store.fill_for_apply(&mut missing).await, missing.finish_early());
             let error = filled.err().filter(|_| provided.is_none());
-            let verdict = error.as_ref().and_then(Unreadable::of).map(|unreadable| unreadable.verdict);
-            store.damage.set_apply_blocked(verdict == Some(Verdict::Lost));
+            let unreadable = error.as_ref().and_then(Unreadable::of);
+            let lost = unreadable.filter(|value| value.verdict == Verdict::Lost);
+            store.damage.set_blocking_value(lost.map(|value| value.stub.clone()));
+            let verdict = unreadable.map(|value| value.verdict);
             match error {
                 Some(error) if verdict == Some(Verdict::CompactedByPeer) => {
                     probe!("state_requested_for_compacted_value");

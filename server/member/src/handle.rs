@@ -2,6 +2,7 @@
 //!
 //! This code runs on the client tasks. For a read, the main loop only takes a view, which `reads` then evaluates.
 
+mod lost_values;
 mod watch_stream;
 
 pub use crate::query::QueueLengths;
@@ -16,7 +17,7 @@ use crate::compaction_hashes::CompactionHashes;
 use crate::metrics::{Kind, Metrics};
 use crate::query::{Query, ask};
 use crate::readers::{Readers, run_on};
-use crate::reads::Evaluator;
+use crate::reads::{Evaluator, MaybeLoaded, ReadError};
 use crate::replies::Answer;
 use crate::storage::value_store::ValueStore;
 use detcd_engine::engine::{Measurements, Status};
@@ -112,7 +113,7 @@ impl MemberHandle {
     /// Sends a request to the engine and waits for the reply, with all its values loaded. Dropping the future abandons
     /// the request.
     pub async fn request(&self, request: Request, require_leader: bool) -> Result<Reply, RequestError> {
-        self.request_by(&self.proof, request, require_leader).await
+        Ok(self.request_by(&self.proof, request, require_leader).await?)
     }
 
     /// Like `request`, with these credentials.
@@ -121,13 +122,27 @@ impl MemberHandle {
         proof: &Proof,
         request: Request,
         require_leader: bool,
-    ) -> Result<Reply, RequestError> {
-        let mut reply = match self.ask_by(proof, request, require_leader).await {
-            Answer::Done(reply) => reply?,
-            Answer::Read(read) => self.evaluator().reply(read).await?.reply,
-        };
+    ) -> Result<Reply, ReadError> {
+        let mut reply = self.reply_by(proof, request, require_leader).await?.load().await?;
         reply.response.drop_unused_values();
         Ok(reply)
+    }
+
+    /// Like `request_by`, but the caller loads the values.
+    pub(crate) async fn reply_by(
+        &self,
+        proof: &Proof,
+        request: Request,
+        require_leader: bool,
+    ) -> Result<MaybeLoaded<Reply>, ReadError> {
+        if self.store.damage.has_versions() {
+            Box::pin(self.reject_doomed_write(proof, &request)).await?;
+        }
+        match self.ask_by(proof, request, require_leader).await {
+            Answer::Done(reply) => Ok(MaybeLoaded::Loaded(reply?)),
+            Answer::Unloaded(reply) => Ok(MaybeLoaded::Unloaded(reply)),
+            Answer::Read(read) => self.evaluator().reply(read).await,
+        }
     }
 
     pub(crate) fn evaluator(&self) -> Evaluator<'_> {
@@ -237,10 +252,6 @@ impl MemberHandle {
         let audited = self.callers.audit().and_then(|audit| Audited::new(audit, &caller, &request));
         let (kind, began) = (Kind::of(&request), Stopwatch::start());
         let permit = match write_bytes(&request) {
-            // It could not be applied before the directory is salvaged.
-            Some(_) if self.store.damage.is_apply_blocked() => {
-                return Answer::Done(Err(RequestError::Corrupt));
-            }
             Some(bytes) => match self.admission.admit(&caller, bytes).await {
                 Ok(permit) => Some(permit),
                 Err(timeout) => {
@@ -260,7 +271,7 @@ impl MemberHandle {
             Err(_) => Answer::Done(Err(RequestError::Stopped)),
         };
         waiting.is_answered = true;
-        let is_ok = matches!(&answer, Answer::Done(Ok(_)) | Answer::Read(_));
+        let is_ok = !matches!(&answer, Answer::Done(Err(_)));
         if let Some(permit) = permit.filter(|_| is_ok) {
             permit.applied();
         }
@@ -299,6 +310,7 @@ impl MemberHandle {
 
     /// The engine's counters and sizes, and the lengths of the main loop's queues. `None` after the member has stopped.
     pub async fn measurements(&self) -> Option<(Measurements, QueueLengths)> {
+        self.metrics.storage.waiting_writes.set(self.admission.waiting() as i64);
         ask(&self.queries, Query::Measurements).await.ok()
     }
 

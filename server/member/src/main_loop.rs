@@ -41,6 +41,7 @@ use detcd_engine::engine::{Engine, Status};
 use detcd_engine::ids::StreamId;
 use detcd_engine::input::Input;
 use detcd_engine::interface::{Event, Output, StorageEvent, Survey};
+use detcd_engine::storage::index_bytes;
 use detcd_engine::time::Time;
 use detcd_engine::watch::{EventBatch, WatchInput};
 use std::collections::BTreeMap;
@@ -202,7 +203,9 @@ impl MainLoop {
 
     fn survey_storage(&mut self, now: Time) {
         self.survey_at = now.plus_ms(SURVEY_INTERVAL_MS);
-        self.outlets.store.survey(now, &self.outlets.metrics.storage);
+        let metrics = &self.outlets.metrics.storage;
+        self.outlets.store.survey(now, metrics);
+        metrics.index_bytes.set(index_bytes(self.engine.state()).cast_signed());
         let survey = Survey {
             wal_removed_index: self.outlets.wal.removed_index(),
             oldest_catch_up_read: self.outlets.wal.pending.oldest(),

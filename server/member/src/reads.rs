@@ -1,19 +1,30 @@
 //! The read path: everything between a view and the bytes that a client gets.
 //!
 //! ```text
-//!   Read ─▶ evaluate ─▶ records, or a scan ─▶ load ─▶ range_answer (Range), range_chunks (RangeStream), or a Reply
+//!   Read ─▶ evaluate ─▶ records, or a scan ─┐             ┌─▶ a small response, loaded whole
+//!   the reply to a write ───────────────────┼─▶ layout ─▶ ┤
+//!   watch events ─▶ events ─────────────────┘             └─▶ streamed: loaded and encoded as the client reads
 //! ```
 //!
 //! `evaluate` finds the records, on the client's task if they are few and otherwise on the reader threads. They are stubs,
 //! like those in the engine's write replies and watch events. `load` is the only place that loads values for clients, and
-//! owns the memory limit and the cache policy.
+//! owns the memory limit and the cache policy. RangeStream has messages of its own, in `range_chunks`.
 
+mod error;
 mod evaluate;
+mod event_cursor;
+mod events;
+mod layout;
 mod load;
-mod range_answer;
 mod range_chunks;
+mod records;
+mod size;
+mod streamed;
 
+pub(crate) use error::ReadError;
 pub(crate) use evaluate::{Evaluator, RangeEncoding};
-pub(crate) use load::{MaybeLoaded, Purpose, Source};
-pub use range_answer::RangeAnswer;
+pub(crate) use events::{Events, LargeEvents, LazyEvents, QueuedEvents, event_count};
+pub(crate) use load::{MaybeLoaded, Purpose, Source, Unloaded};
 pub use range_chunks::RangeChunks;
+pub(crate) use size::is_small;
+pub use streamed::{Outgoing, StreamedResponse};

@@ -21,7 +21,7 @@ pub(crate) mod snapshot_file {
 }
 
 pub(crate) mod wire {
-    pub use crate::reads::{RangeAnswer, RangeChunks};
+    pub use crate::reads::{RangeChunks, StreamedResponse as RangeAnswer};
 }
 
 pub(crate) mod maintenance {
@@ -53,8 +53,7 @@ pub(crate) mod handle {
 pub(crate) mod grpc {
     use crate::grpc::{Service, ServiceConfig};
     use crate::pb;
-    use crate::reads::RangeAnswer;
-    use crate::wire::error::status;
+    use crate::wire::{EncodedTxn, RangeAnswer};
     use tonic::Status;
     use tonic::metadata::MetadataMap;
 
@@ -68,7 +67,20 @@ pub(crate) mod grpc {
             metadata: &MetadataMap,
             request: pb::RangeRequest,
         ) -> Result<RangeAnswer, Status> {
-            self.range_answer(metadata, request).await?.into_loaded().await.map_err(status)
+            self.range_answer(metadata, request).await?.into_loaded().await
+        }
+
+        /// Answers a Txn with what `encode` makes of the whole response.
+        ///
+        /// # Errors
+        /// As etcd: codes and texts are `wire::error`'s.
+        pub async fn txn<T: Send + 'static>(
+            &self,
+            metadata: &MetadataMap,
+            request: EncodedTxn,
+            encode: fn(pb::TxnResponse) -> T,
+        ) -> Result<T, Status> {
+            self.txn_answer(metadata, request).await?.into_admitted_message().await.map(encode)
         }
     }
 

@@ -4,6 +4,7 @@
 //! without hashing or searching. A slow request pins the front of the ring, and each later request then takes eight
 //! bytes until the slow one completes.
 
+use crate::reads::Unloaded;
 use detcd_engine::effects::Read;
 use detcd_engine::ids::{MemberId, RequestId};
 use detcd_engine::request::{Reply, RequestError};
@@ -15,6 +16,8 @@ use tokio::sync::oneshot;
 pub(crate) enum Answer {
     /// The engine has answered.
     Done(Result<Reply, RequestError>),
+    /// A write was applied, and the values that it returns are not loaded.
+    Unloaded(Box<Unloaded<Reply>>),
     /// A query with the view to read: the client's task evaluates it.
     Read(Box<Read>),
 }
@@ -43,16 +46,11 @@ impl Replies {
 
     /// Answers a client. One that stopped waiting is passed over.
     pub(crate) fn answer(&mut self, id: RequestId, answer: Answer) {
-        if let Some(client) = self.client(id) {
-            // An error means that the client left since the last look; the answer is dropped.
+        assert!((id.member, id.boot) == (self.member, self.boot), "{id} is not a request of this boot");
+        if let Some(client) = self.take(id.counter) {
+            // An error means that the client has left.
             drop(client.send(answer));
         }
-    }
-
-    /// Takes a waiting client, to answer it later.
-    pub(crate) fn client(&mut self, id: RequestId) -> Option<oneshot::Sender<Answer>> {
-        assert!((id.member, id.boot) == (self.member, self.boot), "{id} is not a request of this boot");
-        self.take(id.counter)
     }
 
     /// Forgets the clients that stopped waiting, and names their requests.

@@ -5,8 +5,9 @@ use crate::restore::{backup, hash, restore};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use detcd::pb;
+use detcd::wire::KeyValue;
 use detcd_testkit::{Cluster, Process, detcd, eventually, local_range, output, put};
-use futures_util::{SinkExt, StreamExt};
+use futures_util::{SinkExt, StreamExt, stream};
 use std::fs;
 use std::os::unix::fs::FileExt;
 use std::path::PathBuf;
@@ -15,9 +16,9 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 use tokio_tungstenite::WebSocketStream;
 use tokio_tungstenite::tungstenite::protocol::{Message, Role, WebSocketConfig};
-use tonic::Code;
+use tonic::{Code, Streaming};
 
-/// Write buffers of 1 MiB, a cache of 8 MiB, and an index of at most 32 MiB.
+/// Write buffers of 1 MiB, a cache of 8 MiB, and an index of at most 21 MiB.
 const BUDGET: &str = "--memory-budget-bytes=67108864";
 const READYZ: &str = "GET /readyz HTTP/1.0\r\nHost: a\r\n\r\n";
 const MIB: u64 = 1024 * 1024;
@@ -104,17 +105,98 @@ async fn the_gateway_serves_a_range_that_exceeds_the_request_limit() {
     let kvs = json["kvs"].as_array().unwrap().iter();
     assert!(kvs.map(|kv| STANDARD.decode(kv["value"].as_str().unwrap()).unwrap()).eq((0..144).map(value)));
 
-    let mut socket = range_socket(member).await;
+    let mut socket = socket(member, "/v3/kv/range").await;
     socket.send(Message::text(body)).await.unwrap();
     assert!(socket.next().await.unwrap().unwrap() == Message::text(text), "the same text, in one message");
     assert!(socket.next().await.unwrap().unwrap().is_close());
 }
 
-async fn range_socket(member: &Process) -> WebSocketStream<TcpStream> {
-    let upgrade = "GET /v3/kv/range HTTP/1.1\r\nHost: a\r\nConnection: Upgrade\r\nUpgrade: websocket\r\n\
-                   Sec-WebSocket-Version: 13\r\nSec-WebSocket-Key: AAAAAAAAAAAAAAAAAAAAAA==\r\n\r\n";
+async fn socket(member: &Process, path: &str) -> WebSocketStream<TcpStream> {
+    let upgrade = format!(
+        "GET {path} HTTP/1.1\r\nHost: a\r\nConnection: Upgrade\r\nUpgrade: websocket\r\n\
+                   Sec-WebSocket-Version: 13\r\nSec-WebSocket-Key: AAAAAAAAAAAAAAAAAAAAAA==\r\n\r\n"
+    );
     let config = WebSocketConfig::default().max_message_size(None);
-    WebSocketStream::from_raw_socket(http(member, upgrade, "101").await, Role::Client, Some(config)).await
+    WebSocketStream::from_raw_socket(http(member, &upgrade, "101").await, Role::Client, Some(config)).await
+}
+
+/// A `prev_kv` watcher of all keys, after its creation.
+async fn watch(member: &Process, start_revision: i64, fragment: bool) -> Streaming<pb::WatchResponse> {
+    let (key, range_end) = ("k".into(), "l".into());
+    let create = pb::WatchCreateRequest {
+        key,
+        range_end,
+        start_revision,
+        prev_kv: true,
+        fragment,
+        ..Default::default()
+    };
+    let request =
+        pb::WatchRequest { request_union: Some(pb::watch_request::RequestUnion::CreateRequest(create)) };
+    let mut client =
+        pb::watch_client::WatchClient::new(member.channel()).max_decoding_message_size(usize::MAX);
+    let mut responses = client.watch(stream::iter([request])).await.unwrap().into_inner();
+    assert!(responses.message().await.unwrap().unwrap().created);
+    responses
+}
+
+/// Requests may hold 16 MiB in memory, and the values are 18 MiB.
+#[tokio::test]
+async fn txns_deletes_and_watches_return_more_than_the_request_limit() {
+    let mut cluster = filled(144).await;
+    let member = &mut cluster.members[0];
+    restart(member).await;
+    let are_all = |kvs: &[KeyValue]| kvs.iter().map(|kv| kv.value().to_vec()).eq((0..144).map(value));
+    let mut kv = member.kv().max_decoding_message_size(usize::MAX);
+    let range = pb::RequestOp { request: Some(pb::request_op::Request::RequestRange(local_range("key/"))) };
+    let read =
+        kv.txn(pb::TxnRequest { success: vec![range], ..Default::default() }).await.unwrap().into_inner();
+    let response = read.responses[0].response.as_ref();
+    assert!(matches!(response, Some(pb::response_op::Response::ResponseRange(range)) if are_all(&range.kvs)));
+
+    let watchers = [watch(member, 0, false).await, watch(member, 0, true).await];
+    let mut socket = socket(member, "/v3/watch").await;
+    socket
+        .send(Message::text(r#"{"create_request":{"key":"aw==","range_end":"bA==","prev_kv":true}}"#))
+        .await
+        .unwrap();
+    let mut next_events = async || {
+        let text = socket.next().await.unwrap().unwrap().into_text().unwrap();
+        serde_json::from_str::<serde_json::Value>(&text).unwrap()["result"]["events"].take()
+    };
+    assert!(next_events().await.is_null());
+    let delete = pb::DeleteRangeRequest { key: "k".into(), range_end: "l".into(), prev_kv: true };
+    assert!(are_all(&kv.delete_range(delete).await.unwrap().into_inner().prev_kvs));
+    kv.put(put("key/later", "")).await.unwrap();
+    for (mut watcher, is_fragmented) in watchers.into_iter().zip([false, true]) {
+        let (mut previous, mut responses) = (Vec::new(), 0);
+        while previous.len() < 144 {
+            let response = watcher.message().await.unwrap().unwrap();
+            previous.extend(response.events.iter().map(|event| event.decoded().prev_kv.unwrap()));
+            assert_eq!(response.fragment, previous.len() < 144);
+            responses += 1;
+        }
+        assert!(are_all(&previous) && is_fragmented == (responses > 1), "{responses} responses");
+        assert_eq!(watcher.message().await.unwrap().unwrap().events.len(), 1);
+    }
+    let events = next_events().await;
+    let previous = events.as_array().unwrap().iter().map(|event| event["prev_kv"]["value"].as_str().unwrap());
+    assert!(previous.map(|text| STANDARD.decode(text).unwrap()).eq((0..144).map(value)));
+    assert_eq!(next_events().await[0]["kv"]["key"], STANDARD.encode("key/later"));
+}
+
+#[tokio::test]
+async fn leases_and_their_keys_count_towards_the_index_limit() {
+    let cluster = Cluster::alone(&[BUDGET]).await;
+    let member = &cluster.members[0];
+    let mut leases = pb::lease_client::LeaseClient::new(member.channel());
+    let lease = leases.lease_grant(pb::LeaseGrantRequest { ttl: 600, id: 0 }).await.unwrap().into_inner().id;
+    // A leased key is in memory twice.
+    let leased = |number| pb::PutRequest { lease, ..put(vec![number; MIB as usize], "") };
+    for number in 0..11 {
+        member.kv().put(leased(number)).await.unwrap();
+    }
+    assert_eq!(member.kv().put(leased(11)).await.unwrap_err().code(), Code::ResourceExhausted);
 }
 
 /// Puts keys of 1 MiB until NOSPACE is raised.
@@ -125,13 +207,13 @@ async fn fill_index(member: &Process) {
             Ok(_) => written += 1,
             Err(error) => break error,
         }
-        assert!(written < 40, "the index grows without a limit");
+        assert!(written < 24, "the index grows without a limit");
     };
     assert_eq!(
         (error.code(), error.message()),
         (Code::ResourceExhausted, "etcdserver: mvcc: database space exceeded")
     );
-    assert!(written >= 31, "only {written} MiB were accepted");
+    assert!(written >= 21, "only {written} MiB were accepted");
 }
 
 #[tokio::test]
@@ -167,9 +249,16 @@ async fn a_corrupt_value_is_reported_and_never_served() {
     assert!(member.log().contains(&format!("{name}: the value of revision 2 at offset 0 is corrupt")));
     assert!(member.log().contains("key/000"));
     http(member, READYZ, "503").await;
-    // A large response has begun when the corruption is found, so its stream is reset.
-    for (prefix, code) in [("key/000", Code::DataLoss), ("key/00", Code::Internal)] {
-        assert_eq!(member.kv().range(local_range(prefix)).await.unwrap_err().code(), code);
+    let mut kv = member.kv();
+    let errors = [
+        kv.range(local_range("key/000")).await.unwrap_err(),
+        kv.range(local_range("key/00")).await.unwrap_err(),
+        kv.put(touch("key/000")).await.unwrap_err(),
+        watch(member, 2, false).await.message().await.unwrap_err(),
+    ];
+    for error in errors {
+        let text = r#"etcdserver: corrupt cluster: the value of key "key/000" at revision 2 is corrupt"#;
+        assert!(error.code() == Code::DataLoss && error.message().starts_with(text), "{error}");
     }
     let body = r#"{"key":"aw==","range_end":"bA=="}"#;
     let post =

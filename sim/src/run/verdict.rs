@@ -10,7 +10,7 @@ use crate::workload::keys::everything;
 use detcd_engine::request::{RangeRequest, Request, RequestError, Response};
 use detcd_proptests::reference::KeyRange;
 use server_sim::handle::MemberHandle;
-use server_sim::{grpc, pb, wire};
+use server_sim::{grpc, pb};
 
 /// Of the revisions that are still readable, so many are read back at each member.
 const SAMPLES: i64 = 8;
@@ -77,6 +77,6 @@ async fn stream_keys(member: MemberHandle, revision: i64) -> Result<Vec<KeyValue
     let mut metadata = tonic::metadata::MetadataMap::new();
     metadata.insert(grpc::CERTIFICATE_NAME, "root".parse().expect("it is ASCII"));
     let answer = service.range_answer(&metadata, request).await?;
-    let response = answer.into_message().await.map_err(wire::error::status)?;
+    let response: pb::RangeResponse = grpc::Outgoing::Streamed(Box::new(answer)).into_message().await?;
     Ok(response.kvs.iter().map(crate::watch_response::key_value).collect())
 }

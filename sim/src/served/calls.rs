@@ -134,7 +134,8 @@ async fn range(
     let (metadata, _, mut messages) = request.into_parts();
     let message = messages.next().await.expect("a unary call has a message")?;
     let answer = service.range_answer(&metadata, *message.downcast().expect("a RangeRequest")).await?;
-    let response = answer.into_message().await.map_err(server_sim::wire::error::status)?;
+    let response: server_sim::pb::RangeResponse =
+        server_sim::grpc::Outgoing::Streamed(Box::new(answer)).into_message().await?;
     Ok(Response::new(once(Box::new(response))))
 }
 

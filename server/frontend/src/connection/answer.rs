@@ -3,9 +3,9 @@
 use super::gzip;
 use super::head::{Encoding, Refusal};
 use super::limits::SENT_BYTES_A_TURN;
+use crate::services::Responses;
 use bytes::{Bytes, BytesMut};
 use detcd_codec::frame::Framed;
-use detcd_engine::request::RequestError;
 use detcd_member::wire::RangeAnswer;
 use futures_util::StreamExt;
 use futures_util::stream::BoxStream;
@@ -28,6 +28,9 @@ const GZIP: HeaderValue = HeaderValue::from_static("gzip");
 /// A message up to this is given to HTTP/2 whole; what is larger waits here for the client to have room.
 const WHOLE_BYTES_MAX: usize = 16 * 1024;
 
+/// The ready messages of a stream are sent together, up to this size.
+const BATCH_BYTES: usize = 32 * 1024;
+
 /// A message that comes in pieces is put together up to this, to be compressed: no key is looked at for it any more.
 const COMPRESSED_BYTES_MAX: usize = RangeAnswer::FOUND_BYTES_MAX;
 
@@ -39,7 +42,7 @@ pub(super) fn refuse(respond: &mut SendResponse<Bytes>, refusal: &Refusal) {
     _ = respond.send_response(response, true);
 }
 
-pub(super) fn head(http: StatusCode, encoding: Encoding) -> Response<()> {
+fn head(http: StatusCode, encoding: Encoding) -> Response<()> {
     let mut response = Response::new(());
     *response.status_mut() = http;
     response.headers_mut().insert(CONTENT_TYPE, GRPC);
@@ -56,6 +59,12 @@ fn add_status(status: &Status, headers: &mut HeaderMap) {
     }
 }
 
+fn failed(status: &Status) -> HeaderMap {
+    let mut trailers = HeaderMap::new();
+    add_status(status, &mut trailers);
+    trailers
+}
+
 fn ok() -> HeaderMap {
     let mut trailers = HeaderMap::with_capacity(1);
     trailers.insert(STATUS, STATUS_OK);
@@ -70,14 +79,16 @@ pub(super) struct Answer {
     unsent: Bytes,
     /// A part of that has gone.
     is_cut: bool,
+    /// The rest of the message that `unsent` ends with, encoded as the client has room.
+    pieces: Option<BoxStream<'static, Result<Bytes, Status>>>,
     rest: Rest,
 }
 
 enum Rest {
     /// More of this.
     Body(Body),
-    /// More pieces of the message, encoded as the client has room.
-    Pieces(BoxStream<'static, Result<Bytes, RequestError>>),
+    /// More messages.
+    Messages(Responses),
     /// More of this, and no trailers behind it.
     Plain(Body),
     /// The status, and with it the end.
@@ -86,29 +97,73 @@ enum Rest {
 }
 
 impl Answer {
-    /// Begins an answer of one message. A large one is not compressed (a message of a call that compresses need not be):
-    /// that takes all of it at once.
+    fn new(stream: SendStream<Bytes>, encoding: Encoding, rest: Rest) -> Answer {
+        Answer { stream, encoding, unsent: Bytes::new(), is_cut: false, pieces: None, rest }
+    }
+
+    /// Begins an answer of one message.
     pub(super) fn of_message(
         respond: &mut SendResponse<Bytes>,
         message: Framed,
         encoding: Encoding,
     ) -> Result<Answer, h2::Error> {
-        let mut stream = respond.send_response(head(StatusCode::OK, encoding), false)?;
-        let (mut unsent, rest) = match message {
-            Framed { first, rest: None } => (compressed(first, encoding), Rest::Trailers(ok())),
-            Framed { first, rest: Some(mut pieces) }
-                if encoding == Encoding::Gzip && pieces.encoded_len() <= COMPRESSED_BYTES_MAX =>
+        let stream = respond.send_response(head(StatusCode::OK, encoding), false)?;
+        let mut answer = Answer::new(stream, encoding, Rest::Trailers(ok()));
+        match answer.begin_message(message) {
+            first if first.len() <= WHOLE_BYTES_MAX => answer.stream.send_data(first, false)?,
+            first => answer.unsent = first,
+        }
+        Ok(answer)
+    }
+
+    /// Begins an answer of any number of messages.
+    pub(super) fn of_messages(
+        respond: &mut SendResponse<Bytes>,
+        messages: Responses,
+        encoding: Encoding,
+    ) -> Result<Answer, h2::Error> {
+        let stream = respond.send_response(head(StatusCode::OK, encoding), false)?;
+        Ok(Answer::new(stream, encoding, Rest::Messages(messages)))
+    }
+
+    /// Returns the first bytes of a message, and leaves the rest in `pieces`. A large message is not compressed, which
+    /// would need all of it at once; gRPC allows that.
+    fn begin_message(&mut self, Framed { first, rest }: Framed) -> Bytes {
+        match rest {
+            None => compressed(first, self.encoding),
+            Some(mut rest)
+                if self.encoding == Encoding::Gzip
+                    && rest.is_loaded()
+                    && rest.encoded_len() <= COMPRESSED_BYTES_MAX =>
             {
                 let mut whole = BytesMut::from(first);
-                while pieces.next_piece(&mut whole) {}
-                (compressed(whole.freeze(), encoding), Rest::Trailers(ok()))
+                while rest.next_piece(&mut whole) {}
+                compressed(whole.freeze(), self.encoding)
             }
-            Framed { first, rest: Some(pieces) } => (first, Rest::Pieces(pieces.into_pieces().boxed())),
-        };
-        if unsent.len() <= WHOLE_BYTES_MAX {
-            stream.send_data(std::mem::take(&mut unsent), false)?;
+            Some(rest) => {
+                self.pieces = Some(rest.into_pieces());
+                first
+            }
         }
-        Ok(Answer { stream, encoding, unsent, is_cut: false, rest })
+    }
+
+    /// Moves the messages that are ready to `unsent`.
+    fn poll_messages(&mut self, cx: &mut Context<'_>) -> Poll<()> {
+        let mut batch = BytesMut::new();
+        while batch.len() < BATCH_BYTES
+            && self.pieces.is_none()
+            && let Rest::Messages(messages) = &mut self.rest
+        {
+            match messages.poll_next_unpin(cx) {
+                Poll::Pending if batch.is_empty() => return Poll::Pending,
+                Poll::Pending => break,
+                Poll::Ready(None) => self.rest = Rest::Trailers(ok()),
+                Poll::Ready(Some(Err(status))) => self.rest = Rest::Trailers(failed(&status)),
+                Poll::Ready(Some(Ok(message))) => batch.unsplit(self.begin_message(message).into()),
+            }
+        }
+        self.unsent = batch.freeze();
+        Poll::Ready(())
     }
 
     /// Begins an answer that is not gRPC's.
@@ -118,8 +173,7 @@ impl Answer {
     ) -> Result<Answer, h2::Error> {
         let (parts, body) = response.into_parts();
         let stream = respond.send_response(Response::from_parts(parts, ()), false)?;
-        let (encoding, unsent, rest) = (Encoding::Identity, Bytes::new(), Rest::Plain(body));
-        Ok(Answer { stream, encoding, unsent, is_cut: false, rest })
+        Ok(Answer::new(stream, Encoding::Identity, Rest::Plain(body)))
     }
 
     /// Begins the answer that a tonic service gave; `None` where it ended with its head.
@@ -138,8 +192,7 @@ impl Answer {
             parts.headers.insert(ENCODING, GZIP);
         }
         let stream = respond.send_response(Response::from_parts(parts, ()), false)?;
-        let (unsent, rest) = (Bytes::new(), Rest::Body(body));
-        Ok(Some(Answer { stream, encoding, unsent, is_cut: false, rest }))
+        Ok(Some(Answer::new(stream, encoding, Rest::Body(body))))
     }
 
     /// Sends what can be sent; ready when all of it is. An error means that the client is gone.
@@ -152,6 +205,26 @@ impl Answer {
                     return Poll::Pending;
                 }
                 sent_bytes += ready!(self.poll_send_unsent(cx))?;
+            }
+            if let Some(pieces) = &mut self.pieces {
+                match ready!(pieces.poll_next_unpin(cx)) {
+                    None => self.pieces = None,
+                    // The message has begun, so no status can follow.
+                    Some(Err(_)) => {
+                        self.stream.send_reset(Reason::INTERNAL_ERROR);
+                        return Poll::Ready(Err(Reason::INTERNAL_ERROR.into()));
+                    }
+                    Some(Ok(piece)) => {
+                        // A short piece took as long as a full one, because it scanned keys that did not match.
+                        sent_bytes += RangeAnswer::PIECE_BYTES.saturating_sub(piece.len());
+                        self.unsent = piece;
+                        if self.unsent.is_empty() && sent_bytes >= SENT_BYTES_A_TURN {
+                            cx.waker().wake_by_ref();
+                            return Poll::Pending;
+                        }
+                    }
+                }
+                continue;
             }
             match &mut self.rest {
                 Rest::Nothing => return Poll::Ready(Ok(())),
@@ -169,30 +242,10 @@ impl Answer {
                     self.rest = Rest::Nothing;
                     self.stream.send_trailers(trailers)?;
                 }
-                Rest::Pieces(pieces) => match ready!(pieces.poll_next_unpin(cx)) {
-                    None => self.rest = Rest::Trailers(ok()),
-                    // The message has begun, so no status can follow.
-                    Some(Err(_)) => {
-                        self.stream.send_reset(Reason::INTERNAL_ERROR);
-                        return Poll::Ready(Err(Reason::INTERNAL_ERROR.into()));
-                    }
-                    Some(Ok(piece)) => {
-                        // A short piece took as long as a full one, because it scanned keys that did not match.
-                        sent_bytes += RangeAnswer::PIECE_BYTES.saturating_sub(piece.len());
-                        self.unsent = piece;
-                        if self.unsent.is_empty() && sent_bytes >= SENT_BYTES_A_TURN {
-                            cx.waker().wake_by_ref();
-                            return Poll::Pending;
-                        }
-                    }
-                },
+                Rest::Messages(_) => ready!(self.poll_messages(cx)),
                 Rest::Body(body) => match ready!(Pin::new(body).poll_frame(cx)) {
                     None => self.rest = Rest::Trailers(ok()),
-                    Some(Err(status)) => {
-                        let mut trailers = HeaderMap::new();
-                        add_status(&status, &mut trailers);
-                        self.rest = Rest::Trailers(trailers);
-                    }
+                    Some(Err(status)) => self.rest = Rest::Trailers(failed(&status)),
                     Some(Ok(frame)) => match frame.into_data() {
                         Ok(data) => self.unsent = compressed(data, self.encoding),
                         Err(frame) => self.rest = Rest::Trailers(frame.into_trailers().unwrap_or_default()),
@@ -210,13 +263,11 @@ impl Answer {
     /// Ends an answer that is not whole. A status behind a part of a message would be taken for the end of that message: a
     /// client whose deadline has passed would be told of an internal error.
     pub(super) fn end(mut self, status: &Status) {
-        if self.is_cut || matches!(self.rest, Rest::Pieces(_)) {
+        if self.is_cut || self.pieces.is_some() {
             return self.stream.send_reset(Reason::CANCEL);
         }
-        let mut trailers = HeaderMap::new();
-        add_status(status, &mut trailers);
-        // The client may be gone: then nobody waits for it.
-        _ = self.stream.send_trailers(trailers);
+        // The client may be gone.
+        _ = self.stream.send_trailers(failed(status));
     }
 
     fn poll_send_unsent(&mut self, cx: &mut Context<'_>) -> Poll<Result<usize, h2::Error>> {

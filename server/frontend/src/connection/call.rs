@@ -7,16 +7,15 @@ use super::Answers;
 use super::answer::{self, Answer};
 use super::head::{self, Encoding, Head};
 use super::http2_debug;
-use super::keepalive;
 use super::messages::{Messages, Rules};
 use super::unread::Unread;
 use crate::http::Site;
-use crate::services::{Method, Services};
+use crate::services::{Handler, Services, StreamHandler, UnaryHandler};
 use bytes::Bytes;
 use detcd_telemetry::metrics::Call;
+use futures_util::{StreamExt, stream};
 use h2::RecvStream;
 use h2::server::SendResponse;
-use http::StatusCode;
 use http_body::Frame;
 use std::future::{Future, poll_fn};
 use std::pin::{Pin, pin};
@@ -58,40 +57,17 @@ pub(super) async fn serve(
     let rules =
         Rules { encoding, message_bytes_max: services.message_bytes_max(), is_unary: method.is_unary() };
     let messages = Messages::new(frames, rules, unread);
-    let mut deadline = Deadline::new(head.timeout);
-    match method {
-        Method::Direct(direct) => {
-            let answered = {
-                let mut messages = messages;
-                let work = async {
-                    let message = poll_fn(|cx| messages.poll_message(cx)).await.unwrap_or_else(no_message)?;
-                    // Whatever else comes is passed over by HTTP/2.
-                    drop(messages);
-                    call.received(message.len());
-                    call.keep_request(|| message.clone());
-                    services.answer(direct, &head.metadata, message).await
-                };
-                deadline.bound(&mut respond, pin!(work), |_| None).await
-            };
-            let answer = match answered {
-                None => return,
-                Some(Ok(framed)) => {
-                    call.sent(1, framed.message_bytes());
-                    call.ended(Code::Ok);
-                    Answer::of_message(&mut respond, framed, encoding)
-                }
-                Some(Err(status)) => {
-                    call.ended(status.code());
-                    return answer::refuse(&mut respond, &status.into());
-                }
-            };
-            if let Ok(answer) = answer {
-                send(answer, &mut deadline, |_| None).await;
-            }
+    let (handler, deadline) = (services.handler(&head.path), Deadline::new(head.timeout));
+    let routed = Routed { services, call, encoding };
+    match handler {
+        Some(Handler::Unary(handler)) => {
+            answer_unary(routed, handler, head, messages, deadline, respond).await
         }
-        Method::Unary | Method::ServerStream | Method::Streaming => {
-            Box::pin(route(Routed { services, call, encoding }, head, parts, messages, deadline, respond))
-                .await;
+        Some(Handler::Stream(handler)) => {
+            Box::pin(open_stream(routed, handler, head, messages, deadline, respond)).await;
+        }
+        None => {
+            Box::pin(route(routed, head, parts, messages, deadline, respond)).await;
         }
     }
 }
@@ -118,14 +94,86 @@ fn no_message() -> Result<Bytes, Status> {
     Err(Status::unknown("EOF"))
 }
 
-/// Who answers a call through tonic, and how.
+/// A call that has been accepted.
 struct Routed {
     services: Arc<Services>,
     call: Arc<Call>,
     encoding: Encoding,
 }
 
-/// A call with a streamed request body. Its data is taken out of HTTP/2 whether or not the service reads it.
+/// A unary call with a direct handler.
+async fn answer_unary(
+    Routed { services, call, encoding }: Routed,
+    handler: UnaryHandler,
+    head: Head,
+    mut messages: Messages,
+    mut deadline: Deadline,
+    mut respond: SendResponse<Bytes>,
+) {
+    let work = async {
+        let message = poll_fn(|cx| messages.poll_message(cx)).await.unwrap_or_else(no_message)?;
+        // HTTP/2 discards whatever else comes.
+        drop(messages);
+        call.received(message.len());
+        call.keep_request(|| message.clone());
+        services.answer_unary(handler, &head.metadata, message).await
+    };
+    let answered = deadline.bound(&mut respond, pin!(work), |_| None).await;
+    match answered {
+        None => {}
+        Some(Err(status)) => {
+            call.ended(status.code());
+            answer::refuse(&mut respond, &status.into());
+        }
+        Some(Ok(framed)) => {
+            call.sent(1, framed.message_bytes());
+            call.ended(Code::Ok);
+            if let Ok(answer) = Answer::of_message(&mut respond, framed, encoding) {
+                send(answer, &mut deadline, |_| None).await;
+            }
+        }
+    }
+}
+
+/// A stream with a direct handler.
+async fn open_stream(
+    Routed { services, call, encoding }: Routed,
+    handler: StreamHandler,
+    head: Head,
+    messages: Messages,
+    mut deadline: Deadline,
+    mut respond: SendResponse<Bytes>,
+) {
+    let messages = Arc::new(Mutex::new(messages));
+    let begin_turn = |cx: &mut Context<'_>| Messages::lock(&messages).begin_turn(cx);
+    let work = async {
+        let (has_request, requests) = (Messages::lock(&messages).held_bytes() > 0, Arc::clone(&messages));
+        let requests = stream::poll_fn(move |cx| Messages::lock(&requests).poll_message(cx));
+        let mut responses =
+            services.answer_stream(handler, &head.metadata, requests, Arc::clone(&call)).await?.fuse();
+        // A renewal that came with the headers is answered in one write with the response's. Otherwise the client may
+        // be waiting for those.
+        let first =
+            if has_request && handler == StreamHandler::KeepAlive { responses.next().await } else { None };
+        Ok(stream::iter(first).chain(responses).boxed())
+    };
+    match deadline.bound(&mut respond, pin!(work), begin_turn).await {
+        None => {}
+        Some(Err(status)) => {
+            call.ended(status.code());
+            answer::refuse(&mut respond, &status.into());
+        }
+        Some(Ok(responses)) => {
+            if let Ok(answer) = Answer::of_messages(&mut respond, responses, encoding)
+                && let Some(ended_by) = send(answer, &mut deadline, begin_turn).await
+            {
+                call.ended(ended_by);
+            }
+        }
+    }
+}
+
+/// A call through tonic or a proxy. Its data is taken out of HTTP/2 whether or not the service reads it.
 async fn route(
     Routed { services, call, encoding }: Routed,
     head: Head,
@@ -137,11 +185,6 @@ async fn route(
     let messages = Arc::new(Mutex::new(messages));
     let begin_turn = |cx: &mut Context<'_>| Messages::lock(&messages).begin_turn(cx);
     let work = async {
-        if let Some(service) = services.keepalive_handler(&head.path) {
-            let body =
-                keepalive::respond(service, &head.metadata, Arc::clone(&messages), Arc::clone(&call)).await?;
-            return Ok(answer::head(StatusCode::OK, Encoding::Identity).map(|()| body));
-        }
         let mut request = http::Request::new(Body::new(RequestBody { messages: Arc::clone(&messages) }));
         *request.method_mut() = parts.method;
         *request.uri_mut() = parts.uri;

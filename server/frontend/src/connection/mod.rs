@@ -16,7 +16,6 @@ mod call;
 mod gzip;
 mod head;
 mod http2_debug;
-mod keepalive;
 mod limits;
 mod malformed;
 mod messages;

@@ -1,64 +1,121 @@
-//! Serves `LeaseKeepAlive` without tonic. Many clients open a stream for each renewal, so the cost of a stream matters as
-//! much as that of a unary call.
+//! The methods that are served without tonic: the most frequent ones, and those whose responses can be too large to
+//! hold in memory. `LeaseKeepAlive` is among them because many clients open a stream for each renewal.
 
-use super::messages::Messages;
-use crate::services::decoded;
+use super::{Services, decoded};
 use bytes::Bytes;
 use detcd_codec::frame::Framed;
-use detcd_member::grpc::{KeepAliveStream, Service};
-use detcd_member::pb::LeaseKeepAliveResponse;
 use detcd_telemetry::metrics::Call;
-use futures_util::{StreamExt, stream};
-use http_body::Frame;
-use std::pin::Pin;
-use std::sync::{Arc, Mutex};
-use std::task::{Context, Poll, ready};
-use tonic::body::Body;
+use futures_util::stream::{self, BoxStream};
+use futures_util::{Stream, StreamExt};
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::task::{Poll, ready};
 use tonic::metadata::MetadataMap;
 use tonic::{Code, Status};
 
-/// The body of the response. If a request came with the headers, this waits for its response, so that both are sent in
-/// one write. Otherwise it returns at once, because the client may be waiting for the headers.
-pub(super) async fn respond(
-    service: &Arc<Service>,
-    metadata: &MetadataMap,
-    messages: Arc<Mutex<Messages>>,
-    call: Arc<Call>,
-) -> Result<Body, Status> {
-    let (has_request, counted) = (Messages::lock(&messages).held_bytes() > 0, Arc::clone(&call));
-    let requests = stream::poll_fn(move |cx| Messages::lock(&messages).poll_message(cx));
-    let requests =
-        requests.map(move |message| decoded(message.inspect(|bytes| counted.received(bytes.len()))?));
-    let mut rest = Arc::clone(service).keep_alives(metadata, requests)?;
-    let first = if has_request { Some(rest.next().await) } else { None };
-    Ok(Body::new(Responses { first, rest, call }))
+/// The messages of a streamed response. An error is the last.
+pub(crate) type Responses = BoxStream<'static, Result<Framed, Status>>;
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Handler {
+    Unary(UnaryHandler),
+    Stream(StreamHandler),
 }
 
-struct Responses {
-    /// What `rest` has yielded already.
-    first: Option<Option<Result<LeaseKeepAliveResponse, Status>>>,
-    rest: KeepAliveStream,
-    call: Arc<Call>,
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum UnaryHandler {
+    Range,
+    Put,
+    DeleteRange,
+    Txn,
 }
 
-impl http_body::Body for Responses {
-    type Data = Bytes;
-    type Error = Status;
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum StreamHandler {
+    KeepAlive,
+    Watch,
+}
 
-    fn poll_frame(
-        mut self: Pin<&mut Self>,
-        cx: &mut Context<'_>,
-    ) -> Poll<Option<Result<Frame<Bytes>, Status>>> {
-        let response = match self.first.take() {
-            Some(first) => first,
-            None => ready!(self.rest.poll_next_unpin(cx)),
-        };
-        let framed = response.map(|response| Framed::whole(&response?));
-        match &framed {
-            Some(Ok(framed)) => self.call.sent(1, framed.message_bytes()),
-            Some(Err(status)) => self.call.ended(status.code()),
-            None => self.call.ended(Code::Ok),
-        }
-        Poll::Ready(framed.map(|framed| Ok(Frame::data(framed?.first))))
+impl Services {
+    /// The direct handler of a path that `find` accepts. A proxy has none.
+    pub(crate) fn handler(&self, path: &str) -> Option<Handler> {
+        self.direct.as_ref()?;
+        Some(match path.strip_prefix('/').unwrap_or(path).strip_prefix("etcdserverpb.")? {
+            "KV/Range" => Handler::Unary(UnaryHandler::Range),
+            "KV/Put" => Handler::Unary(UnaryHandler::Put),
+            "KV/DeleteRange" => Handler::Unary(UnaryHandler::DeleteRange),
+            "KV/Txn" => Handler::Unary(UnaryHandler::Txn),
+            "Lease/LeaseKeepAlive" => Handler::Stream(StreamHandler::KeepAlive),
+            "Watch/Watch" => Handler::Stream(StreamHandler::Watch),
+            _ => return None,
+        })
     }
+
+    pub(crate) async fn answer_unary(
+        &self,
+        handler: UnaryHandler,
+        metadata: &MetadataMap,
+        message: Bytes,
+    ) -> Result<Framed, Status> {
+        let service = self.direct.as_ref().expect("only a member has handlers");
+        match handler {
+            UnaryHandler::Range => {
+                Framed::in_pieces(service.range_answer(metadata, decoded(message)?).await?)
+            }
+            UnaryHandler::Put => Framed::whole(&service.put(metadata, decoded(message)?).await?),
+            UnaryHandler::DeleteRange => {
+                Framed::of(service.delete_range_answer(metadata, decoded(message)?).await?)
+            }
+            UnaryHandler::Txn => Framed::of(service.txn_answer(metadata, decoded(message)?).await?),
+        }
+    }
+
+    /// Opens a stream, and counts its messages and its end.
+    pub(crate) async fn answer_stream(
+        &self,
+        handler: StreamHandler,
+        metadata: &MetadataMap,
+        requests: impl Stream<Item = Result<Bytes, Status>> + Send + 'static,
+        call: Arc<Call>,
+    ) -> Result<Responses, Status> {
+        let (service, counted) =
+            (self.direct.as_ref().expect("only a member has handlers"), Arc::clone(&call));
+        let requests = requests.inspect(move |message| {
+            if let Ok(message) = message {
+                counted.received(message.len());
+                counted.keep_request(|| message.clone());
+            }
+        });
+        Ok(match handler {
+            StreamHandler::KeepAlive => {
+                let responses =
+                    Arc::clone(service).keep_alives(metadata, requests.map(|message| decoded(message?)))?;
+                count(responses.map(|response| Framed::whole(&response?)), call)
+            }
+            StreamHandler::Watch => {
+                let address =
+                    call.remote().map(|remote| SocketAddr::new(remote.ip().to_canonical(), remote.port()));
+                let address = address.map(|address| address.to_string()).unwrap_or_default();
+                let requests = requests.map(|message| decoded(message?)).boxed();
+                let responses = service.watch_answers(metadata, address, requests).await?;
+                count(responses.map(|response| Framed::of(response?)), call)
+            }
+        })
+    }
+}
+
+fn count(
+    mut responses: impl Stream<Item = Result<Framed, Status>> + Send + Unpin + 'static,
+    call: Arc<Call>,
+) -> Responses {
+    stream::poll_fn(move |cx| {
+        let response = ready!(responses.poll_next_unpin(cx));
+        match &response {
+            Some(Ok(framed)) => call.sent(1, framed.message_bytes()),
+            Some(Err(status)) => call.ended(status.code()),
+            None => call.ended(Code::Ok),
+        }
+        Poll::Ready(response)
+    })
+    .boxed()
 }

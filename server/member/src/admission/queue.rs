@@ -53,6 +53,10 @@ impl<T> FairQueue<T> {
         self.waiting.is_empty()
     }
 
+    pub(super) fn len(&self) -> usize {
+        self.waiting.len()
+    }
+
     pub(super) fn push(&mut self, flow: Flow, bytes: u64, item: T) -> Ticket {
         assert!(bytes > 0, "an item without cost could starve the others");
         let connections = self.backlogs.entry(flow.user.clone()).or_default();

@@ -1,14 +1,17 @@
-//! The KV service. The handlers of the most frequent RPCs (Range, Put, Txn) take only metadata and messages, so a
+//! The KV service. The handlers of the most frequent RPCs (Range, Put, DeleteRange, Txn) take only metadata and messages, so a
 //! server can call them without going through tonic.
 
 use super::{CallMetadata, Service};
 use crate::handle::MemberHandle;
 use crate::pb;
-use crate::reads::{Purpose, RangeAnswer, RangeChunks, RangeEncoding, Source};
+use crate::reads::{
+    MaybeLoaded, Outgoing, Purpose, RangeChunks, RangeEncoding, ReadError, Source, StreamedResponse,
+    Unloaded, is_small,
+};
 use crate::replies::Answer;
 use crate::wire::error::status;
-use crate::wire::{EncodedTxn, Headers, kv, txn};
-use detcd_engine::request::{Call, RangeRequest, Reply, RequestError, Txn};
+use crate::wire::{EncodedTxn, kv, txn};
+use detcd_engine::request::{Call, RangeRequest, Reply};
 use detcd_engine::txn::{check, is_serializable};
 use futures_util::stream;
 use std::pin::Pin;
@@ -17,7 +20,7 @@ use tonic::metadata::MetadataMap;
 use tonic::{Request, Response, Status};
 
 impl Service {
-    /// Answers a Range, for every transport. A large response is found and loaded as `RangeAnswer::into_pieces` is polled.
+    /// Answers a Range, for every transport. A large response is found and loaded as `StreamedResponse::into_pieces` is polled.
     ///
     /// # Errors
     /// As etcd: codes and texts are `wire::error`'s.
@@ -26,15 +29,15 @@ impl Service {
         &self,
         metadata: &MetadataMap,
         request: pb::RangeRequest,
-    ) -> Result<RangeAnswer, Status> {
+    ) -> Result<StreamedResponse, Status> {
         // A learner serves serializable reads, as in etcd.
         let metadata = match request.serializable {
             true => self.call_metadata_at_any(metadata)?,
             false => self.call_metadata(metadata)?,
         };
         let range = kv::range_request(request).map_err(status)?;
-        let (mut answer, source) = self.find::<RangeAnswer>(metadata, range).await.map_err(status)?;
-        answer.load_from(source).await.map_err(status)?;
+        let (mut answer, source) = self.find::<StreamedResponse>(metadata, range).await?;
+        answer.load_from(source).await?;
         Ok(answer)
     }
 
@@ -42,12 +45,13 @@ impl Service {
         &self,
         metadata: CallMetadata,
         range: RangeRequest,
-    ) -> Result<(T, Source), RequestError> {
+    ) -> Result<(T, Source), ReadError> {
         let member = self.handle_for(&metadata);
         match member.ask_by(&metadata.proof, range.into_request(), metadata.require_leader).await {
             Answer::Read(read) => member.evaluator().range(read, self.headers).await,
-            Answer::Done(reply) => {
-                Err(reply.expect_err("the engine answers a Range with a view or an error"))
+            Answer::Done(Err(error)) => Err(error.into()),
+            Answer::Done(Ok(_)) | Answer::Unloaded(_) => {
+                unreachable!("the engine answers a Range with a view or an error")
             }
         }
     }
@@ -67,45 +71,69 @@ impl Service {
         Ok(kv::put_response(self.header(revision, term), response))
     }
 
-    /// Answers a Txn with what `encode` makes of the answer: where that is large it was found by the readers, and is
-    /// encoded there too.
+    /// Answers a DeleteRange, for every transport.
     ///
     /// # Errors
     /// As etcd: codes and texts are `wire::error`'s.
-    pub async fn txn<T: Send + 'static>(
+    #[doc(hidden)]
+    pub async fn delete_range_answer(
+        &self,
+        metadata: &MetadataMap,
+        request: pb::DeleteRangeRequest,
+    ) -> Result<Outgoing<pb::DeleteRangeResponse>, Status> {
+        let metadata = self.call_metadata(metadata)?;
+        let delete = kv::delete_range_request(request).map_err(status)?;
+        Ok(self.call_outgoing(metadata, delete, kv::delete_range_response).await?)
+    }
+
+    /// Answers a Txn, for every transport.
+    ///
+    /// # Errors
+    /// As etcd: codes and texts are `wire::error`'s.
+    #[doc(hidden)]
+    pub async fn txn_answer(
         &self,
         metadata: &MetadataMap,
         request: EncodedTxn,
-        encode: fn(pb::TxnResponse) -> T,
-    ) -> Result<T, Status> {
+    ) -> Result<Outgoing<pb::TxnResponse>, Status> {
         let metadata = self.read_metadata(metadata, true)?;
         let ops_max = self.config.txn_ops_max;
         let txn = txn::txn_request(request, ops_max).and_then(|txn| check(txn, ops_max)).map_err(status)?;
         if !is_serializable(&txn) {
             self.refuse_at_learner()?;
         }
-        let headers = self.headers;
-        let reply = match self
-            .handle_for(&metadata)
-            .ask_by(&metadata.proof, txn.into_request(), metadata.require_leader)
-            .await
-        {
-            Answer::Done(reply) => reply,
-            Answer::Read(read) => match Box::pin(self.member.evaluator().reply(read)).await {
-                Ok(large) if large.is_large => {
-                    let encoded = self.member.elsewhere(move || encode(txn_answer(headers, large.reply)));
-                    return encoded.await.map_err(status);
-                }
-                evaluated => evaluated.map(|small| small.reply),
-            },
-        };
-        reply.map(|reply| encode(txn_answer(headers, reply))).map_err(status)
+        Ok(self.call_outgoing(metadata, txn, txn::txn_response).await?)
     }
-}
 
-fn txn_answer(headers: Headers, reply: Reply) -> pb::TxnResponse {
-    let Reply { revision, term, response } = reply.to::<Txn>();
-    txn::txn_response(headers.at(revision, term), response)
+    /// Like `call`, for a response of any size. `convert` makes the message of a small one.
+    async fn call_outgoing<C: Call, M>(
+        &self,
+        metadata: CallMetadata,
+        call: C,
+        convert: fn(Option<pb::ResponseHeader>, C::Response) -> M,
+    ) -> Result<Outgoing<M>, ReadError> {
+        let member = self.handle_for(&metadata);
+        match member.reply_by(&metadata.proof, call.into_request(), metadata.require_leader).await? {
+            MaybeLoaded::Unloaded(large) if !is_small(&large.item.response) => {
+                Ok(Outgoing::Streamed(Box::new(Box::pin(self.stream(*large)).await?)))
+            }
+            small => {
+                let Reply { revision, term, response } = small.load().await?.to::<C>();
+                Ok(Outgoing::Whole(convert(self.header(revision, term), response)))
+            }
+        }
+    }
+
+    async fn stream(
+        &self,
+        Unloaded { item, source }: Unloaded<Reply>,
+    ) -> Result<StreamedResponse, ReadError> {
+        let header = self.header(item.revision, item.term);
+        let measured = self.member.elsewhere(move || StreamedResponse::of_reply(header, item.response)).await;
+        let mut response = measured.map_err(|error| source.reported(error.into()))?;
+        response.load_from(source).await?;
+        Ok(response)
+    }
 }
 
 /// The next chunk, and what is left. One that looks at keys is made on a reader's thread; nothing is done ahead of a client
@@ -114,7 +142,7 @@ async fn next_chunk(
     member: MemberHandle,
     source: Source,
     mut chunks: RangeChunks,
-) -> Result<(Option<pb::RangeStreamResponse>, RangeChunks), RequestError> {
+) -> Result<(Option<pb::RangeStreamResponse>, RangeChunks), ReadError> {
     let (mut chunk, chunks) = match chunks.looks_at_keys() {
         true => member.elsewhere(move || (chunks.next_chunk(), chunks)).await?,
         false => (chunks.next_chunk(), chunks),
@@ -133,8 +161,7 @@ impl pb::kv_server::Kv for Service {
     async fn range(&self, request: Request<pb::RangeRequest>) -> Result<Response<pb::RangeResponse>, Status> {
         let (metadata, _, request) = request.into_parts();
         let answer = self.range_answer(&metadata, request).await?;
-        answer.admit_whole().map_err(status)?;
-        answer.into_message().await.map(Response::new).map_err(status)
+        Outgoing::Streamed(Box::new(answer)).into_admitted_message().await.map(Response::new)
     }
 
     async fn range_stream(
@@ -143,14 +170,14 @@ impl pb::kv_server::Kv for Service {
     ) -> Result<Response<Self::RangeStreamStream>, Status> {
         let metadata = self.read_metadata(request.metadata(), request.get_ref().serializable)?;
         let range = kv::range_stream_request(request.into_inner())?;
-        let (chunks, source) = self.find::<RangeChunks>(metadata, range).await.map_err(status)?;
+        let (chunks, source) = self.find::<RangeChunks>(metadata, range).await?;
         let member = self.member.clone();
         Ok(Response::new(Box::pin(stream::unfold(Some(chunks), move |chunks| {
             let (member, source) = (member.clone(), source.clone());
             async move {
                 match next_chunk(member, source, chunks?).await {
                     Ok((chunk, chunks)) => Some((Ok(chunk?), Some(chunks))),
-                    Err(refusal) => Some((Err(status(refusal)), None)),
+                    Err(refusal) => Some((Err(refusal.into()), None)),
                 }
             }
         }))))
@@ -165,15 +192,13 @@ impl pb::kv_server::Kv for Service {
         &self,
         request: Request<pb::DeleteRangeRequest>,
     ) -> Result<Response<pb::DeleteRangeResponse>, Status> {
-        let metadata = self.call_metadata(request.metadata())?;
-        let delete = kv::delete_range_request(request.into_inner()).map_err(status)?;
-        let Reply { revision, term, response } = self.call(metadata, delete).await?;
-        Ok(Response::new(kv::delete_range_response(self.header(revision, term), response)))
+        let (metadata, _, request) = request.into_parts();
+        self.delete_range_answer(&metadata, request).await?.into_message().await.map(Response::new)
     }
 
     async fn txn(&self, request: Request<EncodedTxn>) -> Result<Response<pb::TxnResponse>, Status> {
         let (metadata, _, request) = request.into_parts();
-        Service::txn(self, &metadata, request, Response::new).await
+        self.txn_answer(&metadata, request).await?.into_admitted_message().await.map(Response::new)
     }
 
     async fn compact(

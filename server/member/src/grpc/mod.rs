@@ -19,7 +19,7 @@ mod watch;
 pub use crate::released::grpc::*;
 pub use backup::Backup;
 #[doc(hidden)]
-pub use lease::KeepAliveStream;
+pub use {crate::reads::Outgoing, lease::KeepAliveStream};
 
 use crate::activity::Activity;
 use crate::handle::MemberHandle;
@@ -146,7 +146,7 @@ impl Service {
     async fn call<C: Call>(&self, metadata: CallMetadata, call: C) -> Result<Reply<C::Response>, Status> {
         let member = self.handle_for(&metadata);
         let reply = member.request_by(&metadata.proof, call.into_request(), metadata.require_leader).await;
-        reply.map(Reply::to::<C>).map_err(wire::error::status)
+        Ok(reply?.to::<C>())
     }
 
     /// For what the engine is not asked: only administrators may.

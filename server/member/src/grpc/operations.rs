@@ -184,7 +184,7 @@ impl Operations for Service {
         if !keys_only {
             let (source, response_bytes) =
                 (Source::new(&self.member.store, view.values()), size_bytes as u64);
-            source.load(records.as_mut_slice(), Purpose::Part { response_bytes }).await.map_err(status)?;
+            source.load(records.as_mut_slice(), Purpose::Part { response_bytes }).await?;
         }
         let changes = records.iter().map(|record| key_version(record, keys_only)).collect();
         Ok(Response::new(HistoryResponse {

@@ -4,97 +4,119 @@
 //! event costs one wake-up. Watches continue if the client half-closes the stream.
 
 use super::Service;
-use crate::activity::{CLIENT_ADDRESS, WatchRegistration};
+use crate::activity::WatchRegistration;
 use crate::encoded_events::EncodedEvents;
 use crate::handle::WatchStream;
 use crate::pb;
-use crate::wire::error::status;
+use crate::reads::{Events, Outgoing, ReadError, StreamedResponse};
 use crate::wire::watch;
-use detcd_engine::request::RequestError;
 use detcd_engine::watch::WatchResponse;
-use futures_util::stream;
-use std::pin::Pin;
-use tokio_stream::Stream;
+use futures_util::stream::{self, BoxStream};
+use futures_util::{StreamExt, TryStreamExt};
+use tonic::metadata::MetadataMap;
 use tonic::{Code, Request, Response, Status, Streaming};
+
+type Requests = BoxStream<'static, Result<pb::WatchRequest, Status>>;
 
 struct OpenStream {
     service: Service,
     member: WatchStream,
-    client: Streaming<pb::WatchRequest>,
+    client: Requests,
     client_half_closed: bool,
-    ended: bool,
     _registration: WatchRegistration,
+}
+
+impl Service {
+    /// Opens a watch stream, for every transport. An error ends the responses. `address` is the client's, for `detcd ctl top`.
+    ///
+    /// # Errors
+    /// As etcd: codes and texts are `wire::error`'s.
+    #[doc(hidden)]
+    pub async fn watch_answers(
+        &self,
+        metadata: &MetadataMap,
+        address: String,
+        requests: Requests,
+    ) -> Result<BoxStream<'static, Result<Outgoing<pb::WatchResponse>, Status>>, Status> {
+        let call = self.read_metadata(metadata, true)?;
+        // The token is looked up for each watcher, so this waits until the member has heard of it.
+        let member = self.handle_for(&call).on_behalf_of(call.proof);
+        member.heard_of_caller().await;
+        let member = member.open_watch(call.require_leader);
+        let client = (address, self.user_name(metadata).unwrap_or_default());
+        let open = Box::new(OpenStream {
+            service: self.clone(),
+            _registration: self.activity.register_watch(member.id(), client),
+            member,
+            client: requests,
+            client_half_closed: false,
+        });
+        Ok(stream::try_unfold(open, async |mut open| Ok(Some((open.next().await?, open)))).boxed())
+    }
 }
 
 #[tonic::async_trait]
 impl pb::watch_server::Watch for Service {
-    type WatchStream = Pin<Box<dyn Stream<Item = Result<pb::WatchResponse, Status>> + Send>>;
+    type WatchStream = BoxStream<'static, Result<pb::WatchResponse, Status>>;
 
+    /// tonic needs whole messages. detcd's own servers send `watch_answers` in pieces.
     async fn watch(
         &self,
         request: Request<Streaming<pb::WatchRequest>>,
     ) -> Result<Response<Self::WatchStream>, Status> {
-        let metadata = self.read_metadata(request.metadata(), true)?;
-        // Its token is looked up for each watcher; one that this member has not heard of yet is waited for here.
-        let member = self.handle_for(&metadata).on_behalf_of(metadata.proof);
-        member.heard_of_caller().await;
-        let member = member.open_watch(metadata.require_leader);
-        let address = request.metadata().get(CLIENT_ADDRESS).and_then(|address| address.to_str().ok());
-        let client =
-            (address.unwrap_or_default().to_owned(), self.user_name(request.metadata()).unwrap_or_default());
-        let open = OpenStream {
-            service: self.clone(),
-            _registration: self.activity.register_watch(member.id(), client),
-            member,
-            client: request.into_inner(),
-            client_half_closed: false,
-            ended: false,
-        };
-        Ok(Response::new(Box::pin(stream::unfold(open, |mut open| async move {
-            let item = open.next().await?;
-            open.ended = item.is_err();
-            Some((item, open))
-        }))))
+        let (metadata, _, requests) = request.into_parts();
+        let answers = self.watch_answers(&metadata, String::new(), requests.boxed()).await?;
+        Ok(Response::new(answers.and_then(Outgoing::into_message).boxed()))
     }
 }
 
 impl OpenStream {
-    /// The next response. An error is the last: it ends the stream.
+    /// The next response.
     ///
     /// The client's requests are read first, so that it can cancel however many events come; but after each request one
     /// response that waits is sent. Responses are taken only as fast as the client reads them, so requests of a client
     /// that never reads are soon not read either, and its responses do not accumulate here.
-    async fn next(&mut self) -> Option<Result<pb::WatchResponse, Status>> {
-        if self.ended {
-            return None;
-        }
-        loop {
+    async fn next(&mut self) -> Result<Outgoing<pb::WatchResponse>, Status> {
+        let response = loop {
             tokio::select! {
                 biased;
-                asked = self.client.message(), if !self.client_half_closed => match asked {
-                    Ok(Some(request)) => {
-                        if let Some(input) = watch::watch_request(request) {
+                asked = self.client.next(), if !self.client_half_closed => match asked {
+                    Some(request) => {
+                        if let Some(input) = watch::watch_request(request.map_err(canceled)?) {
                             self.member.send(input);
                         }
-                        if let Some(response) = self.member.try_recv() {
-                            return Some(self.on_wire(response));
+                        if let Some(response) = self.member.try_next() {
+                            break response;
                         }
                     }
-                    Ok(None) => self.client_half_closed = true,
-                    Err(error) => return Some(Err(canceled(error))),
+                    None => self.client_half_closed = true,
                 },
-                told = self.member.recv() => {
-                    let Some(response) = told else { return Some(Err(status(RequestError::Stopped))) };
-                    return Some(self.on_wire(response));
-                }
+                response = self.member.next() => break response,
             }
-        }
+        };
+        Ok(outgoing(&self.service, response?).await?)
     }
+}
 
-    fn on_wire(&self, response: WatchResponse<EncodedEvents>) -> Result<pb::WatchResponse, Status> {
-        let Service { member, headers, .. } = &self.service;
-        watch::watch_response(*headers, member.status().term, response).map_err(status)
-    }
+async fn outgoing(
+    service: &Service,
+    response: WatchResponse<Events>,
+) -> Result<Outgoing<pb::WatchResponse>, ReadError> {
+    let mut large = None;
+    let response = response.map_events(|events| match events {
+        Events::Encoded(events) => events,
+        Events::Large(events) => {
+            large = Some(events);
+            EncodedEvents::none()
+        }
+    });
+    let message = watch::watch_response(service.headers, service.member.status().term, response)?;
+    Ok(match large {
+        Some(events) => {
+            Outgoing::Streamed(Box::new(Box::pin(StreamedResponse::of_events(&message, events)).await?))
+        }
+        None => Outgoing::Whole(message),
+    })
 }
 
 /// etcd's words for a client that went away; other faults of the stream are passed on.

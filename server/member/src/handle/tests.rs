@@ -2,8 +2,9 @@
 
 use super::*;
 use crate::clock::tests::{Hasty, in_time};
-use crate::encoded_events::{EncodedEvents, QueuedEvents};
+use crate::encoded_events::EncodedEvents;
 use crate::readers::OnTheSpot;
+use crate::reads::{Events, QueuedEvents};
 use bytes::Bytes;
 use detcd_engine::ids::WatchId;
 use detcd_engine::key_range::KeyRange;
@@ -154,7 +155,7 @@ async fn what_a_stream_takes_makes_room_and_its_end_is_told() {
     let mut drained = Vec::new();
     for _ in 0..4 {
         responses
-            .send((response.clone().map_events(QueuedEvents::Ready), piece))
+            .send((response.clone().map_events(|events| QueuedEvents::Ready(Events::Encoded(events))), piece))
             .expect("the stream is open");
         assert_eq!(stream.recv().await.as_ref(), Some(&response));
         drained.push(match main_loop.watches.try_recv() {

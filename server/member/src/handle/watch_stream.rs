@@ -3,8 +3,9 @@
 use super::MemberHandle;
 use crate::audit;
 use crate::callers::{Callers, Proof};
-use crate::encoded_events::{EncodedEvents, QueuedEvents, event_count};
+use crate::encoded_events::EncodedEvents;
 use crate::metrics::RequestMetrics;
+use crate::reads::{Events, QueuedEvents, ReadError, event_count};
 use detcd_engine::engine::Status;
 use detcd_engine::ids::StreamId;
 use detcd_engine::request::{Caller, RequestError};
@@ -15,7 +16,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use tokio::sync::{mpsc, watch};
 
-/// A response with the size that the engine counts, in bytes.
+/// A response with the size that the engine counts, in bytes. That is 0 for large events until they are measured.
 pub(crate) type SizedResponse = (WatchResponse<QueuedEvents>, usize);
 
 /// A watch stream's message to the main loop.
@@ -75,35 +76,56 @@ impl WatchStream {
     /// The room that this frees is reported to the engine in batches: with many streams, waking the main loop for each
     /// response would cost more than the event.
     pub async fn recv(&mut self) -> Option<WatchResponse<EncodedEvents>> {
-        if self.front.is_none() {
-            self.front = Some(self.responses.recv().await?);
-        }
-        if let Some((WatchResponse::Events { events, .. }, _)) = &mut self.front
-            && let QueuedEvents::Lazy { events: lazy, .. } = events
+        self.prepare_front().await.ok()?;
+        if let Some((WatchResponse::Events { events: QueuedEvents::Ready(events), .. }, _)) = &mut self.front
+            && let Events::Large(large) = events
         {
-            // A clone, so that this function can be cancelled and called again.
-            let loaded = tokio::select! {
-                biased;
-                loaded = lazy.clone() => loaded?,
-                // The disk of a member that has ended may never respond.
-                () = self.watches.closed() => return None,
-            };
-            *events = QueuedEvents::Ready(loaded);
+            *events = Events::Encoded(unless_stopped(&self.watches, large.encode()).await.ok()?);
         }
-        let (response, bytes) = self.front.take()?;
-        self.taken(&response, bytes);
-        Some(response.map_events(|events| match events {
-            QueuedEvents::Ready(events) => events,
-            QueuedEvents::Lazy { .. } => unreachable!("they were loaded above"),
+        Some(self.take_front().map_events(|events| match events {
+            Events::Encoded(events) => events,
+            Events::Large(_) => unreachable!("they were encoded above"),
         }))
     }
 
-    /// The next response, if one is ready.
-    pub(crate) fn try_recv(&mut self) -> Option<WatchResponse<EncodedEvents>> {
+    /// Like `recv`, but large events are left to the caller to stream. It can be cancelled and called again.
+    pub(crate) async fn next(&mut self) -> Result<WatchResponse<Events>, ReadError> {
+        self.prepare_front().await?;
+        Ok(self.take_front())
+    }
+
+    /// The result of `next`, if it is ready.
+    pub(crate) fn try_next(&mut self) -> Option<Result<WatchResponse<Events>, ReadError>> {
         if self.front.is_none() {
             self.front = Some(self.responses.try_recv().ok()?);
         }
-        self.recv().now_or_never().flatten()
+        self.next().now_or_never()
+    }
+
+    async fn prepare_front(&mut self) -> Result<(), ReadError> {
+        if self.front.is_none() {
+            self.front = Some(self.responses.recv().await.ok_or(RequestError::Stopped)?);
+        }
+        if let Some((WatchResponse::Events { events, .. }, size_bytes)) = &mut self.front
+            && let QueuedEvents::Lazy { events: lazy, .. } = events
+        {
+            // A clone, so that this function can be cancelled and called again.
+            let prepared = unless_stopped(&self.watches, lazy.clone()).await?;
+            if let Events::Large(large) = &prepared {
+                *size_bytes = large.size_bytes;
+            }
+            *events = QueuedEvents::Ready(prepared);
+        }
+        Ok(())
+    }
+
+    fn take_front(&mut self) -> WatchResponse<Events> {
+        let (response, bytes) = self.front.take().expect("it was prepared");
+        self.taken(&response, bytes);
+        response.map_events(|events| match events {
+            QueuedEvents::Ready(events) => events,
+            QueuedEvents::Lazy { .. } => unreachable!("they were prepared"),
+        })
     }
 
     fn taken(&mut self, response: &WatchResponse<QueuedEvents>, bytes: usize) {
@@ -125,6 +147,18 @@ impl WatchStream {
     fn call(&self, call: WatchCall) {
         // A member that stops closes the stream from its side.
         drop(self.watches.send((self.id, call)));
+    }
+}
+
+/// The disk of a member that has stopped may never respond.
+async fn unless_stopped<T>(
+    watches: &mpsc::UnboundedSender<(StreamId, WatchCall)>,
+    load: impl Future<Output = Result<T, ReadError>>,
+) -> Result<T, ReadError> {
+    tokio::select! {
+        biased;
+        loaded = load => loaded,
+        () = watches.closed() => Err(RequestError::Stopped.into()),
     }
 }
 

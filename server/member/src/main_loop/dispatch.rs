@@ -6,11 +6,10 @@
 
 use super::MainLoop;
 use super::watch_output::WatchOutput;
-use crate::encoded_events::event_count;
 use crate::failure::MemberError;
 use crate::log_task::LogJob;
 use crate::query::Fate;
-use crate::reads::{MaybeLoaded, Purpose};
+use crate::reads::{LargeEvents, MaybeLoaded, event_count};
 use crate::replies::Answer;
 use detcd_engine::effects::{CompactionStep, Effects, SnapshotVerdict};
 use detcd_engine::engine::Status;
@@ -18,11 +17,8 @@ use detcd_engine::ids::RequestId;
 use detcd_engine::interface::{Job, Output};
 use detcd_engine::request::{Reply, RequestError};
 use detcd_engine::storage::CleanupPlan;
-use detcd_engine::watch::WatchEffects;
+use detcd_engine::watch::{EventRange, WatchEffects, WatchResponse};
 use std::sync::atomic::Ordering;
-
-/// A reply with more values than this is loaded by a task, even if they are in memory.
-const STUBS_HERE_MAX: usize = 1000;
 
 impl MainLoop {
     pub(super) fn dispatch(&mut self, mut output: Output) {
@@ -128,25 +124,31 @@ impl MainLoop {
         }
     }
 
-    /// Answers a client, after loading the previous values that a write returns.
+    /// Answers a client, whose task loads those of the returned values that are not in memory.
     fn reply(&mut self, id: RequestId, reply: Result<Reply, RequestError>) {
-        let Some(client) = self.replies.client(id) else { return };
         let values = self.engine.state().values();
-        match reply.map(|reply| MaybeLoaded::new(reply, &self.outlets.store, values, STUBS_HERE_MAX)) {
-            Err(error) => drop(client.send(Answer::Done(Err(error)))),
-            Ok(MaybeLoaded::Loaded(reply)) => drop(client.send(Answer::Done(Ok(reply)))),
-            Ok(unloaded) => self.outlets.background.spawn(async move {
-                // The write was applied, so the client must not conclude that it failed.
-                let reply = unloaded.load(Purpose::Write).await.map_err(|_| RequestError::Timeout);
-                drop(client.send(Answer::Done(reply)));
-            }),
-        }
+        let answer = match reply.map(|reply| MaybeLoaded::of_reply(reply, &self.outlets.store, values)) {
+            Err(error) => Answer::Done(Err(error)),
+            Ok(MaybeLoaded::Loaded(reply)) => Answer::Done(Ok(reply)),
+            Ok(MaybeLoaded::Unloaded(mut unloaded)) => {
+                unloaded.source = unloaded.source.after_write(true);
+                Answer::Unloaded(unloaded)
+            }
+        };
+        self.replies.answer(id, answer);
     }
 
     fn send_to_watchers(&self, effects: WatchEffects) {
         let WatchEffects { batches, responses } = effects;
-        let sizes: Vec<usize> = responses.iter().map(|(_, response)| response.size_bytes(&batches)).collect();
-        let (outlets, values) = (&self.outlets, self.engine.state().values());
+        let are_large: Vec<bool> = batches.iter().map(LargeEvents::is_large).collect();
+        let size_bytes = |response: &WatchResponse<_>| match response {
+            // It is measured on a reader thread.
+            WatchResponse::Events { events: EventRange { batch, .. }, .. } if are_large[*batch] => 0,
+            _ => response.size_bytes(&batches),
+        };
+        let sizes: Vec<usize> = responses.iter().map(|(_, response)| size_bytes(response)).collect();
+        let (outlets, values, batches) =
+            (&self.outlets, self.engine.state().values(), batches.into_iter().zip(are_large));
         let mut output =
             WatchOutput::new(batches, outlets.encode_events, &outlets.store, values, &outlets.readers);
         for ((stream, response), size_bytes) in responses.into_iter().zip(sizes) {

@@ -1,11 +1,12 @@
 //! Encodes the events of a turn once for all watchers.
 //!
-//! A small batch whose values are in memory is encoded at once. Any other is loaded and encoded one response at a time,
-//! by the first stream that needs the response.
+//! A small batch whose values are in memory is encoded at once. Otherwise it is loaded and encoded one response at a
+//! time, by the first stream that needs the response. A large batch is only measured that way, and each stream encodes it
+//! as its client reads.
 
-use crate::encoded_events::{EncodedEvents, LazyEvents, QueuedEvents};
+use crate::encoded_events::EncodedEvents;
 use crate::readers::{Readers, run_on};
-use crate::reads::{MaybeLoaded, Purpose};
+use crate::reads::{Events, LargeEvents, LazyEvents, MaybeLoaded, Purpose, QueuedEvents, Source, Unloaded};
 use crate::storage::value_store::ValueStore;
 use bytes::Bytes;
 use detcd_engine::probe;
@@ -15,14 +16,12 @@ use futures_util::FutureExt;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-/// Encoding more events than this would delay the main loop, or a client thread, by milliseconds.
-const EVENTS_HERE_MAX: usize = 4096;
-
 type Encode = fn(&EventBatch) -> Arc<[Bytes]>;
 
 enum Batch {
     Encoded(Arc<[Bytes]>),
-    Deferred(Arc<MaybeLoaded<EventBatch>>),
+    Unloaded(Arc<EventBatch>, Source),
+    Large(Arc<EventBatch>, Source),
 }
 
 /// The batches of one turn.
@@ -35,66 +34,60 @@ pub(super) struct WatchOutput<'a> {
 }
 
 impl<'a> WatchOutput<'a> {
+    /// Each batch comes with `LargeEvents::is_large`.
     pub(super) fn new(
-        batches: Vec<EventBatch>,
+        batches: impl Iterator<Item = (EventBatch, bool)>,
         encode: Encode,
         store: &Arc<ValueStore>,
         values: &Values,
         readers: &'a Arc<dyn Readers>,
     ) -> WatchOutput<'a> {
-        let prepare = |batch: EventBatch| {
-            if batch.events.len() > EVENTS_HERE_MAX {
-                return Batch::Deferred(Arc::new(MaybeLoaded::deferred(batch, store, values)));
+        let prepare = |(batch, is_large): (EventBatch, bool)| {
+            if is_large {
+                return Batch::Large(Arc::new(batch), Source::new(store, values));
             }
-            match MaybeLoaded::new(batch, store, values, usize::MAX) {
+            match MaybeLoaded::new(batch, store, values) {
                 MaybeLoaded::Loaded(batch) => Batch::Encoded(encode(&batch)),
-                unloaded => Batch::Deferred(Arc::new(unloaded)),
+                MaybeLoaded::Unloaded(unloaded) => {
+                    let Unloaded { item, source } = *unloaded;
+                    Batch::Unloaded(Arc::new(item), source)
+                }
             }
         };
-        WatchOutput {
-            batches: batches.into_iter().map(prepare).collect(),
-            lazy: BTreeMap::new(),
-            encode,
-            readers,
-        }
+        WatchOutput { batches: batches.map(prepare).collect(), lazy: BTreeMap::new(), encode, readers }
     }
 
     pub(super) fn events(&mut self, range: EventRange) -> QueuedEvents {
         let EventRange { batch, first, end } = range;
-        match &self.batches[batch] {
+        let (events, source, is_large) = match &self.batches[batch] {
             Batch::Encoded(encoded) => {
                 let range = EventRange { batch: 0, first, end };
-                QueuedEvents::Ready(EncodedEvents::new(range, std::slice::from_ref(encoded)))
+                return QueuedEvents::Ready(Events::Encoded(EncodedEvents::new(
+                    range,
+                    std::slice::from_ref(encoded),
+                )));
             }
-            Batch::Deferred(events) => {
-                probe!("watch_events_loaded_later");
-                let lazy = self.lazy.entry((batch, first, end)).or_insert_with(|| {
-                    load_and_encode(Arc::clone(events), range, self.encode, Arc::clone(self.readers))
-                        .boxed()
-                        .shared()
-                });
-                QueuedEvents::Lazy { count: end - first, events: lazy.clone() }
-            }
-        }
+            Batch::Unloaded(events, source) => (events, source, false),
+            Batch::Large(events, source) => (events, source, true),
+        };
+        probe!("watch_events_loaded_later");
+        let lazy = self.lazy.entry((batch, first, end)).or_insert_with(|| {
+            let (events, source) = (Arc::clone(events), source.clone());
+            let (encode, readers) = (self.encode, Arc::clone(self.readers));
+            let prepared = async move {
+                if is_large {
+                    let measure = move || LargeEvents::measure(events, first..end, source);
+                    return Ok(Events::Large(run_on(&*readers, measure).await?));
+                }
+                let batch = EventBatch { events: events.events[first..end].to_vec() };
+                let encoded = encode(&source.load(batch, Purpose::STREAM).await?);
+                Ok(Events::Encoded(EncodedEvents::new(
+                    EventRange { batch: 0, first: 0, end: end - first },
+                    &[encoded],
+                )))
+            };
+            prepared.boxed().shared()
+        });
+        QueuedEvents::Lazy { count: end - first, events: lazy.clone() }
     }
-}
-
-/// `None` if a value cannot be read, which closes the stream.
-async fn load_and_encode(
-    batch: Arc<MaybeLoaded<EventBatch>>,
-    EventRange { first, end, .. }: EventRange,
-    encode: Encode,
-    readers: Arc<dyn Readers>,
-) -> Option<EncodedEvents> {
-    let events = batch.slice(first..end);
-    drop(batch);
-    let Ok(batch) = events.load(Purpose::STREAM).await else {
-        tracing::error!("failed to read the events of a watch; closing its stream");
-        return None;
-    };
-    let encoded = match batch.events.len() <= EVENTS_HERE_MAX {
-        true => encode(&batch),
-        false => run_on(&*readers, move || encode(&batch)).await.ok()?,
-    };
-    Some(EncodedEvents::new(EventRange { batch: 0, first: 0, end: end - first }, &[encoded]))
 }

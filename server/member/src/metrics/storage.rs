@@ -5,6 +5,11 @@ use prometheus::{IntCounter, IntGauge};
 
 #[derive(Debug)]
 pub(crate) struct StorageMetrics {
+    pub(crate) index_bytes: IntGauge,
+    pub(crate) index_limit_bytes: IntGauge,
+    pub(crate) read_memory_bytes: IntGauge,
+    pub(crate) read_memory_waits: IntCounter,
+    pub(crate) waiting_writes: IntGauge,
     pub(crate) cache_bytes: IntGauge,
     pub(crate) pinned_bytes: IntGauge,
     pub(crate) revoked_files: IntCounter,
@@ -36,6 +41,22 @@ impl StorageMetrics {
             fetched_states: names.counter(
                 "detcd_repair_states_total",
                 "1 if this start replaced corrupt files with a peer's state.",
+            ),
+            index_bytes: names
+                .gauge("detcd_index_bytes", "Estimated memory of the key index and the leases."),
+            index_limit_bytes: names
+                .gauge("detcd_index_limit_bytes", "Size of the index above which writes raise NOSPACE."),
+            read_memory_bytes: names.gauge(
+                "detcd_read_memory_bytes",
+                "Size of the values that reads hold to sort or compare them.",
+            ),
+            read_memory_waits: names.counter(
+                "detcd_read_memory_waits_total",
+                "Total reads that waited for other reads to release memory.",
+            ),
+            waiting_writes: names.gauge(
+                "detcd_admission_waiting_writes",
+                "Number of writes that wait for admission to the log.",
             ),
             cache_bytes: names.gauge("detcd_value_cache_bytes", "Size of the value cache."),
             pinned_bytes: names.gauge(

@@ -1,6 +1,7 @@
 //! Evaluates reads: small ones on the client's task, and large ones on the reader threads.
 
-use super::load::{MaybeLoaded, Purpose, Source};
+use super::error::ReadError;
+use super::load::{MaybeLoaded, Source};
 use crate::clock::Stopwatch;
 use crate::metrics::{HeldView, Metrics};
 use crate::pb;
@@ -30,28 +31,16 @@ pub(crate) struct Evaluator<'a> {
     pub(crate) metrics: &'a Metrics,
 }
 
-/// A loaded reply.
-pub(crate) struct Evaluated {
-    pub(crate) reply: Reply,
-    /// It took the reader threads, which should therefore encode it too.
-    pub(crate) is_large: bool,
-}
-
 impl Evaluator<'_> {
-    /// Evaluates a read whose reply is held in memory as a whole.
-    pub(crate) async fn reply(self, read: Box<Read>) -> Result<Evaluated, RequestError> {
+    /// Evaluates a read, and loads the values of a small reply if that takes no I/O.
+    pub(crate) async fn reply(self, read: Box<Read>) -> Result<MaybeLoaded<Reply>, ReadError> {
         if let Some(reply) = self.evaluate_small(&read) {
-            let reply = MaybeLoaded::new(reply?, self.store, read.view.values(), usize::MAX);
-            return Ok(Evaluated { reply: reply.load(Purpose::Read).await?, is_large: false });
+            return Ok(MaybeLoaded::of_reply(reply?, self.store, read.view.values()));
         }
-        let source = Source::new(self.store, read.view.values());
-        let has_written = matches!(read.query, ReadQuery::Rest(_));
-        let evaluated = Box::pin(async {
-            let reply = self.evaluate_large(read, &source, |read, _| read.evaluate()).await?;
-            Ok(Evaluated { reply: source.load(reply, Purpose::Read).await?, is_large: true })
-        });
-        // The transaction's writes were applied, so the client must not conclude that it failed.
-        evaluated.await.map_err(|error| if has_written { RequestError::Timeout } else { error })
+        let source =
+            Source::new(self.store, read.view.values()).after_write(matches!(read.query, ReadQuery::Rest(_)));
+        let reply = Box::pin(self.evaluate_large(read, &source, |read, _| read.evaluate())).await;
+        Ok(MaybeLoaded::deferred(reply.map_err(|error| source.reported(error))?, source))
     }
 
     /// Evaluates a Range whose response is streamed. Its records are loaded from the returned source as they are sent.
@@ -59,7 +48,7 @@ impl Evaluator<'_> {
         self,
         read: Box<Read>,
         headers: Headers,
-    ) -> Result<(T, Source), RequestError> {
+    ) -> Result<(T, Source), ReadError> {
         let of_reply = move |reply: Reply| {
             let Reply { revision, term, response } = reply.to::<RangeRequest>();
             T::of_found(headers.at(revision, term), response)
@@ -102,14 +91,17 @@ impl Evaluator<'_> {
         mut read: Box<Read>,
         source: &Source,
         evaluate: impl FnOnce(Read, HeldView) -> Result<T, RequestError> + Send + 'static,
-    ) -> Result<T, RequestError> {
-        let (held, mut provided_bytes) = (self.metrics.views.hold(), 0);
+    ) -> Result<T, ReadError> {
+        let (held, mut provided_bytes, mut memory) = (self.metrics.views.hold(), 0, None);
         while read.may_read_values() {
             let missing;
             (missing, read) = run_on(self.readers, move || (read.missing_values(), read)).await?;
             let Some(missing) = missing else { break };
             provided_bytes += missing.size_bytes() as u64;
-            read.view.provide(source.provide(missing, provided_bytes).await?);
+            // Two reads that kept their first shares while they waited for more could deadlock.
+            drop(memory);
+            memory = source.reserve(provided_bytes).await?;
+            read.view.provide(source.provide(missing).await?);
         }
         let metrics = Arc::clone(&self.metrics.requests);
         let timed = move || {
@@ -118,6 +110,6 @@ impl Evaluator<'_> {
             metrics.evaluated(evaluated.is_ok(), began.elapsed());
             evaluated
         };
-        run_on(self.readers, timed).await?
+        Ok(run_on(self.readers, timed).await??)
     }
 }

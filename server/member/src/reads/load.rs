@@ -3,8 +3,10 @@
 //! A reply or an event batch from the engine becomes a [`MaybeLoaded`], and the only way to get it back is with all the
 //! values that it sends. A streamed response keeps a [`Source`] instead, and loads one window at a time.
 
+use super::error::ReadError;
+use super::size::is_small;
 use crate::disk::DiskError;
-use crate::storage::value_store::{Caching, Unreadable, ValueStore, Verdict, window_len};
+use crate::storage::value_store::{Caching, OpenStream, Unreadable, ValueStore, Verdict, window_len_within};
 use crate::wire::KeyValue;
 use detcd_engine::mvcc::RecordRef;
 use detcd_engine::probe;
@@ -12,17 +14,18 @@ use detcd_engine::request::{Reply, RequestError};
 use detcd_engine::storage::{Missing, Provided, Values};
 use detcd_engine::watch::EventBatch;
 use std::sync::Arc;
+use tokio::sync::SemaphorePermit;
 
+/// Bounds the time that one window takes on a client's thread, if the values are small.
+const WINDOW_RECORDS_MAX: usize = 4096;
 /// Larger responses bypass the cache, which they would flush.
 const CACHED_BYTES_MAX: u64 = 4 * 1024 * 1024;
 
 /// Why values are loaded. It decides the memory limit and whether they are cached.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Purpose {
-    /// A read that is held in memory as a whole, up to `Limits::request_bytes`.
-    Read,
-    /// The previous values that a write returns, up to the same limit. They are obsolete, so they are not cached.
-    Write,
+    /// A response that is held in memory as a whole. For a read, the limit is `Limits::request_bytes`.
+    Whole,
     /// A part of a response of this size. There is no limit, because the caller bounds each part.
     Part { response_bytes: u64 },
 }
@@ -75,18 +78,25 @@ impl Records for &mut [KeyValue] {
 pub(crate) struct Source {
     store: Arc<ValueStore>,
     values: Values,
+    /// The request has been applied. It can no longer be rejected, so there is no limit, and no error may say that it
+    /// failed. The values are not cached, because most are obsolete.
+    is_after_write: bool,
 }
 
 impl Source {
     pub(crate) fn new(store: &Arc<ValueStore>, values: &Values) -> Source {
-        Source { store: Arc::clone(store), values: values.clone() }
+        Source { store: Arc::clone(store), values: values.clone(), is_after_write: false }
+    }
+
+    pub(crate) fn after_write(self, is_after_write: bool) -> Source {
+        Source { is_after_write, ..self }
     }
 
     /// Returns `item` with all its values.
     ///
     /// # Errors
     /// The values exceed the limit of `purpose`, or cannot be read. The cause has been logged.
-    pub(crate) async fn load<T: Records>(&self, mut item: T, purpose: Purpose) -> Result<T, RequestError> {
+    pub(crate) async fn load<T: Records>(&self, mut item: T, purpose: Purpose) -> Result<T, ReadError> {
         let mut stubs = item.stubs();
         stubs.retain_mut(|stub| !self.store.load_from_memory(&self.values, stub));
         if !stubs.is_empty() {
@@ -96,56 +106,82 @@ impl Source {
         Ok(item)
     }
 
-    /// Loads the first records of a response that is sent as it is loaded, about a megabyte of them.
+    /// Loads the first records of a response that is sent as it is loaded, at most about a megabyte of them.
     pub(crate) async fn load_window(
         &self,
         records: &mut [RecordRef],
         purpose: Purpose,
-    ) -> Result<(), RequestError> {
-        let length = window_len(records.iter());
+    ) -> Result<(), ReadError> {
+        let window_bytes = self.store.read_memory.window_bytes();
+        let length = window_len_within(records.iter().take(WINDOW_RECORDS_MAX), window_bytes);
         self.load(&mut records[..length], purpose).await.map(drop)
     }
 
-    /// Loads the values that a read compares or sorts. `total_bytes` includes those that it was provided before.
-    pub(super) async fn provide(&self, missing: Missing, total_bytes: u64) -> Result<Provided, RequestError> {
-        self.admit(total_bytes)?;
-        self.store.provide(missing).await.map_err(read_failed)
+    /// Waits until a read may hold this much in memory, to compare or sort it.
+    pub(super) async fn reserve(&self, size_bytes: u64) -> Result<Option<SemaphorePermit<'_>>, ReadError> {
+        self.admit(size_bytes).map_err(|error| self.reported(error))?;
+        Ok(self.store.read_memory.take(size_bytes).await)
     }
 
-    async fn read(&self, stubs: Vec<&mut RecordRef>, purpose: Purpose) -> Result<(), RequestError> {
-        let size_bytes = stubs.iter().map(|stub| stub.value_bytes() as u64).sum();
-        let is_cached = match purpose {
-            Purpose::Read => self.admit(size_bytes).map(|()| size_bytes <= CACHED_BYTES_MAX)?,
-            Purpose::Write => self.admit(size_bytes).map(|()| false)?,
-            Purpose::Part { response_bytes } => response_bytes <= CACHED_BYTES_MAX,
+    /// Loads the values that a read compares or sorts.
+    pub(super) async fn provide(&self, missing: Missing) -> Result<Provided, ReadError> {
+        self.store.provide(missing).await.map_err(|error| self.read_failed(&error))
+    }
+
+    pub(super) fn open_stream(&self) -> OpenStream {
+        self.store.read_memory.open_stream()
+    }
+
+    /// Whether some value is known to be unreadable.
+    pub(super) fn is_damaged(&self) -> bool {
+        self.store.damage.has_versions()
+    }
+
+    async fn read(&self, stubs: Vec<&mut RecordRef>, purpose: Purpose) -> Result<(), ReadError> {
+        let response_bytes = match purpose {
+            Purpose::Whole => {
+                let size_bytes = stubs.iter().map(|stub| stub.value_bytes() as u64).sum();
+                self.admit_whole(size_bytes).map(|()| size_bytes)?
+            }
+            Purpose::Part { response_bytes } => response_bytes,
         };
+        let is_cached = response_bytes <= CACHED_BYTES_MAX && !self.is_after_write;
         let caching = if is_cached { Caching::Fill } else { Caching::Bypass };
-        self.store.loader(&self.values, caching).load(stubs).await.map_err(read_failed)
+        self.store.loader(&self.values, caching).load(stubs).await.map_err(|error| self.read_failed(&error))
     }
 
-    /// Checks that one request may hold this much in memory.
-    pub(super) fn admit(&self, size_bytes: u64) -> Result<(), RequestError> {
+    /// Checks that a response may hold this much in memory.
+    pub(super) fn admit_whole(&self, size_bytes: u64) -> Result<(), ReadError> {
+        if self.is_after_write { Ok(()) } else { self.admit(size_bytes) }
+    }
+
+    fn admit(&self, size_bytes: u64) -> Result<(), ReadError> {
         let limit_bytes = self.store.limits().request_bytes;
         if size_bytes > limit_bytes {
             probe!("request_exceeded_memory_budget");
             tracing::warn!(
                 size_bytes,
                 limit_bytes,
-                "a request needs too many values in memory at once; read fewer keys at a time, read them with a \
-                 Range in key order outside a transaction, or raise --memory-budget-bytes"
+                "a request needs too many values in memory at once; sort fewer keys by value, or raise \
+                 --memory-budget-bytes"
             );
-            return Err(RequestError::RequestTooLarge);
+            return Err(RequestError::RequestTooLarge.into());
         }
         Ok(())
     }
-}
 
-fn read_failed(error: DiskError) -> RequestError {
-    tracing::error!(%error, "failed to read a value for a client");
-    match Unreadable::of(&error).map(|unreadable| unreadable.verdict) {
-        Some(Verdict::Lost) => RequestError::Corrupt,
-        // The client should retry, perhaps on another member.
-        _ => RequestError::Timeout,
+    fn read_failed(&self, error: &DiskError) -> ReadError {
+        tracing::error!(%error, "failed to read a value for a client");
+        self.reported(match Unreadable::of(error) {
+            Some(value) if value.verdict == Verdict::Lost => ReadError::Lost(value.clone()),
+            // The client should retry, perhaps on another member.
+            _ => RequestError::Timeout.into(),
+        })
+    }
+
+    /// The error that the client is told.
+    pub(crate) fn reported(&self, error: ReadError) -> ReadError {
+        if self.is_after_write { RequestError::Timeout.into() } else { error }
     }
 }
 
@@ -159,53 +195,42 @@ pub(crate) enum MaybeLoaded<T> {
 /// Something with stubs, and where their values are.
 #[derive(Debug)]
 pub(crate) struct Unloaded<T> {
-    item: T,
-    source: Source,
+    pub(crate) item: T,
+    pub(crate) source: Source,
 }
 
 impl<T: Records> MaybeLoaded<T> {
-    /// Loads what takes no I/O. With more than `stubs_max` stubs it does not try, to bound the caller's time.
-    pub(crate) fn new(
-        mut item: T,
-        store: &Arc<ValueStore>,
-        values: &Values,
-        stubs_max: usize,
-    ) -> MaybeLoaded<T> {
-        let stubs = item.stubs();
-        if stubs.len() <= stubs_max && stubs.into_iter().all(|stub| store.load_from_memory(values, stub)) {
-            MaybeLoaded::Loaded(item)
-        } else {
-            MaybeLoaded::deferred(item, store, values)
+    /// Loads what takes no I/O.
+    pub(crate) fn new(mut item: T, store: &Arc<ValueStore>, values: &Values) -> MaybeLoaded<T> {
+        match item.stubs().into_iter().all(|stub| store.load_from_memory(values, stub)) {
+            true => MaybeLoaded::Loaded(item),
+            false => MaybeLoaded::deferred(item, Source::new(store, values)),
         }
     }
 
     /// Leaves all the work to `load`.
-    pub(crate) fn deferred(item: T, store: &Arc<ValueStore>, values: &Values) -> MaybeLoaded<T> {
-        MaybeLoaded::Unloaded(Box::new(Unloaded { item, source: Source::new(store, values) }))
+    pub(crate) fn deferred(item: T, source: Source) -> MaybeLoaded<T> {
+        MaybeLoaded::Unloaded(Box::new(Unloaded { item, source }))
     }
 
-    /// See [`Source::load`].
-    pub(crate) async fn load(self, purpose: Purpose) -> Result<T, RequestError> {
+    /// Loads the whole item. See [`Source::load`].
+    pub(crate) async fn load(self) -> Result<T, ReadError> {
         match self {
             MaybeLoaded::Loaded(item) => Ok(item),
             MaybeLoaded::Unloaded(unloaded) => {
                 let Unloaded { item, source } = *unloaded;
-                Box::pin(source.load(item, purpose)).await
+                Box::pin(source.load(item, Purpose::Whole)).await
             }
         }
     }
 }
 
-impl MaybeLoaded<EventBatch> {
-    /// A copy of some of the events.
-    pub(crate) fn slice(&self, range: std::ops::Range<usize>) -> MaybeLoaded<EventBatch> {
-        let slice = |batch: &EventBatch| EventBatch { events: batch.events[range].to_vec() };
-        match self {
-            MaybeLoaded::Loaded(batch) => MaybeLoaded::Loaded(slice(batch)),
-            MaybeLoaded::Unloaded(unloaded) => MaybeLoaded::Unloaded(Box::new(Unloaded {
-                item: slice(&unloaded.item),
-                source: unloaded.source.clone(),
-            })),
+impl MaybeLoaded<Reply> {
+    /// Like `new`, but a reply that is not small stays unloaded, so that it can be streamed.
+    pub(crate) fn of_reply(reply: Reply, store: &Arc<ValueStore>, values: &Values) -> MaybeLoaded<Reply> {
+        match is_small(&reply.response) {
+            true => MaybeLoaded::new(reply, store, values),
+            false => MaybeLoaded::deferred(reply, Source::new(store, values)),
         }
     }
 }

@@ -4,7 +4,7 @@
 //! memory holds only a view, a cursor and the keys of one lookahead scan, which tells whether a message is the last.
 
 use super::evaluate::RangeEncoding;
-use super::range_answer::{Records, field_bytes, key_value};
+use super::records::{Records, field_bytes, key_value};
 use crate::metrics::HeldView;
 use crate::pb;
 use crate::wire::KeyValue;
@@ -43,7 +43,7 @@ impl RangeChunks {
     /// Of keys that were found already.
     pub fn of_found(header: Option<pb::ResponseHeader>, found: RangeResponse) -> RangeChunks {
         let RangeResponse { kvs, keys_only, more, count } = found;
-        RangeChunks::new(header, Records::Found(kvs.into_iter()), keys_only, Some(more), count)
+        RangeChunks::new(header, Records::of_found(kvs), keys_only, Some(more), count)
     }
 
     /// Of keys that are found as they are sent. Looks at the first of them, and counts all.
@@ -65,7 +65,7 @@ impl RangeChunks {
 
     /// Whether the next chunk takes more than putting together what was found.
     pub fn looks_at_keys(&self) -> bool {
-        matches!(self.records, Records::Scanned { .. })
+        !self.records.are_all_found()
     }
 
     /// The next chunk; `None` when the last was made.

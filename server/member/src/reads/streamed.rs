@@ -1,198 +1,230 @@
-//! Encodes a Range response in chunks.
+//! Encodes a large response in pieces.
 //!
-//! A gRPC message starts with its length, so a large response takes two passes. The first scans the keys to compute the
-//! length. The second encodes one chunk at a time, as fast as the client reads. Between chunks, only a view and a
-//! cursor are in memory (`detcd_engine::mvcc::Scan`).
+//! A gRPC message starts with its length, so a large response takes two passes. The first computes the length from the
+//! stubs. The second loads and encodes one piece at a time, as fast as the client reads. Between pieces, memory holds one
+//! window of values, and either the stubs or, for a Range in key order, only a view and a cursor.
 //!
-//! Chunks are encoded on the client's thread, which other clients share. Many deleted or filtered keys can lie between
-//! two results, so a chunk ends after a bounded number of scanned keys, whether they match or not.
+//! Pieces are encoded on the client's thread, which other clients share. Many deleted or filtered keys can lie between
+//! two results, so a piece ends after a bounded number of scanned keys, whether they match or not.
 
+use super::error::ReadError;
 use super::evaluate::RangeEncoding;
+use super::events::LargeEvents;
+use super::layout::{Layout, Part, RecordField};
 use super::load::{Purpose, Source};
+use super::records::{Records, Rest, field_bytes, key_value, piece_keys};
+use super::size::{SMALL_BYTES_MAX, small_bytes_max};
 use crate::metrics::HeldView;
 use crate::pb;
-use crate::storage::value_store::window_len;
-use crate::wire::KeyValue;
-use crate::wire::kv::count;
+use crate::storage::value_store::OpenStream;
 use bytes::{BufMut, Bytes, BytesMut};
 use detcd_engine::mvcc::Scan;
-use detcd_engine::request::{RangeResponse, RecordRef, RequestError};
+use detcd_engine::request::{RangeResponse, RecordRef, Response};
 use detcd_engine::{probe, tunable};
-use futures_util::{Stream, TryStreamExt, stream};
+use futures_util::StreamExt;
+use futures_util::stream::{self, BoxStream};
 use prost::Message;
-use prost::encoding::{WireType, encode_key, encode_varint, encoded_len_varint, key_len};
+use tokio::task::yield_now;
+use tonic::Status;
 
-/// Keys that are looked at for one piece, at most: below a tenth of a millisecond.
-const PIECE_KEYS: usize = 500;
-/// `RangeResponse.kvs`.
-const KVS: u32 = 2;
-
-/// A RangeResponse, on its way to be sent.
+/// A response of type `M`, on its way to a transport.
+#[doc(hidden)]
 #[derive(Debug)]
-pub struct RangeAnswer {
-    /// Of the whole message.
-    length: usize,
-    /// In the pieces so far.
-    encoded: usize,
-    /// Goes first.
-    head: Bytes,
-    records: Records,
-    keys_only: bool,
-    /// Goes last.
-    tail: Bytes,
+pub enum Outgoing<M> {
+    Whole(M),
+    Streamed(Box<StreamedResponse>),
+}
+
+impl<M: Message + Default> Outgoing<M> {
+    /// Like `into_message`, but rejects the response to a read if it exceeds the memory limit.
+    pub(crate) async fn into_admitted_message(mut self) -> Result<M, Status> {
+        if let Outgoing::Streamed(response) = &mut self {
+            response.admit_whole()?;
+        }
+        self.into_message().await
+    }
+
+    /// For a transport that needs the whole message in memory.
+    ///
+    /// # Errors
+    /// A value cannot be read.
+    pub async fn into_message(self) -> Result<M, Status> {
+        match self {
+            Outgoing::Whole(message) => Ok(message),
+            Outgoing::Streamed(response) => {
+                M::decode(response.into_bytes().await?).map_err(|error| Status::internal(error.to_string()))
+            }
+        }
+    }
+}
+
+/// A response that is encoded as it is sent.
+#[derive(Clone, Debug)]
+pub struct StreamedResponse {
+    /// The parts that are not encoded yet, and the length of the whole message.
+    layout: Layout,
+    encoded_bytes: usize,
     /// `None` if all records are loaded.
-    source: Option<Box<Source>>,
+    source: Option<Box<(Source, OpenStream)>>,
 }
 
-/// What a Range found, or finds as it is asked for it.
-#[derive(Debug)]
-pub(super) enum Records {
-    Found(std::vec::IntoIter<RecordRef>),
-    Scanned { scan: Box<Scan>, found: std::vec::IntoIter<RecordRef>, _held: HeldView },
-}
-
-fn found_bytes_max() -> usize {
-    tunable!(RangeFoundBytes, RangeAnswer::FOUND_BYTES_MAX)
-}
-
-impl RangeEncoding for RangeAnswer {
+impl RangeEncoding for StreamedResponse {
     fn of_found(header: Option<pb::ResponseHeader>, found: RangeResponse) -> Self {
-        RangeAnswer::of_found(header, found)
+        StreamedResponse::of_found(header, found)
     }
 
     fn of_scan(header: Option<pb::ResponseHeader>, scan: Scan, held: HeldView) -> Self {
-        RangeAnswer::of_scan(header, scan, held)
+        StreamedResponse::of_scan(header, scan, held)
     }
 }
 
-impl RangeAnswer {
-    /// A piece ends with the record that reaches this.
+impl StreamedResponse {
+    /// A piece ends with the record that reaches this size.
     pub const PIECE_BYTES: usize = 64 * 1024;
-    /// What is found of an answer up to this is kept, and not looked for again.
-    pub const FOUND_BYTES_MAX: usize = 1024 * 1024;
+    /// A response up to this size is found once, and loaded before it is sent.
+    pub const FOUND_BYTES_MAX: usize = SMALL_BYTES_MAX;
 
-    /// Of keys that were found already.
-    pub fn of_found(header: Option<pb::ResponseHeader>, found: RangeResponse) -> RangeAnswer {
-        let RangeResponse { kvs, keys_only, more, count } = found;
-        let records_bytes = kvs.iter().map(|record| field_bytes(&key_value(record.clone(), keys_only))).sum();
-        RangeAnswer::new(header, records_bytes, Records::Found(kvs.into_iter()), keys_only, (more, count))
+    fn new(layout: Layout) -> StreamedResponse {
+        StreamedResponse { layout, encoded_bytes: 0, source: None }
     }
 
-    /// Of keys that are found as they are sent. Looks at all of them once.
-    pub fn of_scan(header: Option<pb::ResponseHeader>, scan: Scan, held: HeldView) -> RangeAnswer {
+    /// A Range response whose keys have been found.
+    pub fn of_found(header: Option<pb::ResponseHeader>, found: RangeResponse) -> StreamedResponse {
+        StreamedResponse::new(Layout::of_range(header, found))
+    }
+
+    /// A Range response whose keys are found as they are sent. This scans all of them once.
+    pub fn of_scan(header: Option<pb::ResponseHeader>, scan: Scan, held: HeldView) -> StreamedResponse {
         let (keys_only, count) = (scan.request().keys_only, scan.count());
         let mut ahead = scan.clone();
         let (mut records_bytes, mut kept) = (0, Vec::new());
         while !ahead.is_done() {
-            let found = ahead.next_keys(tunable!(RangePieceKeys, PIECE_KEYS));
+            let found = ahead.next_keys(piece_keys());
             let bytes = |record: &RecordRef| field_bytes(&key_value(record.clone(), keys_only));
             records_bytes += found.iter().map(bytes).sum::<usize>();
-            if records_bytes <= found_bytes_max() {
+            if records_bytes <= small_bytes_max() {
                 kept.extend(found);
             } else {
                 kept = Vec::new();
             }
         }
-        let more = ahead.has_more();
-        let is_kept = records_bytes <= found_bytes_max();
-        let records = if is_kept { Records::Found(kept.into_iter()) } else { Records::of_scan(scan, held) };
-        RangeAnswer::new(header, records_bytes, records, keys_only, (more, count))
+        let is_kept = records_bytes <= small_bytes_max();
+        let records = if is_kept { Records::of_found(kept) } else { Records::of_scan(scan, held) };
+        let totals = (ahead.has_more(), count);
+        StreamedResponse::new(Layout::of_scanned_range(header, (records, records_bytes), keys_only, totals))
     }
 
-    fn new(
-        header: Option<pb::ResponseHeader>,
-        records_bytes: usize,
-        records: Records,
-        keys_only: bool,
-        (more, counted): (bool, u64),
-    ) -> RangeAnswer {
-        let head = pb::RangeResponse { header, ..Default::default() }.encode_to_vec();
-        let tail = pb::RangeResponse { more, count: count(counted), ..Default::default() }.encode_to_vec();
-        let length = head.len() + records_bytes + tail.len();
-        RangeAnswer {
-            length,
-            encoded: 0,
-            head: head.into(),
-            records,
-            keys_only,
-            tail: tail.into(),
-            source: None,
-        }
+    /// The response to a Txn or a DeleteRange. This takes time for each record.
+    pub(crate) fn of_reply(header: Option<pb::ResponseHeader>, response: Response) -> StreamedResponse {
+        probe!("reply_streamed");
+        StreamedResponse::new(match response {
+            Response::DeleteRange(delete) => Layout::of_delete(header, delete),
+            Response::Txn(txn) => Layout::of_txn(header, txn),
+            _ => unreachable!("every other response is small"),
+        })
+    }
+
+    /// `head` with these events.
+    pub(crate) async fn of_events(head: &pb::WatchResponse, events: LargeEvents) -> Result<Self, ReadError> {
+        probe!("watch_events_streamed");
+        let mut response =
+            StreamedResponse::new(Layout::of_events(head, events.cursor(), events.encoded_bytes));
+        response.load_from(events.source).await?;
+        Ok(response)
     }
 
     /// How many bytes all pieces have together.
     pub fn encoded_len(&self) -> usize {
-        self.length
+        self.layout.length
     }
 
-    /// The records that were found, are not encoded yet, and whose values are to be sent.
-    fn upcoming(&mut self) -> &mut [RecordRef] {
-        let (Records::Found(found) | Records::Scanned { found, .. }) = &mut self.records;
-        if self.keys_only { &mut [] } else { found.as_mut_slice() }
+    /// Whether `next_piece` alone can encode the rest.
+    #[doc(hidden)]
+    pub fn is_loaded(&self) -> bool {
+        self.source.is_none()
+    }
+
+    fn fields(&mut self) -> impl Iterator<Item = &mut RecordField> {
+        self.layout.parts.iter_mut().filter_map(|part| match part {
+            Part::Records(field) => Some(field),
+            Part::Fields(_) => None,
+        })
     }
 
     fn purpose(&self) -> Purpose {
-        Purpose::Part { response_bytes: self.length as u64 }
+        Purpose::Part { response_bytes: self.layout.length as u64 }
     }
 
     /// Loads a small response now, while a failure can still be reported as a status. A large one is loaded by
     /// `into_pieces`.
-    pub(crate) async fn load_from(&mut self, source: Source) -> Result<(), RequestError> {
-        if matches!(self.records, Records::Found(_)) && self.length <= found_bytes_max() {
-            let purpose = self.purpose();
-            source.load(self.upcoming(), purpose).await?;
-        } else {
-            probe!("range_streamed");
-            self.source = Some(Box::new(source));
+    pub(crate) async fn load_from(&mut self, source: Source) -> Result<(), ReadError> {
+        if self.layout.length <= small_bytes_max() && self.fields().all(|field| field.records.are_all_found())
+        {
+            return self.load_found(&source).await;
+        }
+        probe!("range_streamed");
+        let (is_damaged, open) = (source.is_damaged(), source.open_stream());
+        self.source = Some(Box::new((source, open)));
+        // A response that has begun can only be aborted, and the client would retry it without learning why.
+        if is_damaged { Box::pin(self.read_ahead()).await } else { Ok(()) }
+    }
+
+    async fn load_found(&mut self, source: &Source) -> Result<(), ReadError> {
+        let purpose = self.purpose();
+        for field in self.fields().filter(|field| !field.keys_only) {
+            source.load(field.records.found.as_mut_slice(), purpose).await?;
         }
         Ok(())
     }
 
     /// Checks that the response may be held in memory as a whole.
-    pub(crate) fn admit_whole(&self) -> Result<(), RequestError> {
-        self.source
-            .as_ref()
-            .filter(|_| !self.keys_only)
-            .map_or(Ok(()), |source| source.admit(self.length as u64))
+    fn admit_whole(&mut self) -> Result<(), ReadError> {
+        let value_bytes =
+            self.fields().filter(|field| !field.keys_only).map(|field| field.bytes_left as u64).sum();
+        self.source.as_deref().map_or(Ok(()), |(source, _)| source.admit_whole(value_bytes))
     }
 
-    /// The same response with all its values in memory, so that `next_piece` alone can encode it.
-    pub(crate) async fn into_loaded(mut self) -> Result<RangeAnswer, RequestError> {
+    /// The same response with all its values in memory, so that `next_piece` alone can encode it. It must have no events.
+    ///
+    /// # Errors
+    /// The values exceed the memory limit, or cannot be read.
+    #[doc(hidden)]
+    pub async fn into_loaded(mut self) -> Result<StreamedResponse, Status> {
         self.admit_whole()?;
-        if let Some(source) = self.source.take() {
-            let mut found = Vec::new();
-            while let Some(record) = self.records.next() {
-                found.push(record);
-                if found.len().is_multiple_of(PIECE_KEYS) {
-                    tokio::task::yield_now().await;
-                }
+        let Some(source) = self.source.take() else { return Ok(self) };
+        for field in self.fields() {
+            let mut found = Vec::from_iter(&mut field.records.found);
+            while field.records.find_more() {
+                found.extend(&mut field.records.found);
+                yield_now().await;
             }
-            self.records = Records::Found(found.into_iter());
-            let purpose = self.purpose();
-            source.load(self.upcoming(), purpose).await?;
+            field.records = Records::of_found(found);
         }
+        self.load_found(&source.0).await?;
         Ok(self)
     }
 
-    fn needs_values(&self) -> bool {
-        let (Records::Found(found) | Records::Scanned { found, .. }) = &self.records;
-        !self.keys_only && found.as_slice().first().is_some_and(|record| !record.is_loaded())
+    /// The remaining pieces, each loaded and encoded when it is polled. A piece ends between two fields, perhaps of a nested
+    /// message, and is empty if no scanned key matched. The stream ends after an error.
+    #[doc(hidden)]
+    pub fn into_pieces(self) -> BoxStream<'static, Result<Bytes, Status>> {
+        let next = async |mut response: StreamedResponse| {
+            Ok(response.load_piece().await?.map(|piece| (piece, response)))
+        };
+        stream::try_unfold(self, next).boxed()
     }
 
-    /// The remaining pieces, each loaded and encoded when it is polled. A piece consists of whole protobuf fields, and is
-    /// empty if no scanned key matched. The stream ends after an error.
-    #[doc(hidden)]
-    pub fn into_pieces(self) -> impl Stream<Item = Result<Bytes, RequestError>> + Send + 'static {
-        stream::try_unfold(self, |mut answer| async move {
-            if answer.needs_values() {
-                let source = answer.source.clone().expect("a response with stubs has a source");
-                let purpose = answer.purpose();
-                source.load_window(answer.upcoming(), purpose).await?;
-            }
-            let capacity = (answer.length - answer.encoded).min(Self::PIECE_BYTES + 1024);
-            let mut piece = BytesMut::with_capacity(capacity);
-            Ok(answer.next_piece(&mut piece).then(|| (piece.freeze(), answer)))
-        })
+    async fn load_piece(&mut self) -> Result<Option<Bytes>, ReadError> {
+        let purpose = self.purpose();
+        if let Some(Part::Records(field)) = self.layout.parts.front_mut()
+            && field.needs_values()
+        {
+            let (source, _) = self.source.as_deref().expect("a response with stubs has a source");
+            source.load_window(field.records.found.as_mut_slice(), purpose).await?;
+        }
+        let capacity = (self.layout.length - self.encoded_bytes).min(Self::PIECE_BYTES + 1024);
+        let mut piece = BytesMut::with_capacity(capacity);
+        Ok(self.next_piece(&mut piece).then(|| piece.freeze()))
     }
 
     /// Reads all values once, for a transport that cannot report an error after the response has begun.
@@ -200,125 +232,82 @@ impl RangeAnswer {
     /// # Errors
     /// A value cannot be read.
     #[doc(hidden)]
-    pub async fn check_values(&self) -> Result<(), RequestError> {
-        let Some(source) = self.source.as_ref().filter(|_| !self.keys_only) else { return Ok(()) };
-        let (mut found, mut scan) = match &self.records {
-            Records::Found(found) => (found.clone(), None),
-            Records::Scanned { found, scan, .. } => (found.clone(), Some(scan.clone())),
-        };
-        loop {
-            while found.len() > 0 {
-                let length = window_len(found.as_slice().iter().take(PIECE_KEYS));
-                let mut window: Vec<_> = found.by_ref().take(length).collect();
-                source.load(window.as_mut_slice(), Purpose::STREAM).await?;
-                tokio::task::yield_now().await;
-            }
-            let Some(scan) = scan.as_mut().filter(|scan| !scan.is_done()) else { return Ok(()) };
-            found = scan.next_keys(PIECE_KEYS).into_iter();
-            tokio::task::yield_now().await;
-        }
+    pub async fn check_values(&self) -> Result<(), Status> {
+        Ok(self.read_ahead().await?)
     }
 
-    /// The message that a client decodes from the pieces.
-    ///
-    /// # Errors
-    /// A value cannot be read.
-    #[doc(hidden)]
-    pub async fn into_message(self) -> Result<pb::RangeResponse, RequestError> {
-        let (mut pieces, mut message) = (std::pin::pin!(self.into_pieces()), pb::RangeResponse::default());
-        while let Some(piece) = pieces.try_next().await? {
-            message.merge(piece).expect("a piece consists of whole fields");
+    async fn read_ahead(&self) -> Result<(), ReadError> {
+        let mut ahead = self.clone();
+        while !ahead.is_loaded() && ahead.load_piece().await?.is_some() {
+            yield_now().await;
         }
-        Ok(message)
+        Ok(())
     }
 
-    /// Appends the next piece, which is empty where keys were looked at in vain; `false` when nothing was left.
+    async fn into_bytes(mut self) -> Result<Bytes, ReadError> {
+        let mut message = BytesMut::with_capacity(self.layout.length);
+        while let Some(piece) = self.load_piece().await? {
+            message.put(piece);
+        }
+        Ok(message.freeze())
+    }
+
+    /// Appends the next piece, which is empty if no scanned key matched. Returns false if nothing was left.
     pub fn next_piece(&mut self, piece: &mut BytesMut) -> bool {
-        if self.encoded == self.length {
+        if self.layout.parts.is_empty() {
             return false;
         }
-        let before = piece.len();
-        piece.put(std::mem::take(&mut self.head));
-        let mut has_looked = false;
-        while piece.len() - before < tunable!(RangePieceBytes, Self::PIECE_BYTES) {
-            // Behind the last record there may be many keys that are not asked for.
-            if self.encoded + (piece.len() - before) + self.tail.len() == self.length {
-                piece.put(std::mem::take(&mut self.tail));
-                break;
-            }
-            if self.needs_values() {
-                break;
-            }
-            let Some(record) = self.records.next_found() else {
-                if std::mem::replace(&mut has_looked, true) {
-                    break;
+        let start = piece.len();
+        let (end, mut may_scan) = (start + tunable!(RangePieceBytes, Self::PIECE_BYTES), true);
+        while piece.len() < end
+            && let Some(part) = self.layout.parts.front_mut()
+        {
+            match part {
+                Part::Fields(fields) => piece.put_slice(fields),
+                Part::Records(field) => {
+                    if !field.encode(piece, end, &mut may_scan) {
+                        break;
+                    }
                 }
-                let has_keys = self.records.look();
-                assert!(has_keys, "{} bytes were announced, and only {} found", self.length, self.encoded);
-                continue;
-            };
-            let record = key_value(record, self.keys_only);
-            encode_key(KVS, WireType::LengthDelimited, piece);
-            encode_varint(record.encoded_len() as u64, piece);
-            record.encode(piece).expect("the buffer grows");
+            }
+            self.layout.parts.pop_front();
         }
-        self.encoded += piece.len() - before;
-        assert!(self.encoded <= self.length, "{} bytes were announced, {} made", self.length, self.encoded);
+        self.encoded_bytes += piece.len() - start;
         true
     }
 }
 
-impl Records {
-    pub(super) fn of_scan(scan: Scan, held: HeldView) -> Records {
-        Records::Scanned { scan: Box::new(scan), found: Vec::new().into_iter(), _held: held }
+impl RecordField {
+    fn needs_values(&self) -> bool {
+        !self.keys_only && self.records.found.as_slice().first().is_some_and(|record| !record.is_loaded())
     }
 
-    /// Whether the limit of a scan left keys out. Of one that is done.
-    pub(super) fn has_more(&self) -> bool {
-        match self {
-            Records::Found(_) => false,
-            Records::Scanned { scan, .. } => scan.has_more(),
-        }
-    }
-
-    /// The next record, however many keys are before it.
-    pub(super) fn next(&mut self) -> Option<RecordRef> {
-        loop {
-            let found = self.next_found();
-            if found.is_some() || !self.look() {
-                return found;
+    /// Appends loaded records until the piece reaches `end`, and returns whether the field is complete.
+    fn encode(&mut self, piece: &mut BytesMut, end: usize, may_scan: &mut bool) -> bool {
+        // The length decides, because many keys that do not match may follow the last record.
+        while self.bytes_left > 0 {
+            if piece.len() >= end || self.needs_values() {
+                return false;
             }
-        }
-    }
-
-    /// The next of the records that were found so far.
-    fn next_found(&mut self) -> Option<RecordRef> {
-        let (Records::Found(found) | Records::Scanned { found, .. }) = self;
-        found.next()
-    }
-
-    /// Looks at the next keys, once all is taken that was found; `false` where there are none.
-    fn look(&mut self) -> bool {
-        match self {
-            Records::Scanned { scan, found, .. } if !scan.is_done() => {
-                *found = scan.next_keys(tunable!(RangePieceKeys, PIECE_KEYS)).into_iter();
-                true
+            let Some(record) = self.records.found.next() else {
+                if !std::mem::take(may_scan) {
+                    return false;
+                }
+                assert!(self.records.find_more(), "{} announced bytes were not found", self.bytes_left);
+                continue;
+            };
+            let start = piece.len();
+            match &mut self.records.rest {
+                Rest::Events(cursor) => cursor.encode(record, piece),
+                _ => prost::encoding::message::encode(self.number, &key_value(record, self.keys_only), piece),
             }
-            Records::Found(_) | Records::Scanned { .. } => false,
+            let bytes_left = self.bytes_left.checked_sub(piece.len() - start);
+            self.bytes_left = bytes_left.expect("no more bytes are encoded than were announced");
         }
+        true
     }
-}
-
-pub(super) fn key_value(record: RecordRef, keys_only: bool) -> KeyValue {
-    if keys_only { KeyValue::keys_only(record) } else { KeyValue::of(record) }
-}
-
-/// What a record takes in a RangeResponse.
-pub(super) fn field_bytes(record: &KeyValue) -> usize {
-    let length = record.encoded_len();
-    key_len(KVS) + encoded_len_varint(length as u64) + length
 }
 
 #[cfg(test)]
-#[path = "range_answer_tests.rs"]
+#[path = "streamed_tests.rs"]
 mod tests;

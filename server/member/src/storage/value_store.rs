@@ -7,14 +7,16 @@ mod collect;
 mod damage;
 mod load;
 mod read;
+mod read_memory;
 mod registry;
 mod reserve;
 mod verify;
 mod write;
 
 pub(crate) use damage::{Repair, Unreadable, Verdict};
-pub(crate) use load::{Caching, Loader, WINDOW_BYTES, window_len};
+pub(crate) use load::{Caching, Loader, WINDOW_BYTES, window_len, window_len_within};
 pub(crate) use read::{Footers, Import, StateError, ValueChunks};
+pub(crate) use read_memory::OpenStream;
 pub(crate) use write::WriteError;
 
 use crate::disk::{Context, Disk, DiskError};
@@ -26,6 +28,7 @@ use detcd_engine::storage::Limits;
 use detcd_engine::time::Time;
 use quick_cache::Weighter;
 use quick_cache::unsync::Cache;
+use read_memory::ReadMemory;
 use registry::Registry;
 use reserve::Reserve;
 use std::fmt;
@@ -86,6 +89,7 @@ pub(crate) struct ValueStore {
     registry: Mutex<Registry>,
     pub(crate) reserve: Reserve,
     pub(crate) damage: Damage,
+    pub(crate) read_memory: ReadMemory,
     /// Set once the member runs.
     repair: OnceLock<Weak<dyn Repair>>,
     /// By position, which identifies a version on every member and across snapshots.
@@ -107,6 +111,7 @@ impl ValueStore {
             limits,
             registry: Mutex::default(),
             damage: Damage::default(),
+            read_memory: ReadMemory::new(limits.request_bytes),
             repair: OnceLock::new(),
             reserve: Reserve::new(disk, Dir::beside(snap_dir).0, limits.buffer_bytes),
             cache: Mutex::new(Cache::with_weighter(items, limits.cache_bytes, BySize)),
@@ -167,6 +172,9 @@ impl ValueStore {
         }
         metrics.pinned_bytes.set(registry.pinned_bytes().cast_signed());
         metrics.cache_bytes.set(lock(&self.cache).weight().cast_signed());
+        metrics.index_limit_bytes.set(i64::try_from(self.limits.index_bytes).unwrap_or(i64::MAX));
+        metrics.read_memory_bytes.set(self.read_memory.used_bytes().cast_signed());
+        metrics.read_memory_waits.inc_by(self.read_memory.take_waits());
         metrics.reserve_bytes.set(self.reserve.held_bytes().cast_signed());
     }
 }

@@ -80,7 +80,7 @@ impl Message for Event {
 
 /// Encodes every event of a batch, in order, into one allocation that all of them share.
 pub fn encode_batch(batch: &EventBatch) -> Arc<[Bytes]> {
-    let events: Vec<DecodedEvent> = batch.events.iter().map(fields_of).collect();
+    let events: Vec<DecodedEvent> = batch.events.iter().map(DecodedEvent::of).collect();
     let lengths: Vec<usize> = events.iter().map(Message::encoded_len).collect();
     let mut all = Vec::with_capacity(lengths.iter().sum());
     for event in &events {
@@ -90,11 +90,13 @@ pub fn encode_batch(batch: &EventBatch) -> Arc<[Bytes]> {
     lengths.into_iter().map(|length| rest.split_to(length)).collect()
 }
 
-fn fields_of(event: &detcd_engine::watch::Event) -> DecodedEvent {
-    DecodedEvent {
-        kind: i32::from(event.record.is_tombstone()),
-        kv: Some(KeyValue::of(event.record.clone())),
-        prev_kv: event.prev.clone().map(KeyValue::of),
+impl DecodedEvent {
+    pub(crate) fn of(event: &detcd_engine::watch::Event) -> DecodedEvent {
+        DecodedEvent {
+            kind: i32::from(event.record.is_tombstone()),
+            kv: Some(KeyValue::of(event.record.clone())),
+            prev_kv: event.prev.clone().map(KeyValue::of),
+        }
     }
 }
 

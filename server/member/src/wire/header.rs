@@ -26,6 +26,6 @@ impl Headers {
 }
 
 /// The header of an operation inside a transaction: etcd fills in the revision alone.
-pub(super) fn within_txn(revision: i64) -> Option<pb::ResponseHeader> {
+pub(crate) fn within_txn(revision: i64) -> Option<pb::ResponseHeader> {
     Some(pb::ResponseHeader { revision, ..pb::ResponseHeader::default() })
 }

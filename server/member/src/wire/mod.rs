@@ -22,6 +22,7 @@ pub mod watch;
 pub use encoded_txn::EncodedTxn;
 pub use event::{DecodedEvent, Event, encode_batch};
 pub use header::Headers;
+pub(crate) use header::within_txn;
 pub use key_value::KeyValue;
 
 pub use crate::released::wire::*;

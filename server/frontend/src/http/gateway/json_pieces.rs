@@ -1,104 +1,122 @@
-//! `/v3/kv/range`: converts a Range response to JSON piece by piece, so that its size is not limited by memory.
+//! Converts a response to JSON piece by piece, so that its size is not limited by memory.
 
-use super::json_response;
-use crate::services::{Direct, Services};
-use bytes::Bytes;
+use bytes::{Buf, Bytes};
 use detcd_codec::frame::{Framed, PREFIX_BYTES};
 use detcd_codec::json;
-use detcd_member::wire::error::status;
-use detcd_telemetry::metrics::Call;
-use futures_util::{StreamExt, stream};
-use http::{HeaderMap, Response};
-use http_body::Frame;
-use http_body_util::{Full, StreamBody};
-use prost_reflect::{DynamicMessage, MessageDescriptor, Value};
-use tonic::body::Body;
-use tonic::metadata::MetadataMap;
-use tonic::{Code, Status};
+use futures_util::stream::{self, BoxStream};
+use futures_util::{StreamExt, TryStreamExt};
+use prost::DecodeError;
+use prost::encoding::{WireType, decode_key, decode_varint};
+use prost_reflect::{DynamicMessage, FieldDescriptor, MessageDescriptor};
+use tonic::Status;
 
-/// `request` has its gRPC prefix. The values are read twice, so that a corrupt one gives an error status: HTTP/1.0
-/// cannot tell an aborted body from a complete one.
-pub(super) async fn answer(
-    services: &Services,
-    call: &Call,
-    metadata: HeaderMap,
-    request: Bytes,
-    output: MessageDescriptor,
-) -> Result<Response<Body>, Status> {
-    let request = request.slice(PREFIX_BYTES.min(request.len())..);
-    call.received(request.len());
-    call.keep_request(|| request.clone());
-    let answered = async {
-        let framed = services.answer(Direct::Range, &MetadataMap::from_headers(metadata), request).await?;
-        if let Some(rest) = &framed.rest {
-            rest.check_values().await.map_err(status)?;
-        }
-        Ok::<_, Status>(framed)
-    };
-    let framed = answered.await.inspect_err(|status| call.ended(status.code()))?;
-    call.sent(1, framed.message_bytes());
-    call.ended(Code::Ok);
-    let (Framed { first, rest }, mut encoder) = (framed, Encoder::new(output));
-    let mut text = encoder.push(first.slice(PREFIX_BYTES..));
-    let Some(rest) = rest else {
-        text.push_str(&encoder.finish());
-        return Ok(json_response(Full::new(Bytes::from(text))));
-    };
-    let rest = stream::try_unfold(Some((rest.into_pieces().boxed(), encoder)), async |state| {
-        let Some((mut pieces, mut encoder)) = state else { return Ok::<_, Status>(None) };
-        // Other clients share this thread.
-        tokio::task::yield_now().await;
-        Ok(Some(match pieces.next().await.transpose().map_err(status)? {
-            Some(piece) => (encoder.push(piece), Some((pieces, encoder))),
-            None => (encoder.finish(), None),
-        }))
-    });
-    let texts = stream::iter([Ok(text)]).chain(rest);
-    Ok(json_response(StreamBody::new(texts.map(|text| text.map(|text| Frame::data(Bytes::from(text)))))))
+/// The JSON of one message.
+pub(super) enum Text {
+    Whole(String),
+    Pieces(BoxStream<'static, Result<String, Status>>),
 }
 
-/// Produces the same text as `json::text` of the whole response, from pieces that consist of whole protobuf fields.
+impl Text {
+    pub(super) fn of(framed: Framed, output: MessageDescriptor) -> Result<Text, Status> {
+        let mut encoder = Encoder { levels: vec![Level::new(output.clone(), framed.message_bytes())] };
+        let first = framed.first.slice(PREFIX_BYTES..);
+        let Some(rest) = framed.rest else {
+            return Ok(Text::Whole(json::text(&DynamicMessage::decode(output, first).map_err(undecodable)?)));
+        };
+        let pieces = stream::iter([Ok(first)]).chain(rest.into_pieces()).and_then(async |piece| {
+            // Other clients share this thread.
+            tokio::task::yield_now().await;
+            Ok(piece)
+        });
+        Ok(Text::Pieces(pieces.map(move |piece| encoder.push(piece?).map_err(undecodable)).boxed()))
+    }
+
+    /// One line of a streamed response.
+    pub(super) fn into_line(self) -> BoxStream<'static, Result<String, Status>> {
+        let text = |text: String| stream::iter([Ok(text)]);
+        match self {
+            Text::Whole(message) => text(format!("{{\"result\":{message}}}\n")).boxed(),
+            Text::Pieces(pieces) => {
+                text("{\"result\":".into()).chain(pieces).chain(text("}\n".into())).boxed()
+            }
+        }
+    }
+}
+
+fn undecodable(error: DecodeError) -> Status {
+    Status::internal(error.to_string())
+}
+
+/// Produces the same text as `json::text` of the whole message. Each piece must end between two fields of the message or
+/// of one that is nested in it. The fields must be in order, and be varints or length-delimited.
 struct Encoder {
-    output: MessageDescriptor,
-    has_fields: bool,
-    has_kvs: bool,
-    /// `more` and `count`, which follow the keys.
-    tail: String,
+    /// The messages that have begun and not ended, outermost first.
+    levels: Vec<Level>,
+}
+
+struct Level {
+    message: MessageDescriptor,
+    /// Without the field that is open.
+    bytes_left: usize,
+    last_field: Option<FieldDescriptor>,
+}
+
+impl Level {
+    fn new(message: MessageDescriptor, bytes_left: usize) -> Level {
+        Level { message, bytes_left, last_field: None }
+    }
+
+    fn end_of_list(&self) -> &'static str {
+        if self.last_field.as_ref().is_some_and(FieldDescriptor::is_list) { "]" } else { "" }
+    }
+
+    /// Appends all that precedes a value of this field.
+    fn begin(&mut self, field: &FieldDescriptor, text: &mut String) {
+        if self.last_field.as_ref() == Some(field) {
+            return text.push(',');
+        }
+        let separator = if self.last_field.is_some() { "," } else { "{" };
+        text.extend([
+            self.end_of_list(),
+            separator,
+            "\"",
+            field.name(),
+            if field.is_list() { "\":[" } else { "\":" },
+        ]);
+        self.last_field = Some(field.clone());
+    }
 }
 
 impl Encoder {
-    fn new(output: MessageDescriptor) -> Encoder {
-        Encoder { output, has_fields: false, has_kvs: false, tail: String::new() }
-    }
-
-    fn separator(&mut self) -> &'static str {
-        if std::mem::replace(&mut self.has_fields, true) { "," } else { "{" }
-    }
-
-    fn push(&mut self, piece: Bytes) -> String {
-        let mut piece =
-            DynamicMessage::decode(self.output.clone(), piece).expect("a piece is a RangeResponse");
+    fn push(&mut self, mut piece: Bytes) -> Result<String, DecodeError> {
         let mut text = String::new();
-        if let Some(Value::Message(header)) = piece.take_field_by_name("header") {
-            text.extend([self.separator(), "\"header\":", &json::text(&header)]);
-        }
-        if let Some(Value::List(kvs)) = piece.take_field_by_name("kvs") {
-            for kv in kvs.iter().filter_map(Value::as_message) {
-                text.push_str(self.separator());
-                if !std::mem::replace(&mut self.has_kvs, true) {
-                    text.push_str("\"kvs\":[");
-                }
-                text.push_str(&json::text(kv));
+        while !piece.is_empty() {
+            let mut rest = &piece[..];
+            let ((number, wire_type), varint) = (decode_key(&mut rest)?, decode_varint(&mut rest)?);
+            let body_bytes = if wire_type == WireType::LengthDelimited { varint as usize } else { 0 };
+            let (head_bytes, is_whole) = (piece.len() - rest.len(), body_bytes <= rest.len());
+            let level = self.levels.last_mut().expect("no piece follows the message");
+            let field = level.message.get_field(number).expect("the server sends only fields that it knows");
+            level.begin(&field, &mut text);
+            level.bytes_left -= head_bytes + body_bytes;
+            if !is_whole {
+                piece.advance(head_bytes);
+                let nested = field.kind().as_message().expect("only messages are split").clone();
+                self.levels.push(Level::new(nested, body_bytes));
+                continue;
+            }
+            // This is `{"name":VALUE}`, or `{"name":[VALUE]}`.
+            let alone = json::text(&DynamicMessage::decode(
+                level.message.clone(),
+                piece.split_to(head_bytes + body_bytes),
+            )?);
+            let brackets = 1 + usize::from(field.is_list());
+            text.push_str(&alone[field.name().len() + 3 + brackets..alone.len() - brackets]);
+            while let Some(ended) = self.levels.pop_if(|level| level.bytes_left == 0) {
+                text.extend([ended.end_of_list(), "}"]);
             }
         }
-        self.tail.push_str(json::text(&piece).trim_matches(['{', '}']));
-        text
-    }
-
-    fn finish(mut self) -> String {
-        let end_of_kvs = if self.has_kvs { "]" } else { "" };
-        let separator = if self.tail.is_empty() && self.has_fields { "" } else { self.separator() };
-        format!("{end_of_kvs}{separator}{}}}", self.tail)
+        Ok(text)
     }
 }
 
@@ -106,36 +124,57 @@ impl Encoder {
 mod tests {
     use super::*;
     use detcd_codec::json::Described;
-    use detcd_member::pb::{RangeResponse, ResponseHeader};
+    use detcd_member::pb::response_op::Response;
+    use detcd_member::pb::{DeleteRangeResponse, RangeResponse, ResponseHeader, ResponseOp, TxnResponse};
     use detcd_member::wire::KeyValue;
     use prost::Message;
 
-    #[test]
-    fn the_text_is_that_of_the_whole_message_however_it_is_split() {
-        let output = Described::of_all().method("etcdserverpb.KV/Range").output();
-        let header = Some(ResponseHeader { revision: 7, ..Default::default() });
-        let kv = |key: &'static str| RangeResponse {
-            kvs: vec![KeyValue::of_pair(key, "{v}")],
-            ..Default::default()
-        };
-        let tail = RangeResponse { more: true, count: 9, ..Default::default() };
-        let fields = [RangeResponse { header, ..Default::default() }, kv("a"), kv("b"), kv("c"), tail];
-        for (present, splits) in (0..32).flat_map(|present| (0..32).map(move |splits| (present, splits))) {
-            let (mut encoder, mut text) = (Encoder::new(output.clone()), String::new());
-            let (mut whole, mut piece) = (Vec::new(), Vec::new());
-            for (at, field) in fields.iter().enumerate() {
-                if present >> at & 1 == 1 {
-                    whole.extend(field.encode_to_vec());
-                    piece.extend(field.encode_to_vec());
-                }
-                if splits >> at & 1 == 1 {
-                    text += &encoder.push(std::mem::take(&mut piece).into());
+    /// The offsets at which a piece may end.
+    fn boundaries(message: &MessageDescriptor, mut bytes: &[u8], end: usize, found: &mut Vec<usize>) {
+        while !bytes.is_empty() {
+            found.push(end - bytes.len());
+            let ((number, wire_type), varint) =
+                (decode_key(&mut bytes).unwrap(), decode_varint(&mut bytes).unwrap());
+            if wire_type == WireType::LengthDelimited {
+                let body;
+                (body, bytes) = bytes.split_at(varint as usize);
+                if let Some(nested) = message.get_field(number).unwrap().kind().as_message() {
+                    boundaries(nested, body, end - bytes.len(), found);
                 }
             }
-            text += &encoder.push(piece.into());
-            text += &encoder.finish();
-            let expected = json::text(&DynamicMessage::decode(output.clone(), &whole[..]).unwrap());
-            assert_eq!(text, expected, "fields {present:05b}, splits {splits:05b}");
+        }
+    }
+
+    #[test]
+    fn the_text_is_that_of_the_whole_message_however_it_is_split() {
+        let output = Described::of_all().method("etcdserverpb.KV/Txn").output();
+        let header = Some(ResponseHeader { revision: 7, ..Default::default() });
+        let kvs = || ["a", "b"].map(|key| KeyValue::of_pair(key, "{v}")).to_vec();
+        let txn = |header, ops: Vec<Response>| TxnResponse {
+            header,
+            succeeded: !ops.is_empty(),
+            responses: ops.into_iter().map(|op| ResponseOp { response: Some(op) }).collect(),
+        };
+        let range = Response::ResponseRange(RangeResponse { header, kvs: kvs(), more: true, count: 9 });
+        let delete =
+            Response::ResponseDeleteRange(DeleteRangeResponse { header, deleted: 2, prev_kvs: kvs() });
+        let nested = |ops| Response::ResponseTxn(txn(Some(ResponseHeader::default()), ops));
+        let message =
+            Bytes::from(txn(header, vec![range, nested(Vec::new()), nested(vec![delete])]).encode_to_vec());
+        let expected = json::text(&DynamicMessage::decode(output.clone(), message.clone()).unwrap());
+        let mut ends = Vec::new();
+        boundaries(&output, &message, message.len(), &mut ends);
+        let pairs =
+            ends.iter().enumerate().flat_map(|(at, one)| ends[at..].iter().map(|two| vec![*one, *two]));
+        for splits in pairs.chain([ends.clone()]) {
+            let (mut encoder, mut text) =
+                (Encoder { levels: vec![Level::new(output.clone(), message.len())] }, String::new());
+            let mut start = 0;
+            for end in splits.iter().copied().chain([message.len()]) {
+                text += &encoder.push(message.slice(start..end)).unwrap();
+                start = end;
+            }
+            assert_eq!(text, expected, "split at {splits:?}");
         }
     }
 }

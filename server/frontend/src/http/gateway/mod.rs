@@ -9,31 +9,37 @@
 
 mod bindings;
 mod framing;
-mod range;
+mod json_pieces;
 mod status;
 mod web_socket;
 
-use crate::services::{self, Direct, Services};
+use crate::services::{Handler, Services, UnaryHandler};
 use bindings::Binding;
 use bytes::Bytes;
+use detcd_codec::frame::PREFIX_BYTES;
 use detcd_codec::{json, json_body, timeout};
 use detcd_member::grpc::CERTIFICATE_NAME;
+use detcd_telemetry::metrics::Call;
 use framing::Unframe;
-use futures_util::stream;
+use futures_util::stream::{self, BoxStream};
+use futures_util::{Stream, StreamExt, TryStreamExt};
 use http::header::{AUTHORIZATION, CONTENT_TYPE, HeaderName, HeaderValue};
 use http::request::Parts;
 use http::{HeaderMap, Method, Response};
 use http_body::Frame;
-use http_body_util::{Full, StreamBody};
+use http_body_util::{BodyExt, Full, StreamBody};
 use hyper::upgrade::Upgraded;
 use json::Described;
 use json_body::{BufferedBytes, Messages};
+use json_pieces::Text;
+use prost_reflect::MessageDescriptor;
 use std::future::Future;
 use std::net::SocketAddr;
 use std::sync::{Arc, OnceLock};
 use tokio::time::{Instant, timeout_at};
-use tonic::Status;
 use tonic::body::Body;
+use tonic::metadata::MetadataMap;
+use tonic::{Code, Status};
 
 const JSON: HeaderValue = HeaderValue::from_static("application/json");
 const METADATA_CONTENT_TYPE: (HeaderName, HeaderValue) =
@@ -99,59 +105,108 @@ impl Gateway {
         let first = messages.first(method.is_client_streaming()).await?;
         let metadata = metadata(&request.headers);
         let remote = request.extensions.get::<Option<SocketAddr>>().copied().flatten();
-        let (handler, call) = self.services.begin(&format!("/{}", binding.method), &metadata, remote)?;
-        if handler == services::Method::Direct(Direct::Range) {
-            drop(messages);
-            return range::answer(
-                &self.services,
-                &call,
-                metadata,
-                first.unwrap_or_default(),
-                method.output(),
-            )
-            .await;
-        }
-        let response = if method.is_client_streaming() {
-            self.services.route(grpc_request(binding, metadata, messages.framed_after(first)), call).await
-        } else {
-            // The rest of the body, if any, is of no interest.
-            drop(messages);
-            let body = Body::new(Full::new(first.unwrap_or_default()));
-            self.services.route(grpc_request(binding, metadata, body), call).await
+        let grpc_path = format!("/{}", binding.method);
+        let (_, call) = self.services.begin(&grpc_path, &metadata, remote)?;
+        let output = method.output();
+        let body = match self.services.handler(&grpc_path) {
+            Some(Handler::Unary(handler)) => {
+                drop(messages);
+                return self.call_unary(handler, metadata, first.unwrap_or_default(), &call, output).await;
+            }
+            Some(Handler::Stream(handler)) => {
+                let requests = messages
+                    .framed_after(first)
+                    .into_data_stream()
+                    .map_ok(|framed| framed.slice(PREFIX_BYTES..));
+                let metadata = MetadataMap::from_headers(metadata);
+                let opened =
+                    self.services.answer_stream(handler, &metadata, requests, Arc::clone(&call)).await;
+                let responses = match opened.inspect_err(|status| call.ended(status.code())) {
+                    Ok(responses) => responses.map(move |framed| Text::of(framed?, output.clone())),
+                    Err(status) => return Ok(status::stream_response(&status)),
+                };
+                return Ok(lines(responses.boxed(), deadline).await);
+            }
+            None if method.is_client_streaming() => messages.framed_after(first),
+            None => {
+                // The rest of the body, if any, is of no interest.
+                drop(messages);
+                Body::new(Full::new(first.unwrap_or_default()))
+            }
         };
-        let mut answers = Unframe::new(response, method.output());
-        if !method.is_server_streaming() {
-            let answer =
-                answers.next().await?.ok_or_else(|| Status::internal("unary call returned no response"))?;
-            answers.end().await?;
-            return Ok(json_response(Full::new(Bytes::from(json::text(&answer)))));
-        }
-        // A stream that is refused is refused with its status, too; later, in its last line alone.
-        let first = match within(deadline, answers.next()).await {
-            Ok(first) => first,
-            Err(status) => return Ok(status::stream_response(&status)),
-        };
-        let says_something = first.is_some();
-        let lines = stream::unfold((first, Some(answers)), move |(ready, answers)| async move {
-            let mut answers = answers?;
-            let next = match ready {
-                Some(message) => Ok(Some(message)),
-                None => within(deadline, answers.next()).await,
+        let mut answers =
+            Unframe::new(self.services.route(grpc_request(binding, metadata, body), call).await, output);
+        if method.is_server_streaming() {
+            let next = async |mut answers: Unframe| {
+                Ok(answers.next().await?.map(|message| (Text::Whole(json::text(&message)), answers)))
             };
-            let (line, rest) = match next {
-                Ok(Some(message)) => (format!("{{\"result\":{}}}\n", json::text(&message)), Some(answers)),
-                Ok(None) => return None,
-                Err(status) => (status::line(&status), None),
-            };
-            Some((Ok::<_, Status>(Frame::data(Bytes::from(line))), (None, rest)))
-        });
-        let mut response = json_response(StreamBody::new(lines));
-        if !says_something {
-            // As etcd: it gives a type with the first message.
-            response.headers_mut().remove(CONTENT_TYPE);
+            return Ok(lines(stream::try_unfold(answers, next).boxed(), deadline).await);
         }
-        Ok(response)
+        let answer =
+            answers.next().await?.ok_or_else(|| Status::internal("unary call returned no response"))?;
+        answers.end().await?;
+        Ok(json_response(Full::new(Bytes::from(json::text(&answer)))))
     }
+
+    /// `request` has its gRPC prefix. The values of a large response are read twice, so that a corrupt one gives an error
+    /// status: HTTP/1.0 cannot tell an aborted body from a complete one.
+    async fn call_unary(
+        &self,
+        handler: UnaryHandler,
+        metadata: HeaderMap,
+        request: Bytes,
+        call: &Call,
+        output: MessageDescriptor,
+    ) -> Result<Response<Body>, Status> {
+        let request = request.slice(PREFIX_BYTES.min(request.len())..);
+        call.received(request.len());
+        call.keep_request(|| request.clone());
+        let answered = async {
+            let framed =
+                self.services.answer_unary(handler, &MetadataMap::from_headers(metadata), request).await?;
+            if let Some(rest) = &framed.rest {
+                rest.check_values().await?;
+            }
+            Ok::<_, Status>(framed)
+        };
+        let framed = answered.await.inspect_err(|status| call.ended(status.code()))?;
+        call.sent(1, framed.message_bytes());
+        call.ended(Code::Ok);
+        Ok(match Text::of(framed, output)? {
+            Text::Whole(text) => json_response(Full::new(Bytes::from(text))),
+            Text::Pieces(pieces) => streamed_response(pieces),
+        })
+    }
+}
+
+/// The response of a stream, with one line for each message. An error before the first message is the HTTP status too;
+/// a later one is only the last line.
+async fn lines(
+    mut messages: BoxStream<'static, Result<Text, Status>>,
+    deadline: Option<Instant>,
+) -> Response<Body> {
+    let first = match within(deadline, messages.try_next()).await {
+        Ok(Some(first)) => first,
+        Ok(None) => {
+            // etcd sets the content type with the first message.
+            let mut response = streamed_response(stream::empty());
+            response.headers_mut().remove(CONTENT_TYPE);
+            return response;
+        }
+        Err(status) => return status::stream_response(&status),
+    };
+    let later = stream::unfold(Some(messages), move |messages| async move {
+        let mut messages = messages?;
+        match within(deadline, messages.try_next()).await {
+            Ok(message) => Some((message?.into_line(), Some(messages))),
+            Err(status) => Some((stream::iter([Ok(status::line(&status))]).boxed(), None)),
+        }
+    });
+    streamed_response(first.into_line().chain(later.flatten()))
+}
+
+fn streamed_response(texts: impl Stream<Item = Result<String, Status>> + Send + 'static) -> Response<Body> {
+    json_response(StreamBody::new(texts.map_ok(|text| Frame::data(Bytes::from(text)))))
 }
 
 /// When the client stops waiting, if it says so.

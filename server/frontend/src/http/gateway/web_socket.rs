@@ -112,14 +112,18 @@ pub(super) async fn serve(gateway: &Gateway, mut request: Parts, socket: Upgrade
     });
     let calling = async {
         let mut body = gateway.answer(&request, Body::new(StreamBody::new(body))).await.into_body();
-        // Each line is one message. A large Range response is a single line, and is sent in fragments.
+        // Each line is one message. A large one is sent in fragments.
         let mut kind = Data::Text;
         loop {
             let (text, is_final) = match body.frame().await.map(|frame| frame.map(Frame::into_data)) {
                 Some(Ok(Ok(text))) if text.ends_with(b"\n") => (text.slice(..text.len() - 1), true),
                 Some(Ok(Ok(text))) => (text, body.is_end_stream()),
                 Some(Ok(Err(_trailers))) => continue,
-                None if kind == Data::Continue => (Bytes::new(), true),
+                None if kind == Data::Continue => {
+                    // A body must not be polled after its end.
+                    body = Body::empty();
+                    (Bytes::new(), true)
+                }
                 None => break,
                 // A message that has begun cannot be replaced by an error, but a close frame may interrupt it.
                 Some(Err(status)) => {
@@ -136,9 +140,6 @@ pub(super) async fn serve(gateway: &Gateway, mut request: Parts, socket: Upgrade
                 .is_err()
             {
                 return;
-            }
-            if is_final && kind == Data::Continue {
-                break;
             }
             kind = if is_final { Data::Text } else { Data::Continue };
         }

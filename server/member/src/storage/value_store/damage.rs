@@ -73,15 +73,16 @@ struct Known {
     files: BTreeSet<u64>,
     /// By position, with the time of the first failure.
     versions: BTreeMap<(i64, u32), (RecordRef, Time)>,
+    /// The lost value that apply is waiting for.
+    blocking: Option<RecordRef>,
 }
 
 /// The corrupt files that are not rewritten yet, and the values in them that no member has supplied.
 #[derive(Debug, Default)]
 pub(crate) struct Damage {
     known: Mutex<Known>,
-    /// Copies for the request path.
+    /// A copy for the request path.
     has_versions: AtomicBool,
-    is_apply_blocked: AtomicBool,
 }
 
 impl Damage {
@@ -127,12 +128,12 @@ impl Damage {
         self.has_versions.load(Ordering::Relaxed)
     }
 
-    /// Whether apply is waiting for a lost value.
-    pub(crate) fn is_apply_blocked(&self) -> bool {
-        self.has_versions() && self.is_apply_blocked.load(Ordering::Relaxed)
+    /// The lost value that apply is waiting for.
+    pub(crate) fn blocking_value(&self) -> Option<RecordRef> {
+        lock(&self.known).blocking.clone().filter(|_| self.has_versions())
     }
 
-    pub(crate) fn set_apply_blocked(&self, is_blocked: bool) {
-        self.is_apply_blocked.store(is_blocked, Ordering::Relaxed);
+    pub(crate) fn set_blocking_value(&self, stub: Option<RecordRef>) {
+        lock(&self.known).blocking = stub;
     }
 }

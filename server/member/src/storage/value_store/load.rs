@@ -53,9 +53,17 @@ struct Span {
 
 /// How many of the first records fill a window.
 pub(crate) fn window_len<'a>(records: impl Iterator<Item = &'a RecordRef>) -> usize {
+    window_len_within(records, WINDOW_BYTES)
+}
+
+/// Like `window_len`, for a smaller window.
+pub(crate) fn window_len_within<'a>(
+    records: impl Iterator<Item = &'a RecordRef>,
+    window_bytes: usize,
+) -> usize {
     let mut bytes = 0;
     let fits = |record: &&RecordRef| {
-        let has_room = bytes < tunable!(LoadWindowBytes, WINDOW_BYTES);
+        let has_room = bytes < tunable!(LoadWindowBytes, window_bytes);
         bytes += record.value_bytes();
         has_room
     };

@@ -1,0 +1,73 @@
+//! Rejects the writes that a damaged member could not apply.
+//!
+//! A write that is in the log cannot be skipped. If it reads a value that no member has, it blocks all later writes until
+//! the directory is salvaged.
+
+use super::MemberHandle;
+use crate::admission::write_bytes;
+use crate::callers::Proof;
+use crate::reads::{Purpose, ReadError, Source};
+use crate::storage::value_store::{Unreadable, Verdict};
+use detcd_engine::request::{
+    Caller, CompareOperand, PutRequest, PutValue, Request, RequestError, Txn, TxnOp,
+};
+
+impl MemberHandle {
+    /// Fails if apply is blocked, or if the request may read a value that is known to be unreadable and still is.
+    pub(super) async fn reject_doomed_write(
+        &self,
+        proof: &Proof,
+        request: &Request,
+    ) -> Result<(), ReadError> {
+        if write_bytes(request).is_none() {
+            return Ok(());
+        }
+        let loaded = match self.store.damage.blocking_value() {
+            Some(stub) => Err(ReadError::Lost(Unreadable { stub, verdict: Verdict::Lost })),
+            None => self.load_damaged_inputs(request).await,
+        };
+        match loaded {
+            // The caller may have no permission to read that key.
+            Err(ReadError::Lost(_)) if self.status().auth_enabled && !self.is_root(proof).await => {
+                Err(RequestError::Corrupt.into())
+            }
+            loaded => loaded,
+        }
+    }
+
+    async fn load_damaged_inputs(&self, request: &Request) -> Result<(), ReadError> {
+        let mut stubs = self.store.damage.versions();
+        stubs.retain(|stub| match request {
+            Request::Put(put) => put_reads(put, stub.key()),
+            Request::Txn(txn) => txn_reads(txn, stub.key()),
+            _ => false,
+        });
+        if stubs.is_empty() {
+            return Ok(());
+        }
+        let state = self.state().await?;
+        let view = state.store();
+        stubs
+            .retain(|stub| view.get(stub.key()).is_some_and(|current| current.position() == stub.position()));
+        Source::new(&self.store, view.values()).load(stubs.as_mut_slice(), Purpose::STREAM).await.map(drop)
+    }
+
+    async fn is_root(&self, proof: &Proof) -> bool {
+        matches!(self.caller(proof).await, Ok(Caller::User(identity)) if identity.name == "root")
+    }
+}
+
+fn put_reads(put: &PutRequest, key: &[u8]) -> bool {
+    put.value == PutValue::Keep && put.key == key
+}
+
+fn txn_reads(txn: &Txn, key: &[u8]) -> bool {
+    let mut compares =
+        txn.compares.iter().filter(|compare| matches!(compare.operand, CompareOperand::Value(_)));
+    compares.any(|compare| compare.range.contains(key))
+        || txn.success.iter().chain(&txn.failure).any(|op| match op {
+            TxnOp::Put(put) => put_reads(put, key),
+            TxnOp::Txn(nested) => txn_reads(nested, key),
+            TxnOp::Range(_) | TxnOp::DeleteRange(_) => false,
+        })
+}

@@ -1,0 +1,154 @@
+//! Splits a response into the fields that are encoded at once and the records, whose values are loaded later.
+//!
+//! The parts are in the order of the field numbers, so together they are the bytes that prost would produce.
+
+use super::event_cursor::EventCursor;
+use super::records::{Records, Rest, field_bytes, key_value};
+use crate::pb;
+use crate::wire::kv::count;
+use crate::wire::within_txn;
+use bytes::Bytes;
+use detcd_engine::request::{DeleteRangeResponse, RangeResponse, RecordRef, TxnOpResponse, TxnResponse};
+use prost::Message;
+use prost::encoding::{WireType, encode_key, encode_varint};
+use std::collections::VecDeque;
+
+/// `RangeResponse.kvs` and `PutResponse.prev_kv`.
+const KVS: u32 = 2;
+/// `DeleteRangeResponse.prev_kvs`.
+const PREV_KVS: u32 = 3;
+/// `TxnResponse.responses`.
+const RESPONSES: u32 = 3;
+/// The cases of `ResponseOp`.
+const OP_RANGE: u32 = 1;
+const OP_PUT: u32 = 2;
+const OP_DELETE: u32 = 3;
+const OP_TXN: u32 = 4;
+
+type Header = Option<pb::ResponseHeader>;
+
+#[derive(Clone, Debug)]
+pub(super) enum Part {
+    Fields(Bytes),
+    Records(RecordField),
+}
+
+/// The elements of one field.
+#[derive(Clone, Debug)]
+pub(super) struct RecordField {
+    pub(super) records: Records,
+    /// Unused for events.
+    pub(super) number: u32,
+    pub(super) keys_only: bool,
+    pub(super) bytes_left: usize,
+}
+
+/// A message. No part is empty.
+#[derive(Clone, Debug, Default)]
+pub(super) struct Layout {
+    pub(super) parts: VecDeque<Part>,
+    pub(super) length: usize,
+}
+
+impl Layout {
+    pub(super) fn of_range(header: Header, found: RangeResponse) -> Layout {
+        let RangeResponse { kvs, keys_only, more, count } = found;
+        Layout::range(header, found_field(KVS, kvs, keys_only), more, count)
+    }
+
+    pub(super) fn of_scanned_range(
+        header: Header,
+        (records, records_bytes): (Records, usize),
+        keys_only: bool,
+        (more, count): (bool, u64),
+    ) -> Layout {
+        Layout::range(
+            header,
+            RecordField { records, number: KVS, keys_only, bytes_left: records_bytes },
+            more,
+            count,
+        )
+    }
+
+    fn range(header: Header, kvs: RecordField, more: bool, counted: u64) -> Layout {
+        Layout::default()
+            .fields(&pb::RangeResponse { header, ..Default::default() })
+            .records(kvs)
+            .fields(&pb::RangeResponse { more, count: count(counted), ..Default::default() })
+    }
+
+    pub(super) fn of_delete(header: Header, response: DeleteRangeResponse) -> Layout {
+        Layout::default()
+            .fields(&pb::DeleteRangeResponse {
+                header,
+                deleted: count(response.deleted),
+                prev_kvs: Vec::new(),
+            })
+            .records(found_field(PREV_KVS, response.prev_kvs, false))
+    }
+
+    pub(super) fn of_txn(header: Header, response: TxnResponse) -> Layout {
+        let head = pb::TxnResponse { header, succeeded: response.succeeded, responses: Vec::new() };
+        response.responses.into_iter().fold(Layout::default().fields(&head), |txn, op| {
+            let (case, response) = Layout::of_operation(op);
+            txn.nested(RESPONSES, Layout::default().nested(case, response))
+        })
+    }
+
+    fn of_operation(op: TxnOpResponse) -> (u32, Layout) {
+        match op {
+            TxnOpResponse::Range { revision, response } => {
+                (OP_RANGE, Layout::of_range(within_txn(revision), response))
+            }
+            TxnOpResponse::Put { revision, prev_kv } => {
+                let head = Layout::default()
+                    .fields(&pb::PutResponse { header: within_txn(revision), prev_kv: None });
+                (OP_PUT, head.records(found_field(KVS, Vec::from_iter(prev_kv), false)))
+            }
+            TxnOpResponse::DeleteRange { revision, response } => {
+                (OP_DELETE, Layout::of_delete(within_txn(revision), response))
+            }
+            TxnOpResponse::Txn(nested) => {
+                (OP_TXN, Layout::of_txn(Some(pb::ResponseHeader::default()), nested))
+            }
+        }
+    }
+
+    /// `head` has no events.
+    pub(super) fn of_events(head: &pb::WatchResponse, events: EventCursor, events_bytes: usize) -> Layout {
+        let records = Records::of_rest(Rest::Events(events));
+        let events = RecordField { records, number: 0, keys_only: false, bytes_left: events_bytes };
+        Layout::default().fields(head).records(events)
+    }
+
+    fn fields(self, message: &impl Message) -> Layout {
+        self.with(message.encoded_len(), Part::Fields(message.encode_to_vec().into()))
+    }
+
+    fn records(self, field: RecordField) -> Layout {
+        self.with(field.bytes_left, Part::Records(field))
+    }
+
+    fn nested(self, number: u32, mut message: Layout) -> Layout {
+        let mut head = Vec::new();
+        encode_key(number, WireType::LengthDelimited, &mut head);
+        encode_varint(message.length as u64, &mut head);
+        let mut outer = self.with(head.len(), Part::Fields(head.into()));
+        outer.parts.append(&mut message.parts);
+        outer.length += message.length;
+        outer
+    }
+
+    fn with(mut self, length: usize, part: Part) -> Layout {
+        if length > 0 {
+            self.parts.push_back(part);
+            self.length += length;
+        }
+        self
+    }
+}
+
+fn found_field(number: u32, found: Vec<RecordRef>, keys_only: bool) -> RecordField {
+    let bytes_left = found.iter().map(|record| field_bytes(&key_value(record.clone(), keys_only))).sum();
+    RecordField { records: Records::of_found(found), number, keys_only, bytes_left }
+}

@@ -1,0 +1,36 @@
+//! Decides which responses are small enough to be held in memory as a whole.
+
+use detcd_engine::request::{RecordRef, Response, TxnOpResponse, TxnResponse};
+use detcd_engine::tunable;
+
+pub(super) const SMALL_BYTES_MAX: usize = 1024 * 1024;
+
+pub(super) fn small_bytes_max() -> usize {
+    tunable!(RangeFoundBytes, SMALL_BYTES_MAX)
+}
+
+/// Whether a response may be loaded and encoded as a whole. It looks only at the records that fit.
+pub(crate) fn is_small(response: &Response) -> bool {
+    let mut room_bytes = small_bytes_max();
+    match response {
+        Response::DeleteRange(delete) => fits(&delete.prev_kvs, false, &mut room_bytes),
+        Response::Txn(txn) => txn_fits(txn, &mut room_bytes),
+        _ => true,
+    }
+}
+
+fn txn_fits(txn: &TxnResponse, room_bytes: &mut usize) -> bool {
+    txn.responses.iter().all(|op| match op {
+        TxnOpResponse::Range { response, .. } => fits(&response.kvs, response.keys_only, room_bytes),
+        TxnOpResponse::Put { prev_kv, .. } => fits(prev_kv.as_slice(), false, room_bytes),
+        TxnOpResponse::DeleteRange { response, .. } => fits(&response.prev_kvs, false, room_bytes),
+        TxnOpResponse::Txn(nested) => txn_fits(nested, room_bytes),
+    })
+}
+
+fn fits(records: &[RecordRef], keys_only: bool, room_bytes: &mut usize) -> bool {
+    records.iter().all(|record| {
+        let size_bytes = record.size_bytes() as usize - if keys_only { record.value_bytes() } else { 0 };
+        room_bytes.checked_sub(size_bytes).map(|left| *room_bytes = left).is_some()
+    })
+}

@@ -1,0 +1,63 @@
+//! Shares `Limits::request_bytes` among the requests that hold values in memory.
+
+use super::WINDOW_BYTES;
+use detcd_engine::probe;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+use tokio::sync::{Semaphore, SemaphorePermit};
+
+/// Smaller loads are not counted, so that they do not queue behind large ones. It is also the smallest window.
+const SMALL_BYTES: u64 = 64 * 1024;
+
+#[derive(Debug)]
+pub(crate) struct ReadMemory {
+    limit_bytes: u64,
+    /// One permit for each byte.
+    free: Semaphore,
+    waits: AtomicU64,
+    streams: OpenStream,
+}
+
+/// Counts as a streamed response until it is dropped.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct OpenStream(Arc<()>);
+
+impl ReadMemory {
+    pub(super) fn new(limit_bytes: u64) -> ReadMemory {
+        let free = Semaphore::new(usize::try_from(limit_bytes).expect("at most 2 GiB"));
+        ReadMemory { limit_bytes, free, waits: AtomicU64::new(0), streams: OpenStream::default() }
+    }
+
+    /// Waits until this much is free. The caller must hold no other permit, and must have checked the limit.
+    pub(crate) async fn take(&self, size_bytes: u64) -> Option<SemaphorePermit<'_>> {
+        assert!(size_bytes <= self.limit_bytes, "{size_bytes} bytes would never be free");
+        if size_bytes < SMALL_BYTES.min(self.limit_bytes / 16) {
+            return None;
+        }
+        if size_bytes > self.free.available_permits() as u64 {
+            probe!("read_waited_for_memory");
+            self.waits.fetch_add(1, Ordering::Relaxed);
+        }
+        self.free.acquire_many(u32::try_from(size_bytes).expect("at most 2 GiB")).await.ok()
+    }
+
+    pub(crate) fn open_stream(&self) -> OpenStream {
+        self.streams.clone()
+    }
+
+    /// The values that one streamed response may hold. Windows shrink instead of waiting, because a client that stops
+    /// reading never returns its window.
+    pub(crate) fn window_bytes(&self) -> usize {
+        let streams = Arc::strong_count(&self.streams.0) as u64;
+        (self.limit_bytes / 4 / streams).clamp(SMALL_BYTES, WINDOW_BYTES as u64) as usize
+    }
+
+    pub(super) fn used_bytes(&self) -> u64 {
+        self.limit_bytes - self.free.available_permits() as u64
+    }
+
+    /// How many requests have had to wait since the last call.
+    pub(super) fn take_waits(&self) -> u64 {
+        self.waits.swap(0, Ordering::Relaxed)
+    }
+}
