@@ -4,6 +4,7 @@
 //! under its name: `imposter`.
 
 mod backups;
+mod boot;
 mod imposter;
 mod intruder;
 mod memory_damage;
@@ -12,8 +13,7 @@ mod replace;
 mod serve;
 mod supervise;
 
-use crate::check::raft::CheckedTransport;
-use crate::check::replicas_agree::{MemberObserver, ReplicasAgree};
+use crate::check::replicas_agree::ReplicasAgree;
 use crate::clock::SimClock;
 use crate::disk::Machine;
 use crate::network::Network;
@@ -23,30 +23,18 @@ use crate::served::{Links, Serving, Tier};
 use crate::swarm::{Knobs, SizeGroup, Swarm};
 use crate::trace::Trace;
 pub use backups::Restoration;
-use detcd_engine::config::Config;
 use detcd_engine::ids::MemberId;
 use detcd_engine::membership::InitialCluster;
-use detcd_engine::probe;
 use detcd_engine::release::Release;
-use detcd_engine::simulation::memory;
-use imposter::ImposterObserver;
 pub use intruder::Intruder;
 use madsim::runtime::{Handle, NodeHandle};
 use releases::Releases;
 use replace::Replacement;
-use server_sim::callers::{Callers, PlainPasswords, Proof, TOKEN_TTL_SECS};
 use server_sim::handle::MemberHandle;
-use server_sim::member::{Deps, Member, MemberConfig, Observer, Options};
-use server_sim::metrics::Metrics;
-use server_sim::peer::Transport;
-use server_sim::readers::OnTheSpot;
-use server_sim::scrub;
-use server_sim::wire;
-use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
-use supervise::{End, Ended};
+use supervise::Ended;
 use tokio::sync::{mpsc, oneshot};
 
 /// Where a member has its snapshots.
@@ -285,151 +273,6 @@ impl Cluster {
     #[doc(hidden)]
     pub fn start_on_standby(&self) {
         self.0.is_on_standby.store(true, Ordering::Relaxed);
-    }
-
-    /// Starts a member that is down.
-    pub fn start(&self, place: usize) {
-        let slot = self.slot(place);
-        if slot.up.is_some() || slot.is_lost || slot.is_held || slot.replacement == Replacement::Vacant {
-            return;
-        }
-        drop(slot);
-        self.stop_imposters();
-        self.boot(place);
-    }
-
-    /// Starts a machine that is down. Where its member is lost, an imposter is started.
-    fn boot(&self, place: usize) {
-        let mut slot = self.slot(place);
-        slot.boots += 1;
-        memory::renew(slot.id.0);
-        probe!(
-            "first_start_begun_again",
-            slot.machine.names(Path::new("/data")).iter().any(|name| name == "member.tmp")
-        );
-        let (id, name, boot) = (slot.id, slot.name.clone(), slot.boots);
-        let whose = if slot.is_lost { "a stranger's" } else { "boot" };
-        self.0.trace.ends(&name, "down", format_args!("starts, {whose} {boot}"));
-        let node = self.machine_for(place, &name, boot);
-        let clock = SimClock::start(slot.micros_per_second).with_busy_turn(self.0.busy_turn);
-        let transport = self.0.network.boot(id, Arc::clone(&node));
-        let (transport, observer): (Arc<dyn Transport>, Arc<dyn Observer>) = if slot.is_lost {
-            (Arc::new(transport), Arc::new(ImposterObserver::new(name.clone())))
-        } else {
-            let (agreement, trace) = (self.0.agreement.clone(), self.0.trace.clone());
-            let checked =
-                CheckedTransport::new(transport, agreement.raft().clone()).with_disk(slot.machine.clone());
-            (Arc::new(checked), Arc::new(MemberObserver::new(id, place, name.clone(), agreement, trace)))
-        };
-        let deps = Deps {
-            disk: Arc::new(slot.machine.boot()),
-            clock: Arc::new(clock.clone()),
-            transport,
-            encode_events: wire::encode_batch,
-            readers: Arc::new(OnTheSpot),
-            metrics: Metrics::new(),
-            callers: Arc::new(Callers::new(
-                Arc::new(clock.clone()),
-                Arc::new(PlainPasswords::counting_from(id.0)),
-                TOKEN_TTL_SECS,
-                None,
-            )),
-            observer: Some(observer),
-        };
-        let (release, cluster, pre_vote) = (slot.release, self.0.initial.id, !self.0.skips_pre_votes);
-        let config = MemberConfig {
-            engine: self.0.knobs[place].apply(Config { name, release, pre_vote, ..Config::new(id, cluster) }),
-            data_dir: PathBuf::from("/data"),
-            initial_cluster: slot.joins.clone().unwrap_or_else(|| self.0.initial.clone()),
-            wal_segment_bytes: self.0.knobs[place].wal_segment_bytes,
-        };
-        let seed = self.0.seed.stream(&format!("member/{place}/{boot}")).any();
-        let (stop, stopped) = oneshot::channel();
-        slot.up = Some(Up { node: Arc::clone(&node), clock, handle: None, serving: None, stop: Some(stop) });
-        let cluster = self.clone();
-        node.spawn(cluster.live(place, config, deps, seed, stopped));
-    }
-
-    async fn live(
-        self,
-        place: usize,
-        config: MemberConfig,
-        mut deps: Deps,
-        seed: u64,
-        stopped: oneshot::Receiver<()>,
-    ) {
-        let (boot, joins) = {
-            let slot = self.slot(place);
-            (slot.boots, slot.joins.is_some())
-        };
-        let ended = |end| drop(self.0.ends.send(Ended { place, boot, end }));
-        if let Some(restoration) = &self.0.restoration {
-            let founded = restoration.found(config.clone(), Arc::clone(&deps.disk), !seed).await;
-            if let Err(error) = founded {
-                return ended(End::NotStarted(error));
-            }
-            deps.disk = Arc::new(self.machine(place).next_process());
-        }
-        let mut options = Options::default();
-        options.catch_up_entries = self.0.limits_catch_up.then(|| self.0.knobs[place].catch_up_entries());
-        options.memory_budget_bytes = self.0.memory_budget_bytes;
-        options.is_on_standby = self.0.is_on_standby.load(Ordering::Relaxed);
-        let started = match joins {
-            true => options.join(config, deps, seed).await,
-            false => options.start(config, deps, seed).await,
-        };
-        let mut member: Member = match started {
-            Ok(member) => member,
-            Err(error) => return ended(End::NotStarted(error)),
-        };
-        let damaged = scrub::damage_found(member.handle(), member.files_at_rest(), self.0.scrub_interval_ms);
-        // Clients do not know an imposter.
-        if !self.is_lost(place) {
-            self.meet_clients(place, boot, member.handle());
-        }
-        tokio::select! {
-            biased;
-            error = member.failed() => return ended(End::Failed(error)),
-            error = damaged => return ended(End::Failed(error)),
-            Ok(()) = stopped => {}
-        }
-        member.stop().await;
-        self.drained(place).await;
-        let mut slot = self.slot(place);
-        self.0.trace.begins(&slot.name, "down", format_args!("stopped in order"));
-        slot.machine.process_ends();
-        slot.up = None;
-        self.0.network.process_ends(slot.id);
-    }
-
-    /// Clients find the member once it has a state, and it serves them once it is ready. One task waits for both: two would be
-    /// woken in an order that the seed does not decide.
-    fn meet_clients(&self, place: usize, boot: u32, member: MemberHandle) {
-        let has_state = member.status().applied > 0;
-        if has_state {
-            self.tell_clients(place, boot, &member);
-        }
-        let serves = self.0.links.is_some();
-        if has_state && !serves {
-            return;
-        }
-        let cluster = self.clone();
-        madsim::task::spawn(async move {
-            if !has_state && member.reaches(|status| status.applied > 0).await {
-                cluster.tell_clients(place, boot, &member);
-            }
-            if serves {
-                cluster.serve(place, boot, member).await;
-            }
-        });
-    }
-
-    fn tell_clients(&self, place: usize, boot: u32, member: &MemberHandle) {
-        let mut slot = self.slot(place);
-        let is_current = slot.boots == boot;
-        if let Some(up) = slot.up.as_mut().filter(|_| is_current) {
-            up.handle = Some(member.on_behalf_of(Proof::OfTheProcess));
-        }
     }
 
     /// The machine loses power. Whether the member was up.

@@ -1,18 +1,20 @@
 //! A running member: recovers the engine, starts the tasks and shuts them down in order.
 
+mod initialize;
 mod open;
 mod options;
 mod refetch;
 #[doc(hidden)]
 pub mod salvage;
 mod start;
+mod start_error;
 mod survivor;
 
 pub use crate::failure::MemberError;
 pub use crate::main_loop::Observer;
 pub use crate::released::member::*;
-pub use open::StartError;
 pub use options::Options;
+pub use start_error::StartError;
 
 use crate::callers::Callers;
 use crate::clock::Clock;
@@ -33,7 +35,7 @@ use detcd_engine::membership::{self, InitialCluster};
 use detcd_engine::state::State;
 use detcd_engine::storage::Limits;
 use detcd_engine::watch::EventBatch;
-use open::Opening;
+use initialize::Opening;
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -108,7 +110,7 @@ pub async fn found(
     disk: Arc<dyn Disk>,
     seed: u64,
 ) -> Result<(), StartError> {
-    open::found(&Opening::with(config, state, Limits::default()), None, &disk, seed).await
+    initialize::found(&Opening::with(config, state, Limits::default()), None, &disk, seed).await
 }
 
 /// Like [`found`], for a state that `Contents::read_paged` built.
@@ -122,7 +124,7 @@ pub async fn found_paged(
     disk: Arc<dyn Disk>,
     seed: u64,
 ) -> Result<(), StartError> {
-    open::found(&Opening::with(config, state, Limits::default()), Some(values), &disk, seed).await
+    initialize::found(&Opening::with(config, state, Limits::default()), Some(values), &disk, seed).await
 }
 
 impl Member {

@@ -1,125 +1,29 @@
-//! Locks a data directory and recovers the member's state from it, or initializes it. The member and cluster IDs come
-//! from the configuration at initialization, and only from the directory afterwards.
-//!
-//! A member that bootstraps a cluster starts at index 1, with the same state as every other initial member. A joining
-//! member starts empty at index 0, and receives the leader's snapshot before it serves clients.
+//! Recovers a member's state from its data directory.
 
+use super::initialize::{Opening, lock, wal_config};
 use super::refetch::{Refetch, RefetchError};
-use super::{Deps, MemberConfig, survivor};
-use crate::disk::{Disk, DiskError, NEXT_STEP_OF_A_LOSS, is_media_error};
-use crate::failure::NEXT_STEP_OF_REMOVED;
+use super::start_error::StartError;
+use super::{Deps, survivor};
+use crate::disk::{DiskError, is_media_error};
 use crate::repair::Peers;
-use crate::storage::checkpoint::{is_cleanup_due, write_manifest};
+use crate::storage::checkpoint::is_cleanup_due;
 use crate::storage::data_dir::{DataDir, DataDirError, Meta};
 use crate::storage::snapshot_file::{self, ReadError, SnapshotName};
 use crate::storage::upgrade::upgrade;
-use crate::storage::value_store::{Footers, ValueChunks, ValueStore};
-use crate::storage::wal::{self, OpenError, Opened, RereadError, Wal, WalConfig};
+use crate::storage::value_store::{Footers, ValueStore};
+use crate::storage::wal::{self, OpenError, Opened, RereadError, Wal};
 use detcd_engine::config::Config;
 use detcd_engine::engine::{Recovered, Replayed, StateReplay, StateReplayError};
-use detcd_engine::ids::{Incarnation, MemberId};
 use detcd_engine::legacy;
 use detcd_engine::probe;
-use detcd_engine::raft::{HardState, LogRecord, SnapshotMeta};
-use detcd_engine::release::TooNew;
-use detcd_engine::snapshot::{Checkpoint, meta_of};
+use detcd_engine::raft::SnapshotMeta;
 use detcd_engine::state::State;
-use detcd_engine::storage::{Limits, Urgency};
-use detcd_engine::survivor::Unfit;
-use detcd_engine::wal::{LogReplay, ReplayError, WalError};
+use detcd_engine::storage::Urgency;
+use detcd_engine::wal::{LogReplay, WalError};
 use futures_util::future::BoxFuture;
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-
-/// Why a member did not start. Each names a file or directory and what to do about it.
-#[derive(Debug, thiserror::Error)]
-pub enum StartError {
-    /// The disk failed.
-    #[error(transparent)]
-    Disk(#[from] DiskError),
-    /// The data directory cannot be used.
-    #[error(transparent)]
-    DataDir(#[from] DataDirError),
-    /// No member ever started in it, and none is to begin.
-    #[error("data directory {} is not initialized", dir.display())]
-    NotBegun {
-        /// The data directory.
-        dir: PathBuf,
-    },
-    /// A member has started in it, and another is to be founded.
-    #[error("data directory {} is already initialized; it was left unchanged", dir.display())]
-    IsBegun {
-        /// The data directory.
-        dir: PathBuf,
-    },
-    /// The member was removed from its cluster.
-    #[error(
-        "data directory {} belongs to member {member}: the member has been permanently removed from the \
-         cluster; {NEXT_STEP_OF_REMOVED}", dir.display()
-    )]
-    Removed {
-        /// The data directory.
-        dir: PathBuf,
-        /// Whose it was.
-        member: MemberId,
-    },
-    /// The log cannot be read.
-    #[error(transparent)]
-    Wal(#[from] OpenError),
-    /// A snapshot cannot be read.
-    #[error(transparent)]
-    Snapshot(#[from] ReadError),
-    /// A later release was here.
-    #[error("{}: {cause}", dir.display())]
-    TooNew {
-        /// The data directory.
-        dir: PathBuf,
-        /// What this one cannot read.
-        cause: TooNew,
-    },
-    /// Log and snapshot do not belong together: one of them was damaged or replaced, and nothing says which.
-    #[error("{} and {} are inconsistent: {cause}; {NEXT_STEP_OF_A_LOSS}", log.display(), snapshot.display())]
-    Replay {
-        /// The log's directory.
-        log: PathBuf,
-        /// The snapshot's file.
-        snapshot: PathBuf,
-        /// What does not fit.
-        cause: ReplayError,
-    },
-    /// The member cannot go on as a cluster of its own.
-    #[error(
-        "cannot apply --force-new-cluster to data directory {}: {cause}. Use another member's data directory, \
-         or restore a backup (see docs/disaster-recovery.md#quorum-loss)", dir.display()
-    )]
-    NoSurvivor {
-        /// The data directory.
-        dir: PathBuf,
-        /// Why not.
-        cause: Unfit,
-    },
-}
-
-/// What is opened, and what an empty directory becomes.
-pub(super) struct Opening {
-    /// Incarnation and boot are taken from the data directory; so are member and cluster, once it is begun.
-    pub(super) engine: Config,
-    pub(super) data_dir: PathBuf,
-    pub(super) wal_segment_bytes: u64,
-    /// What the member begins with. `None`: a directory in which no member ever started is refused.
-    pub(super) first: Option<State>,
-    /// The other members are lost, and this one is to be a cluster of its own.
-    pub(super) is_survivor: bool,
-    pub(super) limits: Limits,
-}
-
-impl Opening {
-    pub(super) fn with(config: MemberConfig, first: State, limits: Limits) -> Opening {
-        let MemberConfig { engine, data_dir, initial_cluster: _, wal_segment_bytes } = config;
-        Opening { engine, data_dir, wal_segment_bytes, first: Some(first), is_survivor: false, limits }
-    }
-}
 
 /// What a member starts with.
 pub(super) struct Recovery {
@@ -307,29 +211,6 @@ fn obsolete_index(names: &[SnapshotName]) -> u64 {
     names.iter().rev().nth(1).map_or(0, |name| name.index)
 }
 
-/// Locks the data directory, and initializes it on a first start.
-async fn lock(opening: &Opening, disk: &Arc<dyn Disk>, seed: u64) -> Result<(DataDir, Meta), StartError> {
-    let dir = &opening.data_dir;
-    if opening.first.is_none() && !DataDir::is_begun(&**disk, dir).await? {
-        return Err(StartError::NotBegun { dir: dir.clone() });
-    }
-    let data_dir = DataDir::lock(disk, dir).await?;
-    let meta = match (data_dir.read_meta().await?, &opening.first) {
-        (Some(Meta { member, .. }), _) if data_dir.is_retired().await? => {
-            data_dir.release().await;
-            return Err(StartError::Removed { dir: dir.clone(), member });
-        }
-        (Some(meta), _) => {
-            data_dir.sync_name().await?;
-            meta
-        }
-        (None, Some(first)) => first_start(opening, (first, None), disk, &data_dir, seed).await?,
-        (None, None) => return Err(StartError::NotBegun { dir: dir.clone() }),
-    };
-    data_dir.prove_writable().await?;
-    Ok((data_dir, meta))
-}
-
 fn replay_error(error: StateReplayError, dir: &Path, log: PathBuf, snapshot: PathBuf) -> StartError {
     match error {
         StateReplayError::Log(cause) => StartError::Replay { log, snapshot, cause },
@@ -398,52 +279,4 @@ async fn newest_whole(
     }
     let missing = DataDirError::Incomplete { dir: opening.data_dir.clone(), missing: "the snapshot" };
     Err(newest_damage.map_or(missing.into(), StartError::Snapshot))
-}
-
-pub(super) fn wal_config(segment_bytes: u64, dir: PathBuf, meta: &Meta) -> WalConfig {
-    let Meta { cluster, member, incarnation, .. } = *meta;
-    WalConfig { dir, cluster, member, incarnation, segment_bytes }
-}
-
-/// Makes the directory of a member that has not started yet.
-pub(super) async fn found(
-    opening: &Opening,
-    values: Option<ValueChunks<'_>>,
-    disk: &Arc<dyn Disk>,
-    seed: u64,
-) -> Result<(), StartError> {
-    let data_dir = DataDir::lock(disk, &opening.data_dir).await?;
-    let made = match (data_dir.read_meta().await?, &opening.first) {
-        (None, Some(first)) => first_start(opening, (first, values), disk, &data_dir, seed).await.map(|_| ()),
-        _ => Err(StartError::IsBegun { dir: opening.data_dir.clone() }),
-    };
-    data_dir.release().await;
-    made
-}
-
-/// The first state as a snapshot, and a log that begins there.
-async fn first_start(
-    opening: &Opening,
-    (first, values): (&State, Option<ValueChunks<'_>>),
-    disk: &Arc<dyn Disk>,
-    data_dir: &DataDir,
-    seed: u64,
-) -> Result<Meta, StartError> {
-    let Config { member, cluster, .. } = opening.engine;
-    // An incarnation of 0 means "none" elsewhere.
-    let begun = Meta { cluster, member, incarnation: Incarnation(seed.max(1)), boot: 0 };
-    let (wal_dir, snap_dir) = data_dir.begin_first_start().await?;
-    let meta = meta_of(first);
-    let store = ValueStore::open(disk, &snap_dir, opening.limits).await?;
-    let state = match values {
-        Some(values) => store.import_paged(first.clone(), values).await?,
-        None => store.import_state(first).await?,
-    };
-    write_manifest(disk, &snap_dir, Checkpoint { meta: meta.clone(), state: state.view() }).await?;
-    let mut wal = Wal::create(disk, wal_config(opening.wal_segment_bytes, wal_dir, &begun)).await?;
-    let hard_state = HardState { term: meta.term, vote: MemberId(0), commit: meta.index };
-    wal.append_all(&[vec![LogRecord::Installed { hard_state, meta }]]).await?;
-    data_dir.finish_first_start(&begun).await?;
-    tracing::info!(%member, %cluster, "initialized a new data directory");
-    Ok(begun)
 }

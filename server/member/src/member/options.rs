@@ -1,6 +1,6 @@
 //! The ways to start a member with settings that `MemberConfig` does not have.
 
-use super::open::Opening;
+use super::initialize::Opening;
 use super::start::open_and_start;
 use super::{Deps, Member, MemberConfig, StartError};
 use detcd_engine::config::Config;

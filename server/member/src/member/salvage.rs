@@ -4,7 +4,8 @@
 //! values are lost, and then proceeds like `--force-new-cluster`: the revision skips ahead and the history is compacted,
 //! so clients list their keys again.
 
-use super::open::{StartError, wal_config};
+use super::initialize::wal_config;
+use super::start_error::StartError;
 use crate::disk::{Disk, DiskError, is_media_error};
 use crate::storage::checkpoint::write_manifest;
 use crate::storage::data_dir::{DataDir, DataDirError, Meta};

@@ -1,6 +1,8 @@
 //! Starts the engine from a recovered data directory, and connects the member's tasks.
 
-use super::open::{self, Opening, Recovery, StartError};
+use super::initialize::Opening;
+use super::open::{self, Recovery};
+use super::start_error::StartError;
 use super::{Deps, Member};
 use crate::admission::Admission;
 use crate::background::Background;

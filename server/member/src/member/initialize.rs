@@ -1,0 +1,116 @@
+//! Locks a data directory, and initializes it on a first start. The member and cluster IDs come from the configuration
+//! then, and only from the directory afterwards.
+//!
+//! A member that bootstraps a cluster starts at index 1, with the same state as every other initial member. A joining
+//! member starts empty at index 0, and receives the leader's snapshot before it serves clients.
+
+use super::MemberConfig;
+use super::start_error::StartError;
+use crate::disk::Disk;
+use crate::storage::checkpoint::write_manifest;
+use crate::storage::data_dir::{DataDir, Meta};
+use crate::storage::value_store::{ValueChunks, ValueStore};
+use crate::storage::wal::{Wal, WalConfig};
+use detcd_engine::config::Config;
+use detcd_engine::ids::{Incarnation, MemberId};
+use detcd_engine::raft::{HardState, LogRecord};
+use detcd_engine::snapshot::{Checkpoint, meta_of};
+use detcd_engine::state::State;
+use detcd_engine::storage::Limits;
+use std::path::PathBuf;
+use std::sync::Arc;
+
+/// What is opened, and what an empty directory becomes.
+pub(super) struct Opening {
+    /// Incarnation and boot are taken from the data directory; so are member and cluster, once it is begun.
+    pub(super) engine: Config,
+    pub(super) data_dir: PathBuf,
+    pub(super) wal_segment_bytes: u64,
+    /// What the member begins with. `None`: a directory in which no member ever started is refused.
+    pub(super) first: Option<State>,
+    /// The other members are lost, and this one is to be a cluster of its own.
+    pub(super) is_survivor: bool,
+    pub(super) limits: Limits,
+}
+
+impl Opening {
+    pub(super) fn with(config: MemberConfig, first: State, limits: Limits) -> Opening {
+        let MemberConfig { engine, data_dir, initial_cluster: _, wal_segment_bytes } = config;
+        Opening { engine, data_dir, wal_segment_bytes, first: Some(first), is_survivor: false, limits }
+    }
+}
+
+/// Locks the data directory, and initializes it on a first start.
+pub(super) async fn lock(
+    opening: &Opening,
+    disk: &Arc<dyn Disk>,
+    seed: u64,
+) -> Result<(DataDir, Meta), StartError> {
+    let dir = &opening.data_dir;
+    if opening.first.is_none() && !DataDir::is_begun(&**disk, dir).await? {
+        return Err(StartError::NotBegun { dir: dir.clone() });
+    }
+    let data_dir = DataDir::lock(disk, dir).await?;
+    let meta = match (data_dir.read_meta().await?, &opening.first) {
+        (Some(Meta { member, .. }), _) if data_dir.is_retired().await? => {
+            data_dir.release().await;
+            return Err(StartError::Removed { dir: dir.clone(), member });
+        }
+        (Some(meta), _) => {
+            data_dir.sync_name().await?;
+            meta
+        }
+        (None, Some(first)) => first_start(opening, (first, None), disk, &data_dir, seed).await?,
+        (None, None) => return Err(StartError::NotBegun { dir: dir.clone() }),
+    };
+    data_dir.prove_writable().await?;
+    Ok((data_dir, meta))
+}
+
+pub(super) fn wal_config(segment_bytes: u64, dir: PathBuf, meta: &Meta) -> WalConfig {
+    let Meta { cluster, member, incarnation, .. } = *meta;
+    WalConfig { dir, cluster, member, incarnation, segment_bytes }
+}
+
+/// Makes the directory of a member that has not started yet.
+pub(super) async fn found(
+    opening: &Opening,
+    values: Option<ValueChunks<'_>>,
+    disk: &Arc<dyn Disk>,
+    seed: u64,
+) -> Result<(), StartError> {
+    let data_dir = DataDir::lock(disk, &opening.data_dir).await?;
+    let made = match (data_dir.read_meta().await?, &opening.first) {
+        (None, Some(first)) => first_start(opening, (first, values), disk, &data_dir, seed).await.map(|_| ()),
+        _ => Err(StartError::IsBegun { dir: opening.data_dir.clone() }),
+    };
+    data_dir.release().await;
+    made
+}
+
+/// The first state as a snapshot, and a log that begins there.
+async fn first_start(
+    opening: &Opening,
+    (first, values): (&State, Option<ValueChunks<'_>>),
+    disk: &Arc<dyn Disk>,
+    data_dir: &DataDir,
+    seed: u64,
+) -> Result<Meta, StartError> {
+    let Config { member, cluster, .. } = opening.engine;
+    // An incarnation of 0 means "none" elsewhere.
+    let begun = Meta { cluster, member, incarnation: Incarnation(seed.max(1)), boot: 0 };
+    let (wal_dir, snap_dir) = data_dir.begin_first_start().await?;
+    let meta = meta_of(first);
+    let store = ValueStore::open(disk, &snap_dir, opening.limits).await?;
+    let state = match values {
+        Some(values) => store.import_paged(first.clone(), values).await?,
+        None => store.import_state(first).await?,
+    };
+    write_manifest(disk, &snap_dir, Checkpoint { meta: meta.clone(), state: state.view() }).await?;
+    let mut wal = Wal::create(disk, wal_config(opening.wal_segment_bytes, wal_dir, &begun)).await?;
+    let hard_state = HardState { term: meta.term, vote: MemberId(0), commit: meta.index };
+    wal.append_all(&[vec![LogRecord::Installed { hard_state, meta }]]).await?;
+    data_dir.finish_first_start(&begun).await?;
+    tracing::info!(%member, %cluster, "initialized a new data directory");
+    Ok(begun)
+}
