@@ -37,6 +37,7 @@ mod scheduler;
 #[cfg(test)]
 mod tests;
 mod value_file;
+mod value_uses;
 
 use crate::mvcc::{RecordRef, View};
 use crate::raft::SnapshotMeta;
@@ -56,6 +57,7 @@ pub use run::{RunReader, RunWriter};
 pub use scheduler::CleanupPlan;
 pub(crate) use scheduler::Scheduler;
 pub use value_file::ValueFileWriter;
+pub use value_uses::{ValueUse, uses_by_entry, uses_by_request};
 
 /// The put at this main and sub revision, unless it is compacted or not applied yet.
 pub fn kept_put<'a>(view: &'a View, key: &[u8], position: (i64, u32)) -> Option<&'a RecordRef> {

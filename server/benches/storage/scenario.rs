@@ -40,7 +40,7 @@ impl Scenario {
         let budget =
             |name, help, load, dataset| Scenario { name, help, workload: Workload::Budget(load), dataset };
         let (large, medium) =
-            (Dataset::new(scaled(4_000.0), 100_000, 1), Dataset::new(scaled(3_000.0), 10_000, 1));
+            (Dataset::new(scaled(20_000.0), 20_000, 1), Dataset::new(scaled(3_000.0), 10_000, 1));
         // More than any budget here holds.
         let endless = || Dataset::new(10_000_000, 16, 1);
         [

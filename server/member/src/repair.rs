@@ -134,9 +134,7 @@ impl Repairer {
                 **stub = loaded;
             }
         }
-        let is_corruption =
-            |error: &DiskError| matches!(error.cause.kind(), ErrorKind::InvalidData | ErrorKind::NotFound);
-        (verdicts, failures.values().all(is_corruption))
+        (verdicts, failures.values().all(DiskError::is_corruption))
     }
 
     /// Asks all peers at once, so that one that is down causes no delay.

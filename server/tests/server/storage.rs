@@ -343,6 +343,30 @@ async fn a_start_replaces_a_corrupt_index_or_wal_with_a_peers_state() {
 }
 
 #[tokio::test]
+async fn a_lone_member_replaces_the_wal_segment_that_it_is_writing() {
+    let mut cluster = Cluster::alone(&[BUDGET, "--corrupt-check-time=100ms"]).await;
+    let member = &mut cluster.members[0];
+    let wal = member.data_dir.join("member/wal");
+    let faults: [&dyn Fn(&Process); 3] = [
+        &|member| drop(flip(member, "wal", ".wal", 20)),
+        &|member| drop(flip(member, "wal", ".wal", 1000)),
+        &|_| fs::remove_file(wal.join(files(&wal, ".wal").remove(0))).unwrap(),
+    ];
+    for (number, fault) in (0..).zip(faults) {
+        member.kv().put(put(format!("key/{number:03}"), value(number))).await.unwrap();
+        let corrupt = files(&wal, ".wal");
+        fault(member);
+        eventually("one new segment", || async {
+            let names = files(&wal, ".wal");
+            (names.len() == 1 && names != corrupt).then_some(())
+        })
+        .await;
+        restart(member).await;
+        assert_filled(member, number + 1).await;
+    }
+}
+
+#[tokio::test]
 async fn members_that_all_lost_a_footer_start_and_rewrite_the_file() {
     let mut cluster = three_filled(32).await;
     let mut paths = Vec::new();

@@ -117,7 +117,7 @@ pub trait File: Send + Sync + fmt::Debug {
 /// What to do about a member whose files lost something that it needs: the end of every text that says so.
 pub const NEXT_STEP_OF_A_LOSS: &str = "the member cannot run without the data that it acknowledged: leave it \
      stopped; in a multi-member cluster, replace it; in a single-member cluster, restore a backup or a copy of \
-     the whole data directory (see docs/disaster-recovery.md#member-data-loss)";
+     the whole data directory, or try `detcd util salvage` (see docs/disaster-recovery.md#member-data-loss)";
 
 /// An operation on a file or directory that failed, with its name: what a log line needs.
 #[derive(Debug, thiserror::Error)]
@@ -133,6 +133,11 @@ pub struct DiskError {
 }
 
 impl DiskError {
+    /// Whether a read found wrong bytes or no file, as opposed to an I/O error that may pass.
+    pub(crate) fn is_corruption(&self) -> bool {
+        matches!(self.cause.kind(), io::ErrorKind::InvalidData | io::ErrorKind::NotFound)
+    }
+
     /// There was no room for it. Nothing is in doubt where a new file was to be made.
     pub fn is_no_room(&self) -> bool {
         matches!(self.cause.kind(), io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded)

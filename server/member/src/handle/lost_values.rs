@@ -8,9 +8,8 @@ use crate::admission::write_bytes;
 use crate::callers::Proof;
 use crate::reads::{Purpose, ReadError, Source};
 use crate::storage::value_store::{Unreadable, Verdict};
-use detcd_engine::request::{
-    Caller, CompareOperand, PutRequest, PutValue, Request, RequestError, Txn, TxnOp,
-};
+use detcd_engine::request::{Caller, Request, RequestError};
+use detcd_engine::storage::uses_by_request;
 
 impl MemberHandle {
     /// Fails if apply is blocked, or if the request may read a value that is known to be unreadable and still is.
@@ -37,11 +36,7 @@ impl MemberHandle {
 
     async fn load_damaged_inputs(&self, request: &Request) -> Result<(), ReadError> {
         let mut stubs = self.store.damage.versions();
-        stubs.retain(|stub| match request {
-            Request::Put(put) => put_reads(put, stub.key()),
-            Request::Txn(txn) => txn_reads(txn, stub.key()),
-            _ => false,
-        });
+        stubs.retain(|stub| !uses_by_request(request, stub.key()).is_empty());
         if stubs.is_empty() {
             return Ok(());
         }
@@ -55,19 +50,4 @@ impl MemberHandle {
     async fn is_root(&self, proof: &Proof) -> bool {
         matches!(self.caller(proof).await, Ok(Caller::User(identity)) if identity.name == "root")
     }
-}
-
-fn put_reads(put: &PutRequest, key: &[u8]) -> bool {
-    put.value == PutValue::Keep && put.key == key
-}
-
-fn txn_reads(txn: &Txn, key: &[u8]) -> bool {
-    let mut compares =
-        txn.compares.iter().filter(|compare| matches!(compare.operand, CompareOperand::Value(_)));
-    compares.any(|compare| compare.range.contains(key))
-        || txn.success.iter().chain(&txn.failure).any(|op| match op {
-            TxnOp::Put(put) => put_reads(put, key),
-            TxnOp::Txn(nested) => txn_reads(nested, key),
-            TxnOp::Range(_) | TxnOp::DeleteRange(_) => false,
-        })
 }

@@ -19,10 +19,9 @@ use detcd_engine::mvcc::RecordRef;
 use detcd_engine::raft::{HardState, LogEntry};
 use detcd_engine::snapshot::{Checkpoint, meta_of};
 use detcd_engine::state::State;
-use detcd_engine::storage::{ByAddress, Limits, Values, missing_for_entry};
+use detcd_engine::storage::{ByAddress, Limits, ValueUse, Values, missing_for_entry, uses_by_entry};
 use detcd_engine::survivor::{self, Unfit};
 use detcd_engine::wal::{LogReplay, LogTail};
-use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
@@ -61,7 +60,7 @@ pub struct Losses {
     pub keys: Vec<(Bytes, i64)>,
     /// The number of lost values that were already overwritten or deleted.
     pub old_versions: u64,
-    /// The lost keys that writes in the WAL compare or copy, each with the revision before the write. The write is applied
+    /// The lost keys that writes in the WAL copy or compare by order, each with the revision before the write. The write is applied
     /// as if the key had another value.
     pub reads: Vec<(Bytes, i64)>,
     /// The corrupt or missing WAL segment, and the last revision before it. All later writes are lost.
@@ -130,8 +129,7 @@ impl Salvage {
             let records = missing.pending();
             self.read(&values, records).await?;
             for stub in records.iter_mut().filter(|record| !record.is_loaded()) {
-                self.losses.reads.push((Bytes::copy_from_slice(stub.key()), self.state.store().revision()));
-                *stub = RecordRef::new(stub.header(), stub.key(), &vec![FILLER; stub.value_bytes()]);
+                *stub = self.stand_in(stub, entry);
             }
             self.state.provide(missing.finish());
         }
@@ -139,12 +137,25 @@ impl Salvage {
         Ok(())
     }
 
+    /// What an entry reads in place of a lost value. That is the value itself if a compare has it.
+    fn stand_in(&mut self, stub: &RecordRef, entry: &LogEntry) -> RecordRef {
+        let (uses, filler) =
+            (uses_by_entry(entry, stub.key()), Bytes::from(vec![FILLER; stub.value_bytes()]));
+        let operands = || {
+            uses.iter()
+                .filter_map(|used| if let ValueUse::Equality(value) = used { Some(value) } else { None })
+        };
+        operands().find_map(|operand| stub.with_value(operand)).unwrap_or_else(|| {
+            if uses.contains(&ValueUse::Content) || operands().any(|operand| *operand == filler) {
+                self.losses.reads.push((Bytes::copy_from_slice(stub.key()), self.state.store().revision()));
+            }
+            RecordRef::new(stub.header(), stub.key(), &filler)
+        })
+    }
+
     /// Leaves the lost values as stubs. An error that says nothing about the data, such as a denied permission, ends the salvage.
     async fn read(&self, values: &Values, records: &mut [RecordRef]) -> Result<(), DiskError> {
-        let is_loss = |error: &DiskError| {
-            matches!(error.cause.kind(), ErrorKind::InvalidData | ErrorKind::NotFound)
-                || is_media_error(error)
-        };
+        let is_loss = |error: &DiskError| error.is_corruption() || is_media_error(error);
         self.store
             .verify(values, records)
             .await

@@ -183,8 +183,13 @@ fn start(recovery: Recovery, mut setup: Setup, deps: Deps, seed: u64) -> Member 
         metrics: metrics.clone(),
         observer,
     };
-    let files =
-        FilesAtRest { disk, clock: Arc::clone(&clock), snap: data_dir.snap(), wal: wal.config().clone() };
+    let files = FilesAtRest {
+        disk,
+        clock: Arc::clone(&clock),
+        snap: data_dir.snap(),
+        wal: wal.config().clone(),
+        wal_reader: wal.reader(),
+    };
     let log_task = LogTask {
         wal,
         store: Arc::clone(&store),

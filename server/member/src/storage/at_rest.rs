@@ -1,10 +1,10 @@
-//! Checks immutable files for corruption: the snapshots and every WAL segment except the newest.
+//! Checks the snapshots and the WAL segments of a running member for corruption.
 //!
 //! Otherwise bit rot would go unnoticed until the next start, which may be years away. Files are read slowly, in
 //! chunks, to leave disk bandwidth for the WAL.
 
 use super::snapshot_file::{self, READ_BYTES};
-use super::wal::{WalConfig, segment_numbers, segment_path};
+use super::wal::{WalConfig, WalReader, segment_numbers, segment_path};
 use crate::clock::Clock;
 use crate::disk::{Context, Disk, DiskError, File};
 use detcd_engine::snapshot::SnapshotCheck;
@@ -24,6 +24,7 @@ pub struct FilesAtRest {
     pub(crate) clock: Arc<dyn Clock>,
     pub(crate) snap: PathBuf,
     pub(crate) wal: WalConfig,
+    pub(crate) wal_reader: WalReader,
 }
 
 /// One that does not hold what was written to it.
@@ -51,8 +52,10 @@ impl FilesAtRest {
         let mut previous = None;
         let names = self.disk.list(&self.wal.dir).await.context("list", &self.wal.dir)?;
         let mut numbers = segment_numbers(&names);
-        // It is being written.
         numbers.pop();
+        if let Err(DiskError { path, cause, .. }) = self.wal_reader.check_newest_segment(&self.wal).await {
+            damaged.push(DamagedFile { path, problem: cause.to_string() });
+        }
         for number in numbers {
             let path = segment_path(&self.wal.dir, number);
             previous = match self.check_segment(&path, number, previous).await {

@@ -1,11 +1,11 @@
-//! Reads entries back from the WAL, for followers that are behind the log in memory.
+//! Reads the WAL while it is written: for followers that are behind the log in memory, and to check its newest segment.
 //!
 //! The WAL has no index on disk. Its writer and its recovery note *spans* instead: runs of whole, durable records.
 
-use super::segment_path;
+use super::{WalConfig, begins_by, segment_path};
 use crate::disk::{Context, Disk, DiskError};
 use crate::storage::pending_reads::PendingReads;
-use detcd_engine::raft::LogRead;
+use detcd_engine::raft::{LogRead, LogRecord};
 use detcd_engine::wal::{Chain, read_records};
 use std::collections::VecDeque;
 use std::io;
@@ -34,6 +34,8 @@ struct Inner {
     spans: VecDeque<Span>,
     /// The highest index in the segments that were removed since the start.
     removed_index: u64,
+    /// A segment that was found corrupt while it was the newest.
+    corrupt_segment: Option<u64>,
 }
 
 impl Spans {
@@ -58,6 +60,16 @@ impl Spans {
         let mut inner = self.lock();
         while inner.spans.pop_front_if(|span| span.segment <= segment).is_some() {}
         inner.removed_index = highest_index;
+    }
+
+    pub(super) fn is_corrupt(&self, segment: u64) -> bool {
+        self.lock().corrupt_segment == Some(segment)
+    }
+
+    fn of_newest_segment(&self) -> Vec<Span> {
+        let spans = &self.lock().spans;
+        let newest = spans.back().expect("a segment has begun").segment;
+        spans.range(spans.partition_point(|span| span.segment < newest)..).copied().collect()
     }
 
     /// The first span after `previous` that may have the entry.
@@ -97,15 +109,48 @@ impl WalReader {
         {
             previous = Some(span);
             let _pending = self.pending.begin();
-            let (path, offset) = (segment_path(&self.dir, span.segment), span.start.end_offset());
-            let length = usize::try_from(span.end.end_offset() - offset).expect("a span fits in memory");
-            let bytes = self.disk.read_ranges(vec![(path.clone(), offset, length)]).await.remove(0);
-            let records = bytes.and_then(|bytes| {
-                read_records(&bytes, span.start)
-                    .map_err(|error| io::Error::new(io::ErrorKind::InvalidData, error))
-            });
-            records.context("read", &path)?.into_iter().for_each(|record| read.push(record));
+            self.read(span).await?.into_iter().for_each(|record| read.push(record));
         }
         Ok(())
     }
+
+    /// Reads the durable part of the newest segment. If that fails, the next append begins a new segment, so that
+    /// checkpoints can make this one obsolete.
+    pub(crate) async fn check_newest_segment(&self, config: &WalConfig) -> Result<(), DiskError> {
+        let spans = self.spans.of_newest_segment();
+        let segment = spans[0].segment;
+        let checked = async {
+            if !begins_by(&*self.disk, config, segment, u64::MAX).await? {
+                return Err(corrupt("the header is corrupt"))
+                    .context("read", &segment_path(&self.dir, segment));
+            }
+            for span in spans {
+                self.read(span).await?;
+            }
+            Ok(())
+        };
+        match checked.await {
+            // Otherwise it may have been removed, and is checked like the other full segments.
+            Err(error) if self.spans.of_newest_segment()[0].segment == segment => {
+                self.spans.lock().corrupt_segment = Some(segment);
+                Err(error)
+            }
+            _ => Ok(()),
+        }
+    }
+
+    async fn read(&self, span: Span) -> Result<Vec<LogRecord>, DiskError> {
+        let (path, offset) = (segment_path(&self.dir, span.segment), span.start.end_offset());
+        let length = usize::try_from(span.end.end_offset() - offset).expect("a span fits in memory");
+        let bytes = self.disk.read_ranges(vec![(path.clone(), offset, length)]).await.remove(0);
+        let records = bytes.and_then(|bytes| match bytes.len() == length {
+            true => read_records(&bytes, span.start).map_err(corrupt),
+            false => Err(corrupt("the file is truncated")),
+        });
+        records.context("read", &path)
+    }
+}
+
+fn corrupt(problem: impl Into<Box<dyn std::error::Error + Send + Sync>>) -> io::Error {
+    io::Error::new(io::ErrorKind::InvalidData, problem)
 }

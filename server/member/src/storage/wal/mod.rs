@@ -26,7 +26,9 @@ use detcd_engine::ids::{ClusterId, Incarnation, MemberId};
 use detcd_engine::interface::Retention;
 use detcd_engine::probe;
 use detcd_engine::raft::LogRecord;
-use detcd_engine::wal::{self, CLOSING_BYTES, Chain, HEADER_BYTES, LogTail, SegmentHeader};
+use detcd_engine::wal::{
+    self, CLOSING_BYTES, Chain, ExpectedSegment, HEADER_BYTES, LogTail, SegmentHeader, SegmentReader,
+};
 use std::collections::VecDeque;
 use std::io;
 use std::path::{Path, PathBuf};
@@ -125,6 +127,11 @@ impl Wal {
     /// # Errors
     /// The disk failed. What of it is there nobody knows: the member must end.
     pub async fn append(&mut self, batches: &[Vec<LogRecord>]) -> Result<usize, DiskError> {
+        if self.spans.is_corrupt(self.segments.back().expect("a log has a segment").number) {
+            probe!("corrupt_newest_segment_left");
+            // Without room for another, this one is still better than none.
+            self.rotate(0).await?;
+        }
         let mut bytes = Vec::new();
         let mut start = self.chain.end_offset();
         for (place, records) in batches.iter().enumerate() {
@@ -349,6 +356,17 @@ fn header(
 ) -> SegmentHeader {
     let WalConfig { cluster, member, incarnation, .. } = *config;
     SegmentHeader { cluster, member, incarnation, number, previous, tail, segment_bytes }
+}
+
+/// Whether a segment has a valid header, and the log before it ends at `index` or earlier.
+async fn begins_by(disk: &dyn Disk, config: &WalConfig, number: u64, index: u64) -> Result<bool, DiskError> {
+    let (path, WalConfig { cluster, member, incarnation, .. }) = (segment_path(&config.dir, number), config);
+    let file = disk.open(&path).await.context("open", &path)?;
+    let header = file.read_at(0, HEADER_BYTES).await.context("read", &path)?;
+    let (cluster, member, incarnation) = (*cluster, *member, *incarnation);
+    let expected = ExpectedSegment { cluster, member, incarnation, number, previous: None };
+    let mut reader = SegmentReader::new(expected, false, HEADER_BYTES);
+    Ok(reader.push(&header).is_ok() && reader.header().is_some_and(|header| header.tail.last_index <= index))
 }
 
 /// An empty file of this length, for the next segment.

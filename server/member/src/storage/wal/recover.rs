@@ -1,12 +1,12 @@
 //! WAL recovery at startup.
 
-use super::{Segment, Spans, Wal, WalConfig, segment_numbers, segment_path};
+use super::{Segment, Spans, Wal, WalConfig, begins_by, segment_numbers, segment_path};
 use crate::disk::{Context, Disk, DiskError, File, NEXT_STEP_OF_A_LOSS, is_media_error};
 use detcd_engine::probe;
 use detcd_engine::raft::LogRecord;
 use detcd_engine::wal::{
-    Chain, ExpectedSegment, HEADER_BYTES, LogReplay, ReplayError, SegmentContents, SegmentHeader,
-    SegmentReader, WalError, encode_header,
+    Chain, ExpectedSegment, LogReplay, ReplayError, SegmentContents, SegmentHeader, SegmentReader, WalError,
+    encode_header,
 };
 use std::collections::VecDeque;
 use std::io;
@@ -131,22 +131,6 @@ pub(crate) async fn open_with(
         probe!("corrupt_obsolete_segment_skipped");
         tracing::warn!(file = %path.display(), problem = %cause, "discarding a corrupt WAL segment that snapshots cover");
     }
-}
-
-/// Whether a segment has a valid header, and the log before it ends at `index` or earlier.
-pub(super) async fn begins_by(
-    disk: &dyn Disk,
-    config: &WalConfig,
-    number: u64,
-    index: u64,
-) -> Result<bool, DiskError> {
-    let (path, WalConfig { cluster, member, incarnation, .. }) = (segment_path(&config.dir, number), config);
-    let file = disk.open(&path).await.context("open", &path)?;
-    let header = file.read_at(0, HEADER_BYTES).await.context("read", &path)?;
-    let (cluster, member, incarnation) = (*cluster, *member, *incarnation);
-    let expected = ExpectedSegment { cluster, member, incarnation, number, previous: None };
-    let mut reader = SegmentReader::new(expected, false, HEADER_BYTES);
-    Ok(reader.push(&header).is_ok() && reader.header().is_some_and(|header| header.tail.last_index <= index))
 }
 
 async fn open_segments(

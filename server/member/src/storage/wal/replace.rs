@@ -1,8 +1,9 @@
 //! Reads what is left of a corrupt WAL, and replaces it with an empty one.
 
-use super::recover::{Added, OpenError, begins_by, read};
+use super::recover::{Added, OpenError, read};
 use super::{
-    FIRST_SEGMENT_BYTES_MAX, WalConfig, begin_segment, header, make_file, segment_numbers, segment_path,
+    FIRST_SEGMENT_BYTES_MAX, WalConfig, begin_segment, begins_by, header, make_file, segment_numbers,
+    segment_path,
 };
 use crate::disk::{Context, Disk, DiskError};
 use detcd_engine::raft::HardState;

@@ -1,6 +1,6 @@
 //! The `Disk` and `File` of one boot of a `Machine`.
 
-use super::*;
+use super::{Machine, Node, State, apply, name};
 use crate::disk::{DirLock, Disk, File, closed};
 use std::future::Future;
 use std::io::{self, ErrorKind};
