@@ -10,6 +10,7 @@ mod intruder;
 mod memory_damage;
 mod releases;
 mod replace;
+mod salvage;
 mod serve;
 mod supervise;
 
@@ -32,7 +33,7 @@ use releases::Releases;
 use replace::Replacement;
 use server_sim::handle::MemberHandle;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 use std::time::Duration;
 use supervise::Ended;
 use tokio::sync::{mpsc, oneshot};
@@ -60,6 +61,8 @@ struct Inner {
     skips_pre_votes: bool,
     limits_catch_up: bool,
     memory_budget_bytes: Option<u64>,
+    /// Replace the drawn ones.
+    sizes: OnceLock<Sizes>,
     /// To clients; `None` where members do not serve.
     links: Option<Links>,
     ends: mpsc::UnboundedSender<Ended>,
@@ -73,6 +76,12 @@ struct Inner {
     is_on_standby: AtomicBool,
 }
 
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Sizes {
+    pub(crate) memory_budget_bytes: u64,
+    pub(crate) wal_segment_bytes: u64,
+}
+
 /// One member's machine.
 struct Slot {
     id: MemberId,
@@ -84,6 +93,8 @@ struct Slot {
     micros_per_second: u32,
     /// Its disk is damaged or gone: it is not started again.
     is_lost: bool,
+    /// Its history is no longer the others', so the checkers ignore it.
+    is_salvaged: bool,
     /// Kept down for now.
     is_held: bool,
     /// Its memory may be damaged: no client calls it for now.
@@ -144,6 +155,7 @@ impl Cluster {
                 release: Release::THIS,
                 micros_per_second: swarm.clocks.get(place).copied().unwrap_or(1_000_000),
                 is_lost: false,
+                is_salvaged: false,
                 is_held: false,
                 is_secluded: false,
                 replacement: Replacement::None,
@@ -177,6 +189,7 @@ impl Cluster {
             skips_pre_votes: swarm.skips_pre_votes,
             limits_catch_up: swarm.limits_catch_up(),
             memory_budget_bytes: swarm.memory_budget_bytes(),
+            sizes: OnceLock::new(),
             links,
             ends,
             members: slots.into_iter().map(Mutex::new).collect(),
@@ -267,6 +280,11 @@ impl Cluster {
     /// What the members reported of their states.
     pub fn agreement(&self) -> &ReplicasAgree {
         &self.0.agreement
+    }
+
+    /// From now on, members start with these sizes.
+    pub(crate) fn set_sizes(&self, sizes: Sizes) {
+        self.0.sizes.set(sizes).expect("only the last phase of a run sets them");
     }
 
     /// From now on, members start on standby.

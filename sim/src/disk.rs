@@ -198,6 +198,11 @@ impl Machine {
         }
     }
 
+    /// Like `fail_after`, but also after the faults have ended.
+    pub(crate) fn interrupt_after(&self, operations: u64) {
+        self.lock().operations_left = Some(operations);
+    }
+
     /// Whether no operation of a member completes any more.
     pub fn is_down(&self) -> bool {
         self.lock().is_down

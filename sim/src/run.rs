@@ -3,9 +3,11 @@
 mod busy_apply;
 mod catch_up;
 mod corruption;
+mod exhaustion;
 mod given_back;
 mod lasting_fault;
 mod leader_churn;
+mod loss;
 mod restoration;
 mod settle;
 mod verdict;
@@ -124,7 +126,9 @@ pub(crate) async fn execute(case: Case, trace: Trace, handles: RunHandles) -> Re
     if let Some(links) = run.cluster.links() {
         madsim::task::spawn(links.clone().run());
     }
+    let rot = run.start_value_rot();
     nemesis::run(run.cluster.clone(), run.swarm.plan.clone(), run.trace.clone()).await;
+    rot.inspect(JoinHandle::abort);
     if let Some(links) = run.cluster.links() {
         links.heal();
     }
@@ -184,11 +188,14 @@ fn spawn_at(home: Option<&NodeHandle>, work: impl Future<Output = ()> + Send + '
 }
 
 impl Run {
-    /// Each is drawn for some of the runs. A lasting fault never ends, so nothing can follow it.
+    /// Each is drawn for some of the runs. Nothing can follow a lasting fault, a limited disk or a salvage.
     async fn last_phases(&self) -> Result<(), String> {
         self.leases_survive_busy_apply().await?;
         self.absent_member_needs_no_snapshot().await?;
-        if self.majority_outlasts_a_fault().await? { Ok(()) } else { self.corruption_is_repaired().await }
+        let is_over = self.majority_outlasts_a_fault().await?
+            || self.remedy_frees_space().await?
+            || self.loss_is_remedied().await?;
+        if is_over { Ok(()) } else { self.corruption_is_repaired().await }
     }
 
     /// The transport of one client, by its place, or of a reader of the event log.

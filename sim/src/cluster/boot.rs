@@ -50,13 +50,18 @@ impl Cluster {
         let node = self.machine_for(place, &name, boot);
         let clock = SimClock::start(slot.micros_per_second).with_busy_turn(self.0.busy_turn);
         let transport = self.0.network.boot(id, Arc::clone(&node));
-        let (transport, observer): (Arc<dyn Transport>, Arc<dyn Observer>) = if slot.is_lost {
-            (Arc::new(transport), Arc::new(ImposterObserver::new(name.clone())))
+        let (transport, observer): (Arc<dyn Transport>, Option<Arc<dyn Observer>>) = if slot.is_lost {
+            (Arc::new(transport), Some(Arc::new(ImposterObserver::new(name.clone()))))
+        } else if slot.is_salvaged {
+            (Arc::new(transport), None)
         } else {
             let (agreement, trace) = (self.0.agreement.clone(), self.0.trace.clone());
             let checked =
                 CheckedTransport::new(transport, agreement.raft().clone()).with_disk(slot.machine.clone());
-            (Arc::new(checked), Arc::new(MemberObserver::new(id, place, name.clone(), agreement, trace)))
+            (
+                Arc::new(checked),
+                Some(Arc::new(MemberObserver::new(id, place, name.clone(), agreement, trace))),
+            )
         };
         let deps = Deps {
             disk: Arc::new(slot.machine.boot()),
@@ -71,14 +76,18 @@ impl Cluster {
                 TOKEN_TTL_SECS,
                 None,
             )),
-            observer: Some(observer),
+            observer,
         };
         let (release, cluster, pre_vote) = (slot.release, self.0.initial.id, !self.0.skips_pre_votes);
         let config = MemberConfig {
             engine: self.0.knobs[place].apply(Config { name, release, pre_vote, ..Config::new(id, cluster) }),
             data_dir: PathBuf::from("/data"),
             initial_cluster: slot.joins.clone().unwrap_or_else(|| self.0.initial.clone()),
-            wal_segment_bytes: self.0.knobs[place].wal_segment_bytes,
+            wal_segment_bytes: self
+                .0
+                .sizes
+                .get()
+                .map_or(self.0.knobs[place].wal_segment_bytes, |sizes| sizes.wal_segment_bytes),
         };
         let seed = self.0.seed.stream(&format!("member/{place}/{boot}")).any();
         let (stop, stopped) = oneshot::channel();
@@ -109,7 +118,8 @@ impl Cluster {
         }
         let mut options = Options::default();
         options.catch_up_entries = self.0.limits_catch_up.then(|| self.0.knobs[place].catch_up_entries());
-        options.memory_budget_bytes = self.0.memory_budget_bytes;
+        options.memory_budget_bytes =
+            self.0.sizes.get().map(|sizes| sizes.memory_budget_bytes).or(self.0.memory_budget_bytes);
         options.is_on_standby = self.0.is_on_standby.load(Ordering::Relaxed);
         let started = match joins {
             true => options.join(config, deps, seed).await,

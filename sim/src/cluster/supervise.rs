@@ -89,6 +89,10 @@ impl Cluster {
             return Verdict::Restart;
         }
         let text = text(end);
+        // It lagged, and its peers have compacted a value that is corrupt here.
+        if is_of_disk && machine.is_damaged() && text.contains("the next start fetches their state") {
+            return Verdict::Restart;
+        }
         let is_start = matches!(end, End::NotStarted(_));
         assert!(
             is_start && !is_of_disk && machine.explains(&text),

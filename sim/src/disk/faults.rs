@@ -27,6 +27,8 @@ pub(super) struct DiskFaults {
     /// The next operation of a kind, after so many more of it, fails.
     fails: Vec<(OperationKind, u64)>,
     full_until: Duration,
+    /// For all files together.
+    capacity_bytes: Option<u64>,
     /// Syncs of the log take so long, until then.
     slow_syncs: (Duration, Duration),
     /// Whatever is done to a snapshot takes so long, until then.
@@ -65,6 +67,12 @@ impl Machine {
         faults.full_until = faults.full_until.max(until);
     }
 
+    /// From now on, the files may grow by this much in total.
+    pub(crate) fn limit_free_space(&self, free_bytes: u64) {
+        let mut state = self.lock();
+        state.faults.capacity_bytes = Some(state.filesystem.used_bytes() + free_bytes);
+    }
+
     /// Syncs of the log take this long, until then.
     pub fn slow_syncs(&self, takes: Duration, until: Duration) {
         self.lock().faults.slow_syncs = (takes, until);
@@ -96,9 +104,18 @@ impl Machine {
 }
 
 impl State {
+    /// `None` if the capacity is not limited.
+    pub(super) fn free_bytes(&self) -> Option<u64> {
+        self.faults
+            .capacity_bytes
+            .map(|capacity_bytes| capacity_bytes.saturating_sub(self.filesystem.used_bytes()))
+    }
+
     /// The error that an operation gets, if it fails.
-    pub(super) fn fails(&mut self, kind: OperationKind, needs_room: bool, path: &Path) -> Option<io::Error> {
-        let is_full = needs_room && simulated_now() < self.faults.full_until;
+    pub(super) fn fails(&mut self, kind: OperationKind, needed_bytes: u64, path: &Path) -> Option<io::Error> {
+        let is_full = needed_bytes > 0
+            && (simulated_now() < self.faults.full_until
+                || self.free_bytes().is_some_and(|free_bytes| free_bytes < needed_bytes));
         let place = self.faults.fails.iter_mut().position(|(fails, after)| {
             let is_due = *fails == kind && *after == 0;
             if *fails == kind && *after > 0 {

@@ -160,6 +160,21 @@ impl SimFilesystem {
         self.sync_dir(path.parent().unwrap_or(Path::new("/")))
     }
 
+    /// The size of the files that have a name or are open.
+    pub(super) fn used_bytes(&self) -> u64 {
+        let open = self.open_files.iter().filter(|(_, open)| open.strong_count() > 0);
+        let mut used: BTreeSet<Inode> = open.map(|(inode, _)| *inode).collect();
+        for node in self.nodes.values() {
+            if let Node::Dir(dir) = node {
+                used.extend(dir.live.values());
+            }
+        }
+        let length = |inode| {
+            if let Some(Node::File(image)) = self.nodes.get(inode) { image.length() as u64 } else { 0 }
+        };
+        used.iter().map(length).sum()
+    }
+
     /// The paths of all files that would be found after a crash.
     pub(super) fn durable_files(&self) -> Vec<PathBuf> {
         let mut found = Vec::new();

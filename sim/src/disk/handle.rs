@@ -24,20 +24,21 @@ struct Asked<'a> {
     kind: OperationKind,
     doing: &'static str,
     path: &'a Path,
-    needs_room: bool,
+    /// The free space that it needs.
+    needed_bytes: u64,
 }
 
 impl<'a> Asked<'a> {
     fn read(doing: &'static str, path: &'a Path) -> Asked<'a> {
-        Asked { kind: OperationKind::Read, doing, path, needs_room: false }
+        Asked { kind: OperationKind::Read, doing, path, needed_bytes: 0 }
     }
 
     fn write(doing: &'static str, path: &'a Path) -> Asked<'a> {
-        Asked { kind: OperationKind::Write, doing, path, needs_room: false }
+        Asked { kind: OperationKind::Write, doing, path, needed_bytes: 0 }
     }
 
     fn create(doing: &'static str, path: &'a Path) -> Asked<'a> {
-        Asked { needs_room: true, ..Asked::write(doing, path) }
+        Asked { needed_bytes: 1, ..Asked::write(doing, path) }
     }
 }
 
@@ -54,7 +55,7 @@ impl SimDisk {
         operation: impl FnOnce(&mut State) -> io::Result<T>,
         failing: impl FnOnce(&mut State),
     ) -> BoxFuture<'static, io::Result<T>> {
-        let Asked { kind, doing, path, needs_room } = asked;
+        let Asked { kind, doing, path, needed_bytes } = asked;
         let mut state = self.machine.lock();
         let admission = state.admits(self.boot);
         match admission {
@@ -70,7 +71,7 @@ impl SimDisk {
             }
             return Box::pin(std::future::pending());
         }
-        if let Some(error) = state.fails(kind, needs_room, path) {
+        if let Some(error) = state.fails(kind, needed_bytes, path) {
             failing(&mut state);
             return Box::pin(std::future::ready(Err(error)));
         }
@@ -171,9 +172,13 @@ impl Disk for SimDisk {
     }
 
     fn sync_dir(&self, dir: &Path) -> BoxFuture<'static, io::Result<()>> {
-        let asked = Asked { kind: OperationKind::Sync, doing: "sync_dir", path: dir, needs_room: false };
+        let asked = Asked { kind: OperationKind::Sync, doing: "sync_dir", path: dir, needed_bytes: 0 };
         // Names are in the file system's journal: after a failure they are as little durable as before.
         self.now(asked, |state| state.filesystem.sync_dir(dir))
+    }
+
+    fn free_bytes(&self, _dir: &Path) -> BoxFuture<'static, io::Result<Option<u64>>> {
+        Box::pin(std::future::ready(Ok(self.machine.lock().free_bytes())))
     }
 
     /// Calls take effect when they are made: there is none to wait for.
@@ -196,14 +201,17 @@ struct SimFile {
     _open: Arc<()>,
 }
 
+impl SimFile {
+    fn growth_bytes(&self, new_length: u64) -> u64 {
+        let length = self.disk.machine.lock().filesystem.file(self.inode).map_or(0, |image| image.length());
+        new_length.saturating_sub(length as u64)
+    }
+}
+
 impl File for SimFile {
     fn write_at(&self, offset: u64, bytes: Vec<u8>) -> BoxFuture<'static, io::Result<()>> {
-        let grows = |state: &mut State| {
-            let length = state.filesystem.file(self.inode).map_or(0, |image| image.length());
-            place(offset) + bytes.len() > length
-        };
-        let needs_room = grows(&mut self.disk.machine.lock());
-        let asked = Asked { needs_room, ..Asked::write("write", &self.path) };
+        let needed_bytes = self.growth_bytes(offset + bytes.len() as u64);
+        let asked = Asked { needed_bytes, ..Asked::write("write", &self.path) };
         self.disk.ask(
             asked,
             |state| {
@@ -211,7 +219,13 @@ impl File for SimFile {
                 state.filesystem.file(self.inode).map(|image| image.write(place(offset), &bytes))
             },
             |state| {
-                let written = state.stream.index(bytes.len() + 1);
+                let fitting_bytes = bytes.len()
+                    - place(
+                        needed_bytes
+                            .saturating_sub(state.free_bytes().unwrap_or(u64::MAX))
+                            .min(bytes.len() as u64),
+                    );
+                let written = state.stream.index(fitting_bytes + 1);
                 let State { filesystem, .. } = state;
                 if let Ok(image) = filesystem.file(self.inode) {
                     image.write(place(offset), &bytes[..written]);
@@ -238,7 +252,7 @@ impl File for SimFile {
         };
         let takes = state.sync_takes(&self.path);
         state.trace.event(&state.name, format_args!("disk sync {} in {takes:?}", self.path.display()), &[]);
-        let error = state.fails(OperationKind::Sync, false, &self.path);
+        let error = state.fails(OperationKind::Sync, 0, &self.path);
         if error.is_some() {
             let State { filesystem, stream, .. } = &mut *state;
             if let Ok(image) = filesystem.file(self.inode) {
@@ -261,7 +275,11 @@ impl File for SimFile {
     }
 
     fn preallocate(&self, length: u64) -> BoxFuture<'static, io::Result<()>> {
-        self.disk.now(Asked::create("preallocate", &self.path), |state| {
+        let asked = Asked {
+            needed_bytes: self.growth_bytes(length).max(1),
+            ..Asked::write("preallocate", &self.path)
+        };
+        self.disk.now(asked, |state| {
             state.filesystem.file(self.inode)?.extend(place(length));
             Ok(())
         })

@@ -10,6 +10,7 @@ use super::faults::{is_log, is_snapshot};
 use super::filesystem::SimFilesystem;
 use super::image::SECTOR;
 use super::{Machine, State};
+use crate::random::Stream;
 use serde::{Deserialize, Serialize};
 use std::path::{Path, PathBuf};
 
@@ -64,6 +65,20 @@ impl Machine {
         }
     }
 
+    /// Flips a bit of some value file, if there is one.
+    pub(crate) fn corrupt_any_value(&self, stream: &mut Stream) {
+        let mut state = self.lock();
+        let paths = state.filesystem.value_files();
+        let Some(path) = paths.get(stream.index(paths.len().max(1))) else { return };
+        let Ok(inode) = state.filesystem.open(path) else { return };
+        let image = state.filesystem.file(inode).expect("it is a file");
+        let at = stream.index(image.settled().max(1));
+        if image.settled() > 0 && image.damage(Damage::FlippedBit, at, usize::MAX) {
+            state.trace.event(&state.name, format_args!("FlippedBit in {} at {at}", path.display()), &[]);
+            state.damaged.push(path.clone());
+        }
+    }
+
     /// Whether a value file contains `pattern`.
     pub(crate) fn has_value(&self, pattern: &[u8]) -> bool {
         !self.lock().filesystem.find_values(pattern).is_empty()
@@ -93,11 +108,16 @@ impl Machine {
 }
 
 impl SimFilesystem {
+    fn value_files(&self) -> Vec<PathBuf> {
+        self.durable_files()
+            .into_iter()
+            .filter(|path| path.extension().is_some_and(|end| end == "val"))
+            .collect()
+    }
+
     fn find_values(&mut self, pattern: &[u8]) -> Vec<(PathBuf, usize)> {
         let mut found = Vec::new();
-        for path in
-            self.durable_files().into_iter().filter(|path| path.extension().is_some_and(|end| end == "val"))
-        {
+        for path in self.value_files() {
             let Ok(image) = self.open(&path).and_then(|inode| self.file(inode)) else { continue };
             let bytes = image.read(0, image.settled());
             let matches = bytes.windows(pattern.len()).enumerate().filter(|(_, window)| *window == pattern);

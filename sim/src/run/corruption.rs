@@ -1,5 +1,7 @@
-//! A last phase: different values are corrupt on each member, and then a file that a start needs. No request may fail,
-//! and every member must end up with good copies, without an operator.
+//! Corrupt values, which the members must repair without an operator.
+//!
+//! In some runs, the value files of one member rot during all the other faults. Others have a last phase in which
+//! different values are corrupt on each member, and then a file that a start needs; no request may fail in that.
 
 use super::Run;
 use crate::check::Promise;
@@ -8,33 +10,71 @@ use crate::workload::client::put;
 use bytes::Bytes;
 use detcd_engine::key_range::KeyRange;
 use detcd_engine::request::{PutRequest, PutValue, RangeRequest, Request, Response};
+use madsim::task::JoinHandle;
+use madsim::time::sleep;
 use server_sim::handle::MemberHandle;
+use std::time::Duration;
 
 const RUNS_PER_MILLION: u32 = 150_000;
-const KEYS: usize = 6;
+const ROTTING_RUNS_PER_MILLION: u32 = 120_000;
+const ROT_INTERVAL: Duration = Duration::from_millis(500);
+pub(super) const KEYS: usize = 6;
 /// Enough to fill any write buffer of a run with a small budget.
 const FILLER_VALUES: usize = 12;
 
-fn key(number: usize) -> Bytes {
+pub(super) fn key(number: usize) -> Bytes {
     format!("corruption/{number}").into()
 }
 
 /// It starts with a marker that occurs nowhere else.
-fn value(number: usize) -> Bytes {
+pub(super) fn value(number: usize) -> Bytes {
     format!("<value {number}>{}", "v".repeat(600)).into()
 }
 
 impl Run {
+    /// Not if a member stays down or loses its data, because it may have the only good copy.
+    pub(super) fn has_value_rot(&self) -> bool {
+        let plan = &self.swarm.plan;
+        self.swarm.seed.stream("value rot").happens(ROTTING_RUNS_PER_MILLION)
+            && self.cluster.size() >= 3
+            && plan.liveness.rest.is_empty()
+            && !plan.faults.iter().any(|planned| planned.fault.is_final())
+    }
+
+    pub(super) fn start_value_rot(&self) -> Option<JoinHandle<()>> {
+        let mut stream = self.swarm.seed.stream("rotting values");
+        let machine = self.cluster.machine(stream.index(self.cluster.size()));
+        let rot = async move {
+            loop {
+                sleep(stream.delay(ROT_INTERVAL)).await;
+                machine.corrupt_any_value(&mut stream);
+            }
+        };
+        self.has_value_rot().then(|| madsim::task::spawn(rot))
+    }
+
+    pub(super) async fn write_marked_values(&self) -> Result<(), String> {
+        self.make_steady().await?;
+        for number in 0..KEYS + FILLER_VALUES {
+            self.must_serve(0, Request::Put(put(&key(number), value(number)))).await?;
+        }
+        self.until(Promise::Converges, || self.diverging()).await
+    }
+
+    pub(super) async fn until_none_is_damaged(&self) -> Result<(), String> {
+        let is_damaged = |member: MemberHandle| member.damaged_values() > 0;
+        let damaged =
+            || (0..self.cluster.size()).find(|place| self.cluster.handle(*place).is_some_and(is_damaged));
+        self.until(Promise::Progress, || damaged().map(|place| format!("member {place} is still damaged")))
+            .await
+    }
+
     pub(super) async fn corruption_is_repaired(&self) -> Result<(), String> {
         let (mut stream, size) = (self.swarm.seed.stream("corruption"), self.cluster.size());
         if !stream.happens(RUNS_PER_MILLION) || !self.can_lose_a_member() {
             return Ok(());
         }
-        self.make_steady().await?;
-        for number in 0..KEYS + FILLER_VALUES {
-            self.must_serve(0, Request::Put(put(&key(number), value(number)))).await?;
-        }
-        self.until(Promise::Converges, || self.diverging()).await?;
+        self.write_marked_values().await?;
         let mut corrupt = Vec::new();
         for (number, place) in (0..KEYS).map(|number| (number, number % size)) {
             if self.cluster.machine(place).has_value(&value(number)) {
@@ -52,10 +92,7 @@ impl Run {
             }
             self.must_read(place, number).await?;
         }
-        let is_damaged = |member: MemberHandle| member.damaged_values() > 0;
-        let damaged = || (0..size).find(|place| self.cluster.handle(*place).is_none_or(is_damaged));
-        self.until(Promise::Progress, || damaged().map(|place| format!("member {place} is still damaged")))
-            .await?;
+        self.until_none_is_damaged().await?;
 
         let (place, file) =
             (stream.index(size), stream.pick(&[DamagedFile::Log, DamagedFile::Index, DamagedFile::Snapshot]));
@@ -74,7 +111,7 @@ impl Run {
         Ok(())
     }
 
-    fn restart(&self, place: usize) {
+    pub(super) fn restart(&self, place: usize) {
         self.cluster.abort(place);
         self.cluster.start(place);
     }
@@ -87,7 +124,7 @@ impl Run {
         reply.map(|reply| reply.response).map_err(|error| failed(format!("responded: {error}")))
     }
 
-    async fn must_read(&self, place: usize, number: usize) -> Result<(), String> {
+    pub(super) async fn must_read(&self, place: usize, number: usize) -> Result<(), String> {
         match self.must_serve(place, Request::Range(RangeRequest::of(KeyRange::One(key(number))))).await? {
             Response::Range(found) if found.kvs.first().is_some_and(|kv| kv.value() == value(number)) => {
                 Ok(())

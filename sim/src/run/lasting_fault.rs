@@ -153,8 +153,13 @@ impl Run {
         Ok(true)
     }
 
-    /// Whether all of at least three members are intact, with room for more data.
+    /// Whether there are at least three members, and `is_intact`.
     pub(super) fn can_lose_a_member(&self) -> bool {
+        self.cluster.size() >= 3 && self.is_intact()
+    }
+
+    /// Whether all members are intact, with room for more data.
+    pub(super) fn is_intact(&self) -> bool {
         let size = self.cluster.size();
         // Corruption may show only at the next start.
         let is_damaged = self.swarm.plan.faults.iter().any(|planned| planned.fault.is_final());
@@ -163,7 +168,7 @@ impl Run {
             knobs.quota_bytes >= QUOTA_BYTES_MIN
                 && knobs.election_timeout() == self.swarm.knobs.election_timeout()
         };
-        size >= 3 && !is_damaged && (0..size).all(|place| is_usual(self.swarm.knobs_of(place)))
+        !is_damaged && !self.has_value_rot() && (0..size).all(|place| is_usual(self.swarm.knobs_of(place)))
     }
 
     /// The time that is not measured, the longest outage after it, and the most elections.

@@ -22,6 +22,9 @@ impl Run {
         for member in self.cluster.living() {
             self.reads_back(member, &reference).await?;
         }
+        if self.has_value_rot() {
+            self.until_none_is_damaged().await?;
+        }
         let operations = self.history.operations();
         let places = serialization::check(&operations, &reference)?;
         real_time::check(&operations, &places.unknown)?;

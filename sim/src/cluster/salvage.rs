@@ -1,0 +1,53 @@
+//! `detcd util salvage --force-new-cluster` on one member, after all have been stopped.
+
+use super::Cluster;
+use crate::check::Promise;
+use bytes::Bytes;
+use detcd_engine::probe;
+use madsim::time::sleep;
+use server_sim::disk::Disk;
+use server_sim::member::salvage::{Salvage, SalvageError};
+use std::path::Path;
+use std::sync::Arc;
+use std::time::Duration;
+
+impl Cluster {
+    /// Salvages a member and starts it. The first attempt loses power after this many disk operations, if it has as many.
+    /// Returns the keys that were listed as lost.
+    pub(crate) async fn salvage(&self, place: usize, operations: u64) -> Result<Vec<Bytes>, String> {
+        self.abort(place);
+        (0..self.size()).for_each(|other| self.hold(other));
+        let (machine, mut keys) = (self.machine(place), Vec::new());
+        machine.interrupt_after(operations);
+        loop {
+            let disk: Arc<dyn Disk> = Arc::new(machine.boot());
+            let power_failed = async {
+                while !machine.is_down() {
+                    sleep(Duration::from_millis(10)).await;
+                }
+            };
+            tokio::select! {
+                biased;
+                done = salvage(&disk, &mut keys) => {
+                    done.map_err(|error| Promise::Starts.broken(format!("a salvage failed: {error}")))?;
+                    break machine.lose_power();
+                }
+                () = power_failed => {
+                    probe!("salvage_interrupted");
+                    machine.lose_power();
+                }
+            }
+        }
+        self.slot(place).is_salvaged = true;
+        self.release(place);
+        self.start(place);
+        keys.dedup();
+        Ok(keys)
+    }
+}
+
+async fn salvage(disk: &Arc<dyn Disk>, lost_keys: &mut Vec<Bytes>) -> Result<(), SalvageError> {
+    let salvage = Salvage::examine(disk, Path::new("/data"), &|_, _| {}).await?;
+    lost_keys.extend(salvage.losses.keys.iter().map(|(key, _)| key.clone()));
+    salvage.commit().await.map(drop)
+}

@@ -1,0 +1,134 @@
+//! A last phase: the disks or the memory budgets of all members fill up. After the documented remedy, a put must succeed.
+//!
+//! The sizes are those of a member with a 1 GiB budget and a 360 MiB volume, divided by 1024.
+
+use super::Run;
+use crate::check::Promise;
+use crate::clock::simulated_now;
+use crate::cluster::Sizes;
+use crate::workload::client::put;
+use crate::workload::keys::everything;
+use bytes::Bytes;
+use detcd_engine::request::{
+    AlarmKind, AlarmRequest, CompactRequest, DeleteRangeRequest, Reply, Request, RequestError, Response,
+};
+use detcd_engine::simulation::{Tunable, retune};
+use detcd_engine::watch::{WatchCreate, WatchInput};
+use madsim::time::sleep;
+use server_sim::handle::WatchStream;
+use std::time::Duration;
+
+const RUNS_PER_MILLION: u32 = 80_000;
+const SIZES: Sizes = Sizes { memory_budget_bytes: 1024 * 1024, wal_segment_bytes: 64 * 1024 };
+const FREE_BYTES: [u64; 3] = [300 * 1024, 360 * 1024, 500 * 1024];
+const PUT_BYTES: usize = 600;
+/// Twice as many as any of the limits holds.
+const PUTS_MAX: usize = 2000;
+/// The pause of an operator, or of a client, before it repeats a request.
+const RETRY_AFTER: Duration = Duration::from_millis(500);
+
+impl Run {
+    /// Returns whether this run has the phase.
+    pub(super) async fn remedy_frees_space(&self) -> Result<bool, String> {
+        let (mut stream, size) = (self.swarm.seed.stream("exhaustion"), self.cluster.size());
+        if !stream.happens(RUNS_PER_MILLION) || !self.is_intact() {
+            return Ok(false);
+        }
+        for tunable in [Tunable::WriteBufferBytes, Tunable::StorageChunkBytes, Tunable::SmallFilesMax] {
+            retune(tunable, None);
+        }
+        self.cluster.set_sizes(SIZES);
+        (0..size).for_each(|place| self.restart(place));
+        self.make_steady().await?;
+        // What the earlier phases left would have its own proportions.
+        self.apply_remedy(0).await?;
+        let is_disk_limited = stream.happens(700_000);
+        if is_disk_limited {
+            let free_bytes = stream.pick(&FREE_BYTES);
+            (0..size).for_each(|place| self.cluster.machine(place).limit_free_space(free_bytes));
+        }
+        let place = stream.index(size);
+        let first_revision =
+            self.must_succeed(place, Request::Put(put(&"space".into(), Bytes::new()))).await?.revision;
+        self.fill(place, is_disk_limited).await?;
+        if stream.happens(300_000) {
+            self.restart(stream.index(size));
+        }
+        let _stalled = if stream.happens(500_000) { self.stalled_watch(place, first_revision) } else { None };
+        self.apply_remedy(stream.index(size)).await?;
+        for _ in 0..2 {
+            for place in 0..size {
+                self.must_succeed(place, Request::Put(put(&"space".into(), vec![b'v'; PUT_BYTES].into())))
+                    .await?;
+            }
+            (0..size).for_each(|place| self.restart(place));
+        }
+        Ok(true)
+    }
+
+    /// Writes large values, or else large keys, until there is no space.
+    async fn fill(&self, place: usize, has_large_values: bool) -> Result<(), String> {
+        let member = self.cluster.handle(place).expect("it has just served a put");
+        for number in 0..PUTS_MAX {
+            let (key, padding) = (format!("space/{number}"), "x".repeat(PUT_BYTES));
+            let (key, value) =
+                if has_large_values { (key, padding) } else { (key + &padding, String::new()) };
+            if member
+                .request(Request::Put(put(&key.into(), value.into())), false)
+                .await
+                .is_err_and(|error| error == RequestError::NoSpace)
+            {
+                return Ok(());
+            }
+        }
+        Err(Promise::Answers
+            .broken(format!("{PUTS_MAX} puts exceeded a limit, and none was rejected for that")))
+    }
+
+    /// A watcher of the history whose client never reads.
+    fn stalled_watch(&self, place: usize, start_revision: i64) -> Option<WatchStream> {
+        let stream = self.cluster.handle(place)?.open_watch(false);
+        let (progress_notify, no_put, no_delete, prev_kv, fragment) = Default::default();
+        let (id, range) = (None, everything());
+        let create =
+            WatchCreate { id, range, start_revision, progress_notify, no_put, no_delete, prev_kv, fragment };
+        stream.send(WatchInput::Create(create));
+        Some(stream)
+    }
+
+    /// As in docs/maintenance.md: delete, compact and disarm.
+    async fn apply_remedy(&self, place: usize) -> Result<(), String> {
+        let delete = Request::DeleteRange(DeleteRangeRequest { range: everything(), prev_kv: false });
+        let revision = self.must_succeed(place, delete).await?.revision;
+        if self.cluster.handle(place).is_none_or(|member| member.status().compacted_revision < revision) {
+            self.must_succeed(place, Request::Compact(CompactRequest { revision, physical: true })).await?;
+        }
+        let list = Request::Alarm(AlarmRequest::List(Some(AlarmKind::NoSpace)));
+        let Response::Alarm(alarms) = self.must_succeed(place, list).await?.response else {
+            unreachable!("it is a list of alarms")
+        };
+        for alarm in alarms {
+            self.must_succeed(place, Request::Alarm(AlarmRequest::Deactivate(alarm))).await?;
+        }
+        Ok(())
+    }
+
+    /// Repeats a request for the time of a recovery.
+    pub(super) async fn must_succeed(&self, place: usize, request: Request) -> Result<Reply, String> {
+        let deadline = simulated_now() + self.recovery();
+        loop {
+            let error = match self.cluster.handle(place) {
+                Some(member) => match member.request(request.clone(), false).await {
+                    Ok(reply) => return Ok(reply),
+                    Err(error) => error,
+                },
+                None => RequestError::Stopped,
+            };
+            if simulated_now() > deadline {
+                let how = format!("during or after the documented remedy, member {place} responded: {error}");
+                return Err(Promise::Progress.broken(how));
+            }
+            sleep(RETRY_AFTER).await;
+        }
+    }
+}

@@ -1,0 +1,83 @@
+//! A last phase: the same value is corrupt on every member. Reads of it must fail with a final error, and after the
+//! documented remedy a put must succeed, with all other values intact.
+
+use super::Run;
+use super::corruption::{KEYS, key, value};
+use crate::check::Promise;
+use crate::workload::client::put;
+use bytes::Bytes;
+use detcd_engine::key_range::KeyRange;
+use detcd_engine::request::{
+    CompactRequest, Compare, CompareOperand, CompareResult, RangeRequest, Request, RequestError, Response,
+    Txn, TxnOp,
+};
+use detcd_engine::txn::check;
+
+const RUNS_PER_MILLION: u32 = 80_000;
+const LOST: usize = 0;
+/// About the number of disk operations in a salvage.
+const OPERATIONS_MAX: u64 = 120;
+
+/// Writes `KEYS` if the lost key has this value.
+fn compare_and_put(expected: Bytes) -> Request {
+    let compare = Compare {
+        range: KeyRange::One(key(LOST)),
+        result: CompareResult::Equal,
+        operand: CompareOperand::Value(expected),
+    };
+    let success = vec![TxnOp::Put(put(&key(KEYS), "swapped".into()))];
+    Request::Txn(
+        check(Txn { compares: vec![compare], success, failure: Vec::new() }, 8).expect("it is well formed"),
+    )
+}
+
+impl Run {
+    /// Returns whether this run has the phase.
+    pub(super) async fn loss_is_remedied(&self) -> Result<bool, String> {
+        let (mut stream, size) = (self.swarm.seed.stream("loss"), self.cluster.size());
+        if !stream.happens(RUNS_PER_MILLION) || !self.is_intact() {
+            return Ok(false);
+        }
+        self.write_marked_values().await?;
+        (0..size).for_each(|place| self.cluster.machine(place).corrupt_values(&value(LOST)));
+        (0..size).for_each(|place| self.restart(place));
+        self.make_steady().await?;
+        let place = stream.index(size);
+        let member = self.cluster.handle(place).expect("all members are up");
+        let (salvages, expected) = (stream.happens(600_000), value(stream.index(2)));
+        let request = match salvages {
+            true => compare_and_put(expected.clone()),
+            false => Request::Range(RangeRequest::of(KeyRange::One(key(LOST)))),
+        };
+        let is_logged = match member.request(request, false).await {
+            // A member still has it in a write buffer.
+            Ok(_) => return self.must_read(place, LOST).await.map(|()| true),
+            Err(RequestError::Corrupt) => false,
+            Err(RequestError::Timeout) if salvages => true,
+            Err(error) => {
+                return Err(Promise::Answers.broken(format!("a lost value gave the error: {error}")));
+            }
+        };
+        if salvages {
+            let keys = self.cluster.salvage(place, stream.within(0..2 * OPERATIONS_MAX)).await?;
+            if keys != [key(LOST)] {
+                return Err(Promise::Answers.broken(format!("a salvage listed {keys:?} as lost")));
+            }
+            let is_swapped = is_logged && expected == value(LOST);
+            let found =
+                self.must_succeed(place, Request::Range(RangeRequest::of(KeyRange::One(key(KEYS))))).await?;
+            if !matches!(&found.response, Response::Range(found) if (found.kvs[0].value() == b"swapped") == is_swapped)
+            {
+                return Err(Promise::SameHistory
+                    .broken(format!("a salvage changed the result of a compare: {found:?}")));
+            }
+        }
+        let revision = self.must_succeed(place, Request::Put(put(&key(LOST), value(LOST)))).await?.revision;
+        self.must_succeed(place, Request::Compact(CompactRequest { revision, physical: true })).await?;
+        self.until_none_is_damaged().await?;
+        for number in 0..KEYS {
+            self.must_read(place, number).await?;
+        }
+        Ok(true)
+    }
+}
