@@ -10,9 +10,10 @@ use detcd::pb::lease_client::LeaseClient;
 use detcd::pb::range_request::{SortOrder, SortTarget};
 use detcd::pb::{DeleteRangeRequest, LeaseGrantRequest, RangeRequest, RequestOp, TxnRequest, request_op};
 use detcd_testkit::load::keys::Keys;
-use detcd_testkit::{Cluster, Process};
+use detcd_testkit::{Cluster, Process, put};
 use futures_util::future::join_all;
 use std::cell::Cell;
+use std::time::Duration;
 use tonic::transport::Channel;
 use tonic::{Code, Status};
 
@@ -27,6 +28,8 @@ pub(crate) enum Load {
     WatchedDelete,
     /// Concurrent transactions that each read all keys, and then ranges that sort them by value.
     Reads,
+    /// Concurrent puts of 1 MB, which are repeated if they are rejected.
+    Writes,
     /// Keys until NOSPACE, and then a delete of all of them.
     Keys { are_leased: bool },
     /// Leases until NOSPACE.
@@ -38,7 +41,8 @@ pub(crate) async fn run(server: &Server, dataset: &Dataset, load: Load, measurem
     if server.kind == Kind::Etcd {
         return;
     }
-    let budget_bytes = if matches!(load, Load::WatchedDelete | Load::Reads) { 128 * MIB } else { 256 * MIB };
+    let budget_bytes =
+        if matches!(load, Load::WatchedDelete | Load::Reads | Load::Writes) { 128 * MIB } else { 256 * MIB };
     let cluster = server.start_cluster_with(3, &[&format!("--memory-budget-bytes={budget_bytes}")]);
     let work = async {
         let leader = &cluster.members[cluster.leader().await];
@@ -47,6 +51,7 @@ pub(crate) async fn run(server: &Server, dataset: &Dataset, load: Load, measurem
         match load {
             Load::WatchedDelete => watched_delete(&cluster, leader, dataset).await,
             Load::Reads => read(leader, dataset).await,
+            Load::Writes => measurements.count("rejections", write(leader, dataset).await),
             Load::Keys { are_leased } => {
                 let lease = if are_leased { grant(&leases).await.unwrap() } else { 0 };
                 let keys = fill(leader, dataset, lease).await;
@@ -105,6 +110,22 @@ async fn read(member: &Process, dataset: &Dataset) {
             );
         }
     }
+}
+
+/// Writes all keys at once, each on its own connection. Returns how often a put failed.
+async fn write(member: &Process, dataset: &Dataset) -> u64 {
+    let progress = Progress::start("writing", dataset.keys.count());
+    let write = async |number| {
+        let (mut kv, mut failures) = (server::kv(member), 0);
+        while let Err(status) = kv.put(put(dataset.keys.key(number), dataset.latest_value(number))).await {
+            assert!([Code::ResourceExhausted, Code::Unavailable].contains(&status.code()), "{status}");
+            failures += 1;
+            tokio::time::sleep(Duration::from_secs(1)).await;
+        }
+        progress.advance(1);
+        failures
+    };
+    join_all((0..dataset.keys.count()).map(write)).await.into_iter().sum()
 }
 
 /// Returns the number of keys.

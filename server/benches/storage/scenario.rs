@@ -21,7 +21,7 @@ pub(crate) struct Scenario {
 
 impl Scenario {
     /// Every scenario, with `scale` times its number of keys.
-    pub(crate) fn all(scale: f64) -> [Scenario; 10] {
+    pub(crate) fn all(scale: f64) -> [Scenario; 11] {
         let scaled = |keys: f64| (keys * scale).round().max(1.0) as u64;
         let history = Dataset::new(scaled(150_000.0), 4_096, 3);
         let keys = Dataset::new(scaled(1_000_000.0), 256, 1);
@@ -51,6 +51,12 @@ impl Scenario {
             delete("revoke-watched", "The revoke, with a watcher of the keys", Request::Revoke, true),
             budget("budget-delete", "A watched delete that returns 400 MB", Load::WatchedDelete, large),
             budget("budget-reads", "12 concurrent transactions that read 30 MB each", Load::Reads, medium),
+            budget(
+                "budget-writes",
+                "300 concurrent puts of 1 MB",
+                Load::Writes,
+                Dataset::new(scaled(300.0), 1_000_000, 1),
+            ),
             budget(
                 "budget-keys",
                 "Keys until NOSPACE, then a delete of all",

@@ -279,7 +279,9 @@ impl<'a> ClientPorts<'a> {
         let ServerConfig { txn_ops_max, learner_serves_reads, request_bytes_max, .. } = settings.server;
         let service = grpc::service(handle.clone(), ServiceConfig { txn_ops_max, learner_serves_reads });
         let services = Arc::new(Services::of_clients(service, request_bytes_max, &metrics.calls).await);
-        let (workers, others) = (Workers::start(&stopping)?, Arc::new(Others::new(dialer)));
+        let unread_bytes_max = handle.waiting_bytes_max().max(request_bytes_max.saturating_mul(4));
+        let (workers, others) =
+            (Workers::start_within(&stopping, unread_bytes_max)?, Arc::new(Others::new(dialer)));
         tell_tasks(handle.metrics().registry(), workers.runtimes());
         Ok(ClientPorts { services, handle, others, metrics, settings, tls, workers, stopping })
     }

@@ -79,11 +79,17 @@ pub struct Workers {
 impl Workers {
     /// Starts a worker for each core. They end some time after `stop` has become true, when open calls have.
     pub fn start(stop: &watch::Receiver<bool>) -> io::Result<Workers> {
+        Workers::start_within(stop, usize::MAX)
+    }
+
+    /// Like `start`, with a lower limit on the incomplete and unread requests of all connections.
+    #[doc(hidden)]
+    pub fn start_within(stop: &watch::Receiver<bool>, unread_bytes_max: usize) -> io::Result<Workers> {
         let count = thread::available_parallelism().map_or(1, usize::from).min(resources::workers_max());
         let runtimes = vec![Handle::current().metrics()];
         let mut workers =
             Workers { queues: Vec::new(), ends: Vec::new(), runtimes, abort: watch::Sender::new(()) };
-        let unread = Unread::new(ALL_UNREAD_MAX_BYTES);
+        let unread = Unread::new(unread_bytes_max.min(ALL_UNREAD_MAX_BYTES));
         for worker in 0..count {
             let (queue, connections) = mpsc::channel(CONNECTIONS_WAITING);
             let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;

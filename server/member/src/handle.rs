@@ -254,9 +254,9 @@ impl MemberHandle {
         let permit = match write_bytes(&request) {
             Some(bytes) => match self.admission.admit(&caller, bytes).await {
                 Ok(permit) => Some(permit),
-                Err(timeout) => {
+                Err(error) => {
                     self.metrics.requests.decided(kind, false, began.elapsed());
-                    return Answer::Done(Err(timeout));
+                    return Answer::Done(Err(error));
                 }
             },
             None => None,
@@ -301,6 +301,12 @@ impl MemberHandle {
     #[doc(hidden)]
     pub fn damaged_values(&self) -> usize {
         self.store.damage.version_count()
+    }
+
+    /// The memory for requests that wait, at each stage before the log.
+    #[doc(hidden)]
+    pub fn waiting_bytes_max(&self) -> usize {
+        usize::try_from(self.admission.waiting_bytes_max).unwrap_or(usize::MAX)
     }
 
     /// Whether this member is a learner.

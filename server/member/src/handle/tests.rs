@@ -31,7 +31,7 @@ fn member(status: Status) -> (MemberHandle, MainLoop) {
     let handle = MemberHandle {
         cluster: ClusterId(0xc),
         me: MemberId(1),
-        admission: Arc::new(Admission::new(Arc::new(clock.clone()), 7000)),
+        admission: Arc::new(Admission::new(Arc::new(clock.clone()), 7000, u64::MAX)),
         requests,
         watches,
         events: mpsc::unbounded_channel().0,

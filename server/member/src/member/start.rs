@@ -98,7 +98,11 @@ fn start(recovery: Recovery, mut setup: Setup, deps: Deps, seed: u64) -> Member 
     let handle = MemberHandle {
         cluster,
         me,
-        admission: Arc::new(Admission::new(Arc::clone(&clock), request_timeout_ms)),
+        admission: Arc::new(Admission::new(
+            Arc::clone(&clock),
+            request_timeout_ms,
+            setup.limits.request_bytes / 2,
+        )),
         requests,
         watches,
         events: events.clone(),
