@@ -5,7 +5,7 @@
 //! but those whose streams ran full: they keep the revision they could not be sent, and wait for room.
 
 use super::hub::{Hub, is_window_full};
-use super::large_revision::slice_changes;
+use super::large_revision::{LargeRevision, slice_changes};
 use super::range_map::Slot;
 use super::watcher::Position;
 use crate::mvcc::{RecordRef, Store};
@@ -43,6 +43,44 @@ impl Hub {
             served.into_iter().for_each(|slot| self.place(slot, end));
         }
         !self.catching_up.is_empty()
+    }
+
+    /// Whether the watchers that were up to date still wait for a published revision. Apply waits too, so that no
+    /// compaction overtakes them.
+    pub(crate) fn is_publishing(&self) -> bool {
+        self.large.as_ref().is_some_and(|large| large.is_new)
+    }
+
+    fn waiting_for(&self, revision: i64) -> impl Iterator<Item = Slot> {
+        self.catching_up.range((revision, Slot(0))..(revision + 1, Slot(0))).map(|(_, slot)| *slot)
+    }
+
+    /// Starts to prepare a revision for the watchers whose cursors are at it.
+    pub(super) fn begin_large_revision(&mut self, revision: i64, is_new: bool, store: &Store) {
+        probe!("large_revision_prepared_in_slices");
+        let watchers = self.waiting_for(revision).filter_map(|slot| self.watchers[slot.0 as usize].as_ref());
+        self.large = Some(LargeRevision::new(revision, is_new, watchers, store, self.random));
+    }
+
+    /// Prepares one slice, and sends the events after the last. Returns false if no revision is being prepared.
+    fn continue_large_revision(&mut self, store: &Store) -> bool {
+        let Some(mut large) = self.large.take() else { return false };
+        if large.is_outdated(store) || self.waiting_for(large.revision).next().is_none() {
+            return false;
+        }
+        if !large.prepare_slice(store, self.fragment_bytes) {
+            self.large = Some(large);
+            return true;
+        }
+        for slot in self.waiting_for(large.revision).collect::<Vec<_>>() {
+            let watcher = self.watchers[slot.0 as usize].as_ref().expect("a lagging watcher exists");
+            // Otherwise the revision is prepared again.
+            if let Some((batch, parts)) = large.parts_for(watcher, &mut self.ready.batches) {
+                let unsent = self.send_parts(slot, batch, &parts, store);
+                self.place(slot, unsent.unwrap_or(large.revision + 1));
+            }
+        }
+        true
     }
 
     /// Ends the watchers whose next revision is compacted away. One that stands exactly at the compacted revision

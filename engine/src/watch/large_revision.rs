@@ -5,7 +5,6 @@
 //! batch, and nothing is sent before all batches are complete.
 
 use super::fan_out::{self, Part};
-use super::hub::Hub;
 use super::range_map::{RangeMap, Slot};
 use super::response::{Event, EventBatch, RESPONSE_BYTES};
 use super::watcher::Watcher;
@@ -78,7 +77,7 @@ impl Group {
 /// A revision whose events are being prepared.
 #[derive(Debug)]
 pub(super) struct LargeRevision {
-    revision: i64,
+    pub(super) revision: i64,
     next_sub: u32,
     /// When the work began.
     compacted_revision: i64,
@@ -91,8 +90,51 @@ pub(super) struct LargeRevision {
 }
 
 impl LargeRevision {
+    pub(super) fn new<'a>(
+        revision: i64,
+        is_new: bool,
+        watchers: impl Iterator<Item = &'a Watcher>,
+        store: &Store,
+        seed: u64,
+    ) -> LargeRevision {
+        let (mut groups, mut by_interest, mut by_key) = (Vec::new(), BTreeMap::new(), RangeMap::new(seed));
+        for watcher in watchers {
+            by_interest.entry(Interest::of(watcher)).or_insert_with_key(|interest| {
+                let group = Slot(u32::try_from(groups.len()).expect("no more groups than watchers"));
+                by_key.insert(&watcher.range, group);
+                let interest = interest.clone();
+                groups.push(Group { interest, events: Vec::new(), fragments: Vec::new(), batch: None });
+                group
+            });
+        }
+        let compacted_revision = store.compacted_revision();
+        LargeRevision { revision, next_sub: 0, compacted_revision, is_new, groups, by_interest, by_key }
+    }
+
+    /// Whether a compaction has since removed the previous values in the batches.
+    pub(super) fn is_outdated(&self, store: &Store) -> bool {
+        let compacted = store.compacted_revision();
+        compacted >= self.revision && compacted != self.compacted_revision
+    }
+
+    /// A watcher's batch, which is appended to `batches` when it is first needed, and its parts. There are no parts if
+    /// it has no events. `None` for a watcher that came later, with another interest.
+    pub(super) fn parts_for(
+        &mut self,
+        watcher: &Watcher,
+        batches: &mut Vec<EventBatch>,
+    ) -> Option<(usize, Vec<Part>)> {
+        let group = &mut self.groups[self.by_interest.get(&Interest::of(watcher))?.0 as usize];
+        let Some(whole) = group.whole() else { return Some((0, Vec::new())) };
+        let batch = *group.batch.get_or_insert_with(|| {
+            batches.push(EventBatch { events: std::mem::take(&mut group.events) });
+            batches.len() - 1
+        });
+        Some((batch, if watcher.fragment { group.fragments.clone() } else { vec![whole] }))
+    }
+
     /// Returns whether the revision is finished.
-    fn prepare_slice(&mut self, store: &Store, fragment_bytes: usize) -> bool {
+    pub(super) fn prepare_slice(&mut self, store: &Store, fragment_bytes: usize) -> bool {
         let mut work = 0;
         for (record, superseded) in store.current().superseded_from((self.revision, self.next_sub)) {
             let (revision, sub) = record.position();
@@ -115,78 +157,5 @@ impl LargeRevision {
             work += matches.max(1);
         }
         true
-    }
-}
-
-impl Hub {
-    /// Whether the watchers that were up to date still wait for a published revision. Apply waits too, so that no
-    /// compaction overtakes them.
-    pub(crate) fn is_publishing(&self) -> bool {
-        self.large.as_ref().is_some_and(|large| large.is_new)
-    }
-
-    fn waiting_for(&self, revision: i64) -> impl Iterator<Item = Slot> {
-        self.catching_up.range((revision, Slot(0))..(revision + 1, Slot(0))).map(|(_, slot)| *slot)
-    }
-
-    /// Starts to prepare a revision for the watchers whose cursors are at it.
-    pub(super) fn begin_large_revision(&mut self, revision: i64, is_new: bool, store: &Store) {
-        probe!("large_revision_prepared_in_slices");
-        let (mut groups, mut by_interest, mut by_key) =
-            (Vec::new(), BTreeMap::new(), RangeMap::new(self.random));
-        for slot in self.waiting_for(revision) {
-            let watcher = self.watchers[slot.0 as usize].as_ref().expect("a lagging watcher exists");
-            by_interest.entry(Interest::of(watcher)).or_insert_with_key(|interest| {
-                let group = Slot(u32::try_from(groups.len()).expect("no more groups than watchers"));
-                by_key.insert(&watcher.range, group);
-                let interest = interest.clone();
-                groups.push(Group { interest, events: Vec::new(), fragments: Vec::new(), batch: None });
-                group
-            });
-        }
-        let compacted_revision = store.compacted_revision();
-        self.large = Some(LargeRevision {
-            revision,
-            next_sub: 0,
-            compacted_revision,
-            is_new,
-            groups,
-            by_interest,
-            by_key,
-        });
-    }
-
-    /// Prepares one slice, and sends the events after the last. Returns false if no revision is being prepared.
-    pub(super) fn continue_large_revision(&mut self, store: &Store) -> bool {
-        let Some(mut large) = self.large.take() else { return false };
-        let compacted = store.compacted_revision();
-        // The previous values in the batches can no longer be loaded.
-        let is_outdated = compacted >= large.revision && compacted != large.compacted_revision;
-        if is_outdated || self.waiting_for(large.revision).next().is_none() {
-            return false;
-        }
-        match large.prepare_slice(store, self.fragment_bytes) {
-            true => self.send_large_revision(large, store),
-            false => self.large = Some(large),
-        }
-        true
-    }
-
-    fn send_large_revision(&mut self, mut large: LargeRevision, store: &Store) {
-        for slot in self.waiting_for(large.revision).collect::<Vec<_>>() {
-            let watcher = self.watcher_mut(slot);
-            // A watcher that came later, with another interest, has the revision prepared again.
-            let Some(group) = large.by_interest.get(&Interest::of(watcher)) else { continue };
-            let (group, takes_fragments) = (&mut large.groups[group.0 as usize], watcher.fragment);
-            let unsent = group.whole().and_then(|whole| {
-                let batch = *group.batch.get_or_insert_with(|| {
-                    self.ready.batches.push(EventBatch { events: std::mem::take(&mut group.events) });
-                    self.ready.batches.len() - 1
-                });
-                let parts = if takes_fragments { &group.fragments } else { std::slice::from_ref(&whole) };
-                self.send_parts(slot, batch, parts, store)
-            });
-            self.place(slot, unsent.unwrap_or(large.revision + 1));
-        }
     }
 }
