@@ -50,8 +50,8 @@ pub use crate::snapshot::reader::named_members;
 pub use crate::snapshot::{FileList, named_files};
 pub use cleanup::{Cleanup, NewIndex, Rewrite, Urgency, reclaimable_bytes, reserve_bytes};
 pub use flush::{Flush, FlushChunk};
-pub use index_size::index_bytes;
 pub(crate) use index_size::index_exceeds;
+pub use index_size::{full_index_bytes, index_bytes};
 pub use offline::missing_for_entry;
 pub use run::{RunReader, RunWriter};
 pub use scheduler::CleanupPlan;
@@ -89,13 +89,13 @@ pub struct Limits {
 }
 
 impl Limits {
-    /// Divides a member's memory. The index gets a third, because it doubles for a while when all keys are deleted, and when
-    /// a snapshot is received.
+    /// Divides a member's memory. The index doubles for a while when all keys are deleted, and when a snapshot is received. It
+    /// gets a third of what is left after 64 MiB for the program, its connections and the allocator.
     pub fn of_budget(memory_bytes: u64) -> Limits {
         const MIB: u64 = 1024 * 1024;
         Limits {
             buffer_bytes: tunable!(WriteBufferBytes, (memory_bytes / 64).clamp(1024, 16 * MIB)),
-            index_bytes: memory_bytes / 3,
+            index_bytes: (memory_bytes - (memory_bytes / 2).min(64 * MIB)) / 3,
             cache_bytes: tunable!(ValueCacheBytes, (memory_bytes / 8).min(128 * MIB)),
             request_bytes: (memory_bytes / 4).min(2048 * MIB),
         }

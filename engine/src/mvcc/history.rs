@@ -200,6 +200,11 @@ impl History {
         self.tree.modify(record.position(), |change| change.record = record.clone());
     }
 
+    /// Drops the compacted version before a change.
+    pub(crate) fn forget_previous(&mut self, position: (i64, u32)) {
+        self.tree.modify(position, |change| change.previous = None);
+    }
+
     /// Takes out a change that no one can ask for any more.
     pub(crate) fn drop_change(&mut self, position: (i64, u32)) {
         self.tree.remove(position);

@@ -189,6 +189,9 @@ impl Store {
                 }
                 self.current.history.drop_change(position);
                 self.swept += 1;
+            } else if change.previous.as_ref().filter(forgotten).is_some() {
+                // After a large delete, the changes of the compacted revision would keep all deleted keys in memory.
+                self.current.history.forget_previous(position);
             }
             position.1 += 1;
         }

@@ -2,7 +2,9 @@
 
 use crate::command::{Command, decode_entry};
 use crate::raft::LogEntry;
-use crate::request::{CompareOperand, CompareResult, PutRequest, PutValue, Request, Txn, TxnOp};
+use crate::request::{
+    CompareOperand, CompareResult, DeleteRangeRequest, PutRequest, PutValue, Request, Txn, TxnOp,
+};
 use bytes::Bytes;
 
 /// One use, on either branch of a transaction.
@@ -12,12 +14,15 @@ pub enum ValueUse {
     Equality(Bytes),
     /// It is kept by a put, or compared by order.
     Content,
+    /// It is returned to the client, and does not affect the state.
+    Returned,
 }
 
 /// The uses of a key's value by a request.
 pub fn uses_by_request(request: &Request, key: &[u8]) -> Vec<ValueUse> {
     match request {
         Request::Put(put) => by_put(put, key),
+        Request::DeleteRange(delete) => by_delete(delete, key),
         Request::Txn(txn) => by_txn(txn, key),
         _ => Vec::new(),
     }
@@ -35,7 +40,12 @@ pub fn uses_by_entry(entry: &LogEntry, key: &[u8]) -> Vec<ValueUse> {
 }
 
 fn by_put(put: &PutRequest, key: &[u8]) -> Vec<ValueUse> {
-    Vec::from_iter((put.value == PutValue::Keep && put.key == key).then_some(ValueUse::Content))
+    let uses = [(put.value == PutValue::Keep, ValueUse::Content), (put.prev_kv, ValueUse::Returned)];
+    uses.into_iter().filter(|(is_used, _)| *is_used && put.key == key).map(|(_, used)| used).collect()
+}
+
+fn by_delete(delete: &DeleteRangeRequest, key: &[u8]) -> Vec<ValueUse> {
+    Vec::from_iter((delete.prev_kv && delete.range.contains(key)).then_some(ValueUse::Returned))
 }
 
 fn by_txn(txn: &Txn, key: &[u8]) -> Vec<ValueUse> {
@@ -50,7 +60,11 @@ fn by_txn(txn: &Txn, key: &[u8]) -> Vec<ValueUse> {
     let ops = txn.success.iter().chain(&txn.failure).flat_map(|op| match op {
         TxnOp::Put(put) => by_put(put, key),
         TxnOp::Txn(nested) => by_txn(nested, key),
-        TxnOp::Range(_) | TxnOp::DeleteRange(_) => Vec::new(),
+        TxnOp::DeleteRange(delete) => by_delete(delete, key),
+        TxnOp::Range(range) => {
+            let is_returned = !range.keys_only && !range.count_only && range.range.contains(key);
+            Vec::from_iter(is_returned.then_some(ValueUse::Returned))
+        }
     });
     compares.chain(ops).collect()
 }

@@ -82,7 +82,7 @@ impl Logs {
         if output.is_index_full && !self.is_index_full {
             tracing::error!(
                 limit_bytes = self.index_limit_bytes,
-                "the key index exceeds a third of the memory budget, so writes raise NOSPACE; delete keys and compact, \
+                "the key index exceeds its share of the memory budget, so writes raise NOSPACE; delete keys and compact, \
                  revoke leases, or raise --memory-budget-bytes, and then disarm the alarm"
             );
         }

@@ -41,7 +41,7 @@ use detcd_engine::engine::{Engine, Status};
 use detcd_engine::ids::StreamId;
 use detcd_engine::input::Input;
 use detcd_engine::interface::{Event, Output, StorageEvent, Survey};
-use detcd_engine::storage::index_bytes;
+use detcd_engine::storage::{full_index_bytes, index_bytes};
 use detcd_engine::time::Time;
 use detcd_engine::watch::{EventBatch, WatchInput};
 use std::collections::BTreeMap;
@@ -205,7 +205,18 @@ impl MainLoop {
         self.survey_at = now.plus_ms(SURVEY_INTERVAL_MS);
         let metrics = &self.outlets.metrics.storage;
         self.outlets.store.survey(now, metrics);
-        metrics.index_bytes.set(index_bytes(self.engine.state()).cast_signed());
+        let (state, limits) = (self.engine.state(), self.outlets.store.limits());
+        metrics.index_bytes.set(index_bytes(state, limits.index_bytes).cast_signed());
+        let revoked =
+            self.outlets.store.stalls.survey(now, full_index_bytes(state), limits.request_bytes / 4);
+        if !revoked.is_empty() {
+            tracing::warn!(
+                streams = revoked.len(),
+                "ending responses that their clients do not read, because they hold compacted keys in memory"
+            );
+            metrics.revoked_streams.inc_by(revoked.len() as u64);
+            self.outlets.readers.run(Box::new(move || drop(revoked)));
+        }
         let survey = Survey {
             wal_removed_index: self.outlets.wal.removed_index(),
             oldest_catch_up_read: self.outlets.wal.pending.oldest(),

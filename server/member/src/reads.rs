@@ -21,7 +21,7 @@ mod records;
 mod size;
 mod streamed;
 
-pub(crate) use error::ReadError;
+pub(crate) use error::{ReadError, revocable};
 pub(crate) use evaluate::{Evaluator, RangeEncoding};
 pub(crate) use events::{Events, LargeEvents, LazyEvents, QueuedEvents, event_count};
 pub(crate) use load::{MaybeLoaded, Purpose, Source, Unloaded};

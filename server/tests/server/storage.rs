@@ -18,7 +18,7 @@ use tokio_tungstenite::WebSocketStream;
 use tokio_tungstenite::tungstenite::protocol::{Message, Role, WebSocketConfig};
 use tonic::{Code, Streaming};
 
-/// Write buffers of 1 MiB, a cache of 8 MiB, and an index of at most 21 MiB.
+/// Write buffers of 1 MiB, a cache of 8 MiB, and an index of at most 10.7 MiB.
 const BUDGET: &str = "--memory-budget-bytes=67108864";
 const READYZ: &str = "GET /readyz HTTP/1.0\r\nHost: a\r\n\r\n";
 const MIB: u64 = 1024 * 1024;
@@ -186,6 +186,23 @@ async fn txns_deletes_and_watches_return_more_than_the_request_limit() {
 }
 
 #[tokio::test]
+async fn a_watcher_that_does_not_read_cannot_keep_compacted_keys_in_memory() {
+    let cluster = Cluster::alone(&[BUDGET]).await;
+    let member = &cluster.members[0];
+    for number in 0..10 {
+        member.kv().put(put([&b"k"[..], &vec![number; MIB as usize]].concat(), "")).await.unwrap();
+    }
+    let mut stalled = watch(member, 0, false).await;
+    let delete = pb::DeleteRangeRequest { key: "k".into(), range_end: "l".into(), prev_kv: false };
+    let revision = member.kv().delete_range(delete).await.unwrap().into_inner().header.unwrap().revision;
+    // The response has to fill the client's window first.
+    tokio::time::sleep(std::time::Duration::from_secs(1)).await;
+    member.kv().compact(pb::CompactionRequest { revision, physical: true }).await.unwrap();
+    member.has_logged("ending responses that their clients do not read").await;
+    stalled.message().await.unwrap_err();
+}
+
+#[tokio::test]
 async fn leases_and_their_keys_count_towards_the_index_limit() {
     let cluster = Cluster::alone(&[BUDGET]).await;
     let member = &cluster.members[0];
@@ -193,34 +210,34 @@ async fn leases_and_their_keys_count_towards_the_index_limit() {
     let lease = leases.lease_grant(pb::LeaseGrantRequest { ttl: 600, id: 0 }).await.unwrap().into_inner().id;
     // A leased key is in memory twice.
     let leased = |number| pb::PutRequest { lease, ..put(vec![number; MIB as usize], "") };
-    for number in 0..11 {
+    for number in 0..6 {
         member.kv().put(leased(number)).await.unwrap();
     }
-    assert_eq!(member.kv().put(leased(11)).await.unwrap_err().code(), Code::ResourceExhausted);
+    assert_eq!(member.kv().put(leased(6)).await.unwrap_err().code(), Code::ResourceExhausted);
 }
 
 /// Puts keys of 1 MiB until NOSPACE is raised.
-async fn fill_index(member: &Process) {
+async fn fill_index(member: &Process, expected_mib: u8) {
     let mut written = 0;
     let error = loop {
         match member.kv().put(put(vec![written; MIB as usize], "")).await {
             Ok(_) => written += 1,
             Err(error) => break error,
         }
-        assert!(written < 24, "the index grows without a limit");
+        assert!(written < expected_mib + 3, "the index grows without a limit");
     };
     assert_eq!(
         (error.code(), error.message()),
         (Code::ResourceExhausted, "etcdserver: mvcc: database space exceeded")
     );
-    assert!(written >= 21, "only {written} MiB were accepted");
+    assert!(written >= expected_mib, "only {written} MiB were accepted");
 }
 
 #[tokio::test]
 async fn a_full_index_raises_nospace_and_the_documented_remedy_frees_it() {
     let cluster = Cluster::alone(&[BUDGET]).await;
     let member = &cluster.members[0];
-    fill_index(member).await;
+    fill_index(member, 10).await;
     member.has_logged("raise --memory-budget-bytes").await;
     let delete = pb::DeleteRangeRequest { key: "\0".into(), range_end: "\0".into(), prev_kv: false };
     let header = member.kv().delete_range(delete).await.unwrap().into_inner().header.unwrap();
@@ -231,7 +248,8 @@ async fn a_full_index_raises_nospace_and_the_documented_remedy_frees_it() {
         alarm: pb::AlarmType::Nospace.into(),
     };
     pb::maintenance_client::MaintenanceClient::new(member.channel()).alarm(disarm).await.unwrap();
-    fill_index(member).await;
+    // The tombstones of the compacted revision are still in memory, and count half.
+    fill_index(member, 5).await;
 }
 
 #[tokio::test]
@@ -254,6 +272,9 @@ async fn a_corrupt_value_is_reported_and_never_served() {
         kv.range(local_range("key/000")).await.unwrap_err(),
         kv.range(local_range("key/00")).await.unwrap_err(),
         kv.put(touch("key/000")).await.unwrap_err(),
+        kv.delete_range(pb::DeleteRangeRequest { key: "k".into(), range_end: "l".into(), prev_kv: true })
+            .await
+            .unwrap_err(),
         watch(member, 2, false).await.message().await.unwrap_err(),
     ];
     for error in errors {
@@ -346,7 +367,7 @@ async fn a_start_replaces_a_corrupt_index_or_wal_with_a_peers_state() {
 async fn a_lone_member_replaces_the_wal_segment_that_it_is_writing() {
     let mut cluster = Cluster::alone(&[BUDGET, "--corrupt-check-time=100ms"]).await;
     let member = &mut cluster.members[0];
-    let wal = member.data_dir.join("member/wal");
+    let (wal, snap) = (member.data_dir.join("member/wal"), member.data_dir.join("member/snap"));
     let faults: [&dyn Fn(&Process); 3] = [
         &|member| drop(flip(member, "wal", ".wal", 20)),
         &|member| drop(flip(member, "wal", ".wal", 1000)),
@@ -354,11 +375,14 @@ async fn a_lone_member_replaces_the_wal_segment_that_it_is_writing() {
     ];
     for (number, fault) in (0..).zip(faults) {
         member.kv().put(put(format!("key/{number:03}"), value(number))).await.unwrap();
-        let corrupt = files(&wal, ".wal");
+        let (corrupt, older) = (files(&wal, ".wal"), files(&snap, ".snap"));
         fault(member);
-        eventually("one new segment", || async {
+        eventually("a new segment and new manifests", || async {
             let names = files(&wal, ".wal");
-            (names.len() == 1 && names != corrupt).then_some(())
+            (names.len() == 1
+                && names != corrupt
+                && files(&snap, ".snap").iter().all(|name| !older.contains(name)))
+            .then_some(())
         })
         .await;
         restart(member).await;

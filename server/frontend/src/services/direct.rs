@@ -28,6 +28,7 @@ pub(crate) enum UnaryHandler {
     Put,
     DeleteRange,
     Txn,
+    TimeToLive,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -45,6 +46,7 @@ impl Services {
             "KV/Put" => Handler::Unary(UnaryHandler::Put),
             "KV/DeleteRange" => Handler::Unary(UnaryHandler::DeleteRange),
             "KV/Txn" => Handler::Unary(UnaryHandler::Txn),
+            "Lease/LeaseTimeToLive" => Handler::Unary(UnaryHandler::TimeToLive),
             "Lease/LeaseKeepAlive" => Handler::Stream(StreamHandler::KeepAlive),
             "Watch/Watch" => Handler::Stream(StreamHandler::Watch),
             _ => return None,
@@ -65,6 +67,9 @@ impl Services {
             UnaryHandler::Put => Framed::whole(&service.put(metadata, decoded(message)?).await?),
             UnaryHandler::DeleteRange => {
                 Framed::of(service.delete_range_answer(metadata, decoded(message)?).await?)
+            }
+            UnaryHandler::TimeToLive => {
+                Framed::in_pieces(service.time_to_live_answer(metadata, decoded(message)?).await?)
             }
             UnaryHandler::Txn => Framed::of(service.txn_answer(metadata, decoded(message)?).await?),
         }

@@ -7,7 +7,7 @@
 use crate::handle::MemberHandle;
 use crate::metrics::HeldView;
 use crate::pb;
-use crate::reads::{Purpose, Source};
+use crate::reads::{Purpose, ReadError, Source};
 use bytes::{Bytes, BytesMut};
 use detcd_engine::etcd_file::Export;
 use detcd_engine::request::RequestError;
@@ -83,6 +83,10 @@ impl Backup {
     /// # Errors
     /// The member has stopped, or a value cannot be read.
     pub async fn next(&mut self) -> Result<Option<pb::SnapshotResponse>, RequestError> {
+        Ok(self.next_message().await?)
+    }
+
+    pub(super) async fn next_message(&mut self) -> Result<Option<pb::SnapshotResponse>, ReadError> {
         loop {
             if let Some(message) = self.ready.next() {
                 return Ok(Some(message));

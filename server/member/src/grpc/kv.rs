@@ -6,7 +6,7 @@ use crate::handle::MemberHandle;
 use crate::pb;
 use crate::reads::{
     MaybeLoaded, Outgoing, Purpose, RangeChunks, RangeEncoding, ReadError, Source, StreamedResponse,
-    Unloaded, is_small,
+    Unloaded, is_small, revocable,
 };
 use crate::replies::Answer;
 use crate::wire::error::status;
@@ -172,7 +172,7 @@ impl pb::kv_server::Kv for Service {
         let range = kv::range_stream_request(request.into_inner())?;
         let (chunks, source) = self.find::<RangeChunks>(metadata, range).await?;
         let member = self.member.clone();
-        Ok(Response::new(Box::pin(stream::unfold(Some(chunks), move |chunks| {
+        let chunks = stream::unfold(Some(chunks), move |chunks| {
             let (member, source) = (member.clone(), source.clone());
             async move {
                 match next_chunk(member, source, chunks?).await {
@@ -180,7 +180,8 @@ impl pb::kv_server::Kv for Service {
                     Err(refusal) => Some((Err(refusal.into()), None)),
                 }
             }
-        }))))
+        });
+        Ok(Response::new(revocable(&self.member.store, Box::pin(chunks))))
     }
 
     async fn put(&self, request: Request<pb::PutRequest>) -> Result<Response<pb::PutResponse>, Status> {

@@ -3,6 +3,7 @@
 use super::{CallMetadata, Service};
 use crate::handle::WatchStream;
 use crate::pb;
+use crate::reads::{Outgoing, StreamedResponse};
 use crate::wire::error::status;
 use crate::wire::lease;
 use detcd_engine::request::{LeaseId, LeaseKeepAlive, LeaseLeases, LeaseRevoke, Reply, RequestError};
@@ -23,6 +24,22 @@ const IN_FLIGHT_MAX: usize = 256;
 pub type KeepAliveStream = Pin<Box<dyn Stream<Item = Result<pb::LeaseKeepAliveResponse, Status>> + Send>>;
 
 impl Service {
+    /// Answers a `LeaseTimeToLive`, which can list any number of keys, for every transport.
+    ///
+    /// # Errors
+    /// As etcd: codes and texts are `wire::error`'s.
+    #[doc(hidden)]
+    pub async fn time_to_live_answer(
+        &self,
+        metadata: &MetadataMap,
+        request: pb::LeaseTimeToLiveRequest,
+    ) -> Result<StreamedResponse, Status> {
+        let metadata = self.call_metadata(metadata)?;
+        let Reply { revision, term, response } =
+            self.call(metadata, lease::time_to_live_request(request)).await?;
+        Ok(StreamedResponse::of_lease(lease::time_to_live_response(self.header(revision, term), response)))
+    }
+
     /// `LeaseKeepAlive`, for a server that calls it without tonic.
     #[doc(hidden)]
     pub fn keep_alives(
@@ -85,10 +102,9 @@ impl pb::lease_server::Lease for Service {
         &self,
         request: Request<pb::LeaseTimeToLiveRequest>,
     ) -> Result<Response<pb::LeaseTimeToLiveResponse>, Status> {
-        let metadata = self.call_metadata(request.metadata())?;
-        let asked = lease::time_to_live_request(request.into_inner());
-        let Reply { revision, term, response } = self.call(metadata, asked).await?;
-        Ok(Response::new(lease::time_to_live_response(self.header(revision, term), response)))
+        let (metadata, _, request) = request.into_parts();
+        let answer = self.time_to_live_answer(&metadata, request).await?;
+        Outgoing::Streamed(Box::new(answer)).into_message().await.map(Response::new)
     }
 
     async fn lease_leases(

@@ -5,6 +5,7 @@ use super::backup::Backup;
 use crate::clock::Stopwatch;
 use crate::pb;
 use crate::readers::LOOKS_AT_ONCE;
+use crate::reads::revocable;
 use crate::wire::error::status;
 use crate::wire::maintenance;
 use detcd_engine::etcd_file::{FileHash, HashKv, KvHash};
@@ -98,20 +99,21 @@ impl pb::maintenance_server::Maintenance for Service {
         self.administrator(metadata).await?;
         let backup = Backup::begin(self.member.clone()).await.map_err(status)?;
         let (began, requests) = (Stopwatch::start(), Arc::clone(&self.member.metrics().requests));
-        Ok(Response::new(Box::pin(stream::unfold(Some(backup), move |backup| {
+        let messages = stream::unfold(Some(backup), move |backup| {
             let requests = Arc::clone(&requests);
             async move {
                 let mut backup = backup?;
-                match backup.next().await {
+                match backup.next_message().await {
                     Ok(Some(message)) => Some((Ok(message), Some(backup))),
                     Ok(None) => {
                         requests.backed_up(began.elapsed());
                         None
                     }
-                    Err(refusal) => Some((Err(status(refusal)), None)),
+                    Err(refusal) => Some((Err(refusal.into()), None)),
                 }
             }
-        }))))
+        });
+        Ok(Response::new(revocable(&self.member.store, Box::pin(messages))))
     }
 
     async fn defragment(

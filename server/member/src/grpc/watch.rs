@@ -8,7 +8,7 @@ use crate::activity::WatchRegistration;
 use crate::encoded_events::EncodedEvents;
 use crate::handle::WatchStream;
 use crate::pb;
-use crate::reads::{Events, Outgoing, ReadError, StreamedResponse};
+use crate::reads::{Events, Outgoing, ReadError, StreamedResponse, revocable};
 use crate::wire::watch;
 use detcd_engine::watch::WatchResponse;
 use futures_util::stream::{self, BoxStream};
@@ -51,7 +51,8 @@ impl Service {
             client: requests,
             client_half_closed: false,
         });
-        Ok(stream::try_unfold(open, async |mut open| Ok(Some((open.next().await?, open)))).boxed())
+        let responses = stream::try_unfold(open, async |mut open| Ok(Some((open.next().await?, open))));
+        Ok(revocable(&self.member.store, responses.boxed()))
     }
 }
 

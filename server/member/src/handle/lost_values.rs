@@ -1,7 +1,7 @@
 //! Rejects the writes that a damaged member could not apply.
 //!
 //! A write that is in the log cannot be skipped. If it reads a value that no member has, it blocks all later writes until
-//! the directory is salvaged.
+//! the directory is salvaged. If it returns one, it is applied and its response is lost.
 
 use super::MemberHandle;
 use crate::admission::write_bytes;

@@ -140,7 +140,9 @@ impl MainLoop {
 
     fn send_to_watchers(&self, effects: WatchEffects) {
         let WatchEffects { batches, responses } = effects;
-        let are_large: Vec<bool> = batches.iter().map(LargeEvents::is_large).collect();
+        let share_bytes = self.outlets.store.read_memory.share_bytes(self.streams.len());
+        let are_large: Vec<bool> =
+            batches.iter().map(|batch| LargeEvents::is_large(batch, share_bytes)).collect();
         let size_bytes = |response: &WatchResponse<_>| match response {
             // It is measured on a reader thread.
             WatchResponse::Events { events: EventRange { batch, .. }, .. } if are_large[*batch] => 0,

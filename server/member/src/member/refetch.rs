@@ -47,7 +47,10 @@ pub(super) enum RefetchError {
         "no other member is known; if only the WAL is corrupt, `detcd util salvage` continues without its lost part"
     )]
     Alone,
-    #[error("{0}; start this member again while the other members are running, or replace it")]
+    #[error(
+        "{0}; start this member again while the other members are running, or replace it; if most members cannot start, \
+         run `detcd util salvage --force-new-cluster` on the one that loses least"
+    )]
     Peers(String),
 }
 

@@ -26,6 +26,9 @@ use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
 use tokio::sync::{Semaphore, mpsc, oneshot, watch};
 
+/// Room for two entries of the default maximum size.
+const LOG_BYTES_MIN: usize = 4 * 1024 * 1024;
+
 /// The capacities of the main loop's bounded queues.
 const REQUESTS_WAITING: usize = 4096;
 const PEER_MESSAGES_WAITING: usize = 4096;
@@ -36,11 +39,15 @@ const SNAPSHOT_BYTES_MAX_MIN: u64 = 8 * 1024 * 1024 * 1024;
 
 /// The future is boxed, because every caller would compile it again and copy it on its stack, whose pages stay resident.
 pub(super) fn open_and_start(
-    opening: Opening,
+    mut opening: Opening,
     setup: Setup,
     deps: Deps,
     seed: u64,
 ) -> BoxFuture<'static, Result<Member, StartError>> {
+    // Older entries are read from the WAL, so a small budget need not hold them.
+    let log_bytes_max =
+        usize::try_from(2 * opening.limits.buffer_bytes).unwrap_or(usize::MAX).max(LOG_BYTES_MIN);
+    opening.engine.log_bytes_max = opening.engine.log_bytes_max.min(log_bytes_max);
     Box::pin(async move {
         let recovery = open::open(&opening, &deps, seed).await?;
         Ok(start(recovery, setup, deps, seed))

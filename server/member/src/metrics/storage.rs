@@ -13,6 +13,7 @@ pub(crate) struct StorageMetrics {
     pub(crate) cache_bytes: IntGauge,
     pub(crate) pinned_bytes: IntGauge,
     pub(crate) revoked_files: IntCounter,
+    pub(crate) revoked_streams: IntCounter,
     pub(crate) reserve_bytes: IntGauge,
     pub(crate) damaged_values: IntGauge,
     pub(crate) fetched_values: IntCounter,
@@ -62,6 +63,10 @@ impl StorageMetrics {
             pinned_bytes: names.gauge(
                 "detcd_pinned_file_bytes",
                 "Size of the obsolete value files that watches, ranges or backups still use.",
+            ),
+            revoked_streams: names.counter(
+                "detcd_revoked_streams_total",
+                "Total stalled responses that were ended because they held compacted keys.",
             ),
             revoked_files: names.counter(
                 "detcd_revoked_files_total",

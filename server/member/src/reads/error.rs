@@ -1,8 +1,9 @@
-//! The error of a request that loads values.
+//! The errors of requests that load values.
 
-use crate::storage::value_store::Unreadable;
+use crate::storage::value_store::{Unreadable, ValueStore};
 use crate::wire::error::status;
 use detcd_engine::request::RequestError;
+use futures_util::stream::BoxStream;
 use tonic::Status;
 
 /// A `RequestError`, or a value that no member can supply.
@@ -34,4 +35,17 @@ impl From<ReadError> for Status {
             ReadError::Lost(value) => Status::data_loss(format!("{}: {value}", RequestError::Corrupt)),
         }
     }
+}
+
+/// Ends a stream that holds versions with an error if its client stops reading for too long.
+pub(crate) fn revocable<T: Send + 'static>(
+    store: &ValueStore,
+    stream: BoxStream<'static, Result<T, Status>>,
+) -> BoxStream<'static, Result<T, Status>> {
+    let revoked = || {
+        Err(Status::unavailable(
+            "etcdserver: the response was not read while its keys were compacted; retry, and read it without pauses",
+        ))
+    };
+    store.stalls.watch(stream, revoked)
 }

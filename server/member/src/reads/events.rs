@@ -56,9 +56,11 @@ pub(crate) struct LargeEvents {
 }
 
 impl LargeEvents {
-    pub(crate) fn is_large(batch: &EventBatch) -> bool {
-        let value_bytes = || batch.events.iter().flat_map(records).map(RecordRef::value_bytes).sum::<usize>();
-        batch.events.len() > ENCODED_EVENTS_MAX || value_bytes() > 4 * small_bytes_max()
+    /// `share_bytes` is the memory of one watch stream, whose queue holds a few batches.
+    pub(crate) fn is_large(batch: &EventBatch, share_bytes: usize) -> bool {
+        let size_bytes = || batch.events.iter().flat_map(records).map(RecordRef::size_bytes).sum::<u64>();
+        batch.events.len() > ENCODED_EVENTS_MAX
+            || size_bytes() > share_bytes.min(4 * small_bytes_max()) as u64
     }
 
     /// Takes time for each event.

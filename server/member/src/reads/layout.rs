@@ -19,6 +19,8 @@ const KVS: u32 = 2;
 const PREV_KVS: u32 = 3;
 /// `TxnResponse.responses`.
 const RESPONSES: u32 = 3;
+/// `LeaseTimeToLiveResponse.keys`.
+pub(super) const LEASE_KEYS: u32 = 5;
 /// The cases of `ResponseOp`.
 const OP_RANGE: u32 = 1;
 const OP_PUT: u32 = 2;
@@ -31,6 +33,8 @@ type Header = Option<pb::ResponseHeader>;
 pub(super) enum Part {
     Fields(Bytes),
     Records(RecordField),
+    /// The elements of `LeaseTimeToLiveResponse.keys`.
+    LeaseKeys(std::vec::IntoIter<Bytes>),
 }
 
 /// The elements of one field.
@@ -112,6 +116,12 @@ impl Layout {
                 (OP_TXN, Layout::of_txn(Some(pb::ResponseHeader::default()), nested))
             }
         }
+    }
+
+    pub(super) fn of_lease(mut response: pb::LeaseTimeToLiveResponse) -> Layout {
+        let keys = std::mem::take(&mut response.keys);
+        let keys_bytes = prost::encoding::bytes::encoded_len_repeated(LEASE_KEYS, &keys);
+        Layout::default().fields(&response).with(keys_bytes, Part::LeaseKeys(keys.into_iter()))
     }
 
     /// `head` has no events.

@@ -128,6 +128,10 @@ impl Source {
         self.store.provide(missing).await.map_err(|error| self.read_failed(&error))
     }
 
+    pub(super) fn store(&self) -> Arc<ValueStore> {
+        Arc::clone(&self.store)
+    }
+
     pub(super) fn open_stream(&self) -> OpenStream {
         self.store.read_memory.open_stream()
     }

@@ -7,10 +7,10 @@
 //! Pieces are encoded on the client's thread, which other clients share. Many deleted or filtered keys can lie between
 //! two results, so a piece ends after a bounded number of scanned keys, whether they match or not.
 
-use super::error::ReadError;
+use super::error::{ReadError, revocable};
 use super::evaluate::RangeEncoding;
 use super::events::LargeEvents;
-use super::layout::{Layout, Part, RecordField};
+use super::layout::{LEASE_KEYS, Layout, Part, RecordField};
 use super::load::{Purpose, Source};
 use super::records::{Records, Rest, field_bytes, key_value, piece_keys};
 use super::size::{SMALL_BYTES_MAX, small_bytes_max};
@@ -124,6 +124,11 @@ impl StreamedResponse {
         })
     }
 
+    /// The keys share their memory with the lease.
+    pub(crate) fn of_lease(response: pb::LeaseTimeToLiveResponse) -> StreamedResponse {
+        StreamedResponse::new(Layout::of_lease(response))
+    }
+
     /// `head` with these events.
     pub(crate) async fn of_events(head: &pb::WatchResponse, events: LargeEvents) -> Result<Self, ReadError> {
         probe!("watch_events_streamed");
@@ -147,7 +152,7 @@ impl StreamedResponse {
     fn fields(&mut self) -> impl Iterator<Item = &mut RecordField> {
         self.layout.parts.iter_mut().filter_map(|part| match part {
             Part::Records(field) => Some(field),
-            Part::Fields(_) => None,
+            Part::Fields(_) | Part::LeaseKeys(_) => None,
         })
     }
 
@@ -211,7 +216,10 @@ impl StreamedResponse {
         let next = async |mut response: StreamedResponse| {
             Ok(response.load_piece().await?.map(|piece| (piece, response)))
         };
-        stream::try_unfold(self, next).boxed()
+        match self.source.as_deref().map(|(source, _)| source.store()) {
+            Some(store) => revocable(&store, stream::try_unfold(self, next).boxed()),
+            None => stream::try_unfold(self, next).boxed(),
+        }
     }
 
     async fn load_piece(&mut self) -> Result<Option<Bytes>, ReadError> {
@@ -264,6 +272,14 @@ impl StreamedResponse {
         {
             match part {
                 Part::Fields(fields) => piece.put_slice(fields),
+                Part::LeaseKeys(keys) => {
+                    if let Some(key) = keys.next() {
+                        prost::encoding::bytes::encode(LEASE_KEYS, &key, piece);
+                    }
+                    if keys.len() > 0 {
+                        continue;
+                    }
+                }
                 Part::Records(field) => {
                     if !field.encode(piece, end, &mut may_scan) {
                         break;

@@ -107,6 +107,13 @@ fn encoded(mut response: StreamedResponse) -> Vec<u8> {
 
 proptest! {
     #[test]
+    fn the_pieces_of_a_lease_are_what_prost_encodes(key_lengths in vec(1..50_000_usize, 0..6)) {
+        let keys = key_lengths.into_iter().map(|length| vec![b'k'; length].into()).collect();
+        let response = pb::LeaseTimeToLiveResponse { header: HEADER, id: 7, ttl: 8, granted_ttl: 9, keys };
+        prop_assert!(encoded(StreamedResponse::of_lease(response.clone())) == response.encode_to_vec());
+    }
+
+    #[test]
     fn the_pieces_of_a_txn_are_what_prost_encodes(txn in txn()) {
         let expected = txn_response(HEADER, txn.clone()).encode_to_vec();
         prop_assert!(encoded(StreamedResponse::of_reply(HEADER, Response::Txn(txn))) == expected);

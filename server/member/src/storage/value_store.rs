@@ -10,6 +10,7 @@ mod read;
 mod read_memory;
 mod registry;
 mod reserve;
+mod stalls;
 mod verify;
 mod write;
 
@@ -31,6 +32,7 @@ use quick_cache::unsync::Cache;
 use read_memory::ReadMemory;
 use registry::Registry;
 use reserve::Reserve;
+use stalls::Stalls;
 use std::fmt;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError, Weak};
@@ -90,6 +92,7 @@ pub(crate) struct ValueStore {
     pub(crate) reserve: Reserve,
     pub(crate) damage: Damage,
     pub(crate) read_memory: ReadMemory,
+    pub(crate) stalls: Stalls,
     /// Set once the member runs.
     repair: OnceLock<Weak<dyn Repair>>,
     /// By position, which identifies a version on every member and across snapshots.
@@ -111,6 +114,7 @@ impl ValueStore {
             limits,
             registry: Mutex::default(),
             damage: Damage::default(),
+            stalls: Stalls::default(),
             read_memory: ReadMemory::new(limits.request_bytes),
             repair: OnceLock::new(),
             reserve: Reserve::new(disk, Dir::beside(snap_dir).0, limits.buffer_bytes),

@@ -45,10 +45,9 @@ async fn a_file_that_rots_is_replaced_while_its_member_runs() {
         snap.join(&files(&snap, ".snap")[1]),
         wal.join(&files(&wal, ".wal")[0]),
     ];
-    // The newest segment is being written: what is wrong there, the next start says.
     let newest = wal.join(files(&wal, ".wal").pop().unwrap());
     flip(&newest, 300);
-    assert_eq!(at_rest.damaged().await.unwrap(), []);
+    assert_eq!(at_rest.damaged().await.unwrap().pop().map(|file| file.path), Some(newest.clone()));
     flip(&newest, 300);
     rotten.iter().for_each(|path| flip(path, 300));
     let damaged = at_rest.damaged().await.unwrap();

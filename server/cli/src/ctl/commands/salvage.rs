@@ -39,7 +39,9 @@ async fn salvage(call: Call) -> Result<(), Failure> {
     };
     let salvage = Salvage::examine(&disk, &dir, &progress).await.map_err(|error| failed(&error))?;
     drop(bar);
-    if salvage.losses == Losses::default() {
+    let others: Vec<String> = salvage.other_members().iter().map(ToString::to_string).collect();
+    let removes_others = !others.is_empty() && call.given.is_on("force-new-cluster");
+    if salvage.losses == Losses::default() && !removes_others {
         return output::line(format!("nothing is lost; {} was left unchanged", dir.display()));
     }
     // Before the commit, so that an interruption cannot lose the list.
@@ -47,13 +49,12 @@ async fn salvage(call: Call) -> Result<(), Failure> {
     if call.given.is_on("dry-run") {
         return output::line(format!("dry run: {} was left unchanged", dir.display()));
     }
-    let others: Vec<String> = salvage.other_members().iter().map(ToString::to_string).collect();
-    if !others.is_empty() && !call.given.is_on("force-new-cluster") {
+    if !others.is_empty() && !removes_others {
         let problem =
             format!("the cluster has other members ({}), which may have this data", others.join(", "));
         return Err(Failure::error(problem).hint(
-            "start this member while they are running, and it repairs itself; if they are lost or have the same damage, \
-             stop them and add --force-new-cluster",
+            "start this member while they are running, and it repairs itself; if most members are lost or damaged, \
+             stop all, compare their losses with --dry-run, and add --force-new-cluster on the one that loses least",
         ));
     }
     let revision = salvage.commit().await.map_err(|error| failed(&error))?;

@@ -58,8 +58,8 @@ impl fmt::Display for Unreadable {
         write!(f, "the value of key \"{}{ellipsis}\" at revision {revision} ", shown.escape_ascii())?;
         f.write_str(match self.verdict {
             Verdict::Lost => {
-                "is corrupt, and no member can supply it; overwrite or delete the key and compact, or stop the member \
-                 and run `detcd util salvage` (see docs/storage.md#corruption)"
+                "is corrupt, and no member can supply it; overwrite or delete the key without prev_kv and compact, or, \
+                 if writes fail too, stop the member and run `detcd util salvage` (see docs/storage.md#corruption)"
             }
             Verdict::Unavailable => "cannot be read, and no other member has supplied it yet; retry, or use another member",
             Verdict::CompactedByPeer => "cannot be read, and the other members have compacted it",

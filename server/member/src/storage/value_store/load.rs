@@ -64,7 +64,8 @@ pub(crate) fn window_len_within<'a>(
     let mut bytes = 0;
     let fits = |record: &&RecordRef| {
         let has_room = bytes < tunable!(LoadWindowBytes, window_bytes);
-        bytes += record.value_bytes();
+        // A loaded record has its own copy of the key.
+        bytes += record.key().len() + record.value_bytes();
         has_room
     };
     records.take_while(fits).count()
@@ -104,7 +105,8 @@ impl ValueStore {
 
     /// Loads the values that a read, or a command outside an engine, is waiting for.
     pub(crate) async fn provide(self: &Arc<Self>, mut missing: Missing) -> Result<Provided, DiskError> {
-        self.loader(missing.values(), Caching::Fill).fill(&mut missing).await?;
+        let caching = if missing.size_bytes() <= WINDOW_BYTES { Caching::Fill } else { Caching::Bypass };
+        self.loader(missing.values(), caching).fill(&mut missing).await?;
         Ok(missing.finish())
     }
 

@@ -48,8 +48,12 @@ impl ReadMemory {
     /// The values that one streamed response may hold. Windows shrink instead of waiting, because a client that stops
     /// reading never returns its window.
     pub(crate) fn window_bytes(&self) -> usize {
-        let streams = Arc::strong_count(&self.streams.0) as u64;
-        (self.limit_bytes / 4 / streams).clamp(SMALL_BYTES, WINDOW_BYTES as u64) as usize
+        self.share_bytes(Arc::strong_count(&self.streams.0)).min(WINDOW_BYTES)
+    }
+
+    /// What each of this many streams may hold.
+    pub(crate) fn share_bytes(&self, streams: usize) -> usize {
+        (self.limit_bytes / 4 / streams.max(1) as u64).max(SMALL_BYTES) as usize
     }
 
     pub(super) fn used_bytes(&self) -> u64 {

@@ -66,12 +66,26 @@ impl Reserve {
 
     /// Decides the size that `restore` aims for.
     pub(crate) async fn size_for(&self, state: &StateView) -> Result<(), DiskError> {
-        let needed_bytes = reserve_bytes(state, self.file_bytes);
+        let mut needed_bytes = reserve_bytes(state, self.file_bytes);
         let free_bytes = self.disk.free_bytes(&self.dir).await.context("measure", &self.dir)?;
         let is_filling = free_bytes.is_some_and(|free_bytes| free_bytes < ROOMY_BYTES + 4 * needed_bytes);
+        if is_filling {
+            needed_bytes += self.manifest_bytes().await;
+        }
         let files = (needed_bytes + self.file_bytes / 2) / self.file_bytes;
         self.wanted.store(if is_filling { files.min(FILES_MAX) } else { 0 }, Ordering::Relaxed);
         Ok(())
+    }
+
+    /// The size of the newest manifest, which grows with the number of leases. 0 if it has just been replaced.
+    async fn manifest_bytes(&self) -> u64 {
+        let dir = self.dir.with_file_name("snap");
+        let length = async {
+            let newest =
+                self.disk.list(&dir).await.ok()?.into_iter().filter(|name| name.ends_with(".snap")).max()?;
+            self.disk.open(&dir.join(newest)).await.ok()?.length().await.ok()
+        };
+        length.await.unwrap_or(0)
     }
 
     /// Returns whether the reserve is complete. It does no I/O if nothing has changed.

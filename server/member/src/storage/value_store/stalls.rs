@@ -1,0 +1,131 @@
+//! Ends the streams whose clients have stopped reading, once they may hold much memory that a compaction has freed.
+//!
+//! A response that waits for its client keeps its versions alive. That costs nothing while they are in the index too, so
+//! the measure is how far the index has shrunk since the client last read.
+
+use super::lock;
+use detcd_engine::probe;
+use detcd_engine::time::Time;
+use futures_util::StreamExt;
+use futures_util::stream::{self, BoxStream};
+use std::fmt;
+use std::sync::{Arc, Mutex, Weak};
+use std::task::Poll;
+
+/// As for pinned files.
+const STALL_MS: u64 = 5_000;
+
+type Garbage = Box<dyn Send>;
+
+/// The streams of one member.
+#[derive(Default)]
+pub(crate) struct Stalls(Mutex<Registry>);
+
+#[derive(Default)]
+struct Registry {
+    streams: Vec<Weak<dyn Watched>>,
+    index_bytes: u64,
+    /// The sum of all decreases of `index_bytes`.
+    freed_bytes: u64,
+}
+
+/// The time, and `freed_bytes` before it.
+type Moment = (Time, u64);
+
+struct Slot<T> {
+    /// `None` once it is revoked.
+    stream: Option<BoxStream<'static, T>>,
+    /// The last poll returned an item, so the next one is up to the client.
+    awaits_client: bool,
+    /// The first survey since that poll.
+    idle_since: Option<Moment>,
+}
+
+trait Watched: Send + Sync {
+    /// Takes the stream if it has been idle since a moment that `is_too_old` accepts.
+    fn survey(&self, now: Moment, is_too_old: &dyn Fn(Moment) -> bool) -> Option<Garbage>;
+}
+
+impl<T: 'static> Watched for Mutex<Slot<T>> {
+    fn survey(&self, now: Moment, is_too_old: &dyn Fn(Moment) -> bool) -> Option<Garbage> {
+        // If it is locked, it is being polled.
+        let mut slot = self.try_lock().ok().filter(|slot| slot.awaits_client)?;
+        let since = *slot.idle_since.get_or_insert(now);
+        slot.stream.take_if(|_| is_too_old(since)).map(|stream| Box::new(stream) as Garbage)
+    }
+}
+
+impl Stalls {
+    /// The same stream, except that it ends with `revoked()` if it is dropped for its memory.
+    pub(crate) fn watch<T: Send + 'static>(
+        &self,
+        stream: BoxStream<'static, T>,
+        revoked: fn() -> T,
+    ) -> BoxStream<'static, T> {
+        let slot = Arc::new(Mutex::new(Slot { stream: Some(stream), awaits_client: true, idle_since: None }));
+        lock(&self.0).streams.push(Arc::downgrade(&slot) as Weak<dyn Watched>);
+        let mut revoked = Some(revoked);
+        stream::poll_fn(move |cx| {
+            let mut slot = lock(&slot);
+            let Some(stream) = &mut slot.stream else {
+                return Poll::Ready(revoked.take().map(|revoked| revoked()));
+            };
+            let item = stream.poll_next_unpin(cx);
+            (slot.awaits_client, slot.idle_since) = (item.is_ready(), None);
+            item
+        })
+        .boxed()
+    }
+
+    /// Returns the revoked streams, which may take long to drop.
+    pub(crate) fn survey(&self, now: Time, index_bytes: u64, limit_bytes: u64) -> Vec<Garbage> {
+        let mut registry = lock(&self.0);
+        let before_bytes = registry.freed_bytes;
+        registry.freed_bytes +=
+            std::mem::replace(&mut registry.index_bytes, index_bytes).saturating_sub(index_bytes);
+        let freed_bytes = registry.freed_bytes;
+        let is_too_old =
+            |(since, bytes): Moment| now.ms_since(since) >= STALL_MS && freed_bytes - bytes > limit_bytes;
+        let mut revoked = Vec::new();
+        registry.streams.retain(|stream| {
+            stream
+                .upgrade()
+                .map(|stream| revoked.extend(stream.survey((now, before_bytes), &is_too_old)))
+                .is_some()
+        });
+        probe!("stalled_stream_revoked", !revoked.is_empty());
+        revoked
+    }
+}
+
+impl fmt::Debug for Stalls {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Stalls").finish_non_exhaustive()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use futures_util::FutureExt;
+
+    #[test]
+    fn only_a_stream_that_waits_for_its_client_through_a_large_compaction_is_revoked() {
+        let stalls = Stalls::default();
+        let open = |stream: BoxStream<'static, &'static str>| stalls.watch(stream, || "revoked");
+        let [mut stalled, mut reading] = [(); 2].map(|()| open(stream::repeat("item").boxed()));
+        let mut quiet = open(stream::pending().boxed());
+        assert_eq!(quiet.next().now_or_never(), None);
+        let mut survey = |seconds: u64, index_bytes| {
+            assert_eq!(reading.next().now_or_never(), Some(Some("item")));
+            stalls.survey(Time::from_ms(seconds * 1000), index_bytes, 100).len()
+        };
+        assert_eq!([survey(0, 500), survey(60, 900), survey(61, 800)], [0; 3], "too little was freed");
+        assert_eq!(survey(62, 799), 1);
+        let mut recent = open(stream::repeat("item").boxed());
+        assert_eq!([survey(63, 0), survey(67, 0), survey(68, 0)], [0, 0, 1]);
+        assert_eq!(recent.next().now_or_never(), Some(Some("revoked")));
+        assert_eq!([(); 2].map(|()| stalled.next().now_or_never()), [Some(Some("revoked")), Some(None)]);
+        assert_eq!(quiet.next().now_or_never(), None);
+    }
+}
