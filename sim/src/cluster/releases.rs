@@ -42,6 +42,11 @@ impl Cluster {
         *self.0.releases.lock().expect("no panic while it is held") = now;
     }
 
+    /// Whether a member runs the release that the offline tools belong to.
+    pub(crate) fn runs_this_release(&self, place: usize) -> bool {
+        self.slot(place).release == Release::THIS
+    }
+
     /// Whether an operator is on the way from one release to another.
     pub(crate) fn is_upgrading(&self) -> bool {
         *self.0.releases.lock().expect("no panic while it is held") != Releases::Stay

@@ -6,6 +6,7 @@
 use super::Run;
 use crate::check::Promise;
 use crate::disk::{Damage, DamagedFile};
+use crate::plan::Fault;
 use crate::workload::client::put;
 use bytes::Bytes;
 use detcd_engine::key_range::KeyRange;
@@ -32,13 +33,16 @@ pub(super) fn value(number: usize) -> Bytes {
 }
 
 impl Run {
-    /// Not if a member stays down or loses its data, because it may have the only good copy.
+    /// Not if a member stays down, loses its data or is replaced, because it may have the only good copy.
     pub(super) fn has_value_rot(&self) -> bool {
         let plan = &self.swarm.plan;
         self.swarm.seed.stream("value rot").happens(ROTTING_RUNS_PER_MILLION)
             && self.cluster.size() >= 3
             && plan.liveness.rest.is_empty()
-            && !plan.faults.iter().any(|planned| planned.fault.is_final())
+            && !plan
+                .faults
+                .iter()
+                .any(|planned| planned.fault.is_final() || matches!(planned.fault, Fault::Replace { .. }))
     }
 
     pub(super) fn start_value_rot(&self) -> Option<JoinHandle<()>> {

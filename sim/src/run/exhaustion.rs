@@ -24,6 +24,7 @@ const FREE_BYTES: [u64; 3] = [300 * 1024, 360 * 1024, 500 * 1024];
 const PUT_BYTES: usize = 600;
 /// Twice as many as any of the limits holds.
 const PUTS_MAX: usize = 2000;
+const CATCH_UP_TIME: Duration = Duration::from_secs(3);
 /// The pause of an operator, or of a client, before it repeats a request.
 const RETRY_AFTER: Duration = Duration::from_millis(500);
 
@@ -51,6 +52,7 @@ impl Run {
         let first_revision =
             self.must_succeed(place, Request::Put(put(&"space".into(), Bytes::new()))).await?.revision;
         self.fill(place, is_disk_limited).await?;
+        self.rescue_stuck_members().await?;
         if stream.happens(300_000) {
             self.restart(stream.index(size));
         }
@@ -83,6 +85,22 @@ impl Run {
         }
         Err(Promise::Answers
             .broken(format!("{PUTS_MAX} puts exceeded a limit, and none was rejected for that")))
+    }
+
+    /// A member whose WAL filled up while a quorum had room cannot receive the deletes. Its documented remedy is more space.
+    async fn rescue_stuck_members(&self) -> Result<(), String> {
+        sleep(CATCH_UP_TIME).await;
+        let (size, newest) = (self.cluster.size(), self.cluster.agreement().newest());
+        let is_stuck = |place: &usize| {
+            self.cluster.handle(*place).is_some_and(|member| member.status().applied < newest)
+        };
+        let stuck: Vec<usize> = (0..size).filter(is_stuck).collect();
+        if size - stuck.len() <= size / 2 {
+            return Err(Promise::Progress
+                .broken(format!("puts filled the WAL of members {stuck:?}, so no quorum can delete")));
+        }
+        stuck.into_iter().for_each(|place| self.cluster.machine(place).limit_free_space(u64::from(u32::MAX)));
+        Ok(())
     }
 
     /// A watcher of the history whose client never reads.

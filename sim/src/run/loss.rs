@@ -44,7 +44,8 @@ impl Run {
         self.make_steady().await?;
         let place = stream.index(size);
         let member = self.cluster.handle(place).expect("all members are up");
-        let (salvages, expected) = (stream.happens(600_000), value(stream.index(2)));
+        let (salvages, expected) =
+            (stream.happens(600_000) && self.cluster.runs_this_release(place), value(stream.index(2)));
         let request = match salvages {
             true => compare_and_put(expected.clone()),
             false => Request::Range(RangeRequest::of(KeyRange::One(key(LOST)))),
@@ -53,7 +54,7 @@ impl Run {
             // A member still has it in a write buffer.
             Ok(_) => return self.must_read(place, LOST).await.map(|()| true),
             Err(RequestError::Corrupt) => false,
-            Err(RequestError::Timeout) if salvages => true,
+            Err(RequestError::Timeout | RequestError::TimeoutLeaderFailed) if salvages => true,
             Err(error) => {
                 return Err(Promise::Answers.broken(format!("a lost value gave the error: {error}")));
             }
