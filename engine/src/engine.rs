@@ -279,6 +279,7 @@ impl Engine {
         let is_busy = is_compacting || has_watch_work || self.should_propose_more();
         self.effects.wake_at = Some(if is_busy { self.now } else { self.next_timer() });
         self.request_storage_jobs();
+        self.announce_full_disk();
         Output {
             cleanup: self.effects.checkpoint.as_ref().and_then(|_| self.scheduler.begin_cleanup()),
             effects: std::mem::take(&mut self.effects),

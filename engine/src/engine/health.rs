@@ -32,6 +32,9 @@ const CATCH_UP_TIMEOUTS: u64 = 2;
 /// In election timeouts: how long a WAL write may take on a member that is ready.
 const HUNG_TIMEOUTS: u64 = 3;
 
+/// `Report::probed_at` of a report that answers no probe.
+const UNASKED: Time = Time::ZERO;
+
 #[derive(Debug, Default)]
 pub(super) struct Health {
     /// Indexed by `DiskWork`.
@@ -47,6 +50,8 @@ pub(super) struct Health {
     handovers: Handovers,
     /// The leader's last probe said that the members with free disk space are no quorum.
     is_quorum_full: bool,
+    /// The leader that was told that this member's disk is full.
+    told_of_full_disk: Option<MemberId>,
     pub(super) is_damaged: bool,
 }
 
@@ -147,9 +152,29 @@ impl Engine {
         }
     }
 
+    /// Spreads the news of a full disk at once. Under load, the rest of the WAL would be used up before the next probe.
+    pub(super) fn announce_full_disk(&mut self) {
+        if self.raft.is_leader() {
+            if !self.health.is_quorum_full && self.is_quorum_full() {
+                self.send_probes(false, false);
+            }
+            return;
+        }
+        let leader = self.raft.leader().filter(|_| self.is_disk_full());
+        if std::mem::replace(&mut self.health.told_of_full_disk, leader) != leader
+            && let Some(leader) = leader
+        {
+            let message = self.address(leader, Message::Report(self.report(UNASKED)).encode());
+            self.effects.send.push(message);
+        }
+    }
+
     fn send_probes(&mut self, wants_links: bool, is_punctual: bool) {
         self.health.probe_at = self.now.plus_ms(self.config.election_timeout_ms);
         let (needed_after, is_quorum_full) = (self.raft.needed_after(), self.is_quorum_full());
+        if self.raft.is_leader() {
+            self.health.is_quorum_full = is_quorum_full;
+        }
         let probe = Probe { sent_at: self.now, needed_after, wants_links, is_quorum_full };
         for &member in self.state.members().keys().filter(|member| **member != self.config.member) {
             if is_punctual {
@@ -184,6 +209,12 @@ impl Engine {
     }
 
     fn on_report(&mut self, from: MemberId, report: Report) {
+        if report.probed_at == UNASKED {
+            if self.raft.is_leader() {
+                self.health.reports.entry(from).or_insert(report).is_full |= report.is_full;
+            }
+            return;
+        }
         let is_stale = self.health.reports.get(&from).is_some_and(|last| last.probed_at > report.probed_at);
         // A time in the future answers a probe from before a restart.
         if is_stale || report.probed_at > self.now {
