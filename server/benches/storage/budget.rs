@@ -118,7 +118,8 @@ async fn write(member: &Process, dataset: &Dataset) -> u64 {
     let write = async |number| {
         let (mut kv, mut failures) = (server::kv(member), 0);
         while let Err(status) = kv.put(put(dataset.keys.key(number), dataset.latest_value(number))).await {
-            assert!([Code::ResourceExhausted, Code::Unavailable].contains(&status.code()), "{status}");
+            let is_overload = [Code::ResourceExhausted, Code::Unavailable].contains(&status.code());
+            assert!(is_overload || status.message() == "etcdserver: too many requests", "{status}");
             failures += 1;
             tokio::time::sleep(Duration::from_secs(1)).await;
         }

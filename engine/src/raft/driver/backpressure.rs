@@ -11,7 +11,8 @@ use crate::raft::convert::message_into_raft;
 use crate::raft::{RaftMessage, RaftMessageKind};
 use raft::ProgressState;
 
-/// The unapplied log at which a member stops taking entries.
+/// The unapplied log at which a member stops taking entries: four times the log that it keeps in memory, within these bounds.
+const BACKLOG_BYTES_MIN: usize = 16 * 1024 * 1024;
 const BACKLOG_BYTES_MAX: usize = 64 * 1024 * 1024;
 /// With this many writes in flight, a follower drops the messages that would wait behind them.
 const WRITES_IN_FLIGHT_MAX: usize = 1024;
@@ -28,7 +29,8 @@ impl Driver {
     /// Whether too many entries wait for this member's disk or for apply.
     pub(crate) fn is_backlogged(&self) -> bool {
         let log = self.raw.store();
-        log.bytes() > tunable!(BacklogBytes, BACKLOG_BYTES_MAX).max(self.log_bytes_max)
+        let backlog_bytes = self.log_bytes_max.saturating_mul(4).clamp(BACKLOG_BYTES_MIN, BACKLOG_BYTES_MAX);
+        log.bytes() > tunable!(BacklogBytes, backlog_bytes).max(self.log_bytes_max)
             && log.first() > self.raw.raft.raft_log.applied
             // Otherwise only more entries can shrink the backlog.
             && (self.applied < self.committed() || !self.in_flight.is_empty())

@@ -108,7 +108,7 @@ fn start(recovery: Recovery, mut setup: Setup, deps: Deps, seed: u64) -> Member 
         admission: Arc::new(Admission::new(
             Arc::clone(&clock),
             request_timeout_ms,
-            setup.limits.request_bytes / 2,
+            setup.limits.request_bytes / 4,
         )),
         requests,
         watches,
