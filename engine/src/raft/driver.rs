@@ -374,7 +374,9 @@ impl Driver {
         let is_syncing = self.persisted_term < self.last_hard_state.term;
         probe!("vote_wait_extended", self.vote_ticks > VOTE_TIMEOUTS_MAX * self.election_ticks);
         // Vote requests leave only after the sync, so candidates whose timers differ by less than a sync split the vote.
-        if is_syncing && failed_terms > 0 && self.vote_ticks > self.election_ticks {
+        // A refused candidate must not renew this wait: without pre-vote, it would delay the only possible winner for ever.
+        let has_voted = self.last_hard_state.vote != MemberId(0);
+        if is_syncing && has_voted && failed_terms > 0 && self.vote_ticks > self.election_ticks {
             self.vote_jitter_ticks = self.random.below(2 * self.vote_ticks as u64);
         } else if !is_syncing && self.vote_jitter_ticks > 0 {
             self.vote_jitter_ticks -= 1;

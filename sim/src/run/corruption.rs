@@ -33,16 +33,17 @@ pub(super) fn value(number: usize) -> Bytes {
 }
 
 impl Run {
-    /// Not if a member stays down, loses its data or is replaced, because it may have the only good copy.
+    /// Not if a member stays down, loses its data or is replaced, because it may have the only good copy. Nor with a downgrade,
+    /// after which the older manifest may need entries that only the later release can read.
     pub(super) fn has_value_rot(&self) -> bool {
         let plan = &self.swarm.plan;
         self.swarm.seed.stream("value rot").happens(ROTTING_RUNS_PER_MILLION)
             && self.cluster.size() >= 3
             && plan.liveness.rest.is_empty()
-            && !plan
-                .faults
-                .iter()
-                .any(|planned| planned.fault.is_final() || matches!(planned.fault, Fault::Replace { .. }))
+            && !plan.faults.iter().any(|planned| {
+                planned.fault.is_final()
+                    || matches!(planned.fault, Fault::Replace { .. } | Fault::Upgrade { goes_back: true })
+            })
     }
 
     pub(super) fn start_value_rot(&self) -> Option<JoinHandle<()>> {

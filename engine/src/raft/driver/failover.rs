@@ -16,6 +16,8 @@ const TURNS: u64 = 4;
 pub(super) struct Failover {
     /// The dead leader's.
     term: u64,
+    /// Until then, its last messages may still arrive.
+    in_flight_until: Time,
     next_at: Time,
     /// The time in which every voter has one turn.
     round_ms: u64,
@@ -39,6 +41,7 @@ impl Driver {
         let wait_ms = turn_ms * others().filter(|voter| *voter < self.me.0).count() as u64;
         self.failover = Some(Failover {
             term: self.term(),
+            in_flight_until: now.plus_ms(round_ms),
             next_at: now.plus_ms(wait_ms + if self.is_reluctant { 2 * round_ms } else { 0 }),
             round_ms,
             until: now.plus_ms(self.heartbeat_interval_ms * self.election_ticks as u64),
@@ -54,8 +57,15 @@ impl Driver {
 
     pub(super) fn run_failover(&mut self, now: Time) {
         let Some(mut failover) = self.failover.take() else { return };
-        if self.term() != failover.term || self.leader().is_some() || now >= failover.until {
+        if self.term() != failover.term || now >= failover.until {
             return;
+        }
+        if self.leader().is_some() {
+            if now > failover.in_flight_until {
+                return;
+            }
+            probe!("message_overtaken_by_its_senders_death");
+            self.raw.raft.become_follower(failover.term, raft::INVALID_ID);
         }
         if now >= failover.next_at {
             failover.next_at = now.plus_ms(failover.round_ms);
