@@ -183,7 +183,7 @@ impl Source {
         })
     }
 
-    /// The error that the client is told.
+    /// The error to return to the client.
     pub(crate) fn reported(&self, error: ReadError) -> ReadError {
         if self.is_after_write { RequestError::Timeout.into() } else { error }
     }
