@@ -15,6 +15,7 @@ mod snapshot_check;
 
 pub use faults::OperationKind;
 pub use handle::SimDisk;
+pub(crate) use rot::Flaw;
 pub use rot::{Damage, DamagedFile};
 
 use crate::random::{Seed, Stream};

@@ -2,6 +2,7 @@
 
 mod busy_apply;
 mod catch_up;
+mod corrupt_files;
 mod corruption;
 mod exhaustion;
 mod given_back;
@@ -194,8 +195,9 @@ impl Run {
         self.absent_member_needs_no_snapshot().await?;
         let is_over = self.majority_outlasts_a_fault().await?
             || self.remedy_frees_space().await?
-            || self.loss_is_remedied().await?;
-        if is_over { Ok(()) } else { self.corruption_is_repaired().await }
+            || self.loss_is_remedied().await?
+            || self.values_are_repaired().await?;
+        if is_over { Ok(()) } else { self.files_are_repaired().await }
     }
 
     /// The transport of one client, by its place, or of a reader of the event log.

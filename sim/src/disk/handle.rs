@@ -11,6 +11,8 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+const EIO: i32 = 5;
+
 /// A disk as one boot of a member sees it.
 #[derive(Clone, Debug)]
 pub struct SimDisk {
@@ -236,7 +238,14 @@ impl File for SimFile {
 
     fn read_at(&self, offset: u64, length: usize) -> BoxFuture<'static, io::Result<Vec<u8>>> {
         let asked = Asked::read("read", &self.path);
-        self.disk.now(asked, |state| Ok(state.filesystem.file(self.inode)?.read(place(offset), length)))
+        self.disk.now(asked, |state| {
+            let (image, range) =
+                (state.filesystem.file(self.inode)?, place(offset)..place(offset).saturating_add(length));
+            if image.unreadable.iter().any(|at| range.contains(at)) {
+                return Err(io::Error::from_raw_os_error(EIO));
+            }
+            Ok(image.read(range.start, length))
+        })
     }
 
     fn sync_data(&self) -> BoxFuture<'static, io::Result<()>> {

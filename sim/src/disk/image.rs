@@ -24,6 +24,8 @@ pub(super) struct Image {
     used: usize,
     /// Something durable implies that all before this is durable.
     proved: usize,
+    /// The offsets of bad sectors.
+    pub(super) unreadable: Vec<usize>,
 }
 
 impl Image {

@@ -42,6 +42,18 @@ pub enum Damage {
     CutEnd,
 }
 
+/// What happens to a single byte.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum Flaw {
+    FlippedBit,
+    /// Every read that includes it fails with `EIO`.
+    Unreadable,
+}
+
+impl Flaw {
+    pub(crate) const ALL: [Flaw; 2] = [Flaw::FlippedBit, Flaw::Unreadable];
+}
+
 impl Machine {
     /// Damages a file at a place, in millionths of what can be damaged of it. The file; `None` where there is
     /// nothing yet whose damage could be noticed.
@@ -54,34 +66,42 @@ impl Machine {
         Some(path)
     }
 
-    /// Flips a bit in each copy of `pattern` in the value files.
-    pub(crate) fn corrupt_values(&self, pattern: &[u8]) {
+    /// Like `damage`, but reads of that byte fail.
+    pub(crate) fn make_unreadable(&self, file: DamagedFile, at_per_million: u32) -> Option<PathBuf> {
         let mut state = self.lock();
-        for (path, at) in state.filesystem.find_values(pattern) {
-            let inode = state.filesystem.open(&path).expect("it was just read");
-            state.filesystem.file(inode).expect("it is a file").damage(Damage::FlippedBit, at, usize::MAX);
-            state.trace.event(&state.name, format_args!("FlippedBit in {} at {at}", path.display()), &[]);
-            state.damaged.push(path);
+        let (path, at, _) = state.filesystem.locate(file, at_per_million)?;
+        state.add_flaw(&path, at, Flaw::Unreadable).then_some(path)
+    }
+
+    /// Adds a flaw to each copy of `pattern` in the files with this extension.
+    pub(crate) fn corrupt_copies(&self, extension: &str, pattern: &[u8], flaw: Flaw) {
+        let mut state = self.lock();
+        for (path, at) in state.filesystem.find_copies(extension, pattern) {
+            state.add_flaw(&path, at, flaw);
         }
     }
 
-    /// Flips a bit of some value file, if there is one.
+    /// It changes when the file is replaced or removed.
+    pub(crate) fn inode(&self, path: &Path) -> Option<impl PartialEq + use<>> {
+        self.lock().filesystem.open(path).ok()
+    }
+
+    /// Adds a flaw to some value file, if there is one.
     pub(crate) fn corrupt_any_value(&self, stream: &mut Stream) {
         let mut state = self.lock();
-        let paths = state.filesystem.value_files();
+        let paths = state.filesystem.with_extension("val");
         let Some(path) = paths.get(stream.index(paths.len().max(1))) else { return };
         let Ok(inode) = state.filesystem.open(path) else { return };
         let image = state.filesystem.file(inode).expect("it is a file");
         let at = stream.index(image.settled().max(1));
-        if image.settled() > 0 && image.damage(Damage::FlippedBit, at, usize::MAX) {
-            state.trace.event(&state.name, format_args!("FlippedBit in {} at {at}", path.display()), &[]);
-            state.damaged.push(path.clone());
+        if image.settled() > 0 {
+            state.add_flaw(path, at, stream.pick(&Flaw::ALL));
         }
     }
 
     /// Whether a value file contains `pattern`.
     pub(crate) fn has_value(&self, pattern: &[u8]) -> bool {
-        !self.lock().filesystem.find_values(pattern).is_empty()
+        !self.lock().filesystem.find_copies("val", pattern).is_empty()
     }
 
     /// Removes all files.
@@ -107,19 +127,37 @@ impl Machine {
     }
 }
 
+impl State {
+    /// Returns whether the file has that byte.
+    fn add_flaw(&mut self, path: &Path, at: usize, flaw: Flaw) -> bool {
+        let Ok(image) = self.filesystem.open(path).and_then(|inode| self.filesystem.file(inode)) else {
+            return false;
+        };
+        match flaw {
+            Flaw::FlippedBit if !image.damage(Damage::FlippedBit, at, usize::MAX) => return false,
+            Flaw::FlippedBit => {}
+            Flaw::Unreadable => image.unreadable.push(at),
+        }
+        self.trace.event(&self.name, format_args!("{flaw:?} in {} at {at}", path.display()), &[]);
+        self.damaged.push(path.to_owned());
+        true
+    }
+}
+
 impl SimFilesystem {
-    fn value_files(&self) -> Vec<PathBuf> {
+    fn with_extension(&self, extension: &str) -> Vec<PathBuf> {
         self.durable_files()
             .into_iter()
-            .filter(|path| path.extension().is_some_and(|end| end == "val"))
+            .filter(|path| path.extension().is_some_and(|end| end == extension))
             .collect()
     }
 
-    fn find_values(&mut self, pattern: &[u8]) -> Vec<(PathBuf, usize)> {
+    fn find_copies(&mut self, extension: &str, pattern: &[u8]) -> Vec<(PathBuf, usize)> {
         let mut found = Vec::new();
-        for path in self.value_files() {
+        for path in self.with_extension(extension) {
             let Ok(image) = self.open(&path).and_then(|inode| self.file(inode)) else { continue };
-            let bytes = image.read(0, image.settled());
+            let proved = if is_log(&path) { image.proved() } else { 0 };
+            let bytes = image.read(0, image.settled().max(proved));
             let matches = bytes.windows(pattern.len()).enumerate().filter(|(_, window)| *window == pattern);
             found.extend(matches.map(|(at, _)| (path.clone(), at)));
         }
@@ -127,6 +165,13 @@ impl SimFilesystem {
     }
 
     fn damage(&mut self, file: DamagedFile, damage: Damage, at_per_million: u32) -> Option<(PathBuf, usize)> {
+        let (path, at, range) = self.locate(file, at_per_million)?;
+        let image = self.open(&path).and_then(|inode| self.file(inode)).ok()?;
+        image.damage(damage, at, range).then_some((path, at))
+    }
+
+    /// A file of this kind, an offset in it, and how many of its bytes may be damaged.
+    fn locate(&mut self, file: DamagedFile, at_per_million: u32) -> Option<(PathBuf, usize, usize)> {
         let mut found: Vec<PathBuf> = self.durable_files();
         found.retain(|path| match file {
             DamagedFile::Log => is_log(path) && path.extension().is_some_and(|end| end == "wal"),
@@ -147,9 +192,7 @@ impl SimFilesystem {
         let mut at = usize::try_from(all as u64 * u64::from(at_per_million) / 1_000_000).expect("in memory");
         for (path, range) in found.iter().zip(ranges) {
             if at < range {
-                let inode = self.open(path).ok()?;
-                let image = self.file(inode).ok()?;
-                return image.damage(damage, at, range).then(|| (path.clone(), at));
+                return Some((path.clone(), at, range));
             }
             at -= range;
         }

@@ -1,11 +1,11 @@
 //! Corrupt values, which the members must repair without an operator.
 //!
 //! In some runs, the value files of one member rot during all the other faults. Others have a last phase in which
-//! different values are corrupt on each member, and then a file that a start needs; no request may fail in that.
+//! different values are corrupt or unreadable on each member; no request may fail in that.
 
 use super::Run;
 use crate::check::Promise;
-use crate::disk::{Damage, DamagedFile};
+use crate::disk::Flaw;
 use crate::plan::Fault;
 use crate::workload::client::put;
 use bytes::Bytes;
@@ -33,17 +33,16 @@ pub(super) fn value(number: usize) -> Bytes {
 }
 
 impl Run {
-    /// Not if a member stays down, loses its data or is replaced, because it may have the only good copy. Nor with a downgrade,
-    /// after which the older manifest may need entries that only the later release can read.
+    /// Not if a member stays down, loses its data or is replaced, because it may have the only good copy.
     pub(super) fn has_value_rot(&self) -> bool {
         let plan = &self.swarm.plan;
         self.swarm.seed.stream("value rot").happens(ROTTING_RUNS_PER_MILLION)
             && self.cluster.size() >= 3
             && plan.liveness.rest.is_empty()
-            && !plan.faults.iter().any(|planned| {
-                planned.fault.is_final()
-                    || matches!(planned.fault, Fault::Replace { .. } | Fault::Upgrade { goes_back: true })
-            })
+            && !plan
+                .faults
+                .iter()
+                .any(|planned| planned.fault.is_final() || matches!(planned.fault, Fault::Replace { .. }))
     }
 
     pub(super) fn start_value_rot(&self) -> Option<JoinHandle<()>> {
@@ -74,16 +73,17 @@ impl Run {
             .await
     }
 
-    pub(super) async fn corruption_is_repaired(&self) -> Result<(), String> {
+    /// Returns whether this run has the phase.
+    pub(super) async fn values_are_repaired(&self) -> Result<bool, String> {
         let (mut stream, size) = (self.swarm.seed.stream("corruption"), self.cluster.size());
         if !stream.happens(RUNS_PER_MILLION) || !self.can_lose_a_member() {
-            return Ok(());
+            return Ok(false);
         }
         self.write_marked_values().await?;
         let mut corrupt = Vec::new();
         for (number, place) in (0..KEYS).map(|number| (number, number % size)) {
             if self.cluster.machine(place).has_value(&value(number)) {
-                self.cluster.machine(place).corrupt_values(&value(number));
+                self.cluster.machine(place).corrupt_copies("val", &value(number), stream.pick(&Flaw::ALL));
                 corrupt.push((number, place));
             }
         }
@@ -97,23 +97,7 @@ impl Run {
             }
             self.must_read(place, number).await?;
         }
-        self.until_none_is_damaged().await?;
-
-        let (place, file) =
-            (stream.index(size), stream.pick(&[DamagedFile::Log, DamagedFile::Index, DamagedFile::Snapshot]));
-        let at_per_million = stream.pick(&[0, 300_000, 700_000, 999_999]);
-        self.cluster.machine(place).damage(file, Damage::FlippedBit, at_per_million);
-        self.restart(place);
-        let is_down = || self.cluster.handle(place).is_none();
-        self.until(Promise::Starts, || {
-            is_down().then(|| format!("member {place} did not repair its {file:?}"))
-        })
-        .await?;
-        self.make_steady().await?;
-        for number in 0..KEYS {
-            self.must_read(place, number).await?;
-        }
-        Ok(())
+        self.until_none_is_damaged().await.map(|()| true)
     }
 
     pub(super) fn restart(&self, place: usize) {

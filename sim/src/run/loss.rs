@@ -4,6 +4,7 @@
 use super::Run;
 use super::corruption::{KEYS, key, value};
 use crate::check::Promise;
+use crate::disk::Flaw;
 use crate::workload::client::put;
 use bytes::Bytes;
 use detcd_engine::key_range::KeyRange;
@@ -39,7 +40,9 @@ impl Run {
             return Ok(false);
         }
         self.write_marked_values().await?;
-        (0..size).for_each(|place| self.cluster.machine(place).corrupt_values(&value(LOST)));
+        (0..size).for_each(|place| {
+            self.cluster.machine(place).corrupt_copies("val", &value(LOST), Flaw::FlippedBit)
+        });
         (0..size).for_each(|place| self.restart(place));
         self.make_steady().await?;
         let place = stream.index(size);

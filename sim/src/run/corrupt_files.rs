@@ -1,0 +1,109 @@
+//! A last phase: files that a start needs are corrupt or unreadable on several members at once. No data is lost on all of
+//! them, so every member must start again without an operator.
+
+use super::Run;
+use super::corruption::{KEYS, value};
+use crate::check::Promise;
+use crate::disk::{Damage, DamagedFile, Flaw};
+use crate::random::Stream;
+use madsim::time::sleep;
+use std::path::PathBuf;
+use std::time::Duration;
+
+const RUNS_PER_MILLION: u32 = 300_000;
+/// About the number of disk operations in a start that repairs its WAL.
+const OPERATIONS_MAX: u64 = 150;
+
+impl Run {
+    pub(super) async fn files_are_repaired(&self) -> Result<(), String> {
+        let (mut stream, size) = (self.swarm.seed.stream("corrupt files"), self.cluster.size());
+        if !stream.happens(RUNS_PER_MILLION) || !self.can_lose_a_member() {
+            return Ok(());
+        }
+        self.write_marked_values().await?;
+        let (scenario, chosen) = (stream.index(4), stream.index(size));
+        if scenario == 0 && self.swarm.scrub_interval_ms > 0 {
+            self.scrubs_replace_files(&mut stream).await?;
+        }
+        (0..size).for_each(|place| _ = self.cluster.abort(place));
+        for place in 0..size {
+            let machine = self.cluster.machine(place);
+            match scenario {
+                // Anywhere in one WAL, which may destroy its vote or its last entries.
+                0 if place == chosen => drop(self.corrupt(place, &[DamagedFile::Log], &mut stream)),
+                1 if place != chosen => {
+                    self.corrupt(place, &[DamagedFile::Index, DamagedFile::Snapshot], &mut stream);
+                    if stream.happens(300_000) {
+                        machine.corrupt_copies("wal", &value(place), Flaw::FlippedBit);
+                    }
+                }
+                0 | 1 => {}
+                2 if place == chosen => machine.corrupt_copies("wal", &value(place), Flaw::Unreadable),
+                _ => machine.corrupt_copies("wal", &value(place), Flaw::FlippedBit),
+            }
+        }
+        self.start_with_a_power_loss(&mut stream).await?;
+        self.make_steady().await?;
+        for place in 0..size {
+            for number in 0..KEYS {
+                self.must_read(place, number).await?;
+            }
+        }
+        Ok(())
+    }
+
+    fn corrupt(&self, place: usize, files: &[DamagedFile], stream: &mut Stream) -> Option<PathBuf> {
+        let (machine, file) = (self.cluster.machine(place), stream.pick(files));
+        let at_per_million = stream.pick(&[0, 300_000, 700_000, 999_999]);
+        match stream.pick(&Flaw::ALL) {
+            Flaw::FlippedBit => machine.damage(file, Damage::FlippedBit, at_per_million),
+            Flaw::Unreadable => machine.make_unreadable(file, at_per_million),
+        }
+    }
+
+    /// Running members need no peer, so the same file may be corrupt on all of them.
+    async fn scrubs_replace_files(&self, stream: &mut Stream) -> Result<(), String> {
+        let files = [DamagedFile::Log, DamagedFile::Index, DamagedFile::Snapshot, DamagedFile::Meta];
+        let mut corrupt = Vec::new();
+        for place in 0..self.cluster.size() {
+            if let Some(path) = self.corrupt(place, &files, stream) {
+                corrupt.push((place, self.cluster.machine(place).inode(&path), path));
+            }
+        }
+        let boots = || (0..self.cluster.size()).map(|place| self.cluster.boots(place)).collect::<Vec<_>>();
+        let boots_before = boots();
+        let remaining = || {
+            let mut files = corrupt.iter();
+            let (place, _, path) =
+                files.find(|(place, inode, path)| self.cluster.machine(*place).inode(path) == *inode)?;
+            Some(format!("member {place} did not replace {}", path.display()))
+        };
+        self.until(Promise::Progress, remaining).await?;
+        if boots() != boots_before {
+            return Err(Promise::StaysUp.broken("a member exited instead of replacing a file".to_owned()));
+        }
+        Ok(())
+    }
+
+    async fn start_with_a_power_loss(&self, stream: &mut Stream) -> Result<(), String> {
+        let (cluster, interrupted) = (&self.cluster, stream.index(self.cluster.size()));
+        for place in 0..cluster.size() {
+            cluster.start(place);
+            if place == interrupted {
+                cluster.machine(place).interrupt_after(stream.within(0..2 * OPERATIONS_MAX));
+            }
+            sleep(Duration::from_millis(stream.pick(&[0, 0, 700]))).await;
+        }
+        let stopped = || {
+            if cluster.machine(interrupted).is_down() {
+                cluster.kill(interrupted);
+                cluster.start(interrupted);
+            }
+            let place = (0..cluster.size()).find(|place| cluster.handle(*place).is_none())?;
+            Some(format!("member {place} did not repair its files"))
+        };
+        self.until(Promise::Starts, stopped).await?;
+        cluster.machine(interrupted).cancel_power_failure();
+        Ok(())
+    }
+}
