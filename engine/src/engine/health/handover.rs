@@ -12,6 +12,8 @@ use crate::time::Time;
 
 /// A successor's disk must be this many times as fast. Group commit alone can double a write's latency.
 const ADVANTAGE: u64 = 4;
+/// A value file, an index run, a manifest and their two directories.
+const CHECKPOINT_SYNCS: u64 = 5;
 /// In election timeouts: how long a slow WAL and bad links must last.
 const SLOW_WAL_TIMEOUTS: u64 = 1;
 const BAD_LINKS_TIMEOUTS: u64 = 2;
@@ -42,6 +44,12 @@ impl Handovers {
     pub(super) fn is_resting(&self, now: Time) -> bool {
         now < self.rests_until
     }
+}
+
+/// How long the work would take on a member. Its last checkpoint or read may predate a slowdown that its WAL already shows.
+fn expected_ms(report: &Report, work: DiskWork) -> u64 {
+    let syncs = if work == DiskWork::Checkpoint { CHECKPOINT_SYNCS } else { 1 };
+    report.latency_ms[work as usize].max(report.latency_ms[DiskWork::Wal as usize].saturating_mul(syncs))
 }
 
 impl Engine {
@@ -126,10 +134,10 @@ impl Engine {
                 && is_ahead
                 && self.disk_wait_ms(DiskWork::Wal) >= self.timeouts_ms(1);
         };
-        let Report { probed_at, latency_ms, .. } = *report;
+        let probed_at = report.probed_at;
         let handovers = &self.health.handovers;
         let own = |work: DiskWork| &self.health.latency[work as usize];
-        let beats = |work: DiskWork, own_ms| latency_ms[work as usize].saturating_mul(ADVANTAGE) <= own_ms;
+        let beats = |work, own_ms| expected_ms(report, work).saturating_mul(ADVANTAGE) <= own_ms;
         let has_lasted =
             |since: Option<Time>, timeouts| since.is_some_and(|at| self.has_lasted(at, timeouts));
         !self.has_lasted(probed_at, PATIENCE_TIMEOUTS)
