@@ -31,6 +31,8 @@
 
 mod checksums;
 mod reader;
+#[doc(hidden)]
+pub mod repair;
 mod replay;
 mod segment;
 

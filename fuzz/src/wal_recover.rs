@@ -7,6 +7,7 @@ use crate::split;
 use bytes::Bytes;
 use detcd_engine::ids::{ClusterId, Incarnation, MemberId};
 use detcd_engine::raft::{EntryKind, HardState, LogEntry, LogRecord, SnapshotMeta};
+use detcd_engine::wal::repair::{Fragments, Suffix, decode_linked};
 use detcd_engine::wal::{
     Chain, ExpectedSegment, LogReplay, LogTail, SegmentContents, SegmentHeader, WalError, encode_batch,
     encode_header, read_segment,
@@ -73,6 +74,15 @@ fn header(number: u64, previous: u32, tail: LogTail, segment_bytes: usize) -> Se
 /// Reads one segment and adds its records up, whatever they are.
 fn add_up(bytes: Bytes) {
     let length = bytes.len() as u64;
+    let mut fragments = Fragments::new(vec![(0, 0)]);
+    fragments.push_segment(&bytes, &expected(1, None));
+    decode_linked(bytes.clone()).into_iter().flatten().for_each(|linked| fragments.add(linked));
+    if let Some(Suffix { base, entries, .. }) = fragments.suffix() {
+        assert!(
+            entries.iter().zip(1..).all(|(entry, count)| entry.index == base.0 + count),
+            "a suffix has a gap"
+        );
+    }
     for is_last in [false, true] {
         let Ok(contents) = read_segment(bytes.clone(), &expected(1, None), is_last) else { continue };
         let SegmentContents { header, records, end_offset, synced_bytes, doubtful, chain, torn } = contents;

@@ -68,6 +68,8 @@ struct Attached {
     /// The node on which arriving frames are handled.
     node: Option<Arc<NodeHandle>>,
     inbox: Option<PeerInbox>,
+    /// Serves repair calls until there is an inbox.
+    donor: Option<std::sync::Weak<dyn server_sim::peer::Donor>>,
 }
 
 /// One direction between two members.
@@ -151,7 +153,7 @@ impl Network {
         mut stream: Stream,
         trace: Trace,
     ) -> Network {
-        let down = |name| Attached { name, boot: 0, node: None, inbox: None };
+        let down = |name| Attached { name, boot: 0, node: None, inbox: None, donor: None };
         let members: BTreeMap<_, _> = members.into_iter().map(|(id, name)| (id, down(name))).collect();
         let links = links(&members.keys().copied().collect::<Vec<_>>(), &profile);
         Network(Arc::new(Mutex::new(State {
@@ -197,14 +199,16 @@ impl Network {
                 state.links.insert(link, LinkState { last_answer: None, ..like });
             }
         }
-        state.members.insert(new, Attached { name: name.to_owned(), boot: 0, node: None, inbox: None });
+        state
+            .members
+            .insert(new, Attached { name: name.to_owned(), boot: 0, node: None, inbox: None, donor: None });
     }
 
     /// A member is down: what arrives for it is lost. What it sent before is still in flight.
     pub fn down(&self, member: MemberId) {
         let mut state = self.lock();
         let attached = state.members.get_mut(&member).expect("a member of the cluster");
-        (attached.node, attached.inbox) = (None, None);
+        (attached.node, attached.inbox, attached.donor) = (None, None, None);
     }
 
     /// Like `down`, on a machine that stays up. It resets the member's connections and refuses new ones, which the members

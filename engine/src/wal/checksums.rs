@@ -11,18 +11,18 @@ const BLOCK_BYTES: usize = 256;
 /// What a number of zero bytes does to a CRC: to each value of each of its half bytes, lowest first.
 type Zeros = [[u32; 16]; 8];
 
-/// Of the bytes of a buffer.
-pub(super) struct Checksums {
-    bytes: Vec<u8>,
+/// Of the bytes of a buffer, which continues with zeros.
+pub(super) struct Checksums<'a> {
+    bytes: &'a [u8],
     /// Of the bytes up to the beginning of each block.
     prefixes: Vec<u32>,
     /// For 1, 2, 4, 8... zero bytes.
     zeros: Vec<Zeros>,
 }
 
-impl Checksums {
+impl<'a> Checksums<'a> {
     /// Reads everything once.
-    pub(super) fn new(bytes: Vec<u8>) -> Checksums {
+    pub(super) fn new(bytes: &'a [u8]) -> Checksums<'a> {
         let mut prefixes = vec![0];
         for block in bytes.chunks_exact(BLOCK_BYTES) {
             let before = *prefixes.last().expect("the first one at least");
@@ -38,19 +38,25 @@ impl Checksums {
 
     /// What `crc32c_append(crc, &bytes[from..to])` is.
     pub(super) fn append(&self, crc: u32, from: usize, to: usize) -> u32 {
-        let mut moved = crc ^ self.up_to(from);
-        let mut length = to - from;
+        self.shift(crc ^ self.up_to(from), to - from) ^ self.up_to(to)
+    }
+
+    fn shift(&self, mut moved: u32, mut length: usize) -> u32 {
         while length > 0 {
             moved = through(&self.zeros[length.trailing_zeros() as usize], moved);
             // Without its lowest bit.
             length &= length - 1;
         }
-        moved ^ self.up_to(to)
+        moved
     }
 
     fn up_to(&self, at: usize) -> u32 {
-        let block = at / BLOCK_BYTES;
-        crc32c::crc32c_append(self.prefixes[block], &self.bytes[block * BLOCK_BYTES..at])
+        let end = at.min(self.bytes.len());
+        let block = end / BLOCK_BYTES;
+        !self.shift(
+            !crc32c::crc32c_append(self.prefixes[block], &self.bytes[block * BLOCK_BYTES..end]),
+            at - end,
+        )
     }
 }
 
@@ -65,8 +71,9 @@ mod tests {
 
     #[test]
     fn every_stretch_has_the_checksum_of_its_bytes() {
-        let bytes: Vec<u8> = (0..3000_u32).map(|at| (at * 7 + at / 256) as u8).collect();
-        let checksums = Checksums::new(bytes.clone());
+        let mut bytes: Vec<u8> = (0..3000_u32).map(|at| (at * 7 + at / 256) as u8).collect();
+        bytes.resize(3500, 0);
+        let checksums = Checksums::new(&bytes[..3000]);
         for from in (0..bytes.len()).step_by(97) {
             for to in (from..=bytes.len()).step_by(101).chain([bytes.len()]) {
                 let expected = crc32c::crc32c_append(0xdead_beef, &bytes[from..to]);

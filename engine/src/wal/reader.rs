@@ -9,6 +9,7 @@ use super::segment::{BODY_BYTES_MIN, RECORD_HEAD_BYTES, RECORD_MARKER, place_che
 use super::{Chain, ExpectedSegment, HEADER_BYTES, SegmentContents, SegmentHeader, WalError, read_header};
 use crate::raft::LogRecord;
 use bytes::Bytes;
+use std::ops::Range;
 
 /// Compared with at once.
 const ZEROS: [u8; 4096] = [0; 4096];
@@ -110,8 +111,10 @@ impl SegmentReader {
             return Err(WalError::Short { expected: header.segment_bytes, found: self.length as u64 });
         }
         let (synced_bytes, end) = (self.synced_bytes, place(chain.end_offset));
-        let tail = self.bytes.split_off(end - self.from);
-        let doubtful = Bytes::from(self.bytes.split_off(synced_bytes - self.from));
+        let doubtful = Bytes::copy_from_slice(&self.bytes[synced_bytes - self.from..end - self.from]);
+        // The tail can be a whole segment, so it is not copied.
+        let mut tail = self.bytes;
+        tail.drain(..end - self.from);
         let torn = match self.problem {
             Some(problem) if !tail.is_empty() => {
                 let proof = proof_of_durability(tail, self.zeros, &chain, self.is_last);
@@ -211,7 +214,7 @@ fn place(offset: u64) -> usize {
     usize::try_from(offset).expect("an offset in a segment that is read")
 }
 
-fn zeros_at_end(bytes: &[u8]) -> usize {
+pub(super) fn zeros_at_end(bytes: &[u8]) -> usize {
     let mut left = bytes;
     while let Some((before, last)) = left.split_last_chunk::<{ ZEROS.len() }>()
         && *last == ZEROS
@@ -277,31 +280,64 @@ fn proof_of_durability(mut tail: Vec<u8>, zeros: usize, chain: &Chain, is_last: 
     if !is_last {
         return Some("a newer segment exists, so this segment was fully synced".to_owned());
     }
-    let (offset, length) = (place(chain.end_offset), tail.len() + zeros);
+    let length = tail.len() + zeros;
     // A record may begin right before the zeros, and end in some of them.
     tail.resize(length.min(tail.len() + RECORD_HEAD_BYTES + BODY_BYTES_MIN), 0);
-    let mut checksums = None;
-    let mut from = 1;
-    while let Some(found) = tail.get(from..)?.windows(4).position(|window| window == RECORD_MARKER) {
-        let at = from + found;
-        let rest = &tail[at..];
-        if let Ok(later) = framed(rest, length - at, offset + length)
-            && let synced = synced_bytes_of(&rest[RECORD_HEAD_BYTES..])
-            && synced > offset as u64
-        {
-            let checksums = checksums.get_or_insert_with(|| {
-                let mut whole = tail.clone();
-                whole.resize(length, 0);
-                Checksums::new(whole)
-            });
-            let place = place_checksum(chain.segment, (offset + at) as u64, later.length, later.previous);
-            if checksums.append(place, at + RECORD_HEAD_BYTES, at + later.end) == later.checksum {
-                let at = offset + at;
-                probe!("last_batch_proved_by_closing_record", later.end == 30);
-                return Some(format!("the record at offset {at} shows that {synced} bytes had been synced"));
+    let later =
+        IntactRecords::new(&tail, length, *chain).find(|later| later.synced_bytes > chain.end_offset)?;
+    let (at, synced) = (later.start.end_offset, later.synced_bytes);
+    probe!("last_batch_proved_by_closing_record", later.end.end_offset - at == super::CLOSING_BYTES);
+    Some(format!("the record at offset {at} shows that {synced} bytes had been synced"))
+}
+
+/// A record with a valid checksum.
+pub(super) struct IntactRecord {
+    /// The chain that it claims to continue.
+    pub(super) start: Chain,
+    pub(super) end: Chain,
+    /// Relative to the start of the search.
+    pub(super) body: Range<usize>,
+    synced_bytes: u64,
+}
+
+/// Searches a corrupt segment for records, in linear time.
+pub(super) struct IntactRecords<'a> {
+    bytes: &'a [u8],
+    length: usize,
+    origin: Chain,
+    at: usize,
+    checksums: Option<Checksums<'a>>,
+}
+
+impl<'a> IntactRecords<'a> {
+    /// `length` bytes of the segment follow `origin`. `bytes` may omit final zeros, except those of a record's header.
+    pub(super) fn new(bytes: &'a [u8], length: usize, origin: Chain) -> IntactRecords<'a> {
+        IntactRecords { bytes, length, origin, at: 0, checksums: None }
+    }
+}
+
+impl Iterator for IntactRecords<'_> {
+    type Item = IntactRecord;
+
+    fn next(&mut self) -> Option<IntactRecord> {
+        let Chain { segment, end_offset: origin, .. } = self.origin;
+        loop {
+            let at =
+                self.at + self.bytes.get(self.at..)?.windows(4).position(|window| window == RECORD_MARKER)?;
+            self.at = at + 1;
+            let Ok(found) = framed(&self.bytes[at..], self.length - at, self.length) else { continue };
+            let (offset, body) = (origin + at as u64, at + RECORD_HEAD_BYTES..at + found.end);
+            let place = place_checksum(segment, offset, found.length, found.previous);
+            let checksums = self.checksums.get_or_insert_with(|| Checksums::new(self.bytes));
+            if checksums.append(place, body.start, body.end) == found.checksum {
+                self.at = body.end;
+                return Some(IntactRecord {
+                    start: Chain { segment, checksum: found.previous, end_offset: offset },
+                    end: Chain { segment, checksum: found.checksum, end_offset: origin + body.end as u64 },
+                    synced_bytes: synced_bytes_of(&self.bytes[body.start..]),
+                    body,
+                });
             }
         }
-        from = at + 1;
     }
-    None
 }

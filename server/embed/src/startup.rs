@@ -6,6 +6,7 @@ use crate::passwords::Bcrypt;
 use crate::reader_threads::{Priority, ReaderThreads};
 use crate::{initial_flags, restore};
 use detcd_flags::{AuthSettings, FirstMembers, Settings};
+use detcd_frontend::peers::serve_repair;
 use detcd_member::audit::Audit;
 use detcd_member::callers::Callers;
 use detcd_member::clock::{Clock, RealClock};
@@ -66,6 +67,7 @@ pub(crate) fn start<'a>(
             Arc::<DialPeers>::clone(&dialer),
             Arc::clone(&metrics.peers),
         );
+        let starting = transport.starting_service();
         let others = config.initial_cluster.iter().filter(|(name, _)| **name != config.name);
         let peer_urls = others.map(|(_, urls)| urls.iter().map(ToString::to_string).collect());
         let deps = Deps {
@@ -78,7 +80,11 @@ pub(crate) fn start<'a>(
             metrics,
             observer: None,
         };
-        let member = Box::pin(restart_or_bootstrap(settings, deps, &dialer, peer_listeners)).await?;
+        let member = tokio::select! {
+            biased;
+            member = Box::pin(restart_or_bootstrap(settings, deps, &dialer, peer_listeners)) => member?,
+            () = serve_repair(peer_listeners, peer_tls, starting) => unreachable!("it serves until it is dropped"),
+        };
         let ids = (member.handle().cluster_id(), member.handle().member_id());
         for ignored in initial_flags::ignored(config, &settings.flags_given, ids, member.membership()) {
             ignored.warn();

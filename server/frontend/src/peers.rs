@@ -5,7 +5,8 @@ use crate::acceptor::Port;
 use crate::acceptor::handshake::{Handshake, Side};
 use crate::connection::{Limits, Pings, Unread};
 use crate::http::Site;
-use detcd_member::peer::grpc::FRAME_BYTES_MAX;
+use crate::services::Services;
+use detcd_member::peer::grpc::{FRAME_BYTES_MAX, StartingService};
 use detcd_net::listen::{Acceptor, Bound, Listener, stopped};
 use detcd_net::tls::Tls;
 use futures_util::future::{BoxFuture, join_all, pending};
@@ -19,6 +20,8 @@ use tokio::task::JoinSet;
 const UNREAD_BYTES_MAX: usize = 2 * FRAME_BYTES_MAX;
 /// Concurrent connections to a listener before the member exists.
 const BOOTSTRAP_CONNECTIONS_MAX: usize = 16;
+/// Of each of those connections. Their requests are small.
+const EARLY_UNREAD_BYTES_MAX: usize = 64 * 1024;
 /// Without pings, the subscription of a member whose host vanished would appear to work for about 15 minutes.
 const PINGS: Pings = Pings { interval: Duration::from_secs(5), answer_max: Duration::from_secs(10) };
 /// Calls at once on a connection, and how long one may be without any: members keep theirs busy or open them again.
@@ -66,19 +69,37 @@ async fn serve_one(
 /// Tells other founders that this member has no data, for as long as it is polled. They can then distinguish it from a member
 /// that has data and responds slowly.
 pub fn serve_bootstrap<'a>(listeners: &'a [Bound], tls: &'a Arc<Tls>) -> BoxFuture<'a, ()> {
+    serve_before_start(listeners, tls, None, Some(Arc::new(Site::Bootstrap)))
+}
+
+/// Serves the intact WAL entries of a member that repairs its files, for as long as it is polled.
+#[doc(hidden)]
+pub async fn serve_repair(listeners: &[Bound], tls: &Arc<Tls>, service: StartingService) {
+    service.needed().await;
+    serve_before_start(listeners, tls, Some(Arc::new(Services::of_starting_peer(service))), None).await;
+}
+
+fn serve_before_start<'a>(
+    listeners: &'a [Bound],
+    tls: &'a Arc<Tls>,
+    services: Option<Arc<Services>>,
+    http: Option<Arc<Site>>,
+) -> BoxFuture<'a, ()> {
     Box::pin(async move {
         let serve = async |bound: &Bound| {
             let handshake =
                 Handshake::new(Side::Peer, bound.is_plain(), bound.is_tls().then(|| Arc::clone(tls)));
-            let http = Some(Arc::new(Site::Bootstrap));
-            let port = Arc::new(Port { handshake, services: None, http, limits: LIMITS, is_audited: false });
+            let (services, http) = (services.clone(), http.clone());
+            let port = Arc::new(Port { handshake, services, http, limits: LIMITS, is_audited: false });
             // The same type of stop signal as on other ports, so that the connection code is compiled once.
             let (_never_sent, stop) = watch::channel(false);
             let connections = stream::repeat(()).then(|()| bound.listener.accept());
             let serving =
                 connections.for_each_concurrent(BOOTSTRAP_CONNECTIONS_MAX, async |accepted| match accepted {
                     Ok((socket, remote)) => {
-                        Arc::clone(&port).serve(socket, remote, Unread::new(0), stopped(stop.clone())).await
+                        Arc::clone(&port)
+                            .serve(socket, remote, Unread::new(EARLY_UNREAD_BYTES_MAX), stopped(stop.clone()))
+                            .await
                     }
                     Err(_) => tokio::time::sleep(Duration::from_secs(1)).await,
                 });

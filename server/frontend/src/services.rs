@@ -20,7 +20,7 @@ use detcd_member::pb::lease_server::LeaseServer;
 use detcd_member::pb::maintenance_server::MaintenanceServer;
 use detcd_member::pb::v3electionpb::election_server::ElectionServer;
 use detcd_member::pb::v3lockpb::lock_server::LockServer;
-use detcd_member::peer::grpc::{FRAME_BYTES_MAX, PeerService};
+use detcd_member::peer::grpc::{FRAME_BYTES_MAX, PeerService, StartingService};
 use detcd_member::peer::pb::control_server::ControlServer;
 use detcd_member::peer::pb::fallback_server::FallbackServer;
 use detcd_member::peer::pb::fallback_snapshots_server::FallbackSnapshotsServer;
@@ -278,10 +278,21 @@ impl Services {
         routes.add_service(ProbeServer::new(service.clone()));
         routes.add_service(RepairServer::new(service.clone()).max_decoding_message_size(usize::MAX));
         routes.add_service(PeerServer::new(service).max_decoding_message_size(usize::MAX));
+        Services::of_peer_routes(routes.routes())
+    }
+
+    /// For other members, while this one repairs its files.
+    pub(crate) fn of_starting_peer(service: StartingService) -> Services {
+        Services::of_peer_routes(
+            Routes::new(ProbeServer::new(service.clone())).add_service(RepairServer::new(service)),
+        )
+    }
+
+    fn of_peer_routes(routes: Routes) -> Services {
         Services {
             methods: PEER_METHODS,
             direct: None,
-            others: Others::Here(routes.routes().prepare()),
+            others: Others::Here(routes.prepare()),
             message_bytes_max: FRAME_BYTES_MAX,
             // etcd's members do not talk in gRPC: nobody asks for these.
             metrics: counted_methods(

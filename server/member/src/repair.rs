@@ -11,6 +11,7 @@
 //! `member::refetch` repairs the files that a start needs.
 
 mod donor;
+mod entries;
 mod peers;
 
 pub(crate) use peers::Peers;
@@ -22,6 +23,7 @@ use crate::peer::pb::fetch_request::Wanted;
 use crate::peer::pb::fetched_value::Outcome;
 use crate::peer::pb::{WantedValue, WantedValues};
 use crate::storage::value_store::{Repair, Unreadable, Verdict, window_len};
+use crate::storage::wal::WalReader;
 use bytes::Bytes;
 use detcd_engine::interface::StorageEvent;
 use detcd_engine::mvcc::RecordRef;
@@ -47,6 +49,7 @@ const LOG_INTERVAL_MS: u64 = 10_000;
 pub(crate) struct Repairer {
     member: MemberHandle,
     peers: Peers,
+    wal: WalReader,
     progress: Mutex<Progress>,
     lines: LineLimit,
 }
@@ -89,8 +92,9 @@ impl Repair for Repairer {
 }
 
 impl Repairer {
-    pub(crate) fn new(member: MemberHandle, peers: Peers) -> Repairer {
-        Repairer { member, peers, progress: Mutex::default(), lines: LineLimit::new() }
+    pub(crate) fn new(member: MemberHandle, peers: Peers, wal: WalReader) -> Repairer {
+        let peers = Peers { is_starting: false, ..peers };
+        Repairer { member, peers, wal, progress: Mutex::default(), lines: LineLimit::new() }
     }
 
     async fn recover_window(self: &Arc<Self>, stubs: &mut [&mut RecordRef]) -> Result<(), Unreadable> {

@@ -93,6 +93,15 @@ async fn check_files(member: &MemberHandle, files: &FilesAtRest, logs_success: b
     if check_store(member, files).await.is_err() {
         return;
     }
+    match files.repair_meta().await {
+        Ok(false) => {}
+        Ok(true) => {
+            probe!("corrupt_meta_replaced");
+            tracing::error!(file = "member/meta", "corrupt data file; rewrote it from memory");
+            member.metrics().tasks.found_damaged(1);
+        }
+        Err(error) => tracing::warn!(%error, "failed to check or rewrite member/meta"),
+    }
     let damaged = match files.damaged().await {
         Ok(damaged) => damaged,
         // The log's own writes decide whether a member can go on with its disk.

@@ -363,6 +363,81 @@ async fn a_start_replaces_a_corrupt_index_or_wal_with_a_peers_state() {
     }
 }
 
+/// Flips a byte of the WAL entry that puts this key.
+fn flip_entry(member: &Process, key: &str) {
+    let dir = member.data_dir.join("member/wal");
+    let path = dir.join(files(&dir, ".wal").pop().unwrap());
+    let at = fs::read(&path).unwrap().windows(key.len()).position(|bytes| bytes == key.as_bytes()).unwrap();
+    fs::File::options().write(true).open(path).unwrap().write_all_at(b"?", at as u64).unwrap();
+}
+
+/// No checkpoint has recorded the incarnations, so the members find them in their logs.
+#[tokio::test]
+async fn members_whose_wals_are_all_corrupt_repair_each_other() {
+    let mut cluster = Cluster::of(3, &[]);
+    cluster.members.iter_mut().for_each(Process::start);
+    for member in &mut cluster.members {
+        member.ready().await;
+    }
+    for number in 0..6 {
+        let key = format!("key/{number:03}");
+        cluster.members[0].kv().put(put(key.clone(), value(number))).await.unwrap();
+        // Each member writes each put in a record of its own.
+        for member in &cluster.members {
+            member
+                .kv()
+                .range(pb::RangeRequest { key: key.clone().into(), ..Default::default() })
+                .await
+                .unwrap();
+        }
+    }
+    cluster.members.iter_mut().for_each(|member| member.kill());
+    for (number, member) in cluster.members.iter_mut().enumerate() {
+        flip_entry(member, &format!("key/{number:03}"));
+        member.start();
+    }
+    for member in &mut cluster.members {
+        member.ready().await;
+        assert!(member.log().contains("rewrote the corrupt WAL; no entry was lost"));
+        member.kv().put(touch("key/005")).await.unwrap();
+        assert_filled(member, 6).await;
+    }
+}
+
+#[tokio::test]
+async fn a_lone_member_loses_nothing_to_a_corrupt_record_that_a_checkpoint_covers() {
+    for salvages in [false, true] {
+        let mut cluster = filled(44).await;
+        let member = &mut cluster.members[0];
+        let dir = member.data_dir.join("member/values");
+        eventually("three flushes", || async { (files(&dir, ".val").len() >= 3).then_some(()) }).await;
+        member.kill();
+        flip_entry(member, "key/010");
+        if salvages {
+            assert!(
+                output(detcd().args(["util", "salvage", "--data-dir"]).arg(&member.data_dir))
+                    .status
+                    .success()
+            );
+        }
+        member.start();
+        member.ready().await;
+        assert_filled(member, 44).await;
+    }
+}
+
+#[tokio::test]
+async fn a_corrupt_wal_version_is_repaired_like_any_other_byte() {
+    let mut cluster = three_filled(32).await;
+    let member = &mut cluster.members[0];
+    member.kill();
+    flip(member, "wal", ".wal", 8);
+    member.start();
+    member.ready().await;
+    member.kv().put(touch("key/000")).await.unwrap();
+    assert_filled(member, 32).await;
+}
+
 #[tokio::test]
 async fn a_lone_member_replaces_the_wal_segment_that_it_is_writing() {
     let mut cluster = Cluster::alone(&[BUDGET, "--corrupt-check-time=100ms"]).await;

@@ -277,6 +277,10 @@ impl<T: Transport> Transport for CheckedTransport<T> {
         self.inner.fetch(from, request)
     }
 
+    fn offer(&self, donor: std::sync::Weak<dyn server_sim::peer::Donor>) {
+        self.inner.offer(donor);
+    }
+
     fn configured_peers(&self) -> Vec<Member> {
         self.inner.configured_peers()
     }

@@ -8,8 +8,9 @@ use futures_util::stream::{self, StreamExt, TryStreamExt};
 use madsim::time::sleep;
 use server_sim::clock::BoxFuture;
 use server_sim::peer::pb::{FetchRequest, SnapshotAck, SnapshotChunk};
-use server_sim::peer::{Fetched, PeerInbox, Transport};
+use server_sim::peer::{Donor, Fetched, PeerInbox, Transport};
 use std::io;
+use std::sync::Weak;
 use std::time::Duration;
 
 const RETRANSMISSIONS_MAX: u32 = 20;
@@ -62,18 +63,20 @@ impl Transport for SimTransport {
         let (network, me, peer) = (self.network.clone(), self.member, from.id);
         let call = async move {
             transmit(&network, me, peer, 64).await?;
-            let (node, inbox) = network.inbox(peer).ok_or(io::ErrorKind::ConnectionRefused)?;
-            // On the peer's node, so that the call ends with the peer.
-            let responses = node
-                .spawn(async move { inbox.serve_fetch(request) })
-                .await
-                .map_err(|_| io::ErrorKind::ConnectionReset)?;
+            let responses = serve(&network, peer, request).await?;
             io::Result::Ok(responses.and_then(move |response| {
                 let network = network.clone();
                 async move { transmit(&network, peer, me, 64 + response.piece.len()).await.map(|()| response) }
             }))
         };
         stream::once(call).try_flatten().boxed()
+    }
+
+    fn offer(&self, donor: Weak<dyn Donor>) {
+        let mut state = self.network.lock();
+        if self.is_current(&state) {
+            state.members.get_mut(&self.member).expect("a member of the cluster").donor = Some(donor);
+        }
     }
 
     fn configured_peers(&self) -> Vec<Member> {
@@ -88,6 +91,17 @@ impl Transport for SimTransport {
             state.members.get_mut(&self.member).expect("a member of the cluster").inbox = None;
         }
     }
+}
+
+async fn serve(network: &Network, peer: MemberId, request: FetchRequest) -> io::Result<Fetched> {
+    let Some((node, inbox)) = network.inbox(peer) else {
+        let donor = network.lock().members.get(&peer).and_then(|starting| starting.donor.as_ref()?.upgrade());
+        return Ok(donor.ok_or(io::ErrorKind::ConnectionRefused)?.serve(request));
+    };
+    // On the peer's node, so that the call ends with the peer.
+    node.spawn(async move { inbox.serve_fetch(request) })
+        .await
+        .map_err(|_| io::ErrorKind::ConnectionReset.into())
 }
 
 /// One message of a call. As with TCP, a lost one is retransmitted for a while.

@@ -5,6 +5,7 @@ use super::refetch::{Refetch, RefetchError};
 use super::start_error::StartError;
 use super::{Deps, survivor};
 use crate::disk::{DiskError, is_media_error};
+use crate::metrics::Metrics;
 use crate::repair::Peers;
 use crate::storage::checkpoint::is_cleanup_due;
 use crate::storage::data_dir::{DataDir, DataDirError, Meta};
@@ -52,21 +53,22 @@ pub(super) async fn open(opening: &Opening, deps: &Deps, seed: u64) -> Result<Re
     // An interrupted conversion or transfer may have left as much as the next one needs.
     store.collect(&store.unused()).await?;
     let (transport, election_timeout_ms) = (Arc::clone(transport), opening.engine.election_timeout_ms);
-    let peers = Peers { transport, clock: Arc::clone(clock), me: meta, election_timeout_ms };
-    let files = Refetch { disk, store: &store, snap: &snap, wal: &wal_config, peers: &peers };
+    let peers =
+        Peers { transport, clock: Arc::clone(clock), me: meta, election_timeout_ms, is_starting: true };
+    let files = Refetch {
+        disk,
+        store: &store,
+        snap: &snap,
+        wal: &wal_config,
+        peers: &peers,
+        release: opening.engine.release,
+    };
     let is_refetch_requested = data_dir.take_refetch_request().await?;
     let mut read = read_files(opening, &files).await;
-    if !opening.is_survivor && read.as_ref().map_or_else(is_corruption, |_| is_refetch_requested) {
-        let error = read.err();
-        error.iter().for_each(
-            |error| tracing::error!(%error, "corrupt data files; trying to replace them from another member"),
-        );
-        let is_replaced = Box::pin(refetch(&files, &data_dir, &mut meta)).await?;
-        deps.metrics.storage.fetched_states.inc_by(u64::from(is_replaced));
-        read = match error.filter(|_| !is_replaced) {
-            Some(error) => Err(error),
-            None => read_files(opening, &files).await,
-        };
+    if read.as_ref().map_or_else(is_corruption, |_| is_refetch_requested && !opening.is_survivor)
+        || has_corrupt_version(&files, read.as_ref().err()).await
+    {
+        read = Box::pin(repair(opening, &files, (&data_dir, &mut meta), read.err(), &deps.metrics)).await;
     }
     let ReadFiles { name, damaged, mut wal, mut recovered, replayed, checkpoints_wanted } = read?;
     wal.remove_skipped().await?;
@@ -124,55 +126,76 @@ fn read_files<'a>(
     opening: &'a Opening,
     files: &'a Refetch<'a>,
 ) -> BoxFuture<'a, Result<ReadFiles, StartError>> {
-    let Refetch { disk, store, snap, wal: wal_config, peers } = *files;
     Box::pin(async move {
         let (mut log_bytes_max, mut is_upgraded) = (opening.engine.log_bytes_max, false);
         let mut footers = Footers::Require;
         loop {
-            let whole = match newest_whole(files, opening, log_bytes_max, footers).await {
+            match read_once(opening, files, log_bytes_max, footers).await {
+                Ok(Some(read)) => return Ok(read),
+                Ok(None) => log_bytes_max = usize::MAX,
                 // An older snapshot is better, because the WAL restores all values. Otherwise they are repaired one by one.
                 Err(StartError::Snapshot(ReadError::Damaged { path, .. }))
                     if footers == Footers::Require && path.extension().is_some_and(|end| end == "val") =>
                 {
                     footers = Footers::Guess;
-                    continue;
                 }
                 Err(StartError::Wal(OpenError::Segment {
                     cause: WalError::Version { found: legacy::WAL_VERSION },
                     ..
                 })) if !std::mem::replace(&mut is_upgraded, true) => {
-                    upgrade(disk, wal_config, snap).await?;
-                    continue;
+                    upgrade(files.disk, files.wal, files.snap).await?
                 }
-                whole => whole?,
-            };
-            let Whole { name, meta: snapshot, state, is_converted, opened: Opened { wal, replay }, damaged } =
-                whole;
-            let needs_cleanup = is_cleanup_due(store, &state.view(), &Urgency::default());
-            let runs = state.values().run_numbers().count();
-            let rejected =
-                |error| replay_error(error, &opening.data_dir, wal_config.dir.clone(), name.path(snap));
-            let replay = StateReplay::new(replay, &snapshot, state, peers.me.member, opening.engine.release);
-            probe!("log_does_not_match_snapshot", matches!(replay, Err(StateReplayError::Log(_))));
-            let mut replay = replay.map_err(rejected)?;
-            match wal::reread(&wal, &mut replay, store, &*peers.clock).await {
-                Ok(()) => {}
-                Err(RereadError::Wal(error)) => return Err(error.into()),
-                Err(RereadError::Replay(error)) => return Err(rejected(error)),
-                // Only a running member can repair it, and its peers may be waiting for this one's values.
-                Err(RereadError::Value(error)) => {
-                    probe!("replay_left_to_engine");
-                    tracing::warn!(%error, "failed to read a value during WAL replay; keeping the WAL in memory");
-                    log_bytes_max = usize::MAX;
-                    continue;
-                }
+                Err(error) => return Err(error),
             }
-            let (recovered, replayed) = replay.finish().map_err(rejected)?;
-            let has_flushed = recovered.state.values().run_numbers().count() > runs;
-            let checkpoints_wanted = if is_converted { 2 } else { u8::from(needs_cleanup || has_flushed) };
-            return Ok(ReadFiles { name, damaged, wal, recovered, replayed, checkpoints_wanted });
         }
     })
+}
+
+/// `None` if an entry that does not fit in `log_bytes_max` needs an unreadable value.
+async fn read_once(
+    opening: &Opening,
+    files: &Refetch<'_>,
+    log_bytes_max: usize,
+    footers: Footers,
+) -> Result<Option<ReadFiles>, StartError> {
+    let Refetch { store, snap, wal: wal_config, peers, release, .. } = *files;
+    let Whole {
+        name,
+        meta: snapshot,
+        state,
+        is_converted,
+        opened: Opened { wal, replay },
+        damaged,
+        mut newest_damage,
+    } = newest_whole(files, opening, log_bytes_max, footers).await?;
+    let needs_cleanup = is_cleanup_due(store, &state.view(), &Urgency::default());
+    let runs = state.values().run_numbers().count();
+    let mut rejected = |error| match (error, newest_damage.take()) {
+        // A downgrade makes only the newest snapshot readable for this release.
+        (StateReplayError::TooNew(_), Some(damage)) => {
+            probe!("older_snapshot_predates_downgrade");
+            damage.into()
+        }
+        (error, _) => replay_error(error, &opening.data_dir, wal_config.dir.clone(), name.path(snap)),
+    };
+    let replay = StateReplay::new(replay, &snapshot, state, peers.me.member, release);
+    probe!("log_does_not_match_snapshot", matches!(replay, Err(StateReplayError::Log(_))));
+    let mut replay = replay.map_err(&mut rejected)?;
+    match wal::reread(&wal, &mut replay, store, &*peers.clock).await {
+        Ok(()) => {}
+        Err(RereadError::Wal(error)) => return Err(error.into()),
+        Err(RereadError::Replay(error)) => return Err(rejected(error)),
+        // Only a running member can repair it, and its peers may be waiting for this one's values.
+        Err(RereadError::Value(error)) => {
+            probe!("replay_left_to_engine");
+            tracing::warn!(%error, "failed to read a value during WAL replay; keeping the WAL in memory");
+            return Ok(None);
+        }
+    }
+    let (recovered, replayed) = replay.finish().map_err(rejected)?;
+    let has_flushed = recovered.state.values().run_numbers().count() > runs;
+    let checkpoints_wanted = if is_converted { 2 } else { u8::from(needs_cleanup || has_flushed) };
+    Ok(Some(ReadFiles { name, damaged, wal, recovered, replayed, checkpoints_wanted }))
 }
 
 fn is_corruption(error: &StartError) -> bool {
@@ -184,24 +207,45 @@ fn is_corruption(error: &StartError) -> bool {
     }
 }
 
-/// Returns whether the files were replaced. Otherwise it logs why not.
-async fn refetch(files: &Refetch<'_>, data_dir: &DataDir, meta: &mut Meta) -> Result<bool, StartError> {
-    let obsolete = obsolete_index(&snapshot_file::list(&**files.disk, files.snap).await?);
-    let log = match wal::open_with(files.disk, files.wal.clone(), LogReplay::after(u64::MAX), obsolete).await
-    {
-        Err(error) if error.is_corruption() => None,
-        opened => Some(opened?),
-    };
-    match files.fetch(log.as_ref()).await {
-        Ok(fetched) => {
+async fn has_corrupt_version(files: &Refetch<'_>, error: Option<&StartError>) -> bool {
+    matches!(error, Some(StartError::Wal(OpenError::Segment { path, cause: WalError::Version { .. } }))
+        if wal::has_corrupt_version(&**files.disk, path).await)
+}
+
+/// Repairs the files and reads them again. `error` is `None` if they are readable, but the last run requested a refetch.
+async fn repair(
+    opening: &Opening,
+    files: &Refetch<'_>,
+    (data_dir, meta): (&DataDir, &mut Meta),
+    mut error: Option<StartError>,
+    metrics: &Metrics,
+) -> Result<ReadFiles, StartError> {
+    let names = snapshot_file::list(&**files.disk, files.snap).await?;
+    let mut log = wal::read_fragments(&**files.disk, files.wal, &names).await?;
+    let members = if opening.is_survivor { Vec::new() } else { files.known_members(&names).await };
+    let _offer = (!members.is_empty()).then(|| files.peers.offer(&members, &log));
+    let mut needs_state = !matches!(error, Some(StartError::Wal(_)));
+    loop {
+        error.iter().for_each(|error| tracing::error!(%error, "corrupt data files; trying to repair them"));
+        let replacement = match files.fetch(members.clone(), &mut log, needs_state).await {
+            Ok(replacement) => replacement,
+            Err(RefetchError::Disk(error)) => return Err(error.into()),
+            Err(cause) => {
+                tracing::error!(error = %cause, "failed to replace the corrupt files");
+                error.map_or(Ok(()), Err)?;
+                return read_files(opening, files).await;
+            }
+        };
+        let has_state = replacement.state.is_some();
+        if has_state {
             *meta = count_boot(data_dir, *meta, files.store).await?;
-            files.install(fetched, log).await?;
-            Ok(true)
         }
-        Err(RefetchError::Disk(error)) => Err(error.into()),
-        Err(error) => {
-            tracing::error!(%error, "failed to replace the corrupt files");
-            Ok(false)
+        files.install(replacement).await?;
+        if has_state { &metrics.storage.fetched_states } else { &metrics.storage.repaired_wals }.inc();
+        match read_files(opening, files).await {
+            // The corrupt WAL had hidden a corrupt snapshot.
+            Err(next) if !has_state && is_corruption(&next) => (error, needs_state) = (Some(next), true),
+            read => return read,
         }
     }
 }
@@ -234,6 +278,7 @@ struct Whole {
     opened: Opened,
     /// Newer ones that the log vouches for, newest first.
     damaged: Vec<SnapshotName>,
+    newest_damage: Option<ReadError>,
 }
 
 /// Reads the newest snapshot that the log vouches for (I17) and whose bytes are whole, and the log with it.
@@ -268,7 +313,7 @@ async fn newest_whole(
                     // The entries behind an older one are wanted too.
                     opened = open_after(name.index).await?;
                 }
-                return Ok(Whole { name, meta, state, is_converted, opened, damaged });
+                return Ok(Whole { name, meta, state, is_converted, opened, damaged, newest_damage });
             }
             Err(damage @ ReadError::Damaged { .. }) => {
                 damaged.push(name);

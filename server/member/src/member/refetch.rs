@@ -1,13 +1,15 @@
-//! Replaces corrupt index runs, manifests or WAL segments with a peer's state, before the member starts.
+//! Repairs corrupt index runs, manifests and WAL segments from peers, before the member starts.
 //!
-//! With an intact WAL the member has forgotten no promise, and any peer's state will do, like a snapshot from a leader.
+//! If the end of its log and its vote are intact, the member has forgotten no promise. It rewrites a corrupt WAL with
+//! entries from any member (`detcd_engine::wal::repair`). If that is not enough, any peer's state that the log continues
+//! will do, like a snapshot from a leader.
 //!
-//! I24: with a corrupt WAL it may have lost acknowledged entries and a vote. It stays down, and so cannot vote, until it
+//! I24: otherwise it may have lost acknowledged entries and a vote. It stays down, and so cannot vote, until it
 //! has a state that makes both harmless:
 //!
 //! - The state comes from a leader that a quorum of the other members has confirmed, and includes that leader's whole
 //!   log. Any entry that this member acknowledged is in it, or can never be committed.
-//! - If the newest segment is corrupt, the vote is unknown. A candidate persists its term before it asks for votes, so
+//! - The vote may be unknown. A candidate persists its term before it asks for votes, so
 //!   the member asks every other voter for its term, and casts its vote in the highest for itself.
 
 use crate::disk::{Context, Disk, DiskError};
@@ -17,15 +19,17 @@ use crate::repair::Peers;
 use crate::storage::checkpoint::write_manifest;
 use crate::storage::snapshot_file::{self, SnapshotName};
 use crate::storage::value_store::{StateError, ValueStore};
-use crate::storage::wal::{self, OldSegments, Opened, WalConfig};
+use crate::storage::wal::{self, OldSegments, WalConfig};
+use detcd_engine::engine::Recovered;
 use detcd_engine::ids::MemberId;
 use detcd_engine::membership::Member;
 use detcd_engine::probe;
-use detcd_engine::raft::{HardState, LogRecord, SnapshotMeta};
-use detcd_engine::snapshot::Checkpoint;
+use detcd_engine::raft::{HardState, RecoveredLog, SnapshotMeta};
+use detcd_engine::release::Release;
+use detcd_engine::snapshot::{Checkpoint, meta_of};
 use detcd_engine::state::State;
 use detcd_engine::storage::named_members;
-use detcd_engine::wal::LogTail;
+use detcd_engine::wal::repair::{Fragments, Suffix};
 use futures_util::future::join_all;
 use std::path::Path;
 use std::sync::Arc;
@@ -60,47 +64,39 @@ pub(super) struct Refetch<'a> {
     pub(super) snap: &'a Path,
     pub(super) wal: &'a WalConfig,
     pub(super) peers: &'a Peers,
+    pub(super) release: Release,
 }
 
-/// What the WAL still proves.
-#[derive(Clone, Copy)]
-enum Remains {
-    /// Everything. It continues any state from this index on.
-    Log {
-        index_min: u64,
-    },
-    Vote(HardState),
-    Nothing,
-}
-
-/// A peer's state, in files that no manifest names yet.
-pub(super) struct Fetched {
-    meta: SnapshotMeta,
-    state: State,
-    hard_state: HardState,
+/// What replaces the corrupt files.
+pub(super) struct Replacement {
+    /// A peer's, in files that no manifest names yet. `None` if the member keeps its own.
+    pub(super) state: Option<State>,
+    pub(super) log: Suffix,
 }
 
 impl Refetch<'_> {
-    /// `log` is `None` if the WAL is corrupt. Changes no file that a start reads.
-    pub(super) async fn fetch(&self, log: Option<&Opened>) -> Result<Fetched, RefetchError> {
-        let names = snapshot_file::list(&**self.disk, self.snap).await?;
-        let remains = match log {
-            Some(Opened { replay, .. }) => {
-                let newest = names.iter().rfind(|name| replay.vouches_for(name.index, name.term));
-                Remains::Log { index_min: newest.map_or(replay.tail().hard_state.commit, |name| name.index) }
-            }
-            None => {
-                wal::last_hard_state(&**self.disk, self.wal).await?.map_or(Remains::Nothing, Remains::Vote)
-            }
-        };
-        let (mut members, clock) = (self.known_members(&names).await, &self.peers.clock);
+    /// Without `needs_state`, only the WAL is known to be corrupt. Changes no file that a start reads.
+    pub(super) async fn fetch(
+        &self,
+        mut members: Vec<Member>,
+        log: &mut Fragments,
+        needs_state: bool,
+    ) -> Result<Replacement, RefetchError> {
+        if !needs_state && let Some(log) = log.whole_log() {
+            probe!("wal_rewritten_without_peers");
+            return Ok(Replacement { state: None, log });
+        }
+        let clock = &self.peers.clock;
         if members.is_empty() {
             return Err(RefetchError::Alone);
         }
         let deadline = clock.now().plus_ms(self.peers.timeouts_ms(PATIENCE_TIMEOUTS));
         let mut log_at = clock.now();
         loop {
-            match self.attempt(&mut members, remains).await {
+            if !needs_state && let Some(log) = self.peers.complete(&members, log).await {
+                return Ok(Replacement { state: None, log });
+            }
+            match self.fetch_state(&mut members, log).await {
                 Err(RefetchError::Peers(reason)) if clock.now() < deadline => {
                     if clock.now() >= log_at {
                         log_at = clock.now().plus_ms(PROGRESS_INTERVAL_MS);
@@ -115,7 +111,7 @@ impl Refetch<'_> {
     }
 
     /// The others in the newest manifest whose header is intact, or else those of `--initial-cluster`.
-    async fn known_members(&self, names: &[SnapshotName]) -> Vec<Member> {
+    pub(super) async fn known_members(&self, names: &[SnapshotName]) -> Vec<Member> {
         for path in names.iter().rev().map(|name| name.path(self.snap)) {
             let prefix = async { self.disk.open(&path).await?.read_at(0, HEADER_BYTES_MAX).await };
             let mut members = named_members(&prefix.await.context("read", &path).unwrap_or_default());
@@ -127,7 +123,11 @@ impl Refetch<'_> {
         self.peers.transport.configured_peers()
     }
 
-    async fn attempt(&self, members: &mut Vec<Member>, remains: Remains) -> Result<Fetched, RefetchError> {
+    async fn fetch_state(
+        &self,
+        members: &mut Vec<Member>,
+        log: &Fragments,
+    ) -> Result<Replacement, RefetchError> {
         let (me, mut failures, mut statuses) = (self.peers.me.member, Vec::new(), Vec::<PeerStatus>::new());
         let responses =
             join_all(members.iter().map(|peer| self.peers.ask(peer, Wanted::Status(Done {})))).await;
@@ -143,34 +143,45 @@ impl Refetch<'_> {
             RefetchError::Peers(format!("{problem}{causes}"))
         };
         let newest = statuses.iter().max_by_key(|status| status.applied_index);
-        let newest = newest.ok_or_else(|| refusal("no other member responded"))?;
+        let newest = newest.ok_or_else(|| refusal("no other member is running"))?;
         let others = newest.members.iter().filter(|member| member.id != me.0);
         *members = others
             .map(|member| Member::new(MemberId(member.id), member.urls.clone(), member.is_learner))
             .collect();
         let has_responded = |member: &Member| statuses.iter().any(|status| status.member == member.id.0);
         let leader = statuses.iter().filter(|status| status.is_leader).max_by_key(|status| status.term);
-        let source = match remains {
-            Remains::Log { index_min } if newest.applied_index >= index_min => newest,
-            Remains::Log { .. } => return Err(refusal("the members that responded are behind this one")),
-            Remains::Nothing if !members.iter().all(|member| member.is_learner || has_responded(member)) => {
-                return Err(refusal("this member may have lost its vote, so every other voter must respond"));
-            }
-            Remains::Vote(_) | Remains::Nothing => {
-                leader.ok_or_else(|| refusal("the other members have no leader"))?
-            }
-        };
+        if log.hard_state().is_none()
+            && !members.iter().all(|member| member.is_learner || has_responded(member))
+        {
+            return Err(refusal("this member may have lost its vote, so every other voter must respond"));
+        }
+        let suffix = log.suffix();
+        let is_continued = suffix.as_ref().is_some_and(|suffix| newest.applied_index >= suffix.base.0);
+        let source = if is_continued { Some(newest) } else { leader };
+        let source = source.ok_or_else(|| refusal("the other members have no leader"))?;
         let source = members.iter().find(|member| member.id.0 == source.member);
         let source = source.ok_or_else(|| refusal("the source is no longer a member"))?;
-        let (meta, state) = self.import(source, !matches!(remains, Remains::Log { .. })).await?;
+        let (meta, state) = self.import(source, !is_continued).await?;
+        // The source may have restarted since it reported its status.
+        if is_continued && meta.index < newest.applied_index {
+            return Err(refusal("the source is behind this member"));
+        }
         let term = statuses.iter().map(|status| status.term).fold(meta.term, u64::max);
-        let (term, vote) = match remains {
-            Remains::Vote(known) if known.term >= term => (known.term, known.vote),
-            Remains::Vote(_) | Remains::Log { .. } => (term, MemberId(0)),
-            Remains::Nothing => (term, me),
+        let (term, vote, commit) = match log.hard_state() {
+            Some(known) if known.term >= term => (known.term, known.vote, known.commit),
+            Some(known) => (term, MemberId(0), known.commit),
+            None => (term, me, 0),
         };
-        probe!("state_fetched_after_losing_vote", matches!(remains, Remains::Nothing));
-        Ok(Fetched { hard_state: HardState { term, vote, commit: meta.index }, meta, state })
+        probe!("state_fetched_after_losing_vote", log.hard_state().is_none());
+        let base = (meta.index, meta.term);
+        let entries = suffix.as_ref().and_then(|suffix| suffix.after(base)).unwrap_or_default().to_vec();
+        let hard_state = HardState { term, vote, commit: commit.max(meta.index) };
+        let recovered = Recovered { state, meta, log: RecoveredLog { hard_state, entries } };
+        recovered.check_release(me, self.release).map_err(|cause| refusal(&cause.to_string()))?;
+        Ok(Replacement {
+            state: Some(recovered.state),
+            log: Suffix { base, entries: recovered.log.entries, hard_state },
+        })
     }
 
     async fn import(&self, source: &Member, whole_log: bool) -> Result<(SnapshotMeta, State), RefetchError> {
@@ -196,26 +207,19 @@ impl Refetch<'_> {
         import.finish().await.map_err(rejected)
     }
 
-    /// Makes the state the one that a start finds. The corrupt files go last, so a crash leads to another attempt.
-    pub(super) async fn install(&self, fetched: Fetched, log: Option<Opened>) -> Result<(), DiskError> {
-        let Fetched { meta, state, hard_state } = fetched;
+    /// The corrupt files go last, so a crash leads to another attempt.
+    pub(super) async fn install(&self, Replacement { state, log }: Replacement) -> Result<(), DiskError> {
+        let _released = self.store.reserve.release().await?;
+        let Some(state) = state else {
+            let entries = log.entries.len();
+            wal::replace(&**self.disk, self.wal, log, OldSegments::Remove).await?;
+            tracing::info!(entries, "rewrote the corrupt WAL; no entry was lost");
+            return Ok(());
+        };
+        let meta = meta_of(&state);
         let name = SnapshotName::of(&meta);
-        write_manifest(self.disk, self.snap, Checkpoint { meta: meta.clone(), state: state.view() }).await?;
-        match log {
-            Some(Opened { replay, .. }) if replay.vouches_for(meta.index, meta.term) => {}
-            Some(Opened { mut wal, replay }) => {
-                let known = replay.tail().hard_state;
-                let kept = if known.term >= hard_state.term { known } else { hard_state };
-                let hard_state = HardState { commit: meta.index, ..kept };
-                wal.append_all(&[vec![LogRecord::Installed { hard_state, meta }]]).await?;
-                wal.finish().await?;
-            }
-            None => {
-                probe!("corrupt_wal_replaced");
-                let tail = LogTail { hard_state, last_index: meta.index, last_term: meta.term };
-                wal::replace(&**self.disk, self.wal, tail, OldSegments::Remove).await?;
-            }
-        }
+        write_manifest(self.disk, self.snap, Checkpoint { meta, state: state.view() }).await?;
+        wal::replace(&**self.disk, self.wal, log, OldSegments::Remove).await?;
         probe!("state_fetched_from_peer");
         tracing::info!(snapshot_index = name.index, "replaced the corrupt files with another member's state");
         snapshot_file::keep_only(&**self.disk, self.snap, name).await

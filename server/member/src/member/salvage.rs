@@ -21,7 +21,7 @@ use detcd_engine::snapshot::{Checkpoint, meta_of};
 use detcd_engine::state::State;
 use detcd_engine::storage::{ByAddress, Limits, ValueUse, Values, missing_for_entry, uses_by_entry};
 use detcd_engine::survivor::{self, Unfit};
-use detcd_engine::wal::{LogReplay, LogTail};
+use detcd_engine::wal::repair::Suffix;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
@@ -104,10 +104,10 @@ impl Salvage {
         }
         let (wal, snap) = (wal_config(SEGMENT_BYTES, data_dir.wal(), &meta), data_dir.snap());
         let store = ValueStore::open(disk, &snap, Limits::default()).await?;
-        let (state, replay, corrupt_segment) = newest_readable(disk, &store, &snap, &wal).await?;
-        let (term, disk, losses) = (replay.tail().hard_state.term, Arc::clone(disk), Losses::default());
+        let (state, log, corrupt_segment) = newest_readable(disk, &store, &snap, &wal).await?;
+        let (term, disk, losses) = (log.hard_state.term, Arc::clone(disk), Losses::default());
         let mut salvage = Salvage { losses, state, term, meta, disk, store, wal, data_dir };
-        for entry in replay.finish(&meta_of(&salvage.state)).map(|log| log.entries).unwrap_or_default() {
+        for entry in log.entries {
             salvage.apply(&entry).await?;
         }
         salvage.losses.log = corrupt_segment.map(|path| (path, salvage.state.store().revision()));
@@ -209,8 +209,13 @@ impl Salvage {
         write_manifest(&disk, &snap, Checkpoint { meta: at.clone(), state: state.view() }).await?;
         let hard_state = HardState { term: at.term, vote: MemberId(0), commit: at.index };
         let old = if losses.log.is_some() { OldSegments::Keep } else { OldSegments::Remove };
-        wal::replace(&*disk, &wal, LogTail { hard_state, last_index: at.index, last_term: at.term }, old)
-            .await?;
+        wal::replace(
+            &*disk,
+            &wal,
+            Suffix { base: (at.index, at.term), entries: Vec::new(), hard_state },
+            old,
+        )
+        .await?;
         snapshot_file::keep_only(&*disk, &snap, SnapshotName::of(&at)).await?;
         data_dir.release().await;
         Ok(state.store().revision())
@@ -223,7 +228,7 @@ async fn newest_readable(
     store: &Arc<ValueStore>,
     snap: &Path,
     wal: &WalConfig,
-) -> Result<(State, LogReplay, Option<PathBuf>), StartError> {
+) -> Result<(State, Suffix, Option<PathBuf>), StartError> {
     let mut first_error = None;
     for name in snapshot_file::list(&**disk, snap).await?.into_iter().rev() {
         let (replay, problem) = wal::read_intact(&**disk, wal, name.index).await?;
@@ -241,8 +246,21 @@ async fn newest_readable(
         }
         let path = name.path(snap);
         match store.read_state(&path, Footers::Guess).await.map_err(|error| ReadError::of(error, &path)) {
-            Ok((_, state, _)) => return Ok((state, replay, corrupt_segment)),
-            Err(ReadError::Disk(error)) if !is_media_error(&error) => return Err(error.into()),
+            Ok((meta, state, _)) => {
+                if corrupt_segment.is_some()
+                    && let Some(log) = wal::read_fragments(&**disk, wal, &[name]).await?.whole_log()
+                {
+                    return Ok((state, log, None));
+                }
+                let hard_state = replay.tail().hard_state;
+                let entries = replay.finish(&meta).map(|log| log.entries).unwrap_or_default();
+                return Ok((
+                    state,
+                    Suffix { base: (meta.index, meta.term), entries, hard_state },
+                    corrupt_segment,
+                ));
+            }
+            Err(ReadError::Disk(error)) => return Err(error.into()),
             Err(error) => _ = first_error.get_or_insert(error),
         }
     }

@@ -126,7 +126,7 @@ fn start(recovery: Recovery, mut setup: Setup, deps: Deps, seed: u64) -> Member 
         proof: Proof::None,
         is_application: true,
     };
-    let repairer = Arc::new(Repairer::new(handle.clone(), peers));
+    let repairer = Arc::new(Repairer::new(handle.clone(), peers, wal.reader()));
     store.set_repair(Arc::<Repairer>::downgrade(&repairer));
     repairer.damage_changed();
 
@@ -200,6 +200,7 @@ fn start(recovery: Recovery, mut setup: Setup, deps: Deps, seed: u64) -> Member 
         snap: data_dir.snap(),
         wal: wal.config().clone(),
         wal_reader: wal.reader(),
+        boot,
     };
     let log_task = LogTask {
         wal,

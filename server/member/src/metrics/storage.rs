@@ -19,6 +19,7 @@ pub(crate) struct StorageMetrics {
     pub(crate) fetched_values: IntCounter,
     pub(crate) repaired_files: IntCounter,
     pub(crate) fetched_states: IntCounter,
+    pub(crate) repaired_wals: IntCounter,
     pub(crate) scrubs: IntCounter,
 }
 
@@ -43,6 +44,7 @@ impl StorageMetrics {
                 "detcd_repair_states_total",
                 "1 if this start replaced corrupt files with a peer's state.",
             ),
+            repaired_wals: names.counter("detcd_repair_wals_total", "1 if this start rewrote a corrupt WAL."),
             index_bytes: names
                 .gauge("detcd_index_bytes", "Estimated memory of the key index and the leases."),
             index_limit_bytes: names

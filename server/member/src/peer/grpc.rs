@@ -9,12 +9,15 @@ mod repair;
 mod repeated_acks;
 mod sending;
 
+#[doc(hidden)]
+pub use repair::StartingService;
+
 use super::addresses::STRANGERS_MAX;
 use super::pb::peer_client::PeerClient;
 use super::pb::peer_server::Peer;
 use super::pb::{Done, FetchRequest, Frame, InspectRequest, InspectResponse, SnapshotAck, SnapshotChunk};
 use super::streams::{Place, Streams};
-use super::{Fetched, Inspection, PeerInbox, Transport};
+use super::{Donor, Fetched, Inspection, PeerInbox, Transport};
 use crate::clock::{BoxFuture, Clock};
 use crate::metrics::PeerMetrics;
 use control::Router;
@@ -31,7 +34,7 @@ use std::error::Error;
 use std::fmt;
 use std::io;
 use std::mem::take;
-use std::sync::{Arc, Mutex};
+use std::sync::{Arc, Mutex, Weak};
 use std::time::Duration;
 use tokio::sync::mpsc;
 use tokio::task::JoinHandle;
@@ -122,6 +125,7 @@ pub struct GrpcTransport {
     metrics: Arc<PeerMetrics>,
     peers: Mutex<Peers>,
     configured: Vec<Member>,
+    starting: StartingService,
 }
 
 #[derive(Debug, Default)]
@@ -149,7 +153,14 @@ struct Outgoing {
 impl GrpcTransport {
     /// Without peers, until it is attached.
     pub fn new(clock: Arc<dyn Clock>, dialer: Arc<dyn Dial>, metrics: Arc<PeerMetrics>) -> GrpcTransport {
-        GrpcTransport { clock, dialer, metrics, peers: Mutex::default(), configured: Vec::new() }
+        let (peers, configured, starting) = Default::default();
+        GrpcTransport { clock, dialer, metrics, peers, configured, starting }
+    }
+
+    /// The service for the peer URLs while the member repairs its files.
+    #[doc(hidden)]
+    pub fn starting_service(&self) -> StartingService {
+        self.starting.clone()
     }
 
     /// With the peer URLs of the other members in `--initial-cluster`.
@@ -295,11 +306,13 @@ impl Transport for GrpcTransport {
 
     fn fetch(&self, from: &Member, request: FetchRequest) -> Fetched {
         match self.peers().others.get(&from.id) {
-            Some(peer) => {
-                repair::fetch(std::future::ready(peer.link.bulk().map_err(io::Error::other)), request)
-            }
-            None => repair::fetch(repair::connect(Arc::clone(&self.dialer), from.peer_urls.clone()), request),
+            Some(peer) => repair::fetch(peer.link.bulk().map_err(io::Error::other), request),
+            None => repair::dial_and_fetch(&self.clock, &self.dialer, &from.peer_urls, request),
         }
+    }
+
+    fn offer(&self, donor: Weak<dyn Donor>) {
+        self.starting.offer(donor);
     }
 
     fn configured_peers(&self) -> Vec<Member> {

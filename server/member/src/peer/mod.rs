@@ -66,6 +66,9 @@ pub trait Transport: Send + Sync + fmt::Debug {
     fn fetch(&self, _from: &Member, _request: FetchRequest) -> Fetched {
         stream::iter([Err(io::ErrorKind::Unsupported.into())]).boxed()
     }
+    /// Serves peers' `fetch` calls from this donor until `attach`.
+    #[doc(hidden)]
+    fn offer(&self, _donor: Weak<dyn Donor>) {}
     /// The peers to ask when no manifest is readable. An ID is 0 if only the URLs are known.
     #[doc(hidden)]
     fn configured_peers(&self) -> Vec<Member> {
@@ -80,7 +83,8 @@ pub trait Transport: Send + Sync + fmt::Debug {
 pub type Fetched = BoxStream<'static, io::Result<FetchResponse>>;
 
 /// Answers other members' requests for data.
-pub(crate) trait Donor: Send + Sync + fmt::Debug {
+#[doc(hidden)]
+pub trait Donor: Send + Sync + fmt::Debug {
     fn serve(self: Arc<Self>, request: FetchRequest) -> Fetched;
 }
 

@@ -1,10 +1,13 @@
 //! The serving side of the Repair service. It only uses this member's own copy, and never asks a third member.
 
-use super::{Repairer, VALUES_MAX};
+use super::peers::UNKNOWN_CALLER;
+use super::{Repairer, VALUES_MAX, entries};
 use crate::callers::Proof;
 use crate::peer::pb::fetch_request::Wanted;
 use crate::peer::pb::fetched_value::Outcome;
-use crate::peer::pb::{FetchRequest, FetchResponse, FetchedValue, PeerMember, PeerStatus, WantedValue};
+use crate::peer::pb::{
+    FetchRequest, FetchResponse, FetchedValue, PeerMember, PeerStatus, WantedEntries, WantedValue,
+};
 use crate::peer::{Donor, Fetched};
 use crate::storage::value_store::{Caching, window_len};
 use bytes::Bytes;
@@ -49,12 +52,16 @@ impl Repairer {
         let mut state = member.state().await.map_err(io::Error::other)?;
         let recorded = state.members().get(&from).and_then(|caller| caller.incarnation);
         if request.cluster != member.cluster.0 || recorded != Some(Incarnation(request.incarnation)) {
-            return Err(io::Error::other("unknown cluster, member or incarnation"));
+            return Err(io::Error::other(UNKNOWN_CALLER));
         }
         let mut response = FetchResponse::default();
         match request.wanted.ok_or_else(|| io::Error::other("unknown request"))? {
             Wanted::Values(wanted) => response.values = self.values(&state, &wanted.values).await?,
             Wanted::Status(_) => response.status = Some(self.status(&state)),
+            Wanted::Entries(wanted) => {
+                drop(state);
+                return self.send_entries(wanted, responses).await;
+            }
             Wanted::State(wanted) => {
                 if wanted.whole_log {
                     state = self.state_after_whole_log().await?;
@@ -125,6 +132,16 @@ impl Repairer {
             }
             member.clock.sleep_until(member.clock.now().plus_ms(POLL_MS)).await;
         }
+    }
+
+    async fn send_entries(&self, wanted: WantedEntries, responses: &Responses) -> io::Result<()> {
+        let mut spans = std::pin::pin!(self.wal.linked_entries(wanted.first_index, wanted.last_index));
+        while let Some(linked) = spans.next().await {
+            for response in entries::responses(linked, wanted) {
+                responses.send(Ok(response)).await.map_err(|_| io::ErrorKind::BrokenPipe)?;
+            }
+        }
+        Ok(())
     }
 
     async fn send_state(&self, state: StateView, responses: &Responses) -> io::Result<()> {

@@ -10,12 +10,15 @@ use futures_util::StreamExt;
 use std::io;
 use std::sync::Arc;
 
+pub(super) const UNKNOWN_CALLER: &str = "unknown cluster, member or incarnation";
+
 #[derive(Clone, Debug)]
 pub(crate) struct Peers {
     pub(crate) transport: Arc<dyn Transport>,
     pub(crate) clock: Arc<dyn Clock>,
     pub(crate) me: Meta,
     pub(crate) election_timeout_ms: u64,
+    pub(crate) is_starting: bool,
 }
 
 impl Peers {
@@ -32,7 +35,7 @@ impl Peers {
 
     /// For a request with one response.
     pub(crate) async fn ask(&self, peer: &Member, wanted: Wanted) -> io::Result<FetchResponse> {
-        let response = self.next(&mut self.fetch(peer, wanted), self.timeouts_ms(3)).await?;
+        let response = self.next(&mut self.fetch(peer, wanted), self.response_timeout_ms()).await?;
         response.ok_or_else(|| io::Error::other("the call ended without a response"))
     }
 
@@ -47,6 +50,11 @@ impl Peers {
             response = responses.next() => response.transpose(),
             () = timeout => Err(io::Error::new(io::ErrorKind::TimedOut, format!("no response within {timeout_ms} ms"))),
         }
+    }
+
+    /// A starting member also has to connect, which can involve DNS lookups at both ends.
+    pub(super) fn response_timeout_ms(&self) -> u64 {
+        self.timeouts_ms(if self.is_starting { 6 } else { 3 })
     }
 
     /// This many election timeouts, or seconds if that is longer.

@@ -3,6 +3,7 @@
 //! Otherwise bit rot would go unnoticed until the next start, which may be years away. Files are read slowly, in
 //! chunks, to leave disk bandwidth for the WAL.
 
+use super::data_dir::{Meta, repair_meta};
 use super::snapshot_file::{self, READ_BYTES};
 use super::wal::{WalConfig, WalReader, segment_numbers, segment_path};
 use crate::clock::Clock;
@@ -25,6 +26,7 @@ pub struct FilesAtRest {
     pub(crate) snap: PathBuf,
     pub(crate) wal: WalConfig,
     pub(crate) wal_reader: WalReader,
+    pub(crate) boot: u32,
 }
 
 /// One that does not hold what was written to it.
@@ -67,6 +69,13 @@ impl FilesAtRest {
             };
         }
         Ok(damaged)
+    }
+
+    /// Rewrites `member/meta` if it is corrupt, and returns whether it was.
+    pub(crate) async fn repair_meta(&self) -> Result<bool, DiskError> {
+        let WalConfig { cluster, member, incarnation, .. } = self.wal;
+        let dir = self.snap.parent().expect("the snapshots are in the member's directory");
+        repair_meta(&*self.disk, dir, &Meta { cluster, member, incarnation, boot: self.boot }).await
     }
 
     /// Also for index runs, which have the same framing.

@@ -15,7 +15,9 @@
 //! §5.1).
 
 use crate::clock::BoxFuture;
-use crate::disk::{Context, DirLock, Disk, DiskError, NEXT_STEP_OF_A_LOSS, read_all, replace};
+use crate::disk::{
+    Context, DirLock, Disk, DiskError, NEXT_STEP_OF_A_LOSS, is_media_error, read_all, replace,
+};
 use detcd_engine::ids::{ClusterId, Incarnation, MemberId};
 use detcd_engine::probe;
 use std::io;
@@ -268,6 +270,16 @@ impl Drop for DataDir {
 /// Makes the next start replace the state with a peer's. It is only a hint: a start that ignores it finds the cause again.
 pub(crate) async fn request_refetch(disk: &dyn Disk, member_dir: &Path) -> Result<(), DiskError> {
     replace(disk, member_dir, REFETCH, Vec::new()).await
+}
+
+/// Rewrites the `meta` file of a running member if it is corrupt or missing, and returns whether it was.
+pub(super) async fn repair_meta(disk: &dyn Disk, member_dir: &Path, meta: &Meta) -> Result<bool, DiskError> {
+    match read_all(disk, &member_dir.join("meta")).await {
+        // Another valid file means that the directory was replaced, and is no longer this member's.
+        Ok(found) if matches!(parse(&found), Ok(Ok(_))) => Ok(false),
+        Err(error) if !error.is_corruption() && !is_media_error(&error) => Err(error),
+        _ => replace(disk, member_dir, "meta", format(meta)).await.map(|()| true),
+    }
 }
 
 const REFETCH: &str = "refetch";

@@ -2,51 +2,103 @@
 
 use super::link::cause;
 use super::{Dial, FRAME_BYTES_MAX, PeerService};
-use crate::peer::Fetched;
+use crate::clock::Clock;
+use crate::peer::pb::probe_server::Probe;
 use crate::peer::pb::repair_client::RepairClient;
 use crate::peer::pb::repair_server::Repair;
-use crate::peer::pb::{FetchRequest, FetchResponse};
+use crate::peer::pb::{Done, FetchRequest, FetchResponse, PingRequest};
+use crate::peer::race::first_success;
+use crate::peer::{Donor, Fetched};
 use futures_util::stream::{self, BoxStream, StreamExt, TryStreamExt};
 use std::io;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock, Weak};
+use tokio::sync::Notify;
 use tonic::transport::Channel;
 use tonic::{Code, Request, Response, Status};
+
+const STARTING: &str = "the member is repairing its files";
+
+type Responses = BoxStream<'static, Result<FetchResponse, Status>>;
 
 #[doc(hidden)]
 #[tonic::async_trait]
 impl Repair for PeerService {
-    type FetchStream = BoxStream<'static, Result<FetchResponse, Status>>;
+    type FetchStream = Responses;
 
     async fn fetch(&self, request: Request<FetchRequest>) -> Result<Response<Self::FetchStream>, Status> {
-        let responses = self.inbox.serve_fetch(request.into_inner());
-        Ok(Response::new(responses.map_err(|error| Status::unavailable(error.to_string())).boxed()))
+        Ok(respond(self.inbox.serve_fetch(request.into_inner())))
     }
 }
 
-/// Connects to the first of the URLs that accepts a connection.
-pub(super) async fn connect(dialer: Arc<dyn Dial>, urls: Vec<String>) -> io::Result<Channel> {
-    let mut failure = io::Error::other("the member has no peer URL");
-    for url in urls {
-        match dialer.open(&url).await {
-            Ok(channel) => return Ok(channel),
-            Err(error) => failure = error,
-        }
+/// The Repair and Probe services of a member that has not started, because its files are corrupt.
+#[derive(Clone, Debug, Default)]
+pub struct StartingService(Arc<(OnceLock<Weak<dyn Donor>>, Notify)>);
+
+impl StartingService {
+    pub(super) fn offer(&self, offered: Weak<dyn Donor>) {
+        let (donor, is_set) = &*self.0;
+        donor.get_or_init(|| offered);
+        is_set.notify_one();
     }
-    Err(failure)
+
+    /// Returns once there is something to serve, which is never in an ordinary start.
+    pub async fn needed(&self) {
+        let (_, is_set) = &*self.0;
+        is_set.notified().await;
+    }
 }
 
-pub(super) fn fetch(
-    channel: impl Future<Output = io::Result<Channel>> + Send + 'static,
+#[tonic::async_trait]
+impl Repair for StartingService {
+    type FetchStream = Responses;
+
+    async fn fetch(&self, request: Request<FetchRequest>) -> Result<Response<Responses>, Status> {
+        let (donor, _) = &*self.0;
+        let donor = donor.get().and_then(Weak::upgrade).ok_or_else(|| Status::unavailable(STARTING))?;
+        Ok(respond(donor.serve(request.into_inner())))
+    }
+}
+
+/// Without this service, peers would take the member for a running one of an older release.
+#[tonic::async_trait]
+impl Probe for StartingService {
+    async fn ping(&self, _: Request<PingRequest>) -> Result<Response<Done>, Status> {
+        Err(Status::unavailable(STARTING))
+    }
+}
+
+fn respond(responses: Fetched) -> Response<Responses> {
+    Response::new(responses.map_err(|error| Status::unavailable(error.to_string())).boxed())
+}
+
+/// Uses the first of the URLs at which the call is accepted.
+pub(super) fn dial_and_fetch(
+    clock: &Arc<dyn Clock>,
+    dialer: &Arc<dyn Dial>,
+    urls: &[String],
     request: FetchRequest,
 ) -> Fetched {
-    let call = async move {
-        let mut client = RepairClient::new(channel.await?).max_decoding_message_size(FRAME_BYTES_MAX);
-        let responses = client.fetch(Request::new(request)).await.map_err(error)?.into_inner();
-        io::Result::Ok(stream::try_unfold(responses, |mut responses| async move {
-            Ok(responses.message().await.map_err(error)?.map(|response| (response, responses)))
-        }))
+    let attempt = |url: String| {
+        let (dialer, request) = (Arc::clone(dialer), request.clone());
+        async move { call(dialer.open(&url).await?, request).await }
     };
-    stream::once(call).try_flatten().boxed()
+    let (clock, attempts) = (Arc::clone(clock), urls.iter().cloned().map(attempt).collect());
+    let last =
+        |mut errors: Vec<_>| errors.pop().unwrap_or_else(|| io::Error::other("the member has no peer URL"));
+    stream::once(async move { first_success(&*clock, attempts).await.map_err(last) }).try_flatten().boxed()
+}
+
+pub(super) fn fetch(channel: io::Result<Channel>, request: FetchRequest) -> Fetched {
+    stream::once(async move { call(channel?, request).await }).try_flatten().boxed()
+}
+
+async fn call(channel: Channel, request: FetchRequest) -> io::Result<Fetched> {
+    let mut client = RepairClient::new(channel).max_decoding_message_size(FRAME_BYTES_MAX);
+    let responses = client.fetch(Request::new(request)).await.map_err(error)?.into_inner();
+    let responses = stream::try_unfold(responses, |mut responses| async move {
+        Ok(responses.message().await.map_err(error)?.map(|response| (response, responses)))
+    });
+    Ok(responses.boxed())
 }
 
 fn error(status: Status) -> io::Error {

@@ -1,7 +1,7 @@
 //! Deletes the files that no view uses and no manifest names.
 
 use super::{ValueStore, lock};
-use crate::disk::{Context, DiskError};
+use crate::disk::{Context, DiskError, is_media_error};
 use detcd_engine::probe;
 use detcd_engine::storage::{FileList, named_files};
 use std::collections::BTreeSet;
@@ -54,7 +54,10 @@ impl ValueStore {
         };
         let mut length = PREFIX_BYTES;
         loop {
-            let prefix = file.read_at(0, length).await.context("read", path)?;
+            let prefix = match file.read_at(0, length).await.context("read", path) {
+                Err(error) if is_media_error(&error) => return Ok(None),
+                prefix => prefix?,
+            };
             match named_files(&prefix) {
                 Ok(None) if prefix.len() == length => length *= 4,
                 found => return Ok(found.ok().flatten()),

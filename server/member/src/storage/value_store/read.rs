@@ -4,7 +4,7 @@ use super::damage::Damage;
 use super::load::Files;
 use super::write::{ValueWriter, WriteError};
 use super::{Dir, Kind, ValueStore, lock};
-use crate::disk::{Context, Disk, DiskError, File};
+use crate::disk::{Context, Disk, DiskError, File, is_media_error};
 use detcd_engine::probe;
 use detcd_engine::raft::SnapshotMeta;
 use detcd_engine::snapshot::{self, Reader, SnapshotError, Writer, meta_of};
@@ -62,6 +62,13 @@ fn corrupt(path: &Path, at: u64, problem: impl ToString) -> StateError {
         path: Some(path.to_owned()),
         cause: SnapshotError { at, problem: problem.to_string() },
     }
+}
+
+/// Bytes that the device cannot read are as lost as corrupt ones.
+fn read_result(read: io::Result<Vec<u8>>, path: &Path, at: u64) -> Result<Vec<u8>, StateError> {
+    let classify =
+        |error: DiskError| if is_media_error(&error) { corrupt(path, at, error.cause) } else { error.into() };
+    read.context("read", path).map_err(classify)
 }
 
 /// For a first state, which this process has verified.
@@ -176,7 +183,7 @@ impl ValueStore {
         let mut import = Import { reader: Reader::paged(true), ..self.import() };
         let (mut offset, mut converted_bytes) = (0, None);
         loop {
-            let chunk = file.read_at(offset, READ_BYTES).await.context("read", path)?;
+            let chunk = read_result(file.read_at(offset, READ_BYTES).await, path, offset)?;
             if chunk.is_empty() {
                 break;
             }
@@ -286,7 +293,7 @@ impl FileReader<'_> {
                 format!("expected {data_bytes} bytes of values and a footer"),
             ));
         };
-        let footer = file.read_at(data_bytes, footer_bytes as usize).await.context("read", &path)?;
+        let footer = read_result(file.read_at(data_bytes, footer_bytes as usize).await, &path, data_bytes)?;
         ValueFile::decode((self.pin)(number, Kind::Values), data_bytes, footer.into())
             .map_err(|problem| corrupt(&path, data_bytes, problem))
     }
@@ -298,7 +305,7 @@ impl FileReader<'_> {
         let (mut run, mut offset) = (RunReader::new((self.pin)(number, Kind::Run)), 0);
         let mut next = file.read_at(0, READ_BYTES);
         loop {
-            let chunk = next.await.context("read", &path)?;
+            let chunk = read_result(next.await, &path, offset)?;
             if chunk.is_empty() {
                 return run.finish().map_err(in_file);
             }

@@ -2,7 +2,7 @@
 
 use super::load::Failures;
 use super::{Kind, StateError, ValueStore};
-use crate::disk::{DiskError, is_media_error};
+use crate::disk::DiskError;
 use detcd_engine::mvcc::RecordRef;
 use detcd_engine::storage::Values;
 use std::io;
@@ -30,7 +30,6 @@ impl ValueStore {
     /// Checks the footer of a value file.
     pub(crate) async fn verify_footer(&self, number: u64, data_bytes: u64) {
         match self.check_footer(number, data_bytes).await {
-            Err(StateError::Disk(error)) if is_media_error(&error) => self.report(number, &error),
             Ok(()) | Err(StateError::Disk(_)) => {}
             Err(corrupt) => {
                 let cause = io::Error::new(io::ErrorKind::InvalidData, corrupt.to_string());

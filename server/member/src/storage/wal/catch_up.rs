@@ -6,7 +6,9 @@ use super::{WalConfig, begins_by, segment_path};
 use crate::disk::{Context, Disk, DiskError};
 use crate::storage::pending_reads::PendingReads;
 use detcd_engine::raft::{LogRead, LogRecord};
+use detcd_engine::wal::repair::{LinkedEntry, Linker};
 use detcd_engine::wal::{Chain, read_records};
+use futures_util::stream::{self, Stream};
 use std::collections::VecDeque;
 use std::io;
 use std::path::PathBuf;
@@ -112,6 +114,29 @@ impl WalReader {
             self.read(span).await?.into_iter().for_each(|record| read.push(record));
         }
         Ok(())
+    }
+
+    /// The entries of the intact spans that may have these indexes, one span at a time.
+    pub(crate) fn linked_entries(
+        &self,
+        first_index: u64,
+        last_index: u64,
+    ) -> impl Stream<Item = Vec<LinkedEntry>> {
+        // The entry before the first one has the term that links it.
+        let index = first_index.saturating_sub(1).max(self.removed_index() + 1);
+        stream::unfold(Some((None, Linker::default())), move |state| async move {
+            let (previous, mut linker) = state?;
+            let span = self.spans.find(index, previous)?;
+            let Ok(records) = self.read(span).await else {
+                return Some((Vec::new(), Some((Some(span), Linker::default()))));
+            };
+            // Until they are committed, a later span may replace them.
+            let is_last = records.iter().any(|record| {
+                matches!(record, LogRecord::Append { hard_state: Some(state), .. } if state.commit >= last_index)
+            });
+            let linked = records.into_iter().flat_map(|record| linker.link(record)).collect();
+            Some((linked, (!is_last).then_some((Some(span), linker))))
+        })
     }
 
     /// Reads the durable part of the newest segment. If that fails, the next append begins a new segment, so that

@@ -16,11 +16,11 @@ mod reread;
 pub(crate) use catch_up::WalReader;
 pub(crate) use recover::open_with;
 pub use recover::{OpenError, Opened, open};
-pub(crate) use replace::{OldSegments, last_hard_state, read_intact, replace};
+pub(crate) use replace::{OldSegments, has_corrupt_version, read_fragments, read_intact, replace};
 pub(crate) use reread::{RereadError, reread};
 
 use super::pending_reads::PendingReads;
-use crate::disk::{Context, Disk, DiskError, File};
+use crate::disk::{Context, Disk, DiskError, File, is_media_error};
 use catch_up::Spans;
 use detcd_engine::ids::{ClusterId, Incarnation, MemberId};
 use detcd_engine::interface::Retention;
@@ -362,7 +362,10 @@ fn header(
 async fn begins_by(disk: &dyn Disk, config: &WalConfig, number: u64, index: u64) -> Result<bool, DiskError> {
     let (path, WalConfig { cluster, member, incarnation, .. }) = (segment_path(&config.dir, number), config);
     let file = disk.open(&path).await.context("open", &path)?;
-    let header = file.read_at(0, HEADER_BYTES).await.context("read", &path)?;
+    let header = match file.read_at(0, HEADER_BYTES).await.context("read", &path) {
+        Err(error) if is_media_error(&error) => return Ok(false),
+        header => header?,
+    };
     let (cluster, member, incarnation) = (*cluster, *member, *incarnation);
     let expected = ExpectedSegment { cluster, member, incarnation, number, previous: None };
     let mut reader = SegmentReader::new(expected, false, HEADER_BYTES);

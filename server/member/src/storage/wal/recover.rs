@@ -59,6 +59,11 @@ impl OpenError {
     /// Whether bytes were lost, as opposed to a mistake that an operator can undo.
     pub(crate) fn is_corruption(&self) -> bool {
         match self {
+            // The end of the previous segment reads as zeros.
+            OpenError::Segment {
+                cause: WalError::Identity { what: "previous segment checksum", .. },
+                ..
+            } => true,
             OpenError::Segment { cause, .. } => {
                 !matches!(cause, WalError::Version { .. } | WalError::Identity { .. })
             }

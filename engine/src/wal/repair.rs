@@ -1,0 +1,161 @@
+//! Rebuilds a corrupt WAL from its intact records and those of other members. Not a stable API.
+//!
+//! An index and a term identify an entry, and the whole log before it (Raft's Log Matching property). If the records
+//! after the last corrupt one still show the last entry and the hard state, the log is therefore known, and any member may
+//! supply its missing entries, whether or not that member can start and whether or not they are committed.
+//!
+//! ```text
+//!   this member   4 ◀─ 5    ?    7 ◀─ 8 ◀─ end        each arrow is the term of the previous entry
+//!   a peer        ?    5 ◀─ 6 ◀─ 7    ?
+//! ```
+
+mod linked;
+#[cfg(test)]
+mod tests;
+
+pub use linked::{LinkedEntry, Linker, decode_linked, encode_linked};
+
+use super::reader::{IntactRecords, zeros_at_end};
+use super::segment::record;
+use super::{ExpectedSegment, HEADER_BYTES, LogTail, MAGIC, VERSION, read_header};
+use crate::raft::{HardState, LogEntry, LogRecord};
+use bytes::Bytes;
+use std::collections::BTreeMap;
+
+/// The index and the term of an entry.
+pub type LogPosition = (u64, u64);
+
+/// The intact parts of a WAL, and the entries that peers have supplied.
+#[derive(Debug, Default)]
+pub struct Fragments {
+    /// Oldest first. Entries that the oldest covers are not kept.
+    snapshots: Vec<LogPosition>,
+    entries: BTreeMap<LogPosition, LinkedEntry>,
+    linker: Linker,
+    /// Each is `None` while a corrupt record may have changed it.
+    hard_state: Option<HardState>,
+    last: Option<LogPosition>,
+}
+
+/// The end of a log, without gaps.
+#[derive(Clone, Debug, PartialEq)]
+pub struct Suffix {
+    /// The position before `entries`.
+    pub base: LogPosition,
+    /// Up to the last entry of the log.
+    pub entries: Vec<LogEntry>,
+    /// The current one.
+    pub hard_state: HardState,
+}
+
+impl Fragments {
+    /// For a member with these snapshots, oldest first.
+    pub fn new(snapshots: Vec<LogPosition>) -> Fragments {
+        Fragments { snapshots, ..Fragments::default() }
+    }
+
+    /// The entries up to this index are not needed.
+    pub fn covered_index(&self) -> u64 {
+        self.snapshots.first().map_or(0, |(index, _)| *index)
+    }
+
+    /// Reads the next segment that exists. Bytes that could not be read must not be given as zeros.
+    pub fn push_segment(&mut self, bytes: &[u8], expected: &ExpectedSegment) {
+        let header = Bytes::copy_from_slice(&bytes[..bytes.len().min(HEADER_BYTES)]);
+        let Ok((header, mut chain)) = read_header(&header, expected) else { return self.skip_gap() };
+        let LogTail { hard_state, last_index, last_term } = header.tail;
+        (self.hard_state, self.last) = (Some(hard_state), Some((last_index, last_term)));
+        self.linker.continue_at((last_index, last_term));
+        let rest = &bytes[HEADER_BYTES..];
+        for found in IntactRecords::new(rest, rest.len(), chain) {
+            if std::mem::replace(&mut chain, found.end) != found.start {
+                self.skip_gap();
+            }
+            match record(Bytes::copy_from_slice(&rest[found.body]), found.start.end_offset) {
+                Ok(record) => self.push(record),
+                Err(_) => self.skip_gap(),
+            }
+        }
+        // On a disk that is known to corrupt data, an invalid last record is not taken for a torn write.
+        let used_bytes = (bytes.len() - zeros_at_end(bytes)) as u64;
+        if used_bytes > chain.end_offset || (bytes.len() as u64) < header.segment_bytes {
+            self.skip_gap();
+        }
+    }
+
+    /// I24: the lost records may have held a vote, or replaced entries.
+    fn skip_gap(&mut self) {
+        (self.hard_state, self.last, self.linker) = (None, None, Linker::default());
+    }
+
+    fn push(&mut self, record: LogRecord) {
+        let (hard_state, last) = match &record {
+            LogRecord::Append { hard_state, entries } => {
+                (*hard_state, entries.last().map(|entry| (entry.index, entry.term)))
+            }
+            LogRecord::Installed { hard_state, meta } => (Some(*hard_state), Some((meta.index, meta.term))),
+        };
+        (self.hard_state, self.last) = (hard_state.or(self.hard_state), last.or(self.last));
+        self.linker.link(record).into_iter().for_each(|linked| self.add(linked));
+    }
+
+    /// Adds an entry of any member's WAL. It is only used if it belongs to this member's log.
+    pub fn add(&mut self, linked: LinkedEntry) {
+        if linked.entry.index > self.covered_index() {
+            let previous_term = linked.previous_term;
+            let known = self.entries.entry((linked.entry.index, linked.entry.term)).or_insert(linked);
+            known.previous_term = known.previous_term.or(previous_term);
+        }
+    }
+
+    /// In the order of their indexes, including those that were replaced.
+    pub fn entries(&self) -> impl Iterator<Item = &LinkedEntry> {
+        self.entries.values()
+    }
+
+    /// `None` if the member may have lost a vote.
+    pub fn hard_state(&self) -> Option<HardState> {
+        self.hard_state
+    }
+
+    /// As much of the log as is known, back from its end. `None` if the end or the hard state is lost.
+    pub fn suffix(&self) -> Option<Suffix> {
+        let (hard_state, mut base, mut entries) = (self.hard_state?, self.last?, Vec::new());
+        while let Some(linked) = self.entries.get(&base)
+            && let Some(previous) = self.previous(linked)
+        {
+            entries.push(linked.entry.clone());
+            base = previous;
+        }
+        entries.reverse();
+        Some(Suffix { base, entries, hard_state })
+    }
+
+    fn previous(&self, LinkedEntry { entry, previous_term }: &LinkedEntry) -> Option<LogPosition> {
+        let position = (entry.index - 1, previous_term.unwrap_or(entry.term));
+        // A leader only appends, so two adjacent entries of one term are always in the same log.
+        let exists = || self.entries.contains_key(&position) || self.snapshots.contains(&position);
+        (previous_term.is_some() || exists()).then_some(position)
+    }
+
+    /// The suffix, once it reaches back to a snapshot. Nothing is lost then.
+    pub fn whole_log(&self) -> Option<Suffix> {
+        self.suffix().filter(|suffix| self.snapshots.iter().any(|snapshot| suffix.after(*snapshot).is_some()))
+    }
+}
+
+impl Suffix {
+    /// The entries after this position, if it is the base or one of the entries.
+    pub fn after(&self, (index, term): LogPosition) -> Option<&[LogEntry]> {
+        let count = usize::try_from(index.checked_sub(self.base.0)?).ok()?;
+        let (before, after) = self.entries.split_at_checked(count)?;
+        (before.last().map_or(self.base.1, |entry| entry.term) == term).then_some(after)
+    }
+}
+
+/// Whether a segment that reports another format has a valid header of this one, apart from the version field.
+pub fn has_corrupt_version(header: &[u8]) -> bool {
+    let Some(header) = header.get(MAGIC.len() + 4..HEADER_BYTES) else { return false };
+    let (fields, checksum) = header.split_at(header.len() - 4);
+    crc32c::crc32c(&[&MAGIC[..], &VERSION.to_le_bytes(), fields].concat()).to_le_bytes() == checksum
+}

@@ -1,0 +1,141 @@
+//! The exchange of WAL entries at startup. A member that cannot start offers its intact entries while it asks for those
+//! that it lacks, so that members whose WALs are all corrupt repair each other.
+
+use super::Peers;
+use super::peers::UNKNOWN_CALLER;
+use crate::peer::pb::fetch_request::Wanted;
+use crate::peer::pb::{FetchRequest, FetchResponse, WantedEntries};
+use crate::peer::{Donor, Fetched};
+use detcd_engine::command::{Command, decode_entry};
+use detcd_engine::ids::{ClusterId, Incarnation, MemberId};
+use detcd_engine::membership::{Member, MembershipChange};
+use detcd_engine::probe;
+use detcd_engine::wal::repair::{Fragments, LinkedEntry, Suffix, decode_linked, encode_linked};
+use futures_util::stream::{self, StreamExt};
+use std::collections::BTreeMap;
+use std::io;
+use std::sync::Arc;
+
+/// A response ends with the entry that reaches this size.
+const RESPONSE_BYTES: usize = 256 * 1024;
+
+/// The intact entries of a member that has not started. They are served until this is dropped.
+#[derive(Debug)]
+pub(crate) struct Offer {
+    cluster: ClusterId,
+    callers: BTreeMap<MemberId, Incarnation>,
+    /// In the order of their indexes.
+    entries: Vec<LinkedEntry>,
+}
+
+impl Donor for Offer {
+    fn serve(self: Arc<Self>, request: FetchRequest) -> Fetched {
+        let is_known = request.cluster == self.cluster.0
+            && self.callers.get(&MemberId(request.from)) == Some(&Incarnation(request.incarnation));
+        let error = match request.wanted {
+            Some(Wanted::Entries(wanted)) if is_known => {
+                probe!("entries_served_before_start");
+                return stream::iter(responses(self.entries.clone(), wanted).map(Ok)).boxed();
+            }
+            Some(Wanted::Entries(_)) => UNKNOWN_CALLER,
+            _ => "it has corrupt files too",
+        };
+        stream::iter([Err(io::Error::other(error))]).boxed()
+    }
+}
+
+/// Encodes those of the entries that are wanted.
+pub(super) fn responses(
+    entries: Vec<LinkedEntry>,
+    wanted: WantedEntries,
+) -> impl Iterator<Item = FetchResponse> {
+    let indexes = wanted.first_index..=wanted.last_index;
+    let mut entries = entries.into_iter().filter(move |linked| indexes.contains(&linked.entry.index));
+    std::iter::from_fn(move || {
+        let (mut batch, mut size_bytes) = (Vec::new(), 0);
+        while size_bytes < RESPONSE_BYTES
+            && let Some(linked) = entries.next()
+        {
+            size_bytes += size_of::<LinkedEntry>() + linked.entry.data.len();
+            batch.push(linked);
+        }
+        (size_bytes > 0)
+            .then(|| FetchResponse { piece: encode_linked(&batch).into(), ..FetchResponse::default() })
+    })
+}
+
+/// The incarnations in a manifest, and those that were published in the log. A removal counts even if it was rejected.
+fn incarnations(members: &[Member], log: &Fragments) -> BTreeMap<MemberId, Incarnation> {
+    let mut known: BTreeMap<_, _> =
+        members.iter().filter_map(|member| Some((member.id, member.incarnation?))).collect();
+    for proposal in
+        log.entries().flat_map(|linked| decode_entry(linked.entry.data.clone()).unwrap_or_default())
+    {
+        match proposal.command {
+            Command::Attributes(published) => _ = known.entry(published.id).or_insert(published.incarnation),
+            Command::Membership(MembershipChange::Remove(id), _) => _ = known.remove(&id),
+            _ => {}
+        }
+    }
+    known
+}
+
+impl Peers {
+    /// `members` are those of the newest readable manifest.
+    pub(crate) fn offer(&self, members: &[Member], log: &Fragments) -> Arc<Offer> {
+        let (callers, entries) = (incarnations(members, log), log.entries().cloned().collect());
+        let offer = Arc::new(Offer { cluster: self.me.cluster, callers, entries });
+        self.transport.offer(Arc::<Offer>::downgrade(&offer));
+        offer
+    }
+
+    /// Asks all members at once for the entries that the log lacks, and returns it as soon as it is whole.
+    pub(crate) async fn complete(&self, members: &[Member], log: &mut Fragments) -> Option<Suffix> {
+        let first_index = log.covered_index().saturating_add(1);
+        let wanted = WantedEntries { first_index, last_index: log.suffix()?.base.0 };
+        // The status request that follows reports why a peer fails.
+        let from = |peer| {
+            let next = |mut responses: Fetched| async move {
+                let response = self.next(&mut responses, self.response_timeout_ms()).await.ok()??;
+                Some((decode_linked(response.piece).ok()?, responses))
+            };
+            stream::unfold(self.fetch(peer, Wanted::Entries(wanted)), next).boxed()
+        };
+        let mut batches = stream::select_all(members.iter().map(from));
+        while let Some(batch) = batches.next().await {
+            batch.into_iter().for_each(|linked| log.add(linked));
+            if let Some(whole) = log.whole_log() {
+                probe!("wal_completed_by_peers");
+                return Some(whole);
+            }
+        }
+        None
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use detcd_engine::raft::{EntryKind, LogEntry};
+
+    #[tokio::test]
+    async fn an_offer_serves_the_wanted_entries_to_known_incarnations_only() {
+        let entry = |index| LogEntry { index, term: 1, kind: EntryKind::Commands, data: "data".into() };
+        let entries: Vec<_> =
+            (1..9).map(|index| LinkedEntry { entry: entry(index), previous_term: None }).collect();
+        let callers = [(MemberId(2), Incarnation(3))].into();
+        let offer = Arc::new(Offer { cluster: ClusterId(1), callers, entries });
+        let call = async |(cluster, from, incarnation)| {
+            let wanted = Some(Wanted::Entries(WantedEntries { first_index: 3, last_index: 5 }));
+            Arc::clone(&offer)
+                .serve(FetchRequest { cluster, from, incarnation, wanted })
+                .next()
+                .await
+                .unwrap()
+        };
+        assert_eq!(decode_linked(call((1, 2, 3)).await.unwrap().piece).unwrap(), offer.entries[2..5]);
+        for caller in [(9, 2, 3), (1, 9, 3), (1, 2, 9), (1, 9, 0)] {
+            assert_eq!(call(caller).await.unwrap_err().to_string(), UNKNOWN_CALLER);
+        }
+    }
+}
