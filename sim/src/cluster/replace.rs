@@ -82,7 +82,8 @@ impl Cluster {
         let asks = [list, Request::Membership(change.clone())];
         let twice_each = (0..self.size()).flat_map(|place| [place, place]);
         for (place, request) in twice_each.cycle().zip(asks.iter().cycle()) {
-            let Some(member) = self.handle(place) else {
+            // The Cluster service rejects calls to a learner.
+            let Some(member) = self.handle(place).filter(|member| !member.status().is_learner) else {
                 sleep(RETRY).await;
                 continue;
             };
