@@ -37,6 +37,7 @@ func main() {
 	compareCPU(servers, filter)
 	compareFairness(servers, filter)
 	compareFaults(servers, filter)
+	compareLogins(servers, filter)
 	measureScaling(servers[0], filter)
 	measureOnCall(servers[0], filter)
 }
