@@ -12,6 +12,7 @@
 
 mod donor;
 mod entries;
+mod members;
 mod peers;
 
 pub(crate) use peers::Peers;

@@ -222,7 +222,11 @@ async fn repair(
 ) -> Result<ReadFiles, StartError> {
     let names = snapshot_file::list(&**files.disk, files.snap).await?;
     let mut log = wal::read_fragments(&**files.disk, files.wal, &names).await?;
-    let members = if opening.is_survivor { Vec::new() } else { files.known_members(&names).await };
+    let members = if opening.is_survivor {
+        Vec::new()
+    } else {
+        files.peers.known_members(&**files.disk, files.snap, &names, &log).await
+    };
     let _offer = (!members.is_empty()).then(|| files.peers.offer(&members, &log));
     let mut needs_state = !matches!(error, Some(StartError::Wal(_)));
     loop {

@@ -12,7 +12,7 @@
 //! - The vote may be unknown. A candidate persists its term before it asks for votes, so
 //!   the member asks every other voter for its term, and casts its vote in the highest for itself.
 
-use crate::disk::{Context, Disk, DiskError};
+use crate::disk::{Disk, DiskError};
 use crate::peer::pb::fetch_request::Wanted;
 use crate::peer::pb::{Done, PeerStatus, WantedState};
 use crate::repair::Peers;
@@ -28,7 +28,6 @@ use detcd_engine::raft::{HardState, RecoveredLog, SnapshotMeta};
 use detcd_engine::release::Release;
 use detcd_engine::snapshot::{Checkpoint, meta_of};
 use detcd_engine::state::State;
-use detcd_engine::storage::named_members;
 use detcd_engine::wal::repair::{Fragments, Suffix};
 use futures_util::future::join_all;
 use std::path::Path;
@@ -39,8 +38,6 @@ const PATIENCE_TIMEOUTS: u64 = 15;
 const PIECE_TIMEOUTS: u64 = 60;
 const RETRY_MS: u64 = 500;
 const PROGRESS_INTERVAL_MS: u64 = 5000;
-/// A manifest's header is within this.
-const HEADER_BYTES_MAX: usize = 4 * 1024 * 1024;
 
 /// Why the files were not replaced.
 #[derive(Debug, thiserror::Error)]
@@ -110,19 +107,6 @@ impl Refetch<'_> {
         }
     }
 
-    /// The others in the newest manifest whose header is intact, or else those of `--initial-cluster`.
-    pub(super) async fn known_members(&self, names: &[SnapshotName]) -> Vec<Member> {
-        for path in names.iter().rev().map(|name| name.path(self.snap)) {
-            let prefix = async { self.disk.open(&path).await?.read_at(0, HEADER_BYTES_MAX).await };
-            let mut members = named_members(&prefix.await.context("read", &path).unwrap_or_default());
-            members.retain(|member| member.id != self.peers.me.member);
-            if !members.is_empty() {
-                return members;
-            }
-        }
-        self.peers.transport.configured_peers()
-    }
-
     async fn fetch_state(
         &self,
         members: &mut Vec<Member>,
@@ -145,13 +129,16 @@ impl Refetch<'_> {
         let newest = statuses.iter().max_by_key(|status| status.applied_index);
         let newest = newest.ok_or_else(|| refusal("no other member is running"))?;
         let others = newest.members.iter().filter(|member| member.id != me.0);
-        *members = others
+        let current: Vec<Member> = others
             .map(|member| Member::new(MemberId(member.id), member.urls.clone(), member.is_learner))
             .collect();
+        // That member may lag, so the next attempt asks the others too.
+        members.retain(|known| known.id != MemberId(0) && current.iter().all(|member| member.id != known.id));
+        members.extend(current.iter().cloned());
         let has_responded = |member: &Member| statuses.iter().any(|status| status.member == member.id.0);
         let leader = statuses.iter().filter(|status| status.is_leader).max_by_key(|status| status.term);
         if log.hard_state().is_none()
-            && !members.iter().all(|member| member.is_learner || has_responded(member))
+            && !current.iter().all(|member| member.is_learner || has_responded(member))
         {
             return Err(refusal("this member may have lost its vote, so every other voter must respond"));
         }
@@ -159,7 +146,7 @@ impl Refetch<'_> {
         let is_continued = suffix.as_ref().is_some_and(|suffix| newest.applied_index >= suffix.base.0);
         let source = if is_continued { Some(newest) } else { leader };
         let source = source.ok_or_else(|| refusal("the other members have no leader"))?;
-        let source = members.iter().find(|member| member.id.0 == source.member);
+        let source = current.iter().find(|member| member.id.0 == source.member);
         let source = source.ok_or_else(|| refusal("the source is no longer a member"))?;
         let (meta, state) = self.import(source, !is_continued).await?;
         // The source may have restarted since it reported its status.

@@ -6,9 +6,8 @@ use super::peers::UNKNOWN_CALLER;
 use crate::peer::pb::fetch_request::Wanted;
 use crate::peer::pb::{FetchRequest, FetchResponse, WantedEntries};
 use crate::peer::{Donor, Fetched};
-use detcd_engine::command::{Command, decode_entry};
 use detcd_engine::ids::{ClusterId, Incarnation, MemberId};
-use detcd_engine::membership::{Member, MembershipChange};
+use detcd_engine::membership::Member;
 use detcd_engine::probe;
 use detcd_engine::wal::repair::{Fragments, LinkedEntry, Suffix, decode_linked, encode_linked};
 use futures_util::stream::{self, StreamExt};
@@ -64,26 +63,11 @@ pub(super) fn responses(
     })
 }
 
-/// The incarnations in a manifest, and those that were published in the log. A removal counts even if it was rejected.
-fn incarnations(members: &[Member], log: &Fragments) -> BTreeMap<MemberId, Incarnation> {
-    let mut known: BTreeMap<_, _> =
-        members.iter().filter_map(|member| Some((member.id, member.incarnation?))).collect();
-    for proposal in
-        log.entries().flat_map(|linked| decode_entry(linked.entry.data.clone()).unwrap_or_default())
-    {
-        match proposal.command {
-            Command::Attributes(published) => _ = known.entry(published.id).or_insert(published.incarnation),
-            Command::Membership(MembershipChange::Remove(id), _) => _ = known.remove(&id),
-            _ => {}
-        }
-    }
-    known
-}
-
 impl Peers {
-    /// `members` are those of the newest readable manifest.
+    /// Offers the entries to those of the members whose incarnation is known.
     pub(crate) fn offer(&self, members: &[Member], log: &Fragments) -> Arc<Offer> {
-        let (callers, entries) = (incarnations(members, log), log.entries().cloned().collect());
+        let callers = members.iter().filter_map(|member| Some((member.id, member.incarnation?))).collect();
+        let entries = log.entries().cloned().collect();
         let offer = Arc::new(Offer { cluster: self.me.cluster, callers, entries });
         self.transport.offer(Arc::<Offer>::downgrade(&offer));
         offer
