@@ -145,6 +145,12 @@ impl Engine {
                 // As of the probe, because the report may predate a stall that all members share.
                 HandoverCause::Stalled(work) => {
                     let own_ms = own(work).pending_ms(probed_at);
+                    probe!(
+                        "stale_latency_ignored",
+                        own_ms >= self.overdue_ms(work)
+                            && report.latency_ms[work as usize] <= own_ms / ADVANTAGE
+                            && !beats(work, own_ms)
+                    );
                     own_ms >= self.overdue_ms(work)
                         && beats(work, own_ms)
                         && (work != DiskWork::Wal || is_ahead)
