@@ -48,7 +48,9 @@ pub use crate::mvcc::{
 };
 pub use crate::snapshot::reader::named_members;
 pub use crate::snapshot::{FileList, named_files};
-pub use cleanup::{Cleanup, NewIndex, Rewrite, Urgency, reclaimable_bytes, reserve_bytes};
+pub use cleanup::{
+    Cleanup, NewIndex, Rewrite, Urgency, charged_bytes, reclaimable_bytes, reserve_bytes, sparse_bytes,
+};
 pub use flush::{Flush, FlushChunk};
 pub(crate) use index_size::index_exceeds;
 pub use index_size::{full_index_bytes, index_bytes};

@@ -101,7 +101,7 @@ impl Store {
     /// revision, so they must not prevent writes.
     pub(crate) fn charged(&self) -> Total {
         let mut charged = self.kept;
-        charged.subtract(self.current.history.transient_at(self.compacted_revision()));
+        charged.subtract(self.current.transient());
         charged
     }
 

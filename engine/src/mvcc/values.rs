@@ -205,7 +205,7 @@ impl Values {
     }
 
     /// The size of all write buffers.
-    pub(crate) fn buffered_bytes(&self) -> u64 {
+    pub fn buffered_bytes(&self) -> u64 {
         self.active.size_bytes + self.sealed().iter().map(|buffer| buffer.size_bytes).sum::<u64>()
     }
 }

@@ -57,6 +57,11 @@ impl View {
         self.compacted
     }
 
+    /// The versions that are kept only for watchers of the compacted revision.
+    pub(crate) fn transient(&self) -> super::Total {
+        self.history.transient_at(self.compacted)
+    }
+
     #[doc(hidden)]
     pub fn values(&self) -> &Values {
         &self.values

@@ -15,6 +15,8 @@ use std::sync::Arc;
 const SMALL_FILES_MAX: u64 = 32;
 /// The most versions that one cleanup moves, which bounds its memory. The next cleanup continues.
 const MOVED_VERSIONS_MAX: u64 = 2_000_000;
+/// On a full disk, a file is rewritten once one of this many parts is unreachable.
+const FULL_DISK_PARTS: u64 = 8;
 
 fn files_of(state: &StateView) -> Option<&Arc<Files>> {
     let files = state.mvcc.values.files.as_ref()?;
@@ -33,6 +35,17 @@ pub fn reclaimable_bytes(state: &StateView) -> u64 {
     let data_bytes: u64 = values.files().map(|(_, data_bytes)| data_bytes).sum();
     let run_bytes: u64 = files.runs.iter().map(|run| run.weight_bytes).sum();
     (data_bytes + run_bytes + values.buffered_bytes()).saturating_sub(state.kept.bytes)
+}
+
+/// The least that a cleanup frees on a full disk, however the unreachable values are spread over the files.
+pub fn sparse_bytes(state: &StateView) -> u64 {
+    let data_bytes: u64 = state.mvcc.values.files().map(|(_, data_bytes)| data_bytes).sum();
+    (data_bytes - data_bytes / FULL_DISK_PARTS).saturating_sub(state.kept.external_bytes)
+}
+
+/// The size of the state, as it counts towards the quota.
+pub fn charged_bytes(state: &StateView) -> u64 {
+    state.kept.bytes - state.mvcc.transient().bytes
 }
 
 /// The free space that the checkpoint after a delete can need: the live values of two write buffers, and a tombstone for
@@ -177,7 +190,7 @@ impl Cleanup {
     /// Groups of adjacent files that are sparse, small or corrupt. A sparse file frees at least half as much as is copied,
     /// or on a full disk a seventh.
     fn choose(&self) -> Vec<Range<usize>> {
-        let parts = if self.urgency.is_disk_full { 8 } else { 3 };
+        let parts = if self.urgency.is_disk_full { FULL_DISK_PARTS } else { 3 };
         let is_sparse = |file: usize| {
             parts * self.usage[file].kept_bytes < (parts - 1) * self.files.values[file].data_bytes
         };

@@ -66,7 +66,7 @@ impl CheckpointTask {
         let (index, _held) = (checkpoint.meta.index, self.metrics.views.hold());
         let (mut is_disk_full, mut released) = (self.store.reserve.is_disk_full(), None);
         let (state, input) = loop {
-            if is_disk_full && frees_space(&self.store, &checkpoint.state) {
+            if is_disk_full && frees_space(&self.store, &checkpoint.state).await {
                 released = Some(self.store.reserve.release().await?);
             }
             let error = match self.write(&mut checkpoint).await {
@@ -77,7 +77,9 @@ impl CheckpointTask {
             // The manifest has no name yet, and the log before it stays.
             SnapshotWriter::remove(&*self.disk, &self.dir, CHECKPOINT).await?;
             self.store.collect(&self.store.unused()).await?;
-            if std::mem::replace(&mut is_disk_full, true) || !frees_space(&self.store, &checkpoint.state) {
+            if std::mem::replace(&mut is_disk_full, true)
+                || !frees_space(&self.store, &checkpoint.state).await
+            {
                 tracing::error!(
                     %error,
                     snapshot_index = index,

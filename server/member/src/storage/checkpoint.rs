@@ -7,7 +7,9 @@ use crate::storage::value_store::{ValueStore, WriteError};
 use detcd_engine::probe;
 use detcd_engine::snapshot::Checkpoint;
 use detcd_engine::state::StateView;
-use detcd_engine::storage::{Cleanup, FilesUpdate, NewIndex, Rewrite, Urgency, reclaimable_bytes};
+use detcd_engine::storage::{
+    Cleanup, FilesUpdate, NewIndex, Rewrite, Urgency, reclaimable_bytes, sparse_bytes,
+};
 use std::io;
 use std::path::Path;
 use std::sync::Arc;
@@ -26,9 +28,14 @@ pub(crate) async fn write_manifest(
     file.name(name).await.map(drop)
 }
 
-/// Whether a checkpoint of this state leads to files being deleted.
-pub(crate) fn frees_space(store: &ValueStore, state: &StateView) -> bool {
-    reclaimable_bytes(state) >= store.limits().buffer_bytes / 2 || !store.unused().is_empty()
+/// Whether a checkpoint of this state frees more than the state has grown. A full member still applies the puts that
+/// the others accept, and would otherwise spend its reserve on them.
+pub(crate) async fn frees_space(store: &ValueStore, state: &StateView) -> bool {
+    let unused_bytes = store.unused_bytes().await;
+    let has_garbage = reclaimable_bytes(state) >= store.limits().buffer_bytes / 2 || unused_bytes > 0;
+    let is_gain = store.growth_bytes(state) <= unused_bytes + sparse_bytes(state);
+    probe!("reserve_kept_from_growing_state", has_garbage && !is_gain);
+    has_garbage && is_gain
 }
 
 /// Whether `clean_up` has anything to do for a flushed state.

@@ -25,7 +25,7 @@ use crate::metrics::StorageMetrics;
 use damage::Damage;
 use detcd_engine::mvcc::RecordRef;
 use detcd_engine::state::StateView;
-use detcd_engine::storage::Limits;
+use detcd_engine::storage::{Limits, charged_bytes};
 use detcd_engine::time::Time;
 use quick_cache::Weighter;
 use quick_cache::unsync::Cache;
@@ -35,6 +35,7 @@ use reserve::Reserve;
 use stalls::Stalls;
 use std::fmt;
 use std::path::{Path, PathBuf};
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError, Weak};
 
 /// Sizes the cache's table.
@@ -89,6 +90,8 @@ pub(crate) struct ValueStore {
     snap_dir: PathBuf,
     limits: Limits,
     registry: Mutex<Registry>,
+    /// The `charged_bytes` of the last checkpoint.
+    checkpointed_bytes: AtomicU64,
     pub(crate) reserve: Reserve,
     pub(crate) damage: Damage,
     pub(crate) read_memory: ReadMemory,
@@ -113,6 +116,7 @@ impl ValueStore {
             snap_dir: snap_dir.to_owned(),
             limits,
             registry: Mutex::default(),
+            checkpointed_bytes: AtomicU64::default(),
             damage: Damage::default(),
             stalls: Stalls::default(),
             read_memory: ReadMemory::new(limits.request_bytes),
@@ -160,7 +164,19 @@ impl ValueStore {
     /// Called for each durable checkpoint.
     pub(crate) async fn checkpointed(&self, state: &StateView) -> Result<(), DiskError> {
         lock(&self.registry).checkpointed(state.store().values());
+        self.set_checkpointed_size(state);
         self.reserve.size_for(state).await
+    }
+
+    fn set_checkpointed_size(&self, state: &StateView) {
+        self.checkpointed_bytes.store(charged_bytes(state), Ordering::Relaxed);
+    }
+
+    /// How much a state has grown since the last checkpoint, as far as that is not in files yet.
+    pub(super) fn growth_bytes(&self, state: &StateView) -> u64 {
+        let growth_bytes =
+            charged_bytes(state).saturating_sub(self.checkpointed_bytes.load(Ordering::Relaxed));
+        growth_bytes.min(state.store().values().buffered_bytes())
     }
 
     /// Enforces the limit on pinned files, and updates the gauges. Called about twice a second.

@@ -17,6 +17,17 @@ impl ValueStore {
         lock(&self.registry).unused()
     }
 
+    /// The size of those files. One that cannot be measured has probably just been deleted.
+    pub(crate) async fn unused_bytes(&self) -> u64 {
+        let mut total_bytes = 0;
+        for number in self.unused() {
+            let Some(kind) = lock(&self.registry).kind(number) else { continue };
+            let length = async { self.disk.open(&self.dir.path(number, kind)).await?.length().await };
+            total_bytes += length.await.unwrap_or(0);
+        }
+        total_bytes
+    }
+
     /// Deletes those of `unused` that no manifest names, and returns the others. `unused` must be determined first: a
     /// file is in use until the manifest that names it has its name.
     ///

@@ -211,6 +211,7 @@ impl ValueStore {
             }
             None => import.finish().await?,
         };
+        self.set_checkpointed_size(&state.view());
         Ok((meta, state, converted_bytes.is_some()))
     }
 

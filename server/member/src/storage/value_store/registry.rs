@@ -66,6 +66,10 @@ impl Registry {
         id
     }
 
+    pub(super) fn kind(&self, number: u64) -> Option<Kind> {
+        self.files.get(&number).map(|entry| entry.kind)
+    }
+
     pub(super) fn remove(&mut self, number: u64) -> Option<Kind> {
         self.files.remove(&number).map(|entry| entry.kind)
     }
