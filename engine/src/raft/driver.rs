@@ -93,8 +93,8 @@ pub struct Driver {
     is_congested: bool,
     /// How much longer the election timer waits for slow votes.
     vote_ticks: usize,
-    /// A random addition to `vote_ticks`, after an election has failed on slow disks.
-    vote_jitter_ticks: u64,
+    /// Since the last leader, syncing a term has taken more than half an election timeout.
+    has_slow_votes: bool,
     /// The first term since the last one with a leader.
     leaderless_term: Option<u64>,
     pinned: Pinned,
@@ -168,7 +168,13 @@ impl Driver {
             let timeout = least + usize::try_from(spread).expect("below a usize");
             self.raw.raft.set_randomized_election_timeout(timeout);
         }
+        // Vote requests leave only after the sync, so candidates whose timers differ by less than a sync split the vote.
+        // Pre-votes need no sync, so they are used on slow disks even with `--pre-vote=false`.
+        let pre_vote = self.raw.raft.pre_vote;
+        probe!("pre_vote_on_slow_disks", self.has_slow_votes && !pre_vote);
+        self.raw.raft.pre_vote |= self.has_slow_votes;
         self.raw.tick();
+        self.raw.raft.pre_vote = pre_vote;
         self.note_role();
     }
 
@@ -364,7 +370,7 @@ impl Driver {
     /// members' syncs may be as slow. Otherwise no election could finish on disks that are slower than the timeout.
     fn waits_for_slow_votes(&mut self) -> bool {
         if self.leader().is_some() {
-            (self.vote_ticks, self.vote_jitter_ticks) = (0, 0);
+            (self.vote_ticks, self.has_slow_votes) = (0, false);
             self.leaderless_term = Some(self.term() + 1);
             return false;
         }
@@ -373,15 +379,7 @@ impl Driver {
         let ticks_max = (VOTE_TIMEOUTS_MAX * self.election_ticks) << failed_terms.min(VOTE_DOUBLINGS_MAX);
         let is_syncing = self.persisted_term < self.last_hard_state.term;
         probe!("vote_wait_extended", self.vote_ticks > VOTE_TIMEOUTS_MAX * self.election_ticks);
-        // Vote requests leave only after the sync, so candidates whose timers differ by less than a sync split the vote.
-        // A refused candidate must not renew this wait: without pre-vote, it would delay the only possible winner for ever.
-        let has_voted = self.last_hard_state.vote != MemberId(0);
-        if is_syncing && has_voted && failed_terms > 0 && self.vote_ticks > self.election_ticks {
-            self.vote_jitter_ticks = self.random.below(2 * self.vote_ticks as u64);
-        } else if !is_syncing && self.vote_jitter_ticks > 0 {
-            self.vote_jitter_ticks -= 1;
-            return true;
-        }
+        self.has_slow_votes |= self.vote_ticks > self.election_ticks;
         let waits = is_syncing || self.vote_ticks > 0;
         self.vote_ticks = match is_syncing {
             true => (self.vote_ticks + 2).min(ticks_max),

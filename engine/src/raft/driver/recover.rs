@@ -51,7 +51,7 @@ impl Driver {
             is_reluctant: false,
             is_congested: false,
             vote_ticks: 0,
-            vote_jitter_ticks: 0,
+            has_slow_votes: false,
             leaderless_term: None,
             pinned: Pinned::default(),
             next_tick_at: now.plus_ms(config.heartbeat_interval_ms),
