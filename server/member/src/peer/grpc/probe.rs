@@ -7,7 +7,7 @@ use crate::clock::Stopwatch;
 use crate::peer::PeerInbox;
 use crate::peer::pb::probe_client::ProbeClient;
 use crate::peer::pb::probe_server::Probe;
-use crate::peer::pb::{Done, PingRequest};
+use crate::peer::pb::{PingRequest, PingResponse};
 use crate::peer::race::first_success;
 use detcd_engine::frame::FrameError;
 use detcd_engine::ids::{ClusterId, MemberId};
@@ -19,6 +19,10 @@ use tonic::{Code, Request, Response, Status};
 use tracing::warn;
 
 const PING_INTERVAL_MS: u64 = 1000;
+/// More than an Ethernet frame. A path with a wrong MTU carries heartbeats but no entries, and must count as down.
+const PADDING: &[u8] = &[0; 2048];
+/// The first ping of a connection is padded, and then one in this many.
+const PADDED_EVERY: u64 = 4;
 /// The delays between the redials after a peer closed its connection. An exiting process closes its sockets one by one, so
 /// its listener and its subscription can outlast the connection.
 const REDIAL_DELAYS_MS: [u64; 5] = [10, 10, 20, 40, 80];
@@ -26,7 +30,7 @@ const REDIAL_DELAYS_MS: [u64; 5] = [10, 10, 20, 40, 80];
 #[doc(hidden)]
 #[tonic::async_trait]
 impl Probe for PeerService {
-    async fn ping(&self, request: Request<PingRequest>) -> Result<Response<Done>, Status> {
+    async fn ping(&self, request: Request<PingRequest>) -> Result<Response<PingResponse>, Status> {
         let (request, inbox) = (request.into_inner(), &self.inbox);
         let (cluster, from, to) = (ClusterId(request.cluster), MemberId(request.from), MemberId(request.to));
         let mismatch = if cluster != inbox.cluster {
@@ -37,7 +41,7 @@ impl Probe for PeerService {
             return Err(Status::unavailable("the member is stopping"));
         } else {
             inbox.addresses.pinged_by(from);
-            return Ok(Response::new(Done {}));
+            return Ok(Response::new(PingResponse { padding: request.padding }));
         };
         inbox.log_refusal(&mismatch);
         Err(Status::failed_precondition(mismatch.to_string()))
@@ -65,7 +69,7 @@ impl Prober {
 
     async fn connect_expecting(&self, url: &str, response_timeout: Duration) -> io::Result<Channel> {
         let channel = self.dialer.open(url).await?;
-        self.ping(&channel, response_timeout).await?;
+        self.ping(&channel, PADDING, response_timeout).await?;
         Ok(channel)
     }
 
@@ -96,10 +100,12 @@ impl Prober {
 
     /// Records round-trip times until a ping fails.
     pub(super) async fn measure(&self, channel: &Channel) -> io::Error {
-        let clock = &self.inbox.clock;
+        let (clock, mut count) = (&self.inbox.clock, 0);
         loop {
+            count += 1;
+            let padding = if count % PADDED_EVERY == 0 { PADDING } else { &[] };
             let sent = Stopwatch::start();
-            match self.ping(channel, self.dialer.response_timeout()).await {
+            match self.ping(channel, padding, self.dialer.response_timeout()).await {
                 Ok(()) => self.inbox.metrics.round_trip(self.peer, sent.elapsed()),
                 Err(error) => return error,
             }
@@ -107,9 +113,14 @@ impl Prober {
         }
     }
 
-    async fn ping(&self, channel: &Channel, timeout: Duration) -> io::Result<()> {
+    async fn ping(&self, channel: &Channel, padding: &'static [u8], timeout: Duration) -> io::Result<()> {
         let inbox = &self.inbox;
-        let request = PingRequest { cluster: inbox.cluster.0, from: inbox.me.0, to: self.peer.0 };
+        let request = PingRequest {
+            cluster: inbox.cluster.0,
+            from: inbox.me.0,
+            to: self.peer.0,
+            padding: padding.into(),
+        };
         let deadline = inbox.clock.now().plus_ms(u64::try_from(timeout.as_millis()).unwrap_or(u64::MAX));
         let mut client = ProbeClient::new(channel.clone());
         tokio::select! {
@@ -121,7 +132,7 @@ impl Prober {
             },
             () = inbox.clock.sleep_until(deadline) => Err(io::Error::new(
                 ErrorKind::TimedOut,
-                format!("no response to an HTTP/2 request within {timeout:?}"),
+                format!("no response to an HTTP/2 request within {timeout:?}; check that the peer runs, and the MTU of the path"),
             )),
         }
     }

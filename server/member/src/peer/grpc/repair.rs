@@ -6,7 +6,7 @@ use crate::clock::Clock;
 use crate::peer::pb::probe_server::Probe;
 use crate::peer::pb::repair_client::RepairClient;
 use crate::peer::pb::repair_server::Repair;
-use crate::peer::pb::{Done, FetchRequest, FetchResponse, PingRequest};
+use crate::peer::pb::{FetchRequest, FetchResponse, PingRequest, PingResponse};
 use crate::peer::race::first_success;
 use crate::peer::{Donor, Fetched};
 use futures_util::stream::{self, BoxStream, StreamExt, TryStreamExt};
@@ -62,7 +62,7 @@ impl Repair for StartingService {
 /// Without this service, peers would take the member for a running one of an older release.
 #[tonic::async_trait]
 impl Probe for StartingService {
-    async fn ping(&self, _: Request<PingRequest>) -> Result<Response<Done>, Status> {
+    async fn ping(&self, _: Request<PingRequest>) -> Result<Response<PingResponse>, Status> {
         Err(Status::unavailable(STARTING))
     }
 }

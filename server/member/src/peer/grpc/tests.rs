@@ -267,8 +267,9 @@ async fn a_ping_from_a_peer_ends_the_backoff() {
         tokio::task::yield_now().await;
     }
     assert!(attempts.is_empty(), "the second backoff never ends by this clock");
-    let ping = PingRequest { cluster: inbox.cluster.0, from: 2, to: 1 };
-    PeerService::new(inbox).ping(Request::new(ping)).await.expect("it is for this member");
+    let ping = PingRequest { cluster: inbox.cluster.0, from: 2, to: 1, padding: "padding".into() };
+    let response = PeerService::new(inbox).ping(Request::new(ping)).await.expect("it is for this member");
+    assert_eq!(response.into_inner().padding, "padding");
     assert!(in_time(attempts.recv()).await.is_some());
 }
 
