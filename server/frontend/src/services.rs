@@ -10,6 +10,7 @@ pub(crate) use direct::{Handler, Responses, StreamHandler, UnaryHandler};
 use crate::forward::Forward;
 use crate::probe;
 use bytes::Bytes;
+use detcd_engine::request::RequestError;
 use detcd_member::grpc::Service;
 use detcd_member::pb;
 use detcd_member::pb::auth_server::AuthServer;
@@ -346,10 +347,20 @@ impl Services {
         }
     }
 
+    /// The health service is tonic's, and does not know `hasleader`.
+    fn is_leaderless_health_check(&self, request: &http::Request<Body>) -> bool {
+        request.uri().path() == "/grpc.health.v1.Health/Check"
+            && request.headers().get("hasleader").is_some_and(|value| value == "true")
+            && self.direct.as_ref().is_some_and(|service| service.member().status().leader.is_none())
+    }
+
     /// Answers a call that is not direct, and counts what goes in and comes out.
     pub(crate) async fn route(&self, request: http::Request<Body>, call: Arc<Call>) -> http::Response<Body> {
         let request = counted::request(request, &call);
         let response = match &self.others {
+            Others::Here(_) if self.is_leaderless_health_check(&request) => {
+                detcd_member::wire::error::status(RequestError::NoLeader).into_http()
+            }
             Others::Here(routes) => {
                 let is_reflection = request.uri().path().starts_with("/grpc.reflection.");
                 let routes = if is_reflection { &*REFLECTION } else { routes };

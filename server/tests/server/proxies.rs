@@ -142,6 +142,25 @@ async fn a_frozen_member_is_avoided_until_it_responds_again() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_member_without_a_leader_is_avoided_unless_the_others_are_frozen() {
+    // It belongs to another cluster, which the proxy cannot tell from a partition.
+    let (mut cluster, mut other) = (Cluster::alone(&[]).await, Cluster::of_three(&[]).await);
+    cluster.members.push(other.members.remove(0));
+    other.members.iter_mut().for_each(|member| member.kill());
+    let proxy = Proxy::start("grpc-proxy", &cluster, &[]);
+    let all_succeed = async |serializable| {
+        for _ in 0..6 {
+            let request = detcd::pb::RangeRequest { serializable, ..local_range("a") };
+            timeout(Duration::from_secs(1), proxy.kv().range(request)).await.ok()?.ok()?;
+        }
+        Some(())
+    };
+    eventually("linearizable reads to succeed", || all_succeed(false)).await;
+    cluster.members[0].signal(Signal::STOP);
+    eventually("serializable reads to succeed", || all_succeed(true)).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_namespace_is_all_that_clients_see() {
     let cluster = Cluster::alone(&[]).await;
     let proxy = Proxy::start("grpc-proxy", &cluster, &["--namespace=ns/"]);

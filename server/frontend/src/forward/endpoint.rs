@@ -18,8 +18,8 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep, sleep_until, timeout};
-use tonic::Status;
 use tonic::body::Body;
+use tonic::{Code, Status};
 use tracing::{info, warn};
 
 /// The least time between two connection attempts.
@@ -51,7 +51,9 @@ pub(super) enum State {
     /// Calls wait for the outcome. Retries after a failed attempt stay `Down`.
     Connecting,
     Healthy(SendRequest<Body>),
-    /// A health check is overdue or has failed. Open calls continue until the keepalive closes the connection.
+    /// It responds, but has no leader or reports `NOT_SERVING`. It can still serve serializable reads.
+    Unready(SendRequest<Body>),
+    /// A health check is overdue. Open calls continue until the keepalive closes the connection.
     Slow(SendRequest<Body>),
     Down,
 }
@@ -60,7 +62,9 @@ impl State {
     pub(super) fn is_settled(&self) -> bool {
         match self {
             State::Connecting => false,
-            State::Healthy(connection) | State::Slow(connection) => !connection.is_closed(),
+            State::Healthy(connection) | State::Unready(connection) | State::Slow(connection) => {
+                !connection.is_closed()
+            }
             State::Down => true,
         }
     }
@@ -120,13 +124,15 @@ async fn serve(
                 state.send_replace(State::Slow(calls.clone()));
                 response.await?
             };
-            let next = if is_serving { State::Healthy(calls.clone()) } else { State::Slow(calls.clone()) };
+            let next = if is_serving { State::Healthy(calls.clone()) } else { State::Unready(calls.clone()) };
             match (state.send_replace(next), is_serving) {
-                (State::Slow(_) | State::Down, true) => {
+                (State::Unready(_) | State::Slow(_) | State::Down, true) => {
                     info!(endpoint = %url, "endpoint is responding again")
                 }
-                (State::Slow(_), false) | (_, true) => {}
-                (_, false) => warn!(endpoint = %url, "avoiding an endpoint that reports NOT_SERVING"),
+                (State::Unready(_), false) | (_, true) => {}
+                (_, false) => {
+                    warn!(endpoint = %url, "avoiding an endpoint that reports NOT_SERVING or has no leader")
+                }
             }
             sleep(CHECK_INTERVAL).await;
         }
@@ -142,20 +148,23 @@ async fn serve(
     }
 }
 
-/// Whether the endpoint serves. Any status counts as yes, because not every server implements the health service.
+/// Whether the endpoint serves. Any status but `Unavailable` counts as yes, because not every server implements the health service.
 async fn check(url: &Url, mut calls: SendRequest<Body>) -> Result<bool, BoxError> {
     let request = Request::post(uri(url, "/grpc.health.v1.Health/Check")?)
         .header(CONTENT_TYPE, "application/grpc")
         .header(TE, "trailers")
+        .header("hasleader", "true")
         .body(Body::new(Full::new(bytes::Bytes::from_static(CHECK_REQUEST))))?;
-    let mut body = calls.send_request(request).await?.into_body();
+    let (head, mut body) = calls.send_request(request).await?.into_parts();
+    let is_unavailable =
+        Status::from_header_map(&head.headers).is_some_and(|status| status.code() == Code::Unavailable);
     // Dropping an unfinished body would reset the stream.
     let mut message: Vec<u8> = Vec::new();
     while let Some(Ok(frame)) = body.frame().await {
         let room = (NOT_SERVING.len() + 1).saturating_sub(message.len());
         message.extend(frame.data_ref().into_iter().flatten().take(room));
     }
-    Ok(message != NOT_SERVING)
+    Ok(!is_unavailable && message != NOT_SERVING)
 }
 
 /// The URI of a call to an endpoint.

@@ -60,21 +60,25 @@ impl Members {
         (0..all.len()).map(move |number| Arc::clone(&all[first.wrapping_add(number) % all.len()]))
     }
 
-    /// The next healthy endpoint and its connection. If none is healthy, one that is connected but slow.
+    /// The next healthy endpoint and its connection. If none is healthy, one that is unready, or else slow.
     pub(super) async fn reached(&self) -> Option<Connected> {
         let attempts = self.in_turn().map(|member| self.healthy(member)).collect();
         let healthy = first_success(&RealClock::start(), attempts).await;
-        healthy.map_or_else(|slow| slow.into_iter().flatten().next(), Some)
+        healthy.map_or_else(
+            |others| Some(others.into_iter().flatten().min_by_key(|(is_slow, _)| *is_slow)?.1),
+            Some,
+        )
     }
 
-    /// Waits if the endpoint is connecting. The error has the connection of a slow endpoint.
-    async fn healthy(&self, member: Arc<Member>) -> Result<Connected, Option<Connected>> {
+    /// Waits if the endpoint is connecting. The error has the connection of an unhealthy endpoint, and whether it is slow.
+    async fn healthy(&self, member: Arc<Member>) -> Result<Connected, Option<(bool, Connected)>> {
         let start = || endpoint::maintain(member.url.clone(), Arc::clone(&self.tls), self.keeping);
         let mut states = member.state.get_or_init(start).clone();
         let state = states.wait_for(State::is_settled).await.map(|state| state.clone());
         match state {
             Ok(State::Healthy(connection)) => Ok((member, connection)),
-            Ok(State::Slow(connection)) => Err(Some((member, connection))),
+            Ok(State::Unready(connection)) => Err(Some((false, (member, connection)))),
+            Ok(State::Slow(connection)) => Err(Some((true, (member, connection)))),
             Ok(State::Connecting | State::Down) | Err(_) => Err(None),
         }
     }

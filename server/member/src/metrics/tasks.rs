@@ -114,6 +114,12 @@ impl TaskMetrics {
         self.is_wal_hung.load(Ordering::Relaxed).then(waited)
     }
 
+    /// How long apply has been waiting for a value.
+    #[doc(hidden)]
+    pub fn value_wait(&self) -> Duration {
+        Duration::from_secs_f64(self.disk_waits[DiskWork::Load as usize].get())
+    }
+
     pub(crate) fn handed_over(&self, cause: &str) {
         self.handovers.with_label_values(&[cause]).inc();
     }
