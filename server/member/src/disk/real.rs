@@ -1,6 +1,6 @@
 //! The operating system's file system. Each open file has its own thread: a member has only two or three files open,
 //! and the fsync of a large snapshot must not delay the WAL's. Value files are read by a small pool.
-//! All other operations share one thread.
+//! All other operations share one thread, or two with `--wal-dir`.
 //!
 //! An operation is queued when it is called, so a write and the following sync cost one round trip to the thread. It
 //! runs even if nothing awaits it, and holds a reference to the disk until it completes. After the disk is closed, the
@@ -108,6 +108,7 @@ impl Worker {
 #[derive(Debug)]
 pub struct RealDisk {
     directories: Worker,
+    wal_directory: OnceLock<Worker>,
     readers: ReadPool,
     urgent_readers: ReadPool,
     metrics: Arc<DiskMetrics>,
@@ -124,8 +125,16 @@ impl RealDisk {
     /// The system refuses another thread.
     pub fn start(metrics: Arc<DiskMetrics>) -> io::Result<RealDisk> {
         let directories = Worker::start("detcd-dirs", Usage::new())?;
-        let (readers, urgent_readers) = Default::default();
-        Ok(RealDisk { directories, readers, urgent_readers, metrics, log_dir: None, syncs: true })
+        let (wal_directory, readers, urgent_readers) = Default::default();
+        Ok(RealDisk {
+            directories,
+            wal_directory,
+            readers,
+            urgent_readers,
+            metrics,
+            log_dir: None,
+            syncs: true,
+        })
     }
 
     /// With the log of a new member in this directory.
@@ -139,6 +148,15 @@ impl RealDisk {
     #[must_use]
     pub fn without_syncs(self) -> RealDisk {
         RealDisk { syncs: false, ..self }
+    }
+
+    /// A WAL on its own disk must not wait behind operations on the other one.
+    fn worker_for(&self, path: &Path) -> &Worker {
+        if self.log_dir.is_none() || !path.ancestors().take(2).any(log_dir::is_of_a_log) {
+            return &self.directories;
+        }
+        let start = || Worker::start("detcd-wal-dir", self.directories.usage.clone());
+        self.wal_directory.get_or_init(|| start().unwrap_or_else(|_| self.directories.clone()))
     }
 
     /// Uses the first of the least busy threads, so that a light load starts only one.
@@ -165,7 +183,7 @@ impl RealDisk {
     fn file(&self, path: &Path, options: fs::OpenOptions) -> BoxFuture<'static, io::Result<Arc<dyn File>>> {
         let (path, usage) = (path.to_owned(), self.directories.usage.clone());
         let (kind, metrics, syncs) = (FileKind::of(&path), Arc::clone(&self.metrics), self.syncs);
-        self.directories.run(move || {
+        self.worker_for(&path).run(move || {
             let file = Arc::new(options.open(&path)?);
             // A file may be renamed while it is open.
             let dir = path.parent().unwrap_or(&path).into();
@@ -217,12 +235,12 @@ impl Disk for RealDisk {
 
     fn rename(&self, from: &Path, to: &Path) -> BoxFuture<'static, io::Result<()>> {
         let (from, to) = (from.to_owned(), to.to_owned());
-        self.directories.run(move || fs::rename(from, to))
+        self.worker_for(&to).run(move || fs::rename(from, to))
     }
 
     fn remove(&self, path: &Path) -> BoxFuture<'static, io::Result<()>> {
         let path = path.to_owned();
-        self.directories.run(move || {
+        self.worker_for(&path).run(move || {
             let removed = match fs::symlink_metadata(&path) {
                 Ok(found) if found.is_dir() => {
                     log_dir::empty_linked(&path).and_then(|()| fs::remove_dir_all(&path))
@@ -239,7 +257,7 @@ impl Disk for RealDisk {
 
     fn sync_dir(&self, dir: &Path) -> BoxFuture<'static, io::Result<()>> {
         let (dir, syncs) = (dir.to_owned(), self.syncs);
-        self.directories.run(move || if syncs { fs::File::open(dir)?.sync_all() } else { Ok(()) })
+        self.worker_for(&dir).run(move || if syncs { fs::File::open(dir)?.sync_all() } else { Ok(()) })
     }
 
     fn read_ranges(
@@ -258,7 +276,7 @@ impl Disk for RealDisk {
 
     fn free_bytes(&self, dir: &Path) -> BoxFuture<'static, io::Result<Option<u64>>> {
         let dir = dir.to_owned();
-        self.directories.run(move || {
+        self.worker_for(&dir).run(move || {
             let found = rustix::fs::statvfs(dir).ok().filter(|found| found.f_blocks > 0);
             Ok(found.map(|found| found.f_bavail.saturating_mul(found.f_frsize)))
         })
