@@ -1,8 +1,8 @@
-//! The quality of the link to one member: how many of the last 16 probes were not answered by the next check.
+//! The quality of the link to one member: which of the last 64 probes were not answered by the next check.
 
 use crate::time::Time;
 
-/// A quarter of the history.
+/// Of the last 16 probes, or as separate incidents among all. TCP hides much packet loss, so a lossy link is often on time.
 const LATE_WHEN_BAD: u32 = 4;
 const SAMPLES_WHEN_GOOD: u32 = 8;
 
@@ -11,7 +11,7 @@ pub(super) struct Link {
     /// When the probe that the next check scores was sent, and whether it was answered.
     probe: Option<(Time, bool)>,
     /// One bit per probe.
-    late: u16,
+    late: u64,
     samples: u32,
 }
 
@@ -29,20 +29,52 @@ impl Link {
     /// A member that was itself delayed learns nothing about the link.
     pub(super) fn score(&mut self, is_punctual: bool) {
         if let Some((_, is_answered)) = self.probe.take().filter(|_| is_punctual) {
-            self.late = self.late << 1 | u16::from(!is_answered);
+            self.late = self.late << 1 | u64::from(!is_answered);
             self.samples = self.samples.saturating_add(1);
         }
     }
 
     pub(super) fn is_suspect(self) -> bool {
-        self.late != 0
+        self.late as u32 != 0
+    }
+
+    /// One outage makes many probes late, and is soon forgotten.
+    fn faults(self) -> u32 {
+        let incidents = (self.late & !(self.late >> 1)).count_ones();
+        incidents.max((self.late as u16).count_ones())
     }
 
     pub(super) fn is_bad(self) -> bool {
-        self.late.count_ones() >= LATE_WHEN_BAD
+        self.faults() >= LATE_WHEN_BAD
     }
 
     pub(super) fn is_good(self) -> bool {
-        self.samples >= SAMPLES_WHEN_GOOD && self.late.count_ones() <= 1
+        self.samples >= SAMPLES_WHEN_GOOD && self.faults() <= 1
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Whether a link is bad, and whether it is good.
+    fn verdict(is_late: fn(u64) -> bool) -> (bool, bool) {
+        let mut link = Link::default();
+        for number in 0..64 {
+            link.probed(Time::from_ms(number));
+            if !is_late(number) {
+                link.answered(Time::from_ms(number));
+            }
+            link.score(true);
+        }
+        (link.is_bad(), link.is_good())
+    }
+
+    #[test]
+    fn steady_loss_is_bad_and_a_past_outage_is_not() {
+        assert_eq!(verdict(|number| number % 16 == 0), (true, false));
+        assert_eq!(verdict(|number| number % 22 == 0), (false, false));
+        assert_eq!(verdict(|number| number >= 60), (true, false));
+        assert_eq!(verdict(|number| (20..48).contains(&number)), (false, true));
     }
 }
