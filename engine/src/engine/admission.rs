@@ -5,6 +5,7 @@
 //! all members refuse alike is in `state::apply`.
 
 use super::Engine;
+use super::proposals::Proposals;
 use crate::command::{Command, Proposal, decode, etcd_size};
 use crate::request::{Alarm, AlarmKind, LeaseGrantRequest, LeaseId, PutValue, RequestError, Txn, TxnOp};
 use crate::state::grows;
@@ -14,6 +15,8 @@ use bytes::Bytes;
 const LAYOUT_OVERHEAD_MAX_BYTES: usize = 2 << 20;
 /// What a put costs beyond its key and value, as etcd's quota counts.
 const PUT_COST_BYTES: u64 = 256;
+/// A request takes this much memory anyway.
+const COUNTED_READ_BYTES_MIN: u64 = 4096;
 
 impl Engine {
     /// Some clients would rather not be answered by a member without a leader (`hasleader`).
@@ -41,6 +44,30 @@ impl Engine {
                     .is_some_and(|bytes| bytes <= max_bytes)
         };
         if command.len() <= max_bytes || fits_in_etcd() { Ok(()) } else { Err(RequestError::RequestTooLarge) }
+    }
+
+    /// Limits the stored values that this member's pending writes copy or compare. Such a write is small in the log, and
+    /// every member would run out of memory applying it, again at each start.
+    pub(super) fn admit_value_reads(&mut self, number: u64, size_bytes: u64) -> Result<(), RequestError> {
+        if size_bytes < COUNTED_READ_BYTES_MIN {
+            return Ok(());
+        }
+        let limit_bytes = (self.limits.request_bytes / 4).max(2 * self.config.request_bytes_max as u64);
+        if size_bytes > limit_bytes {
+            return Err(RequestError::RequestTooLarge);
+        }
+        let Proposals { value_reads, value_read_bytes, .. } = &mut self.proposals;
+        while let Some((_, bytes)) =
+            value_reads.pop_front_if(|(number, _)| !self.pending.waits_for_command(*number))
+        {
+            *value_read_bytes -= bytes;
+        }
+        if *value_read_bytes + size_bytes > limit_bytes {
+            return Err(RequestError::TooManyRequests);
+        }
+        value_reads.push_back((number, size_bytes));
+        *value_read_bytes += size_bytes;
+        Ok(())
     }
 
     /// The quota is this member's own flag, so it is held against the command here and not in `apply`. One past it is
@@ -96,7 +123,7 @@ impl Engine {
     pub(super) fn on_log_room(&mut self, has_room: bool) {
         self.has_log_room = has_room;
         if let Some(to) = self.successor().filter(|_| !has_room) {
-            self.raft.transfer_leader(to);
+            self.hand_over_for_full_wal(to);
         }
     }
 

@@ -43,6 +43,9 @@ pub(super) struct Proposals {
     is_refused: bool,
     /// The next change of members was looked at, and waits for time to pass or for an acknowledgement.
     pub(super) is_change_deferred: bool,
+    /// The numbers of this member's commands that read large stored values, with their sizes, and the sum of those.
+    pub(super) value_reads: VecDeque<(u64, u64)>,
+    pub(super) value_read_bytes: u64,
 }
 
 /// A command that waits to be proposed or forwarded.
@@ -65,6 +68,8 @@ impl Proposals {
             last_number: 0,
             is_refused: false,
             is_change_deferred: false,
+            value_reads: VecDeque::new(),
+            value_read_bytes: 0,
         }
     }
 
@@ -140,8 +145,11 @@ impl Engine {
             Err(refusal) => return self.push_reply(id, Err(refusal)),
         };
         let number = self.proposals.next_number();
+        let read_bytes = self.state.read_bytes(&caller, &command);
         let command = self.encode_own(number, caller, command);
-        if let Err(refusal) = self.admit_size(&command.bytes) {
+        if let Err(refusal) =
+            self.admit_size(&command.bytes).and_then(|()| self.admit_value_reads(number, read_bytes))
+        {
             return self.push_reply(id, Err(refusal));
         }
         let sent_at = self.now;

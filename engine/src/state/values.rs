@@ -1,7 +1,7 @@
 //! The values that commands read, and the files of a paged state. Nothing here changes the replicated state.
 
 use super::{State, StateView};
-use crate::command::{Command, Proposal};
+use crate::command::{Caller, Command, Proposal};
 use crate::mvcc::{FilesUpdate, Missing, Need, Provided, ValueFile, Values};
 use crate::txn;
 use std::sync::Arc;
@@ -19,6 +19,17 @@ impl State {
             Command::Txn(txn) => view.values.is_paged() && txn::may_miss_values(view, txn),
             _ => false,
         }
+    }
+
+    /// The stored values that applying a command would bring into memory. 0 if the caller may not even learn their size.
+    pub(crate) fn read_bytes(&self, caller: &Caller, command: &Command) -> u64 {
+        let (view, mut looks_left) = (self.mvcc.current(), txn::COMPARE_LOOKS_MAX);
+        let size_bytes = match command {
+            Command::Put(put) => txn::kept_bytes(view, put),
+            Command::Txn(txn) => txn::read_bytes(view, txn, &mut looks_left),
+            _ => 0,
+        };
+        if size_bytes > 0 && self.authorize(caller, command).is_ok() { size_bytes } else { 0 }
     }
 
     /// `None` if the first command can be applied now.

@@ -62,3 +62,29 @@ fn on_path(txn: &Txn, path: &Path, of_op: &dyn Fn(&TxnOp) -> Vec<Need>) -> Vec<N
     });
     needs.collect()
 }
+
+/// The size of the stored value that a put copies.
+pub(crate) fn kept_bytes(view: &View, put: &PutRequest) -> u64 {
+    let kept = (put.value == PutValue::Keep).then(|| view.get(&put.key)).flatten();
+    kept.map_or(0, |record| record.value_bytes() as u64)
+}
+
+/// The most that a transaction reads of stored values, apart from compares of one key, which read no more than they contain.
+pub(crate) fn read_bytes(view: &View, txn: &Txn, looks_left: &mut u64) -> u64 {
+    let mut compared_bytes = 0;
+    for compare in txn.compares.iter().filter(|compare| !matches!(compare.range, KeyRange::One(_))) {
+        let CompareOperand::Value(operand) = &compare.operand else { continue };
+        for record in view.live(&compare.range).take(*looks_left as usize) {
+            *looks_left -= 1;
+            compared_bytes += record.value_bytes().min(operand.len()) as u64;
+        }
+    }
+    let mut of_op = |op: &TxnOp| match op {
+        TxnOp::Put(put) => kept_bytes(view, put),
+        TxnOp::Txn(nested) => read_bytes(view, nested, looks_left),
+        TxnOp::Range(_) | TxnOp::DeleteRange(_) => 0,
+    };
+    let [success, failure]: [u64; 2] =
+        [&txn.success, &txn.failure].map(|ops| ops.iter().map(&mut of_op).sum());
+    compared_bytes + success.max(failure)
+}

@@ -31,7 +31,9 @@ pub use compare::COMPARE_LOOKS_MAX;
 pub(crate) use compare::resolve_excessive_compares;
 pub(crate) use execute::{Execution, begin, delete_range, nothing_deleted, put};
 pub use later::{RANGE_LOOKS_MAX, Unfinished};
-pub(crate) use missing::{may_miss_values, missing_for_put, missing_for_read, missing_for_write};
+pub(crate) use missing::{
+    kept_bytes, may_miss_values, missing_for_put, missing_for_read, missing_for_write, read_bytes,
+};
 
 /// What a transaction is judged against: an unchanging view, or the store inside an open write.
 pub(crate) trait Source {

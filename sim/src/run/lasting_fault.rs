@@ -7,7 +7,7 @@ use super::Run;
 use crate::baseline;
 use crate::check::Promise;
 use crate::clock::simulated_now;
-use crate::cluster::Cluster;
+use crate::cluster::{Cluster, Sizes};
 use crate::disk::OperationKind;
 use crate::network::{Delay, FrameKind, Shape};
 use crate::random::Stream;
@@ -37,6 +37,8 @@ const APPLY_LAG_MAX: u64 = 30;
 const LARGE_LOG_BYTES: usize = 1024 * 1024;
 /// More than a run writes.
 const QUOTA_BYTES_MIN: u64 = 16 * 1024 * 1024;
+/// With smaller segments one write can fill several, so equal disks would not have equal work.
+const EQUAL_SEGMENT_BYTES: u64 = 8 * 1024;
 /// A supervisor gives up on a member that fails this often.
 const RESTARTS_MAX: u32 = 10;
 
@@ -96,6 +98,10 @@ impl Run {
         let is_disruptive = fault.is_of_links() && self.swarm.skips_pre_votes;
         if !is_drawn || is_disruptive || !self.can_lose_a_member() {
             return Ok(false);
+        }
+        if fault == Lasting::EquallySlowDisks {
+            let memory_budget_bytes = self.swarm.memory_budget_bytes().unwrap_or(u64::MAX);
+            self.cluster.set_sizes(Sizes { memory_budget_bytes, wal_segment_bytes: EQUAL_SEGMENT_BYTES });
         }
         // A member that handed over during the earlier faults would still be resting.
         for place in 0..size {

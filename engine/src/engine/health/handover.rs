@@ -12,8 +12,8 @@ use crate::time::Time;
 
 /// A successor's disk must be this many times as fast. Group commit alone can double a write's latency.
 const ADVANTAGE: u64 = 4;
-/// A value file, an index run, a manifest and their two directories.
-const CHECKPOINT_SYNCS: u64 = 5;
+/// A value file, an index run, its parity, a manifest and their two directories.
+const CHECKPOINT_SYNCS: u64 = 6;
 /// In election timeouts: how long a slow WAL and bad links must last.
 const SLOW_WAL_TIMEOUTS: u64 = 1;
 const BAD_LINKS_TIMEOUTS: u64 = 2;
@@ -60,6 +60,14 @@ impl Engine {
     /// The successor of a leader that has to go in any case, for example because it stops.
     pub(in crate::engine) fn successor(&self) -> Option<MemberId> {
         self.raft.best_transferee_by(|member| Some(self.fitness(member)))
+    }
+
+    /// Does not wait for the next reports, because writes would use up the rest of the WAL.
+    pub(in crate::engine) fn hand_over_for_full_wal(&mut self, to: MemberId) {
+        if self.raft.is_leader() {
+            self.health.handovers.unlogged = Some(Handover { to, cause: HandoverCause::DiskFull });
+            self.raft.transfer_leader(to);
+        }
     }
 
     /// Greater is better.
@@ -153,7 +161,8 @@ impl Engine {
                     );
                     own_ms >= self.overdue_ms(work)
                         && beats(work, own_ms)
-                        && (work != DiskWork::Wal || is_ahead)
+                        // A write that starts a segment takes four syncs on any disk.
+                        && (work != DiskWork::Wal || is_ahead && beats(work, own_ms / 2))
                 }
                 HandoverCause::DiskFull => self.is_disk_full() && !report.is_full && !report.is_stalled,
                 // The successor has no other fault, or it would hand leadership back.
