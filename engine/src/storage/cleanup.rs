@@ -114,6 +114,8 @@ impl NewIndex {
 struct Usage {
     kept_bytes: u64,
     versions: u64,
+    /// The address after its last kept value.
+    end: u64,
 }
 
 /// Adjacent value files, and the values to copy from them into one file.
@@ -177,6 +179,8 @@ impl Cleanup {
             let Some(groups) = &mut self.groups else {
                 self.usage[file].kept_bytes += u64::from(external.value_bytes);
                 self.usage[file].versions += 1;
+                self.usage[file].end =
+                    self.usage[file].end.max(external.address + u64::from(external.value_bytes));
                 continue;
             };
             let at = groups.partition_point(|(group, _)| group.end <= file);
@@ -197,13 +201,21 @@ impl Cleanup {
         let is_corrupt =
             |file: usize| self.urgency.corrupt_files.contains(&self.files.values[file].id.number());
         let mut groups: Vec<Range<usize>> = Vec::new();
-        let (mut group_bytes, mut moved_versions) = (0, 0);
-        for (file, Usage { kept_bytes, versions }) in self.usage.iter().copied().enumerate() {
+        let (mut group_bytes, mut group_end, mut moved_versions) = (0, 0, 0);
+        for (file, Usage { kept_bytes, versions, end }) in self.usage.iter().copied().enumerate() {
+            // If the footers of adjacent files are lost, their guessed boundary can lie within a value.
+            if let Some(group) =
+                groups.last_mut().filter(|_| self.files.values[file].span().start < group_end)
+            {
+                probe!("guessed_boundary_within_value");
+                (group.end, group_end) = (file + 1, group_end.max(end));
+                continue;
+            }
             let is_wanted = is_sparse(file) || is_corrupt(file) || kept_bytes < self.file_bytes / 4;
             if !is_wanted || (versions > 0 && moved_versions >= MOVED_VERSIONS_MAX) {
                 continue;
             }
-            moved_versions += versions;
+            (moved_versions, group_end) = (moved_versions + versions, end);
             // A file without kept values is not grouped with others, so that it is freed even on a full disk.
             let fits = (group_bytes == 0) == (kept_bytes == 0) && group_bytes + kept_bytes <= self.file_bytes;
             // A corrupt file stays alone, because its rewrite fails if a value cannot be repaired.

@@ -237,3 +237,26 @@ fn disk_use_falls_to_twice_the_kept_data_after_a_compaction() {
     disk.restart(&state);
     assert!(used_bytes(&disk) < 2 * 200 * 203, "{} bytes", used_bytes(&disk));
 }
+
+#[test]
+fn files_whose_guessed_boundary_is_within_a_value_are_rewritten_together() {
+    for (first_bytes, expected) in [(50, vec![3]), (100, vec![1, 2])] {
+        let mut files = MemoryFiles::default();
+        let mut state = files.page(&first_state(1).1);
+        for (key, value_bytes) in [(b"a", first_bytes), (b"b", 100), (b"c", 100)] {
+            let mut write = state.mvcc.write();
+            write.put(key, &vec![1; value_bytes], LeaseId(0));
+            write.finish();
+        }
+        files.flush_all(&mut state);
+        let first = ValueFile::guess(FileId::new(101), 100, None);
+        let second = ValueFile::guess(FileId::new(102), 100, Some(&first));
+        let removed = state.values().files().map(|(number, _)| number).collect();
+        let unchanged = state.values().files.as_ref().unwrap().update();
+        state.update_files(FilesUpdate { removed, values: vec![first.into(), second.into()], ..unchanged });
+        let urgency = Urgency { corrupt_files: [101, 102].into(), is_disk_full: false };
+        let mut cleanup = Cleanup::begin(state.view(), FILE_BYTES, urgency).unwrap();
+        let rewrites = std::iter::repeat_with(|| cleanup.step()).flatten().next().unwrap();
+        assert_eq!(rewrites.iter().map(|rewrite| rewrite.stubs.len()).collect::<Vec<_>>(), expected);
+    }
+}
