@@ -68,6 +68,9 @@ impl CheckpointTask {
         let (state, input) = loop {
             if is_disk_full && frees_space(&self.store, &checkpoint.state).await {
                 released = Some(self.store.reserve.release().await?);
+            } else if is_disk_full {
+                // The last checkpoint may have released it, and the WAL task looks only once a second.
+                self.store.reserve.restore().await?;
             }
             let error = match self.write(&mut checkpoint).await {
                 Ok(()) => break (Some(checkpoint.state), Input::CheckpointWritten { index }),
