@@ -59,7 +59,7 @@ impl Framed {
         let length = answer.encoded_len();
         let mut framed = prefix(length, length.min(RangeAnswer::PIECE_BYTES))?;
         answer.next_piece(&mut framed);
-        let is_whole = framed.len() == PREFIX_BYTES + length;
+        let is_whole = framed.len() == PREFIX_BYTES + length && !answer.holds_memory();
         Ok(Framed { first: framed.freeze(), rest: (!is_whole).then(|| Box::new(answer)) })
     }
 }

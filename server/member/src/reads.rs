@@ -19,6 +19,7 @@ mod load;
 mod range_chunks;
 mod records;
 mod size;
+mod sliced;
 mod streamed;
 
 pub(crate) use error::{ReadError, revocable};

@@ -6,13 +6,15 @@
 use super::error::ReadError;
 use super::size::is_small;
 use crate::disk::DiskError;
-use crate::storage::value_store::{Caching, OpenStream, Unreadable, ValueStore, Verdict, window_len_within};
+use crate::storage::value_store::{
+    Caching, Held, OpenStream, Unreadable, ValueStore, Verdict, window_len_within,
+};
 use crate::wire::KeyValue;
 use detcd_engine::mvcc::RecordRef;
-use detcd_engine::probe;
 use detcd_engine::request::{Reply, RequestError};
 use detcd_engine::storage::{Missing, Provided, Values};
 use detcd_engine::watch::EventBatch;
+use detcd_engine::{probe, tunable};
 use std::sync::Arc;
 use tokio::sync::SemaphorePermit;
 
@@ -20,6 +22,8 @@ use tokio::sync::SemaphorePermit;
 const WINDOW_RECORDS_MAX: usize = 4096;
 /// Larger responses bypass the cache, which they would flush.
 const CACHED_BYTES_MAX: u64 = 4 * 1024 * 1024;
+/// A value is read, verified and encoded in three copies, and the allocator keeps freed ones for a while.
+const LOAD_COPIES: u64 = 8;
 
 /// Why values are loaded. It decides the memory limit and whether they are cached.
 #[derive(Clone, Copy, Debug)]
@@ -112,9 +116,31 @@ impl Source {
         records: &mut [RecordRef],
         purpose: Purpose,
     ) -> Result<(), ReadError> {
-        let window_bytes = self.store.read_memory.window_bytes();
-        let length = window_len_within(records.iter().take(WINDOW_RECORDS_MAX), window_bytes);
+        let window_bytes = self.window_bytes();
+        let mut length = window_len_within(records.iter().take(WINDOW_RECORDS_MAX), window_bytes);
+        // A value that exceeds the window is loaded alone.
+        if length > 1 && records[length - 1].value_bytes() > window_bytes {
+            length -= 1;
+        }
         self.load(&mut records[..length], purpose).await.map(drop)
+    }
+
+    /// What a streamed response may hold without `try_hold`.
+    pub(super) fn window_bytes(&self) -> usize {
+        tunable!(LoadWindowBytes, self.store.read_memory.window_bytes())
+    }
+
+    /// Memory for a large value or response, if some is free.
+    pub(super) fn try_hold(&self, size_bytes: usize) -> Option<Held> {
+        self.store.read_memory.try_hold(size_bytes)
+    }
+
+    /// Waits for the memory to load a value that is dropped at once.
+    pub(super) async fn reserve_for_load(&self, stub: &RecordRef) -> Option<SemaphorePermit<'_>> {
+        self.store
+            .read_memory
+            .take((LOAD_COPIES * stub.size_bytes()).min(self.store.limits().request_bytes))
+            .await
     }
 
     /// Waits until a read may hold this much in memory, to compare or sort it.

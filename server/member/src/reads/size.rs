@@ -4,6 +4,8 @@ use detcd_engine::request::{RecordRef, Response, TxnOpResponse, TxnResponse};
 use detcd_engine::tunable;
 
 pub(super) const SMALL_BYTES_MAX: usize = 1024 * 1024;
+/// A response up to this size is not counted towards the memory budget.
+pub(super) const UNCOUNTED_BYTES_MAX: usize = 128 * 1024;
 
 pub(super) fn small_bytes_max() -> usize {
     tunable!(RangeFoundBytes, SMALL_BYTES_MAX)
@@ -11,7 +13,7 @@ pub(super) fn small_bytes_max() -> usize {
 
 /// Whether a response may be loaded and encoded as a whole. It looks only at the records that fit.
 pub(crate) fn is_small(response: &Response) -> bool {
-    let mut room_bytes = small_bytes_max();
+    let mut room_bytes = small_bytes_max().min(UNCOUNTED_BYTES_MAX);
     match response {
         Response::DeleteRange(delete) => fits(&delete.prev_kvs, false, &mut room_bytes),
         Response::Txn(txn) => txn_fits(txn, &mut room_bytes),

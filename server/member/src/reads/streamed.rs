@@ -13,10 +13,11 @@ use super::events::LargeEvents;
 use super::layout::{LEASE_KEYS, Layout, Part, RecordField};
 use super::load::{Purpose, Source};
 use super::records::{Records, Rest, field_bytes, key_value, piece_keys};
-use super::size::{SMALL_BYTES_MAX, small_bytes_max};
+use super::size::{SMALL_BYTES_MAX, UNCOUNTED_BYTES_MAX, small_bytes_max};
+use super::sliced::Sliced;
 use crate::metrics::HeldView;
 use crate::pb;
-use crate::storage::value_store::OpenStream;
+use crate::storage::value_store::{Held, OpenStream};
 use bytes::{BufMut, Bytes, BytesMut};
 use detcd_engine::mvcc::Scan;
 use detcd_engine::request::{RangeResponse, RecordRef, Response};
@@ -66,6 +67,11 @@ pub struct StreamedResponse {
     encoded_bytes: usize,
     /// `None` if all records are loaded.
     source: Option<Box<(Source, OpenStream)>>,
+    /// For all records if they are loaded, and otherwise for a large value in the last piece.
+    held: Option<Held>,
+    /// The transport accepts pieces that end within a value.
+    may_slice: bool,
+    sliced: Option<Box<Sliced>>,
 }
 
 impl RangeEncoding for StreamedResponse {
@@ -85,7 +91,14 @@ impl StreamedResponse {
     pub const FOUND_BYTES_MAX: usize = SMALL_BYTES_MAX;
 
     fn new(layout: Layout) -> StreamedResponse {
-        StreamedResponse { layout, encoded_bytes: 0, source: None }
+        StreamedResponse {
+            layout,
+            encoded_bytes: 0,
+            source: None,
+            held: None,
+            may_slice: false,
+            sliced: None,
+        }
     }
 
     /// A Range response whose keys have been found.
@@ -149,6 +162,12 @@ impl StreamedResponse {
         self.source.is_none()
     }
 
+    /// Whether the response is counted towards the memory budget, and so must be kept until its pieces are sent.
+    #[doc(hidden)]
+    pub fn holds_memory(&self) -> bool {
+        self.held.is_some()
+    }
+
     fn fields(&mut self) -> impl Iterator<Item = &mut RecordField> {
         self.layout.parts.iter_mut().filter_map(|part| match part {
             Part::Records(field) => Some(field),
@@ -165,7 +184,11 @@ impl StreamedResponse {
     pub(crate) async fn load_from(&mut self, source: Source) -> Result<(), ReadError> {
         if self.layout.length <= small_bytes_max() && self.fields().all(|field| field.records.are_all_found())
         {
-            return self.load_found(&source).await;
+            let is_counted = self.layout.length > UNCOUNTED_BYTES_MAX;
+            self.held = is_counted.then(|| source.try_hold(self.layout.length)).flatten();
+            if !is_counted || self.holds_memory() {
+                return self.load_found(&source).await;
+            }
         }
         probe!("range_streamed");
         let (is_damaged, open) = (source.is_damaged(), source.open_stream());
@@ -222,13 +245,44 @@ impl StreamedResponse {
         }
     }
 
+    /// Like `into_pieces`, but a piece may end anywhere, which bounds the memory of large values.
+    #[doc(hidden)]
+    pub fn into_slices(self) -> BoxStream<'static, Result<Bytes, Status>> {
+        StreamedResponse { may_slice: true, ..self }.into_pieces()
+    }
+
     async fn load_piece(&mut self) -> Result<Option<Bytes>, ReadError> {
         let purpose = self.purpose();
-        if let Some(Part::Records(field)) = self.layout.parts.front_mut()
-            && field.needs_values()
-        {
-            let (source, _) = self.source.as_deref().expect("a response with stubs has a source");
-            source.load_window(field.records.found.as_mut_slice(), purpose).await?;
+        if let Some((source, _)) = self.source.as_deref() {
+            self.held = None;
+            if let Some(mut sliced) = self.sliced.take() {
+                let (slice, held) = sliced.next(source, purpose).await?;
+                (self.held, self.sliced) = (held, Some(sliced).filter(|sliced| !sliced.is_done()));
+                return Ok(Some(slice));
+            }
+            let window_bytes = source.window_bytes();
+            if let Some(Part::Records(field)) = self.layout.parts.front_mut()
+                && field.needs_values(window_bytes)
+            {
+                let records = field.records.found.as_mut_slice();
+                if records[0].value_bytes() > window_bytes {
+                    let (record, mut piece) = (records[0].clone(), BytesMut::new());
+                    // The gateway may stop polling while it waits, which would block the others.
+                    let _loading = if self.may_slice { source.reserve_for_load(&record).await } else { None };
+                    source.load(&mut records[..1], purpose).await?;
+                    // Exactly one record.
+                    field.encode(&mut piece, 1, usize::MAX, &mut false);
+                    self.encoded_bytes += piece.len();
+                    self.held = source.try_hold(piece.len());
+                    if self.held.is_some() || !self.may_slice {
+                        return Ok(Some(piece.freeze()));
+                    }
+                    let (head, sliced) = Sliced::split(&piece, record);
+                    self.sliced = Some(Box::new(sliced));
+                    return Ok(Some(head));
+                }
+                source.load_window(records, purpose).await?;
+            }
         }
         let capacity = (self.layout.length - self.encoded_bytes).min(Self::PIECE_BYTES + 1024);
         let mut piece = BytesMut::with_capacity(capacity);
@@ -253,6 +307,7 @@ impl StreamedResponse {
     }
 
     async fn into_bytes(mut self) -> Result<Bytes, ReadError> {
+        self.may_slice = true;
         let mut message = BytesMut::with_capacity(self.layout.length);
         while let Some(piece) = self.load_piece().await? {
             message.put(piece);
@@ -267,6 +322,7 @@ impl StreamedResponse {
         }
         let start = piece.len();
         let (end, mut may_scan) = (start + tunable!(RangePieceBytes, Self::PIECE_BYTES), true);
+        let window_bytes = self.source.as_deref().map_or(usize::MAX, |(source, _)| source.window_bytes());
         while piece.len() < end
             && let Some(part) = self.layout.parts.front_mut()
         {
@@ -281,7 +337,7 @@ impl StreamedResponse {
                     }
                 }
                 Part::Records(field) => {
-                    if !field.encode(piece, end, &mut may_scan) {
+                    if !field.encode(piece, end, window_bytes, &mut may_scan) {
                         break;
                     }
                 }
@@ -294,15 +350,17 @@ impl StreamedResponse {
 }
 
 impl RecordField {
-    fn needs_values(&self) -> bool {
-        !self.keys_only && self.records.found.as_slice().first().is_some_and(|record| !record.is_loaded())
+    /// Whether the next record is left to `load_piece`, because it is a stub or exceeds the window.
+    fn needs_values(&self, window_bytes: usize) -> bool {
+        let next = self.records.found.as_slice().first().filter(|_| !self.keys_only);
+        next.is_some_and(|record| !record.is_loaded() || record.value_bytes() > window_bytes)
     }
 
     /// Appends loaded records until the piece reaches `end`, and returns whether the field is complete.
-    fn encode(&mut self, piece: &mut BytesMut, end: usize, may_scan: &mut bool) -> bool {
+    fn encode(&mut self, piece: &mut BytesMut, end: usize, window_bytes: usize, may_scan: &mut bool) -> bool {
         // The length decides, because many keys that do not match may follow the last record.
         while self.bytes_left > 0 {
-            if piece.len() >= end || self.needs_values() {
+            if piece.len() >= end || self.needs_values(window_bytes) {
                 return false;
             }
             let Some(record) = self.records.found.next() else {

@@ -17,7 +17,7 @@ mod write;
 pub(crate) use damage::{Repair, Unreadable, Verdict};
 pub(crate) use load::{Caching, Loader, WINDOW_BYTES, window_len, window_len_within};
 pub(crate) use read::{Footers, Import, StateError, ValueChunks};
-pub(crate) use read_memory::OpenStream;
+pub(crate) use read_memory::{Held, OpenStream};
 pub(crate) use write::WriteError;
 
 use crate::disk::{Context, Disk, DiskError};

@@ -42,6 +42,11 @@ struct Fields<'a> {
 }
 
 impl KeyValue {
+    /// The length of the encoded fields that follow the value.
+    pub(crate) fn bytes_after_value(record: &RecordRef) -> usize {
+        field::int64_len(6, record.lease().0)
+    }
+
     /// The record as it is.
     pub fn of(record: RecordRef) -> KeyValue {
         KeyValue(Repr::Record { record, keys_only: false })

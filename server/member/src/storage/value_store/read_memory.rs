@@ -4,7 +4,7 @@ use super::WINDOW_BYTES;
 use detcd_engine::probe;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use tokio::sync::{Semaphore, SemaphorePermit};
+use tokio::sync::{OwnedSemaphorePermit, Semaphore, SemaphorePermit};
 
 /// Smaller loads are not counted, so that they do not queue behind large ones. It is also the smallest window.
 const SMALL_BYTES: u64 = 64 * 1024;
@@ -14,6 +14,8 @@ pub(crate) struct ReadMemory {
     limit_bytes: u64,
     /// One permit for each byte.
     free: Semaphore,
+    /// The same for the large values that responses hold until their clients read them.
+    holdable: Arc<Semaphore>,
     waits: AtomicU64,
     streams: OpenStream,
 }
@@ -22,10 +24,14 @@ pub(crate) struct ReadMemory {
 #[derive(Clone, Debug, Default)]
 pub(crate) struct OpenStream(Arc<()>);
 
+/// Memory that a response holds until this is dropped.
+pub(crate) type Held = Arc<OwnedSemaphorePermit>;
+
 impl ReadMemory {
     pub(super) fn new(limit_bytes: u64) -> ReadMemory {
         let free = Semaphore::new(usize::try_from(limit_bytes).expect("at most 2 GiB"));
-        ReadMemory { limit_bytes, free, waits: AtomicU64::new(0), streams: OpenStream::default() }
+        let holdable = Arc::new(Semaphore::new(free.available_permits() / 4));
+        ReadMemory { limit_bytes, free, holdable, waits: AtomicU64::new(0), streams: OpenStream::default() }
     }
 
     /// Waits until this much is free. The caller must hold no other permit, and must have checked the limit.
@@ -39,6 +45,11 @@ impl ReadMemory {
             self.waits.fetch_add(1, Ordering::Relaxed);
         }
         self.free.acquire_many(u32::try_from(size_bytes).expect("at most 2 GiB")).await.ok()
+    }
+
+    /// Never waits, because the holders depend on their clients.
+    pub(crate) fn try_hold(&self, size_bytes: usize) -> Option<Held> {
+        Arc::clone(&self.holdable).try_acquire_many_owned(size_bytes.try_into().ok()?).ok().map(Arc::new)
     }
 
     pub(crate) fn open_stream(&self) -> OpenStream {

@@ -1,0 +1,52 @@
+//! Sends a large value without keeping it in memory.
+//!
+//! A response cannot wait for memory that other responses hold, because their clients may never read. If there is none,
+//! it loads its value again for each slice. That costs CPU time, because only a whole value can be verified.
+
+use super::error::ReadError;
+use super::load::{Purpose, Source};
+use crate::storage::value_store::Held;
+use crate::wire::KeyValue;
+use bytes::{Bytes, BytesMut};
+use detcd_engine::mvcc::RecordRef;
+use detcd_engine::probe;
+
+/// The part of a record that has not been sent.
+#[derive(Clone, Debug)]
+pub(super) struct Sliced {
+    /// Or the loaded record of an event, which all its watchers share.
+    stub: RecordRef,
+    /// In the value.
+    offset: usize,
+    /// The encoded fields after the value.
+    tail: Bytes,
+}
+
+impl Sliced {
+    /// Takes a piece that ends with the record, and returns the bytes before the value.
+    pub(super) fn split(piece: &BytesMut, stub: RecordRef) -> (Bytes, Sliced) {
+        probe!("value_sent_in_slices");
+        let (front, tail) = piece.split_at(piece.len() - KeyValue::bytes_after_value(&stub));
+        let head = Bytes::copy_from_slice(&front[..front.len() - stub.value_bytes()]);
+        (head, Sliced { stub, offset: 0, tail: Bytes::copy_from_slice(tail) })
+    }
+
+    /// The next slice, which is all the rest if there is memory for it by now.
+    pub(super) async fn next(
+        &mut self,
+        source: &Source,
+        purpose: Purpose,
+    ) -> Result<(Bytes, Option<Held>), ReadError> {
+        let (_loading, mut record) = (source.reserve_for_load(&self.stub).await, [self.stub.clone()]);
+        source.load(&mut record[..], purpose).await?;
+        let rest = &record[0].value()[self.offset..];
+        let held = source.try_hold(rest.len());
+        let slice = if held.is_some() { rest } else { &rest[..source.window_bytes().clamp(1, rest.len())] };
+        self.offset += slice.len();
+        Ok(([slice, if self.is_done() { &self.tail } else { &[] }].concat().into(), held))
+    }
+
+    pub(super) fn is_done(&self) -> bool {
+        self.offset == self.stub.value_bytes()
+    }
+}
