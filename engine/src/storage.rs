@@ -32,6 +32,7 @@ mod cleanup;
 mod flush;
 mod index_size;
 mod offline;
+pub mod parity;
 mod run;
 mod scheduler;
 #[cfg(test)]

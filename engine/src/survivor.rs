@@ -103,6 +103,8 @@ pub fn salvaged(me: MemberId, mut state: State, term: u64, lost_keys: &[Bytes]) 
         state.leases.detach_key(deleted.lease(), deleted.key());
     }
     write.finish();
+    // The boot count may be lost, and no earlier command can still arrive.
+    state.window.forget(me);
     leave_only(&mut state, mine);
     state.check_version(me, Release::THIS)?;
     let term = term.max(state.applied.1);

@@ -202,6 +202,11 @@ pub(crate) fn read_header(
     bytes: &Bytes,
     expected: &ExpectedSegment,
 ) -> Result<(SegmentHeader, Chain), WalError> {
+    let (header, chain) = decode_header(bytes)?;
+    check_identity(&header, expected).map(|()| (header, chain))
+}
+
+fn decode_header(bytes: &Bytes) -> Result<(SegmentHeader, Chain), WalError> {
     let magic = &bytes[..bytes.len().min(MAGIC.len())];
     if magic != MAGIC {
         return Err(WalError::Magic { found: magic.to_vec() });
@@ -230,7 +235,6 @@ pub(crate) fn read_header(
     if written != found {
         return Err(WalError::HeaderChecksum { expected: written, found });
     }
-    check_identity(&header, expected)?;
     Ok((header, Chain::after_header(found, HEADER_BYTES)))
 }
 

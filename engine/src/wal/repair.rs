@@ -17,7 +17,9 @@ pub use linked::{LinkedEntry, Linker, decode_linked, encode_linked};
 
 use super::reader::{IntactRecords, zeros_at_end};
 use super::segment::record;
-use super::{ExpectedSegment, HEADER_BYTES, LogTail, MAGIC, VERSION, read_header};
+use super::{
+    Chain, ExpectedSegment, HEADER_BYTES, LogTail, MAGIC, SegmentHeader, VERSION, decode_header, read_header,
+};
 use crate::raft::{HardState, LogEntry, LogRecord};
 use bytes::Bytes;
 use std::collections::BTreeMap;
@@ -31,6 +33,8 @@ pub struct Fragments {
     /// Oldest first. Entries that the oldest covers are not kept.
     snapshots: Vec<LogPosition>,
     entries: BTreeMap<LogPosition, LinkedEntry>,
+    /// Also reads segments with a corrupt header, whose owner and length cannot be verified. Only a salvage may.
+    pub guesses_headers: bool,
     linker: Linker,
     /// Each is `None` while a corrupt record may have changed it.
     hard_state: Option<HardState>,
@@ -62,10 +66,22 @@ impl Fragments {
     /// Reads the next segment that exists. Bytes that could not be read must not be given as zeros.
     pub fn push_segment(&mut self, bytes: &[u8], expected: &ExpectedSegment) {
         let header = Bytes::copy_from_slice(&bytes[..bytes.len().min(HEADER_BYTES)]);
-        let Ok((header, mut chain)) = read_header(&header, expected) else { return self.skip_gap() };
+        let Ok((header, chain)) = read_header(&header, expected) else {
+            self.skip_gap();
+            if self.guesses_headers
+                && let Some(checksum) = guess_checksum(bytes)
+            {
+                self.push_records(bytes, Chain::after_header(checksum, HEADER_BYTES), 0);
+            }
+            return;
+        };
         let LogTail { hard_state, last_index, last_term } = header.tail;
         (self.hard_state, self.last) = (Some(hard_state), Some((last_index, last_term)));
         self.linker.continue_at((last_index, last_term));
+        self.push_records(bytes, chain, header.segment_bytes);
+    }
+
+    fn push_records(&mut self, bytes: &[u8], mut chain: Chain, segment_bytes: u64) {
         let rest = &bytes[HEADER_BYTES..];
         for found in IntactRecords::new(rest, rest.len(), chain) {
             if std::mem::replace(&mut chain, found.end) != found.start {
@@ -78,13 +94,13 @@ impl Fragments {
         }
         // On a disk that is known to corrupt data, an invalid last record is not taken for a torn write.
         let used_bytes = (bytes.len() - zeros_at_end(bytes)) as u64;
-        if used_bytes > chain.end_offset || (bytes.len() as u64) < header.segment_bytes {
+        if used_bytes > chain.end_offset || (bytes.len() as u64) < segment_bytes {
             self.skip_gap();
         }
     }
 
-    /// I24: the lost records may have held a vote, or replaced entries.
-    fn skip_gap(&mut self) {
+    /// Records are missing here. I24: they may have held a vote, or replaced entries.
+    pub fn skip_gap(&mut self) {
         (self.hard_state, self.last, self.linker) = (None, None, Linker::default());
     }
 
@@ -153,9 +169,20 @@ impl Suffix {
     }
 }
 
+/// The checksum of a corrupt header, which the first record repeats after its marker and its length.
+fn guess_checksum(segment: &[u8]) -> Option<u32> {
+    let checksum = u32::from_le_bytes(*segment.get(HEADER_BYTES + 8..)?.first_chunk()?);
+    intact_header(segment[..HEADER_BYTES].to_vec()).is_none().then_some(checksum)
+}
+
+/// The header of a segment of any member.
+pub fn intact_header(bytes: Vec<u8>) -> Option<SegmentHeader> {
+    decode_header(&bytes.into()).ok().map(|(header, _)| header)
+}
+
 /// Whether a segment that reports another format has a valid header of this one, apart from the version field.
 pub fn has_corrupt_version(header: &[u8]) -> bool {
-    let Some(header) = header.get(MAGIC.len() + 4..HEADER_BYTES) else { return false };
-    let (fields, checksum) = header.split_at(header.len() - 4);
-    crc32c::crc32c(&[&MAGIC[..], &VERSION.to_le_bytes(), fields].concat()).to_le_bytes() == checksum
+    let fields = header.get(MAGIC.len() + 4..).unwrap_or_default();
+    let corrected = [&MAGIC[..], &VERSION.to_le_bytes(), fields].concat();
+    corrected != header && intact_header(corrected).is_some()
 }

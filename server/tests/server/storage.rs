@@ -346,6 +346,7 @@ async fn a_start_replaces_a_corrupt_index_or_wal_with_a_peers_state() {
     for (member, (dir, extension)) in cluster.members.iter_mut().zip([("values", ".idx"), ("wal", ".wal")]) {
         member.kill();
         let newest = member.data_dir.join("member").join(dir);
+        files(&newest, ".par").iter().for_each(|name| fs::remove_file(newest.join(name)).unwrap());
         for name in files(&newest, extension) {
             fs::File::options()
                 .write(true)
@@ -424,6 +425,94 @@ async fn a_lone_member_loses_nothing_to_a_corrupt_record_that_a_checkpoint_cover
         member.ready().await;
         assert_filled(member, 44).await;
     }
+}
+
+#[tokio::test]
+async fn members_whose_indexes_are_all_corrupt_start_and_rewrite_them() {
+    let (mut cluster, mut paths) = (three_filled(32).await, Vec::new());
+    cluster.members.iter_mut().for_each(|member| member.kill());
+    for member in &mut cluster.members {
+        paths.push(flip(member, "values", ".idx", 50));
+        member.start();
+    }
+    for (member, path) in cluster.members.iter_mut().zip(paths) {
+        member.ready().await;
+        let is_deleted = || !path.exists() && !path.with_extension("par").exists();
+        eventually("the corrupt run is deleted", || async { is_deleted().then_some(()) }).await;
+        assert_filled(member, 32).await;
+    }
+}
+
+#[tokio::test]
+async fn salvage_reports_a_lost_meta_file_a_lost_newest_segment_and_an_empty_wal() {
+    let mut cluster = Cluster::alone(&[]).await;
+    let member = &mut cluster.members[0];
+    for number in 0..12 {
+        member.kv().put(put(format!("key/{number:03}"), value(number))).await.unwrap();
+    }
+    let (wal, meta) = (member.data_dir.join("member/wal"), member.data_dir.join("member/meta"));
+    let remove_segment = || fs::remove_file(wal.join(files(&wal, ".wal").pop().unwrap())).unwrap();
+    let faults: [(&dyn Fn(), &str); 3] = [
+        // The first segment holds seven values.
+        (&remove_segment, "lost any writes after revision 8,"),
+        (&|| fs::write(&meta, "corrupt").unwrap(), "member/meta is corrupt"),
+        (&remove_segment, "lost any writes after revision"),
+    ];
+    for (fault, expected) in faults {
+        member.kill();
+        fault();
+        let done = output(detcd().args(["util", "salvage", "--data-dir"]).arg(&member.data_dir));
+        assert!(done.status.success() && done.stdout.starts_with(expected.as_bytes()), "{done:?}");
+        member.start();
+        member.ready().await;
+        member.kv().put(touch("key/000")).await.unwrap();
+        assert_filled(member, 7).await;
+    }
+}
+
+/// Pending writes may read 4 MiB.
+#[tokio::test]
+async fn a_write_that_would_load_too_many_values_is_rejected_before_the_log() {
+    let cluster = filled(40).await;
+    let mut kv = cluster.members[0].kv();
+    let op = |number| pb::RequestOp {
+        request: Some(pb::request_op::Request::RequestPut(touch(&format!("key/{number:03}")))),
+    };
+    let touches = |count| pb::TxnRequest { success: (0..count).map(op).collect(), ..Default::default() };
+    let compare = pb::Compare {
+        key: "k".into(),
+        range_end: "l".into(),
+        target: pb::compare::CompareTarget::Value.into(),
+        target_union: Some(pb::compare::TargetUnion::Value(value(0).into())),
+        ..Default::default()
+    };
+    for txn in [touches(33), pb::TxnRequest { compare: vec![compare], ..touches(1) }] {
+        assert_eq!(kv.txn(txn).await.unwrap_err().message(), "etcdserver: request is too large");
+    }
+    for revision in 42..45 {
+        assert_eq!(kv.txn(touches(32)).await.unwrap().into_inner().header.unwrap().revision, revision);
+    }
+}
+
+/// Responses may hold 4 MiB of large values, so these are always sent in slices.
+#[tokio::test]
+async fn values_that_no_response_may_hold_arrive_whole() {
+    let cluster = Cluster::alone(&[BUDGET, "--max-request-bytes=8000000"]).await;
+    let member = &cluster.members[0];
+    let mut leases = pb::lease_client::LeaseClient::new(member.channel());
+    let lease = leases.lease_grant(pb::LeaseGrantRequest { ttl: 600, id: 0 }).await.unwrap().into_inner().id;
+    let large: Vec<u8> = (0..50).flat_map(value).collect();
+    let written = [("key/a", lease, &large[..]), ("key/b", 0, &large[..99]), ("key/c", 0, &large[1..])];
+    for (key, lease, value) in written {
+        member.kv().put(pb::PutRequest { lease, ..put(key, value.to_vec()) }).await.unwrap();
+    }
+    let mut kv = member.kv().max_decoding_message_size(usize::MAX);
+    let found = kv.range(local_range("key/")).await.unwrap().into_inner().kvs;
+    assert!(
+        found.iter().map(|kv| (kv.lease(), kv.value())).eq(written.map(|(_, lease, value)| (lease, value)))
+    );
+    let event = watch(member, 2, false).await.message().await.unwrap().unwrap().events[0].decoded();
+    assert!(event.kv.is_some_and(|kv| kv.lease() == lease && kv.value() == large));
 }
 
 #[tokio::test]

@@ -81,6 +81,21 @@ impl Machine {
         }
     }
 
+    /// Does nothing if the WAL has only one.
+    pub(crate) fn remove_newest_segment(&self) {
+        let mut state = self.lock();
+        let segments = state.filesystem.with_extension("wal");
+        if let Some(path) = segments.iter().max().filter(|_| segments.len() > 1) {
+            state.lose(path);
+        }
+    }
+
+    /// As if an earlier release had written the index runs.
+    pub(crate) fn remove_parity_files(&self) {
+        let mut state = self.lock();
+        state.filesystem.with_extension("par").iter().for_each(|path| state.lose(path));
+    }
+
     /// It changes when the file is replaced or removed.
     pub(crate) fn inode(&self, path: &Path) -> Option<impl PartialEq + use<>> {
         self.lock().filesystem.open(path).ok()
@@ -128,6 +143,16 @@ impl Machine {
 }
 
 impl State {
+    fn lose(&mut self, path: &Path) {
+        self.filesystem.remove(path).expect("its directory exists");
+        // Files are lost long after their directories were written back.
+        for dir in path.ancestors().skip(1).take(2) {
+            self.filesystem.sync_dir(dir).expect("it exists");
+        }
+        self.trace.event(&self.name, format_args!("loses {}", path.display()), &[]);
+        self.damaged.push(path.to_owned());
+    }
+
     /// Returns whether the file has that byte.
     fn add_flaw(&mut self, path: &Path, at: usize, flaw: Flaw) -> bool {
         let Ok(image) = self.filesystem.open(path).and_then(|inode| self.filesystem.file(inode)) else {

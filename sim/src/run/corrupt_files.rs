@@ -10,9 +10,31 @@ use madsim::time::sleep;
 use std::path::PathBuf;
 use std::time::Duration;
 
-const RUNS_PER_MILLION: u32 = 300_000;
+const RUNS_PER_MILLION: u32 = 450_000;
 /// About the number of disk operations in a start that repairs its WAL.
 const OPERATIONS_MAX: u64 = 150;
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Scenario {
+    /// Anywhere, which may destroy the vote or the last entries.
+    OneWal,
+    NewestSegment,
+    /// A different entry on each member.
+    AllWals,
+    AllIndexes,
+    /// The index or the manifest of all members but one, and perhaps their WALs.
+    MostStates,
+}
+
+impl Scenario {
+    const ALL: [Scenario; 5] = [
+        Scenario::OneWal,
+        Scenario::MostStates,
+        Scenario::AllWals,
+        Scenario::AllIndexes,
+        Scenario::NewestSegment,
+    ];
+}
 
 impl Run {
     pub(super) async fn files_are_repaired(&self) -> Result<(), String> {
@@ -21,25 +43,31 @@ impl Run {
             return Ok(());
         }
         self.write_marked_values().await?;
-        let (scenario, chosen) = (stream.index(4), stream.index(size));
-        if scenario == 0 && self.swarm.scrub_interval_ms > 0 {
+        let (scenario, chosen) = (stream.pick(&Scenario::ALL), stream.index(size));
+        if scenario == Scenario::OneWal && self.swarm.scrub_interval_ms > 0 {
             self.scrubs_replace_files(&mut stream).await?;
         }
         (0..size).for_each(|place| _ = self.cluster.abort(place));
         for place in 0..size {
             let machine = self.cluster.machine(place);
             match scenario {
-                // Anywhere in one WAL, which may destroy its vote or its last entries.
-                0 if place == chosen => drop(self.corrupt(place, &[DamagedFile::Log], &mut stream)),
-                1 if place != chosen => {
+                Scenario::OneWal if place == chosen => {
+                    drop(self.corrupt(place, &[DamagedFile::Log], &mut stream))
+                }
+                Scenario::NewestSegment if place == chosen => machine.remove_newest_segment(),
+                Scenario::AllIndexes => drop(self.corrupt(place, &[DamagedFile::Index], &mut stream)),
+                Scenario::MostStates if place != chosen => {
+                    machine.remove_parity_files();
                     self.corrupt(place, &[DamagedFile::Index, DamagedFile::Snapshot], &mut stream);
                     if stream.happens(300_000) {
                         machine.corrupt_copies("wal", &value(place), Flaw::FlippedBit);
                     }
                 }
-                0 | 1 => {}
-                2 if place == chosen => machine.corrupt_copies("wal", &value(place), Flaw::Unreadable),
-                _ => machine.corrupt_copies("wal", &value(place), Flaw::FlippedBit),
+                Scenario::OneWal | Scenario::NewestSegment | Scenario::MostStates => {}
+                Scenario::AllWals if place == chosen => {
+                    machine.corrupt_copies("wal", &value(place), stream.pick(&Flaw::ALL))
+                }
+                Scenario::AllWals => machine.corrupt_copies("wal", &value(place), Flaw::FlippedBit),
             }
         }
         self.start_with_a_power_loss(&mut stream).await?;
@@ -63,6 +91,9 @@ impl Run {
 
     /// Running members need no peer, so the same file may be corrupt on all of them.
     async fn scrubs_replace_files(&self, stream: &mut Stream) -> Result<(), String> {
+        // A scrub may still wait for a read that hung in an earlier phase.
+        (0..self.cluster.size()).for_each(|place| self.restart(place));
+        self.make_steady().await?;
         let files = [DamagedFile::Log, DamagedFile::Index, DamagedFile::Snapshot, DamagedFile::Meta];
         let mut corrupt = Vec::new();
         for place in 0..self.cluster.size() {

@@ -101,7 +101,18 @@ fn two_corrupt_logs_never_add_up_to_a_wrong_one() {
             restored += 1;
         }
     }
-    assert!(restored > 1200, "only {restored} logs were restored");
+    // The others have lost a header, the same record, or both sides of a change of term.
+    assert!(restored > 1000, "only {restored} logs were restored");
+}
+
+#[test]
+fn a_salvage_reads_the_records_after_a_corrupt_header() {
+    let Written { bytes, log, .. } = write(1);
+    for at in 0..HEADER_BYTES {
+        let mut fragments = Fragments { guesses_headers: true, ..Fragments::new(vec![FIRST]) };
+        fragments.push_segment(&flipped(&bytes, at), &EXPECTED);
+        assert!(fragments.suffix().unwrap().entries.ends_with(&log.entries[1..]), "byte {at}");
+    }
 }
 
 #[test]

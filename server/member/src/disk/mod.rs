@@ -149,6 +149,33 @@ pub(crate) fn is_media_error(error: &DiskError) -> bool {
     error.operation == "read" && error.cause.raw_os_error() == Some(5)
 }
 
+/// Like `File::read_at`, with ones in place of the pages that the device cannot read.
+pub(crate) async fn read_around_errors(
+    file: &dyn File,
+    path: &Path,
+    offset: u64,
+    length: usize,
+) -> Result<Vec<u8>, DiskError> {
+    /// The kernel reads a whole page or none of it.
+    const PAGE_BYTES: usize = 4096;
+    let read = |offset, length| async move {
+        match file.read_at(offset, length).await.context("read", path) {
+            Err(error) if is_media_error(&error) => Ok(None),
+            read => read.map(Some),
+        }
+    };
+    if let Some(bytes) = read(offset, length).await? {
+        return Ok(bytes);
+    }
+    let (mut bytes, end) =
+        (Vec::new(), file.length().await.context("measure", path)?.min(offset + length as u64));
+    for at in (offset..end).step_by(PAGE_BYTES) {
+        let page_bytes = PAGE_BYTES.min((end - at) as usize);
+        bytes.extend(read(at, page_bytes).await?.unwrap_or_else(|| vec![0xff; page_bytes]));
+    }
+    Ok(bytes)
+}
+
 /// Adds operation and path to an `io::Error`.
 pub(crate) trait Context<T> {
     /// As `DiskError`.

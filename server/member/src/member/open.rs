@@ -11,7 +11,7 @@ use crate::storage::checkpoint::is_cleanup_due;
 use crate::storage::data_dir::{DataDir, DataDirError, Meta};
 use crate::storage::snapshot_file::{self, ReadError, SnapshotName};
 use crate::storage::upgrade::upgrade;
-use crate::storage::value_store::{Footers, ValueStore};
+use crate::storage::value_store::{OnCorruption, ValueStore};
 use crate::storage::wal::{self, OpenError, Opened, RereadError, Wal};
 use detcd_engine::config::Config;
 use detcd_engine::engine::{Recovered, Replayed, StateReplay, StateReplayError};
@@ -20,6 +20,7 @@ use detcd_engine::probe;
 use detcd_engine::raft::SnapshotMeta;
 use detcd_engine::state::State;
 use detcd_engine::storage::Urgency;
+use detcd_engine::wal::repair::Fragments;
 use detcd_engine::wal::{LogReplay, WalError};
 use futures_util::future::BoxFuture;
 use std::io;
@@ -128,16 +129,16 @@ fn read_files<'a>(
 ) -> BoxFuture<'a, Result<ReadFiles, StartError>> {
     Box::pin(async move {
         let (mut log_bytes_max, mut is_upgraded) = (opening.engine.log_bytes_max, false);
-        let mut footers = Footers::Require;
+        let mut on_corruption = OnCorruption::Fail;
         loop {
-            match read_once(opening, files, log_bytes_max, footers).await {
+            match read_once(opening, files, log_bytes_max, on_corruption).await {
                 Ok(Some(read)) => return Ok(read),
                 Ok(None) => log_bytes_max = usize::MAX,
-                // An older snapshot is better, because the WAL restores all values. Otherwise they are repaired one by one.
-                Err(StartError::Snapshot(ReadError::Damaged { path, .. }))
-                    if footers == Footers::Require && path.extension().is_some_and(|end| end == "val") =>
+                // An older snapshot is better, because the WAL restores everything. So it is tried first.
+                Err(StartError::Snapshot(ReadError::Damaged { .. }))
+                    if on_corruption == OnCorruption::Fail =>
                 {
-                    footers = Footers::Guess;
+                    on_corruption = OnCorruption::Recover;
                 }
                 Err(StartError::Wal(OpenError::Segment {
                     cause: WalError::Version { found: legacy::WAL_VERSION },
@@ -156,7 +157,7 @@ async fn read_once(
     opening: &Opening,
     files: &Refetch<'_>,
     log_bytes_max: usize,
-    footers: Footers,
+    on_corruption: OnCorruption,
 ) -> Result<Option<ReadFiles>, StartError> {
     let Refetch { store, snap, wal: wal_config, peers, release, .. } = *files;
     let Whole {
@@ -167,7 +168,7 @@ async fn read_once(
         opened: Opened { wal, replay },
         damaged,
         mut newest_damage,
-    } = newest_whole(files, opening, log_bytes_max, footers).await?;
+    } = newest_whole(files, opening, log_bytes_max, on_corruption).await?;
     let needs_cleanup = is_cleanup_due(store, &state.view(), &Urgency::default());
     let runs = state.values().run_numbers().count();
     let mut rejected = |error| match (error, newest_damage.take()) {
@@ -200,7 +201,7 @@ async fn read_once(
 
 fn is_corruption(error: &StartError) -> bool {
     match error {
-        StartError::Wal(error) => error.is_corruption(),
+        StartError::Wal(error) => error.is_corruption() || error.is_broken_chain(),
         StartError::Snapshot(ReadError::Damaged { .. }) => true,
         StartError::Disk(error) => is_media_error(error),
         _ => false,
@@ -221,7 +222,11 @@ async fn repair(
     metrics: &Metrics,
 ) -> Result<ReadFiles, StartError> {
     let names = snapshot_file::list(&**files.disk, files.snap).await?;
-    let mut log = wal::read_fragments(&**files.disk, files.wal, &names).await?;
+    let mut log = Fragments::new(names.iter().map(|name| (name.index, name.term)).collect());
+    // Entries of two histories must not be mixed, so none is used.
+    if !matches!(&error, Some(StartError::Wal(error)) if error.is_broken_chain()) {
+        log = wal::read_fragments(&**files.disk, files.wal, log).await?;
+    }
     let members = if opening.is_survivor {
         Vec::new()
     } else {
@@ -290,7 +295,7 @@ async fn newest_whole(
     files: &Refetch<'_>,
     opening: &Opening,
     log_bytes_max: usize,
-    footers: Footers,
+    on_corruption: OnCorruption,
 ) -> Result<Whole, StartError> {
     let Refetch { disk, store, snap, wal: wal_config, .. } = *files;
     let mut names = snapshot_file::list(&**disk, snap).await?;
@@ -300,6 +305,7 @@ async fn newest_whole(
         wal::open_with(disk, wal_config.clone(), replay, obsolete)
     };
     let newest_file = names.last().map_or(0, |name| name.index);
+    wal::missing_end(&**disk, wal_config).await?.map_or(Ok(()), Err)?;
     let mut opened = open_after(newest_file).await?;
     // Where the log knows none of them, it says of the newest what is missing.
     if names.iter().any(|name| opened.replay.vouches_for(name.index, name.term)) {
@@ -311,7 +317,7 @@ async fn newest_whole(
     let mut newest_damage = None;
     while let Some(name) = names.pop() {
         let path = name.path(snap);
-        match store.read_state(&path, footers).await.map_err(|error| ReadError::of(error, &path)) {
+        match store.read_state(&path, on_corruption).await.map_err(|error| ReadError::of(error, &path)) {
             Ok((meta, state, is_converted)) => {
                 if name.index < newest_file {
                     // The entries behind an older one are wanted too.

@@ -10,18 +10,18 @@ use crate::disk::{Disk, DiskError, is_media_error};
 use crate::storage::checkpoint::write_manifest;
 use crate::storage::data_dir::{DataDir, DataDirError, Meta};
 use crate::storage::snapshot_file::{self, ReadError, SnapshotName};
-use crate::storage::value_store::{Footers, ValueStore, window_len};
+use crate::storage::value_store::{OnCorruption, ValueStore, window_len};
 use crate::storage::wal::{self, OldSegments, OpenError, SEGMENT_BYTES, WalConfig};
 use bytes::Bytes;
 use detcd_engine::engine::apply_offline;
 use detcd_engine::ids::MemberId;
 use detcd_engine::mvcc::RecordRef;
 use detcd_engine::raft::{HardState, LogEntry};
-use detcd_engine::snapshot::{Checkpoint, meta_of};
+use detcd_engine::snapshot::{Checkpoint, SnapshotError, meta_of};
 use detcd_engine::state::State;
 use detcd_engine::storage::{ByAddress, Limits, ValueUse, Values, missing_for_entry, uses_by_entry};
 use detcd_engine::survivor::{self, Unfit};
-use detcd_engine::wal::repair::Suffix;
+use detcd_engine::wal::repair::{Fragments, Suffix};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
@@ -32,7 +32,15 @@ const FILLER: u8 = 0xf5;
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum SalvageError {
-    /// The directory cannot be opened, or has no readable index.
+    /// Value files hold no keys, so nothing can be saved without a manifest and its index runs.
+    #[error("cannot salvage this member, because {} is corrupt: {cause}; use another member's data directory, or restore a backup", path.display())]
+    NoIndex {
+        /// The manifest or the index run.
+        path: PathBuf,
+        /// What is wrong with it.
+        cause: SnapshotError,
+    },
+    /// The directory cannot be opened.
     #[error(transparent)]
     Start(#[from] StartError),
     /// The member has no state that a cluster could continue from.
@@ -65,8 +73,10 @@ pub struct Losses {
     pub reads: Vec<(Bytes, i64)>,
     /// The corrupt or missing WAL segment, and the last revision before it. All later writes are lost.
     pub log: Option<(PathBuf, i64)>,
-    /// The WAL cannot be opened, but only because of entries that the manifest covers.
+    /// The WAL cannot be opened, but none of the entries after the manifest is lost.
     pub is_covered_log_corrupt: bool,
+    /// `member/meta` is corrupt or missing, and is rebuilt from the WAL.
+    pub is_meta_corrupt: bool,
 }
 
 /// An examined directory. It stays locked until this is dropped.
@@ -98,14 +108,30 @@ impl Salvage {
             return Err(not_begun().into());
         }
         let data_dir = DataDir::lock(disk, dir).await?;
-        let meta = data_dir.read_meta().await?.ok_or_else(not_begun)?;
+        let (meta, is_meta_corrupt) = match data_dir.read_meta_file().await {
+            Ok(meta) => (meta, false),
+            Err(error) => {
+                match wal::read_identity(&**disk, &data_dir.wal()).await.filter(|_| is_lost_meta(&error)) {
+                    Some(meta) => (meta, true),
+                    // Its error also recognizes a directory of etcd.
+                    None => (data_dir.read_meta().await?.ok_or_else(not_begun)?, false),
+                }
+            }
+        };
         if data_dir.is_retired().await? {
             return Err(Unfit::Removed.into());
         }
         let (wal, snap) = (wal_config(SEGMENT_BYTES, data_dir.wal(), &meta), data_dir.snap());
         let store = ValueStore::open(disk, &snap, Limits::default()).await?;
-        let (state, log, corrupt_segment) = newest_readable(disk, &store, &snap, &wal).await?;
-        let (term, disk, losses) = (log.hard_state.term, Arc::clone(disk), Losses::default());
+        let (state, log, corrupt_segment) =
+            newest_readable(disk, &store, &snap, &wal).await.map_err(|error| match error {
+                StartError::Snapshot(ReadError::Damaged { path, cause }) => {
+                    SalvageError::NoIndex { path, cause }
+                }
+                error => error.into(),
+            })?;
+        let (term, disk, losses) =
+            (log.hard_state.term, Arc::clone(disk), Losses { is_meta_corrupt, ..Losses::default() });
         let mut salvage = Salvage { losses, state, term, meta, disk, store, wal, data_dir };
         for entry in log.entries {
             salvage.apply(&entry).await?;
@@ -155,7 +181,6 @@ impl Salvage {
 
     /// Leaves the lost values as stubs. An error that says nothing about the data, such as a denied permission, ends the salvage.
     async fn read(&self, values: &Values, records: &mut [RecordRef]) -> Result<(), DiskError> {
-        let is_loss = |error: &DiskError| error.is_corruption() || is_media_error(error);
         self.store
             .verify(values, records)
             .await
@@ -203,7 +228,10 @@ impl Salvage {
         let mut state = survivor::salvaged(meta.member, state, term, &keys)?;
         let _released = store.reserve.release().await?;
         // This also raises the directory's format, which must precede the first manifest.
-        data_dir.count_boot(meta).await?;
+        // A rebuilt file comes last instead, because the old state would drop the commands of a lower boot count.
+        if !losses.is_meta_corrupt {
+            data_dir.count_boot(meta).await?;
+        }
         store.flush_offline(&mut state, 0).await?;
         let (at, snap) = (meta_of(&state), data_dir.snap());
         write_manifest(&disk, &snap, Checkpoint { meta: at.clone(), state: state.view() }).await?;
@@ -217,9 +245,21 @@ impl Salvage {
         )
         .await?;
         snapshot_file::keep_only(&*disk, &snap, SnapshotName::of(&at)).await?;
+        if losses.is_meta_corrupt {
+            data_dir.count_boot(meta).await?;
+        }
         data_dir.release().await;
         Ok(state.store().revision())
     }
+}
+
+fn is_loss(error: &DiskError) -> bool {
+    error.is_corruption() || is_media_error(error)
+}
+
+fn is_lost_meta(error: &DataDirError) -> bool {
+    matches!(error, DataDirError::Damaged { .. })
+        || matches!(error, DataDirError::Disk(error) if is_loss(error))
 }
 
 /// The newest readable state, the intact part of the log after it, and the segment in which that ends early.
@@ -233,6 +273,9 @@ async fn newest_readable(
     for name in snapshot_file::list(&**disk, snap).await?.into_iter().rev() {
         let (replay, problem) = wal::read_intact(&**disk, wal, name.index).await?;
         let corrupt_segment = match problem {
+            Some(OpenError::Segment { path, .. }) if wal::has_corrupt_version(&**disk, &path).await => {
+                Some(path)
+            }
             Some(problem) if !problem.is_corruption() => return Err(problem.into()),
             Some(
                 OpenError::Segment { path, .. }
@@ -245,10 +288,16 @@ async fn newest_readable(
             continue;
         }
         let path = name.path(snap);
-        match store.read_state(&path, Footers::Guess).await.map_err(|error| ReadError::of(error, &path)) {
+        match store
+            .read_state(&path, OnCorruption::Recover)
+            .await
+            .map_err(|error| ReadError::of(error, &path))
+        {
             Ok((meta, state, _)) => {
+                let mut fragments = Fragments::new(vec![(meta.index, meta.term)]);
+                fragments.guesses_headers = true;
                 if corrupt_segment.is_some()
-                    && let Some(log) = wal::read_fragments(&**disk, wal, &[name]).await?.whole_log()
+                    && let Some(log) = wal::read_fragments(&**disk, wal, fragments).await?.whole_log()
                 {
                     return Ok((state, log, None));
                 }

@@ -19,11 +19,11 @@ use crate::replies::Replies;
 use crate::storage::at_rest::FilesAtRest;
 use detcd_engine::config::Config;
 use detcd_engine::engine::Engine;
-use detcd_engine::interface::Setup;
+use detcd_engine::interface::{Setup, StorageEvent};
 use futures_util::future::BoxFuture;
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::sync::atomic::AtomicU64;
+use std::sync::atomic::{AtomicU64, Ordering};
 use tokio::sync::{Semaphore, mpsc, oneshot, watch};
 
 /// Room for two entries of the default maximum size.
@@ -129,6 +129,10 @@ fn start(recovery: Recovery, mut setup: Setup, deps: Deps, seed: u64) -> Member 
     let repairer = Arc::new(Repairer::new(handle.clone(), peers, wal.reader()));
     store.set_repair(Arc::<Repairer>::downgrade(&repairer));
     repairer.damage_changed();
+    if store.damage.has_corrupt_run.load(Ordering::Relaxed) {
+        metrics.tasks.found_damaged(1);
+        handle.report(StorageEvent::IndexCorrupt);
+    }
 
     let receiver = Receiver::new(ReceiverConfig {
         disk: Arc::clone(&disk),

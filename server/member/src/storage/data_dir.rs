@@ -163,13 +163,7 @@ impl DataDir {
             }
             return Err(DataDirError::Incomplete { dir: dir(), missing: "member/meta" });
         }
-        let path = self.dir.join("member/meta");
-        let text = read_all(&*self.disk, &path).await?;
-        let meta = match parse(&text) {
-            Ok(Ok(meta)) => meta,
-            Ok(Err(found)) => return Err(DataDirError::Format { path, found }),
-            Err(problem) => return Err(DataDirError::Damaged { path, problem }),
-        };
+        let meta = self.read_meta_file().await?;
         if self.list("member/wal").await?.is_none_or(|names| names.is_empty()) {
             return Err(DataDirError::Incomplete { dir: dir(), missing: "the WAL (member/wal)" });
         }
@@ -177,6 +171,16 @@ impl DataDir {
             return Err(DataDirError::Incomplete { dir: dir(), missing: "the snapshot (member/snap)" });
         }
         Ok(Some(meta))
+    }
+
+    /// Like `read_meta`, but the rest of the directory may be incomplete.
+    pub(crate) async fn read_meta_file(&self) -> Result<Meta, DataDirError> {
+        let path = self.dir.join("member/meta");
+        match parse(&read_all(&*self.disk, &path).await?) {
+            Ok(Ok(meta)) => Ok(meta),
+            Ok(Err(found)) => Err(DataDirError::Format { path, found }),
+            Err(problem) => Err(DataDirError::Damaged { path, problem }),
+        }
     }
 
     /// The member was removed from its cluster: it is not to start again.

@@ -5,7 +5,7 @@
 
 use super::data_dir::{DataDir, DataDirError};
 use super::snapshot_file::{self, SnapshotName, SnapshotWriter};
-use super::value_store::{Caching, Footers, StateError, ValueStore};
+use super::value_store::{Caching, OnCorruption, StateError, ValueStore};
 use crate::disk::{Context, Disk, DiskError};
 use detcd_engine::snapshot::{MANIFEST_MAGIC, SnapshotError, Writer};
 use detcd_engine::storage::Limits;
@@ -95,12 +95,13 @@ async fn replace_manifest(
         return Ok(());
     }
     let store = ValueStore::new(disk, snap, Limits::of_budget(0));
-    let (meta, state, _) = store.read_state(&path, Footers::Require).await.map_err(|error| match error {
-        StateError::Disk(error) => DowngradeError::Disk(error),
-        StateError::Corrupt { path: culprit, cause } => {
-            DowngradeError::Corrupt { path: culprit.unwrap_or_else(|| path.clone()), cause }
-        }
-    })?;
+    let (meta, state, _) =
+        store.read_state(&path, OnCorruption::Fail).await.map_err(|error| match error {
+            StateError::Disk(error) => DowngradeError::Disk(error),
+            StateError::Corrupt { path: culprit, cause } => {
+                DowngradeError::Corrupt { path: culprit.unwrap_or_else(|| path.clone()), cause }
+            }
+        })?;
     let needed_bytes = state.store().state_bytes() + file.length().await.context("measure", &path)?;
     let free_bytes = disk.free_bytes(snap).await.context("measure", snap)?;
     if let Some(free_bytes) = free_bytes.filter(|free_bytes| *free_bytes < needed_bytes) {

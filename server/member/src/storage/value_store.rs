@@ -16,7 +16,7 @@ mod write;
 
 pub(crate) use damage::{Repair, Unreadable, Verdict};
 pub(crate) use load::{Caching, Loader, WINDOW_BYTES, window_len, window_len_within};
-pub(crate) use read::{Footers, Import, StateError, ValueChunks};
+pub(crate) use read::{Import, OnCorruption, StateError, ValueChunks};
 pub(crate) use read_memory::{Held, OpenStream};
 pub(crate) use write::WriteError;
 
@@ -71,6 +71,10 @@ impl Dir {
 
     fn path(&self, number: u64, kind: Kind) -> PathBuf {
         self.0.join(format!("{number:016x}.{}", kind.extension()))
+    }
+
+    fn parity_path(&self, run: u64) -> PathBuf {
+        self.path(run, Kind::Run).with_extension("par")
     }
 }
 
@@ -138,6 +142,11 @@ impl ValueStore {
         disk.sync_dir(parent).await.context("sync", parent)?;
         let names = disk.list(dir).await.context("list", dir)?;
         *lock(&store.registry) = Registry::of(names.iter().filter_map(|name| Kind::parse(name)));
+        // Earlier releases delete a run without its parity file, and so can a crash.
+        let is_orphan = |run: &str| names.binary_search(&format!("{run}.idx")).is_err();
+        for name in names.iter().filter(|name| name.strip_suffix(".par").is_some_and(is_orphan)) {
+            disk.remove(&dir.join(name)).await.context("remove", &dir.join(name))?;
+        }
         store.reserve.adopt(&names).await?;
         Ok(store)
     }

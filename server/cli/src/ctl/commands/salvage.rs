@@ -47,6 +47,9 @@ async fn salvage(call: Call) -> Result<(), Failure> {
     // Before the commit, so that an interruption cannot lose the list.
     print(&salvage.losses)?;
     if call.given.is_on("dry-run") {
+        if removes_others {
+            output::line(format!("would remove the members {}", others.join(", ")))?;
+        }
         return output::line(format!("dry run: {} was left unchanged", dir.display()));
     }
     if !others.is_empty() && !removes_others {
@@ -92,8 +95,11 @@ fn print(losses: &Losses) -> Result<(), Failure> {
             segment.display()
         ))?;
     }
+    if losses.is_meta_corrupt {
+        output::line("member/meta is corrupt or missing, but no write is lost with it")?;
+    }
     if losses.is_covered_log_corrupt {
-        output::line("an old WAL segment is corrupt or missing, but no write is lost with it")?;
+        output::line("a WAL segment is corrupt or missing, but no write is lost with it")?;
     }
     Ok(())
 }

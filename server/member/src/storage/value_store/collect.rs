@@ -1,6 +1,6 @@
 //! Deletes the files that no view uses and no manifest names.
 
-use super::{ValueStore, lock};
+use super::{Kind, ValueStore, lock};
 use crate::disk::{Context, DiskError, is_media_error};
 use detcd_engine::probe;
 use detcd_engine::storage::{FileList, named_files};
@@ -52,6 +52,10 @@ impl ValueStore {
             let path = self.dir.path(number, kind);
             probe!("obsolete_file_deleted");
             self.disk.remove(&path).await.context("remove", &path)?;
+            if kind == Kind::Run {
+                let parity = self.dir.parity_path(number);
+                self.disk.remove(&parity).await.context("remove", &parity)?;
+            }
         }
         Ok(Some(kept))
     }

@@ -83,6 +83,8 @@ pub(crate) struct Damage {
     known: Mutex<Known>,
     /// A copy for the request path.
     has_versions: AtomicBool,
+    /// The start could read an index run only with its parity file.
+    pub(crate) has_corrupt_run: AtomicBool,
 }
 
 impl Damage {

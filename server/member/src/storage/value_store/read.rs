@@ -4,15 +4,17 @@ use super::damage::Damage;
 use super::load::Files;
 use super::write::{ValueWriter, WriteError};
 use super::{Dir, Kind, ValueStore, lock};
-use crate::disk::{Context, Disk, DiskError, File, is_media_error};
+use crate::disk::{Context, Disk, DiskError, File, is_media_error, read_around_errors};
 use detcd_engine::probe;
 use detcd_engine::raft::SnapshotMeta;
 use detcd_engine::snapshot::{self, Reader, SnapshotError, Writer, meta_of};
 use detcd_engine::state::State;
+use detcd_engine::storage::parity::{self, STRIPE_BYTES};
 use detcd_engine::storage::{FileId, FileList, FlushChunk, IndexRun, RunReader, ValueFile};
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use tokio::task::yield_now;
 
 const READ_BYTES: usize = 1024 * 1024;
@@ -24,12 +26,12 @@ const FOOTER_BYTES_MAX: u64 = 1 << 28;
 /// The values of a restored state, from `ValuePass`.
 pub(crate) type ValueChunks<'a> = &'a mut (dyn Iterator<Item = io::Result<FlushChunk>> + Send);
 
-/// What to do about a value file that is missing, or whose footer is corrupt.
+/// What to do about a corrupt file that a manifest names.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Footers {
-    Require,
-    /// Guess its layout, and add it to the corrupt files.
-    Guess,
+pub(crate) enum OnCorruption {
+    Fail,
+    /// Guess the layout of a value file, or read an index run with its parity file, and note it in `Damage`.
+    Recover,
 }
 
 /// Why a state could not be built.
@@ -177,7 +179,7 @@ impl ValueStore {
     pub(crate) async fn read_state(
         self: &Arc<Self>,
         path: &Path,
-        footers: Footers,
+        on_corruption: OnCorruption,
     ) -> Result<(SnapshotMeta, State, bool), StateError> {
         let file = self.disk.open(path).await.context("open", path)?;
         let mut import = Import { reader: Reader::paged(true), ..self.import() };
@@ -204,7 +206,7 @@ impl ValueStore {
                     disk: &*self.disk,
                     dir: &self.dir,
                     pin: &pin,
-                    damage: (footers == Footers::Guess).then_some(&self.damage),
+                    damage: (on_corruption == OnCorruption::Recover).then_some(&self.damage),
                 }
                 .read(import.reader, &files)
                 .await?
@@ -250,7 +252,7 @@ struct FileReader<'a> {
     disk: &'a dyn Disk,
     dir: &'a Dir,
     pin: &'a (dyn Fn(u64, Kind) -> FileId + Sync),
-    /// `None` if footers are required.
+    /// `None` if corruption is an error.
     damage: Option<&'a Damage>,
 }
 
@@ -299,11 +301,35 @@ impl FileReader<'_> {
             .map_err(|problem| corrupt(&path, data_bytes, problem))
     }
 
+    async fn open_parity(&self, run: u64) -> Option<Arc<dyn File>> {
+        let file = self.disk.open(&self.dir.parity_path(run)).await.ok()?;
+        (file.read_at(0, parity::HEADER.len()).await.ok()? == parity::HEADER).then_some(file)
+    }
+
     async fn read_run(&self, number: u64, reader: &mut Reader) -> Result<IndexRun, StateError> {
         let path = self.dir.path(number, Kind::Run);
         let file = self.open_named(&path).await?;
         let in_file = |cause| StateError::Corrupt { path: Some(path.clone()), cause };
         let (mut run, mut offset) = (RunReader::new((self.pin)(number, Kind::Run)), 0);
+        if let Some(damage) = self.damage
+            && let Some(records) = self.open_parity(number).await
+        {
+            let length = file.length().await.context("measure", &path)?;
+            for offset in (0..=length).step_by(STRIPE_BYTES) {
+                let mut stripe = read_around_errors(&*file, &path, offset, STRIPE_BYTES).await?;
+                let (at, record_bytes) = parity::locate(offset);
+                if let Some(restored) =
+                    parity::restore(&stripe, &records.read_at(at, record_bytes).await.unwrap_or_default())
+                {
+                    probe!("run_restored_from_parity");
+                    tracing::error!(file = %path.display(), offset, "corrupt index run; reading it with its parity file");
+                    damage.has_corrupt_run.store(true, Ordering::Relaxed);
+                    stripe = restored;
+                }
+                reader.add_entries(run.push(&stripe).map_err(in_file)?);
+            }
+            return run.finish().map_err(in_file);
+        }
         let mut next = file.read_at(0, READ_BYTES);
         loop {
             let chunk = read_result(next.await, &path, offset)?;

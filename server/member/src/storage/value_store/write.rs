@@ -5,6 +5,7 @@ use crate::disk::{Context, DiskError, File};
 use detcd_engine::mvcc::RecordRef;
 use detcd_engine::probe;
 use detcd_engine::state::{MemoryDamage, State, StateView};
+use detcd_engine::storage::parity::{self, ParityWriter};
 use detcd_engine::storage::{
     FileId, FilesUpdate, Flush, NewIndex, Rewrite, RunWriter, ValueFile, ValueFileWriter,
 };
@@ -33,7 +34,10 @@ struct Appender {
 impl Appender {
     async fn create(store: &ValueStore, kind: Kind) -> Result<Appender, DiskError> {
         let id = lock(&store.registry).allocate(kind);
-        let path = store.dir.path(id.number(), kind);
+        Appender::create_at(store, store.dir.path(id.number(), kind), id).await
+    }
+
+    async fn create_at(store: &ValueStore, path: PathBuf, id: FileId) -> Result<Appender, DiskError> {
         let file = store.disk.create(&path).await.context("create", &path)?;
         Ok(Appender { id, path, file, length: 0 })
     }
@@ -47,6 +51,36 @@ impl Appender {
     async fn finish(mut self, last_bytes: Vec<u8>) -> Result<(), DiskError> {
         self.append(last_bytes).await?;
         self.file.sync_data().await.context("sync", &self.path)
+    }
+}
+
+/// An index run and its parity file.
+struct RunFiles {
+    run: Appender,
+    parity: Appender,
+    writer: ParityWriter,
+}
+
+impl RunFiles {
+    async fn create(store: &ValueStore) -> Result<RunFiles, DiskError> {
+        let run = Appender::create(store, Kind::Run).await?;
+        let mut parity =
+            Appender::create_at(store, store.dir.parity_path(run.id.number()), run.id.clone()).await?;
+        parity.append(parity::HEADER.to_vec()).await?;
+        Ok(RunFiles { run, parity, writer: ParityWriter::default() })
+    }
+
+    async fn append(&mut self, bytes: Vec<u8>) -> Result<(), DiskError> {
+        let records = self.writer.push(&bytes);
+        if !records.is_empty() {
+            self.parity.append(records).await?;
+        }
+        self.run.append(bytes).await
+    }
+
+    async fn finish(mut self, last_bytes: Vec<u8>) -> Result<(), DiskError> {
+        self.parity.finish([self.writer.push(&last_bytes), self.writer.finish()].concat()).await?;
+        self.run.finish(last_bytes).await
     }
 }
 
@@ -113,7 +147,7 @@ impl ValueStore {
         state: &StateView,
     ) -> Result<Option<FilesUpdate>, WriteError> {
         let Some(mut flush) = Flush::begin(state) else { return Ok(None) };
-        let (mut run_file, mut run) = (Appender::create(self, Kind::Run).await?, RunWriter::default());
+        let (mut run_file, mut run) = (RunFiles::create(self).await?, RunWriter::default());
         let mut values = ValueWriter::new(self);
         while let Some(chunk) = flush.next_chunk()? {
             values.append(&chunk.records, chunk.values).await?;
@@ -122,7 +156,7 @@ impl ValueStore {
             }
             yield_now().await;
         }
-        let (last_bytes, run) = run.finish(run_file.id.clone());
+        let (last_bytes, run) = run.finish(run_file.run.id.clone());
         run_file.finish(last_bytes).await?;
         let values = values.finish().await?;
         self.sync_names().await?;
@@ -149,12 +183,12 @@ impl ValueStore {
 
     /// Writes the whole index of a flushed state as one run.
     pub(crate) async fn write_index(&self, state: StateView) -> Result<FilesUpdate, WriteError> {
-        let (mut file, mut index) = (Appender::create(self, Kind::Run).await?, NewIndex::begin(state));
+        let (mut file, mut index) = (RunFiles::create(self).await?, NewIndex::begin(state));
         while let Some(chunk) = index.next_chunk() {
             file.append(chunk).await?;
             yield_now().await;
         }
-        let (last_bytes, update) = index.finish(file.id.clone())?;
+        let (last_bytes, update) = index.finish(file.run.id.clone())?;
         file.finish(last_bytes).await?;
         self.sync_names().await?;
         Ok(update)

@@ -9,14 +9,18 @@
 //! newest segment is then reserved for the cluster's internal writes.
 
 mod catch_up;
+mod marker;
 mod recover;
 mod replace;
 mod reread;
 
 pub(crate) use catch_up::WalReader;
+pub(crate) use marker::missing_end;
 pub(crate) use recover::open_with;
 pub use recover::{OpenError, Opened, open};
-pub(crate) use replace::{OldSegments, has_corrupt_version, read_fragments, read_intact, replace};
+pub(crate) use replace::{
+    OldSegments, has_corrupt_version, read_fragments, read_identity, read_intact, replace,
+};
 pub(crate) use reread::{RereadError, reread};
 
 use super::pending_reads::PendingReads;
@@ -71,6 +75,8 @@ pub struct Wal {
     spans: Spans,
     /// Obsolete segments that recovery left out, because one of them is corrupt.
     skipped: Vec<u64>,
+    /// The last segment for which `mark_newest_segment` has run.
+    marked: u64,
     path: PathBuf,
     file: Arc<dyn File>,
     /// How long the file of the newest segment is.
@@ -110,6 +116,7 @@ impl Wal {
             segments,
             spans,
             skipped: Vec::new(),
+            marked: 1,
             path,
             file,
             length,
@@ -399,6 +406,10 @@ async fn begin_segment(
 
 pub(super) fn segment_path(dir: &Path, number: u64) -> PathBuf {
     dir.join(format!("{number:016x}.wal"))
+}
+
+async fn list_segments(disk: &dyn Disk, config: &WalConfig) -> Result<Vec<u64>, DiskError> {
+    Ok(segment_numbers(&disk.list(&config.dir).await.context("list", &config.dir)?))
 }
 
 /// Of the segments among these names, ascending.

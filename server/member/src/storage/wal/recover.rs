@@ -56,14 +56,17 @@ pub enum OpenError {
 }
 
 impl OpenError {
+    /// Two intact segments do not fit: the end of the first reads as zeros, or one belongs to another copy of the WAL.
+    pub(crate) fn is_broken_chain(&self) -> bool {
+        matches!(
+            self,
+            OpenError::Segment { cause: WalError::Identity { what: "previous segment checksum", .. }, .. }
+        )
+    }
+
     /// Whether bytes were lost, as opposed to a mistake that an operator can undo.
     pub(crate) fn is_corruption(&self) -> bool {
         match self {
-            // The end of the previous segment reads as zeros.
-            OpenError::Segment {
-                cause: WalError::Identity { what: "previous segment checksum", .. },
-                ..
-            } => true,
             OpenError::Segment { cause, .. } => {
                 !matches!(cause, WalError::Version { .. } | WalError::Identity { .. })
             }
@@ -192,6 +195,7 @@ async fn open_segments(
         segments,
         spans,
         skipped: Vec::new(),
+        marked: 1,
         path,
         file,
         length,

@@ -1,21 +1,21 @@
 //! Reads what is left of a corrupt WAL, and replaces it.
 
+use super::marker::{marked_segment, missing_end};
 use super::recover::{Added, OpenError, PIECE_BYTES, read};
 use super::{
-    FIRST_SEGMENT_BYTES_MAX, UNFINISHED, WalConfig, begin_segment, begins_by, header, make_file,
-    segment_numbers, segment_path,
+    FIRST_SEGMENT_BYTES_MAX, UNFINISHED, WalConfig, begin_segment, begins_by, header, list_segments,
+    make_file, segment_numbers, segment_path,
 };
-use crate::disk::{Context, Disk, DiskError, is_media_error};
-use crate::storage::snapshot_file::SnapshotName;
+use crate::disk::{Context, Disk, DiskError, read_around_errors};
+use crate::storage::data_dir::Meta;
 use detcd_engine::raft::{HardState, LogRecord};
 use detcd_engine::wal::repair::{self, Fragments, Suffix};
 use detcd_engine::wal::{
-    ExpectedSegment, HEADER_BYTES, LogReplay, LogTail, encode_batch, encode_closing, encode_header,
+    ExpectedSegment, HEADER_BYTES, LogReplay, LogTail, SegmentHeader, encode_batch, encode_closing,
+    encode_header,
 };
 use std::path::Path;
 
-/// The kernel reads a whole page or none of it.
-const PAGE_BYTES: usize = 4096;
 /// More than a record adds to the data of one entry.
 const RECORD_OVERHEAD_BYTES: u64 = 128;
 
@@ -27,13 +27,9 @@ pub(crate) enum OldSegments {
     Keep,
 }
 
-async fn list(disk: &dyn Disk, config: &WalConfig) -> Result<Vec<u64>, DiskError> {
-    Ok(segment_numbers(&disk.list(&config.dir).await.context("list", &config.dir)?))
-}
-
 /// The segments that may have entries after the index `covered`.
 async fn list_after(disk: &dyn Disk, config: &WalConfig, covered: u64) -> Result<Vec<u64>, DiskError> {
-    let mut numbers = list(disk, config).await?;
+    let mut numbers = list_segments(disk, config).await?;
     let mut first = numbers.len().saturating_sub(1);
     while first > 0 && !begins_by(disk, config, numbers[first], covered).await? {
         first -= 1;
@@ -61,50 +57,59 @@ pub(crate) async fn read_intact(
             Err(problem) => return Ok((added.replay, Some(problem))),
         }
     }
-    Ok((added.replay, None))
+    Ok((added.replay, missing_end(disk, config).await?))
 }
 
-/// Reads every intact record after the oldest of these snapshots. Changes no file.
+/// Reads every intact record that `fragments` needs. Changes no file.
 pub(crate) async fn read_fragments(
     disk: &dyn Disk,
     config: &WalConfig,
-    snapshots: &[SnapshotName],
+    mut fragments: Fragments,
 ) -> Result<Fragments, DiskError> {
-    let mut fragments = Fragments::new(snapshots.iter().map(|name| (name.index, name.term)).collect());
     let (WalConfig { cluster, member, incarnation, .. }, mut bytes) = (config.clone(), Vec::new());
     for number in list_after(disk, config, fragments.covered_index()).await? {
-        read_around_errors(disk, &segment_path(&config.dir, number), &mut bytes).await?;
+        read_segment(disk, &segment_path(&config.dir, number), &mut bytes).await?;
         fragments
             .push_segment(&bytes, &ExpectedSegment { cluster, member, incarnation, number, previous: None });
+    }
+    if missing_end(disk, config).await?.is_some() {
+        fragments.skip_gap();
     }
     Ok(fragments)
 }
 
 /// Reads a file into `bytes`, with ones in place of the pages that the device cannot read.
-async fn read_around_errors(disk: &dyn Disk, path: &Path, bytes: &mut Vec<u8>) -> Result<(), DiskError> {
+async fn read_segment(disk: &dyn Disk, path: &Path, bytes: &mut Vec<u8>) -> Result<(), DiskError> {
     let file = disk.open(path).await.context("open", path)?;
     let length = usize::try_from(file.length().await.context("measure", path)?).unwrap_or(usize::MAX);
     bytes.clear();
     bytes.try_reserve_exact(length).map_err(std::io::Error::other).context("allocate memory for", path)?;
-    let mut by_page_until = 0;
-    while bytes.len() < length {
-        let at = bytes.len();
-        let step_bytes = if at < by_page_until { PAGE_BYTES } else { PIECE_BYTES };
-        match file.read_at(at as u64, step_bytes).await.context("read", path) {
-            Ok(read) if read.is_empty() => break,
-            Ok(read) => bytes.extend_from_slice(&read),
-            Err(error) if !is_media_error(&error) => return Err(error),
-            Err(_) if at < by_page_until => bytes.resize(length.min(at + PAGE_BYTES), 0xff),
-            Err(_) => by_page_until = at + PIECE_BYTES,
-        }
+    for at in (0..length as u64).step_by(PIECE_BYTES) {
+        bytes.extend(read_around_errors(&*file, path, at, PIECE_BYTES).await?);
     }
     Ok(())
 }
 
+/// The member that the newest intact segment header names, with a boot count of 0.
+pub(crate) async fn read_identity(disk: &dyn Disk, dir: &Path) -> Option<Meta> {
+    for number in segment_numbers(&disk.list(dir).await.ok()?).into_iter().rev() {
+        if let Some(SegmentHeader { cluster, member, incarnation, .. }) =
+            repair::intact_header(read_header(disk, &segment_path(dir, number)).await)
+        {
+            return Some(Meta { cluster, member, incarnation, boot: 0 });
+        }
+    }
+    None
+}
+
+/// Empty if it cannot be read.
+async fn read_header(disk: &dyn Disk, path: &Path) -> Vec<u8> {
+    async { disk.open(path).await?.read_at(0, HEADER_BYTES).await }.await.unwrap_or_default()
+}
+
 /// Whether this segment only seems to have another format.
 pub(crate) async fn has_corrupt_version(disk: &dyn Disk, path: &Path) -> bool {
-    let header = async { disk.open(path).await?.read_at(0, HEADER_BYTES).await };
-    header.await.is_ok_and(|header| repair::has_corrupt_version(&header))
+    repair::has_corrupt_version(&read_header(disk, path).await)
 }
 
 /// Replaces the log with one that reaches back to a durable manifest.
@@ -117,8 +122,9 @@ pub(crate) async fn replace(
     log: Suffix,
     old: OldSegments,
 ) -> Result<(), DiskError> {
-    let numbers = list(disk, config).await?;
-    write_segment(disk, config, numbers.last().map_or(1, |last| last.saturating_add(2)), log).await?;
+    let numbers = list_segments(disk, config).await?;
+    let newest = numbers.iter().copied().fold(marked_segment(disk, config).await?, u64::max);
+    write_segment(disk, config, newest.saturating_add(2), log).await?;
     for path in numbers.into_iter().map(|number| segment_path(&config.dir, number)) {
         match old {
             OldSegments::Remove => disk.remove(&path).await.context("remove", &path)?,
