@@ -4,6 +4,7 @@ use super::imposter::ImposterObserver;
 use super::replace::Replacement;
 use super::supervise::{End, Ended};
 use super::{Cluster, Up};
+use crate::check::Promise;
 use crate::check::raft::CheckedTransport;
 use crate::check::replicas_agree::MemberObserver;
 use crate::clock::SimClock;
@@ -22,6 +23,8 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use tokio::sync::oneshot;
+
+const REPAIR_COUNTERS: [&str; 2] = ["detcd_repair_wals_total", "detcd_damaged_files_total"];
 
 impl Cluster {
     /// Starts a member that is down.
@@ -129,6 +132,7 @@ impl Cluster {
             Ok(member) => member,
             Err(error) => return ended(End::NotStarted(error)),
         };
+        self.check_repairs(place, &member.handle());
         let damaged = scrub::damage_found(member.handle(), member.files_at_rest(), self.0.scrub_interval_ms);
         // Clients do not know an imposter.
         if !self.is_lost(place) {
@@ -147,6 +151,21 @@ impl Cluster {
         slot.machine.process_ends();
         slot.up = None;
         self.0.network.process_ends(slot.id);
+    }
+
+    /// A repair that needs no peer would otherwise hide a bug in the code that wrote the files.
+    fn check_repairs(&self, place: usize, member: &MemberHandle) {
+        if self.boots(place) == 1 || self.machine(place).is_damaged() {
+            return;
+        }
+        let mut counters = member.metrics().registry().gather();
+        counters.retain(|family| REPAIR_COUNTERS.contains(&family.name()));
+        assert_eq!(counters.len(), REPAIR_COUNTERS.len(), "a repair metric was renamed");
+        assert!(
+            counters.iter().all(|family| family.get_metric()[0].get_counter().get_value() == 0.0),
+            "{}",
+            Promise::Starts.broken(format!("member {place} repaired its files, although none was corrupted"))
+        );
     }
 
     /// Clients find the member once it has a state, and it serves them once it is ready. One task waits for both: two would be
