@@ -104,7 +104,7 @@ fn preemption_ms(sent: &[PeerMessage], persisted: Option<PersistId>) -> u64 {
 impl LogTask {
     /// Until nobody can send more work; what was sent is done first.
     pub(crate) async fn run(mut self, failed: mpsc::UnboundedSender<MemberError>) {
-        let ended = match self.work_on(&failed).await {
+        let ended = match self.work_on().await {
             Ok(()) => self.wal.finish().await,
             failure => failure,
         };
@@ -115,16 +115,11 @@ impl LogTask {
     }
 
     /// Whenever nothing waits, the last batch is closed.
-    async fn work_on(&mut self, failed: &mpsc::UnboundedSender<MemberError>) -> Result<(), DiskError> {
+    async fn work_on(&mut self) -> Result<(), DiskError> {
         let mut waiting = Vec::new();
         while self.wait(&mut waiting).await {
             self.work(&mut waiting).await?;
             self.look_for_room().await?;
-            // In its own task, because with `--wal-dir` the marker is on another disk.
-            if let Some(marking) = self.wal.mark_newest_segment() {
-                let failed = failed.clone();
-                tokio::spawn(async move { drop(marking.await.map_err(|error| failed.send(error.into()))) });
-            }
             if self.jobs.is_empty() {
                 self.wal.close_batch().await?;
             }
@@ -169,6 +164,7 @@ impl LogTask {
             }
         }
         self.append(&batches).await?;
+        self.wal.mark_newest_segment().await?;
         probe!("batches_shared_a_sync", batches.len() >= 3);
         let preemption_ms = preemption_ms(&then_send, newest);
         // I4

@@ -161,7 +161,7 @@ impl Engine {
                     );
                     own_ms >= self.overdue_ms(work)
                         && beats(work, own_ms)
-                        // A write that starts a segment takes four syncs on any disk.
+                        // A write that starts a segment takes five syncs on any disk.
                         && (work != DiskWork::Wal || is_ahead && beats(work, own_ms / 2))
                 }
                 HandoverCause::DiskFull => self.is_disk_full() && !report.is_full && !report.is_stalled,

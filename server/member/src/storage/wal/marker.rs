@@ -1,14 +1,14 @@
 //! The empty file `member/segment-N`, which shows that the WAL has reached segment N.
 //!
 //! Nothing in a segment says that another one follows, so the loss of the newest would look like a shorter log. The
-//! marker is created after its segment is durable, and is only a lower bound: it may lag behind or be absent.
+//! marker becomes durable after its segment, and before any record in it is acknowledged. It is only a lower bound,
+//! because earlier releases do not write it.
 
 use super::{OpenError, Wal, WalConfig, list_segments, segment_path};
 use crate::disk::{Context, Disk, DiskError};
 use detcd_engine::probe;
 use detcd_engine::wal::WalError;
-use std::path::PathBuf;
-use std::sync::Arc;
+use std::path::{Path, PathBuf};
 
 const PREFIX: &str = "segment-";
 
@@ -16,8 +16,12 @@ fn path(config: &WalConfig, number: u64) -> PathBuf {
     config.dir.with_file_name(format!("{PREFIX}{number:016x}"))
 }
 
+fn dir(config: &WalConfig) -> &Path {
+    config.dir.parent().unwrap_or(&config.dir)
+}
+
 async fn list(disk: &dyn Disk, config: &WalConfig) -> Result<Vec<u64>, DiskError> {
-    let dir = config.dir.parent().unwrap_or(&config.dir);
+    let dir = dir(config);
     let names = disk.list(dir).await.context("list", dir)?;
     Ok(names.iter().filter_map(|name| u64::from_str_radix(name.strip_prefix(PREFIX)?, 16).ok()).collect())
 }
@@ -40,25 +44,27 @@ pub(crate) async fn missing_end(disk: &dyn Disk, config: &WalConfig) -> Result<O
 }
 
 impl Wal {
-    /// The work that marks the newest segment, if that has changed. Appends need not wait for it.
-    pub(crate) fn mark_newest_segment(
-        &mut self,
-    ) -> Option<impl Future<Output = Result<(), DiskError>> + use<>> {
+    /// Durably marks the newest segment, if that has changed. On a full disk the next call tries again, because the
+    /// writes that free space must go on.
+    pub(crate) async fn mark_newest_segment(&mut self) -> Result<(), DiskError> {
         let newest = self.segments.back().expect("a log has a segment").number;
-        let has_changed = std::mem::replace(&mut self.marked, newest) != newest;
-        has_changed.then(|| mark(Arc::clone(&self.disk), self.config.clone(), newest))
+        if self.marked == newest {
+            return Ok(());
+        }
+        let (disk, config) = (&*self.disk, &self.config);
+        let marker = path(config, newest);
+        // A rename needs no free inode.
+        let placed = match marked_segment(disk, config).await? {
+            1 => disk.create(&marker).await.map(drop),
+            older if older < newest => disk.rename(&path(config, older), &marker).await,
+            _ => Ok(()),
+        };
+        match placed.context("create", &marker) {
+            Err(error) if error.is_no_room() => return Ok(()),
+            placed => placed?,
+        }
+        disk.sync_dir(dir(config)).await.context("sync", dir(config))?;
+        self.marked = newest;
+        Ok(())
     }
-}
-
-async fn mark(disk: Arc<dyn Disk>, config: WalConfig, newest: u64) -> Result<(), DiskError> {
-    let marker = path(&config, newest);
-    match disk.create(&marker).await.context("create", &marker) {
-        Err(error) if error.is_no_room() => return Ok(()),
-        created => drop(created?),
-    }
-    for number in list(&*disk, &config).await?.into_iter().filter(|number| *number < newest) {
-        let older = path(&config, number);
-        disk.remove(&older).await.context("remove", &older)?;
-    }
-    Ok(())
 }

@@ -75,7 +75,7 @@ pub struct Wal {
     spans: Spans,
     /// Obsolete segments that recovery left out, because one of them is corrupt.
     skipped: Vec<u64>,
-    /// The last segment for which `mark_newest_segment` has run.
+    /// The last segment whose marker is known to be durable.
     marked: u64,
     path: PathBuf,
     file: Arc<dyn File>,
