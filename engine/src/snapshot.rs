@@ -22,11 +22,12 @@ use std::collections::BTreeMap;
 #[doc(hidden)]
 pub use manifest::{FileList, named_files};
 pub use reader::Reader;
-pub(crate) use reader::{Layout, attach_keys};
+pub(crate) use reader::{Layout, attach_keys, read_leases};
 pub use sections::SnapshotCheck;
 pub(crate) use sections::{Sections, put_section};
 pub use transfer::{Checkpoint, OutgoingSnapshot, ReceivedSnapshot};
 pub use writer::Writer;
+pub(crate) use writer::{LEASE_BYTES, lease_payload};
 
 /// Where a state stands in the log, and who votes there. A member that joins knows of no voters yet, itself included:
 /// with those that it was told of, two that join at once could elect each other, and neither has what was committed.
@@ -52,6 +53,7 @@ pub const MAGIC: [u8; 8] = *b"DETCDSNP";
 pub const MANIFEST_MAGIC: [u8; 8] = *b"DETCDMAN";
 /// How an index run begins.
 pub(crate) const RUN_MAGIC: [u8; 8] = *b"DETCDRUN";
+pub(crate) const RUN_VERSION: u8 = 2;
 /// About how large a section grows before the next one begins; a single large record makes a larger one.
 fn section_bytes() -> usize {
     tunable!(SnapshotSectionBytes, 64 * 1024)
@@ -63,12 +65,13 @@ const SECTION_BYTES_MAX: usize = 1 << 30;
 /// What a section holds, as its first byte says.
 pub(crate) mod section {
     pub(super) const HEADER: u8 = 1;
-    pub(super) const LEASES: u8 = 2;
+    pub(crate) const LEASES: u8 = 2;
     pub(super) const RECORDS: u8 = 3;
     pub(crate) const END: u8 = 4;
     pub(super) const AUTH: u8 = 5;
     pub(super) const FILES: u8 = 6;
     pub(crate) const ENTRIES: u8 = 7;
+    pub(crate) const SORTED_ENTRIES: u8 = 8;
 }
 
 /// Why some bytes are not a snapshot. Nothing of it is used then.

@@ -25,6 +25,8 @@ pub use apply::TokenChange;
 pub(crate) use apply::{Applied, Effect, LeaseChange, Outcome, grows};
 pub(crate) use deletion::Progress;
 pub use memory_damage::MemoryDamage;
+#[doc(hidden)]
+pub use values::FilesUpdate;
 
 /// The largest TTL, in seconds (etcd's `MaxLeaseTTL`).
 pub const LEASE_TTL_SECS_MAX: i64 = 9_000_000_000;
@@ -38,6 +40,8 @@ pub struct State {
     pub(crate) cluster: ClusterId,
     pub(crate) mvcc: Store,
     pub(crate) leases: Lessor,
+    /// The leases that the store's index runs describe. Not replicated.
+    pub(crate) flushed_leases: LeaseView,
     pub(crate) alarms: BTreeSet<Alarm>,
     pub(crate) members: BTreeMap<MemberId, Member>,
     /// Members that are gone. Their ids never come back, and nothing that they say counts.
@@ -57,6 +61,7 @@ pub struct StateView {
     pub(crate) cluster: ClusterId,
     pub(crate) mvcc: View,
     pub(crate) leases: LeaseView,
+    pub(crate) flushed_leases: LeaseView,
     pub(crate) alarms: BTreeSet<Alarm>,
     pub(crate) members: BTreeMap<MemberId, Member>,
     pub(crate) removed: BTreeSet<MemberId>,
@@ -106,6 +111,7 @@ impl State {
             cluster: cluster.id,
             mvcc: Store::new(),
             leases: Lessor::default(),
+            flushed_leases: LeaseView::default(),
             alarms: BTreeSet::new(),
             members: cluster.members.clone(),
             removed: BTreeSet::new(),
@@ -184,6 +190,7 @@ impl State {
             cluster: self.cluster,
             mvcc: self.mvcc.view(),
             leases: self.leases.view(),
+            flushed_leases: self.flushed_leases.clone(),
             alarms: self.alarms.clone(),
             members: self.members.clone(),
             removed: self.removed.clone(),

@@ -34,6 +34,7 @@ mod index_size;
 mod offline;
 pub mod parity;
 mod run;
+mod run_v1;
 mod scheduler;
 #[cfg(test)]
 mod tests;
@@ -45,25 +46,27 @@ use crate::raft::SnapshotMeta;
 use crate::state::StateView;
 
 pub use crate::mvcc::{
-    ByAddress, FileId, FilesUpdate, IndexRun, KeptVersions, Location, Missing, Provided, ValueFile, Values,
+    AddressPass, ByAddress, FileId, IndexRun, Location, Missing, Provided, ValueFile, Values,
 };
 pub use crate::snapshot::reader::named_members;
 pub use crate::snapshot::{FileList, named_files};
+pub use crate::state::FilesUpdate;
 pub use cleanup::{
-    Cleanup, NewIndex, Rewrite, Urgency, charged_bytes, reclaimable_bytes, reserve_bytes, sparse_bytes,
+    Cleanup, NewIndex, Rewrite, Urgency, charged_bytes, encoded_bytes, reclaimable_bytes, reserve_bytes,
+    sparse_bytes,
 };
 pub use flush::{Flush, FlushChunk};
 pub(crate) use index_size::index_exceeds;
 pub use index_size::{full_index_bytes, index_bytes};
 pub use offline::missing_for_entry;
-pub use run::{RunReader, RunWriter};
+pub use run::RunReader;
 pub use scheduler::CleanupPlan;
 pub(crate) use scheduler::Scheduler;
 pub use value_file::ValueFileWriter;
 pub use value_uses::{ValueUse, uses_by_entry, uses_by_request};
 
 /// The put at this main and sub revision, unless it is compacted or not applied yet.
-pub fn kept_put<'a>(view: &'a View, key: &[u8], position: (i64, u32)) -> Option<&'a RecordRef> {
+pub fn kept_put(view: &View, key: &[u8], position: (i64, u32)) -> Option<RecordRef> {
     view.kept_put(key, position)
 }
 

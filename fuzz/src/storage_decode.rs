@@ -11,7 +11,7 @@ use detcd_engine::request::{LeaseId, PutLease, PutRequest, PutValue, Request};
 use detcd_engine::snapshot::{Reader, Writer};
 use detcd_engine::state::State;
 use detcd_engine::storage::{
-    FileId, IndexRun, NewIndex, RunReader, RunWriter, ValueFile, ValueFileWriter, named_files,
+    FileId, FilesUpdate, NewIndex, RunReader, ValueFile, ValueFileWriter, named_files,
 };
 use std::error::Error;
 use std::sync::OnceLock;
@@ -24,6 +24,10 @@ const RUN: u64 = 2;
 struct Files {
     manifest: Vec<u8>,
     run: Vec<u8>,
+    /// The same entries in a run of version 1.
+    old_run: Vec<u8>,
+    /// How much of the run is read at once.
+    chunk_bytes: usize,
     footer: Vec<u8>,
     data_bytes: u64,
 }
@@ -43,19 +47,19 @@ pub fn manifest(input: &[u8]) {
     }
 }
 
-/// An index run, raw or a valid one with changed entries.
+/// An index run of either version, raw or a valid one with changed entries.
 pub fn index_run(input: &[u8]) {
-    let mut files = valid_files();
-    files.run = raw_or_changed(input, &files.run);
-    let whole = read_run(&files.run, usize::MAX).ok();
-    assert_eq!(read_run(&files.run, 1 + files.run.len() / 7).ok(), whole, "chunk boundaries matter");
-    let Some((records, run)) = whole else { return };
-    let mut writer = RunWriter::default();
-    let entries = writer.push(&records);
-    let encoded = [entries, writer.finish(FileId::new(RUN)).0].concat();
-    assert_eq!(read_run(&encoded, usize::MAX).ok(), Some((records, run)), "entries survive encoding");
-    if let Ok((state, _)) = read(&files) {
+    let valid = valid_files();
+    for run in [&valid.run, &valid.old_run] {
+        let mut files = Files { run: raw_or_changed(input, run), ..valid.clone() };
+        let read_versions = |files: &Files| read(files).ok().map(|(state, _)| versions(&state));
+        let whole = read_versions(&files);
+        files.chunk_bytes = 1 + files.run.len() / 7;
+        assert_eq!(read_versions(&files), whole, "chunk boundaries matter");
+        let Ok((state, _)) = read(&files) else { continue };
         use_state(&state);
+        files.run = write_run(NewIndex::begin(state.view())).0;
+        assert_eq!(read_versions(&files), whole, "entries survive encoding");
     }
 }
 
@@ -91,12 +95,10 @@ fn raw_or_changed(input: &[u8], valid: &[u8]) -> Vec<u8> {
     assemble(&valid[..8], &sections)
 }
 
-fn read_run(bytes: &[u8], chunk_bytes: usize) -> Result<(Vec<RecordRef>, IndexRun), Box<dyn Error>> {
-    let (mut reader, mut records) = (RunReader::new(FileId::new(RUN)), Vec::new());
-    for chunk in bytes.chunks(chunk_bytes) {
-        records.extend(reader.push(chunk)?);
-    }
-    Ok((records, reader.finish()?))
+fn write_run(mut index: NewIndex) -> (Vec<u8>, FilesUpdate) {
+    let sections = std::iter::from_fn(|| index.next_chunk()).flatten().collect();
+    let (end, update) = index.finish(FileId::new(RUN)).expect("memory is intact");
+    ([sections, end].concat(), update)
 }
 
 /// The state, and the runs that its manifest lists.
@@ -105,14 +107,14 @@ fn read(files: &Files) -> Result<(State, Vec<u64>), Box<dyn Error>> {
     reader.push(&files.manifest)?;
     let listed = reader.files().ok_or("not a manifest")?.runs.clone();
     let values = ValueFile::decode(FileId::new(VALUES), files.data_bytes, files.footer.clone().into())?;
-    let (records, run) = read_run(&files.run, usize::MAX)?;
-    reader.add_entries(records);
+    let mut run = RunReader::new(FileId::new(RUN));
+    files.run.chunks(files.chunk_bytes).try_for_each(|chunk| run.push(chunk))?;
+    let run = run.finish(&mut reader)?;
     Ok((reader.finish_paged(vec![values], vec![run])?.1, listed))
 }
 
 fn versions(state: &State) -> Vec<RecordRef> {
-    let mut versions = state.store().current().kept_versions();
-    std::iter::from_fn(|| versions.next_versions(u64::MAX)).flatten().collect()
+    state.store().current().versions_from(&[]).collect()
 }
 
 fn use_state(state: &State) {
@@ -146,12 +148,10 @@ fn checkpoint(resident: &State) -> Files {
     let data_bytes = values.data_bytes();
     let (footer, file) = values.finish();
     let (meta, mut state) = reader.finish_paged(vec![file], Vec::new()).expect("written just now");
-    let mut index = NewIndex::begin(state.view());
-    let mut run: Vec<u8> = std::iter::from_fn(|| index.next_chunk()).flatten().collect();
-    let (end, update) = index.finish(FileId::new(RUN)).expect("memory is intact");
-    run.extend(end);
+    let (old_run, _) = write_run(NewIndex::begin_format_2(state.view()));
+    let (run, update) = write_run(NewIndex::begin(state.view()));
     state.update_files(update);
     let mut writer = Writer::manifest(meta, state.view());
     let manifest = std::iter::from_fn(|| writer.next_piece()).flatten().collect();
-    Files { manifest, run, footer, data_bytes }
+    Files { manifest, run, old_run, chunk_bytes: usize::MAX, footer, data_bytes }
 }

@@ -127,6 +127,15 @@ impl<T: Item> CowTree<T> {
 
     /// The item with the largest key below `key`.
     pub(crate) fn last_before(&self, key: T::Key<'_>) -> Option<&T> {
+        self.last_where(key, Ordering::is_lt)
+    }
+
+    /// The item with the largest key that is not above `key`.
+    pub(crate) fn last_up_to(&self, key: T::Key<'_>) -> Option<&T> {
+        self.last_where(key, Ordering::is_le)
+    }
+
+    fn last_where(&self, key: T::Key<'_>, is_low: impl Fn(Ordering) -> bool) -> Option<&T> {
         let mut node = self.root.as_deref()?;
         // The nearest subtree wholly below `key`: the answer where the leaf on the way to `key` has none below it.
         let mut left: Option<&Node<T>> = None;
@@ -140,7 +149,7 @@ impl<T: Item> CowTree<T> {
                     node = &inner.children[at];
                 }
                 Node::Leaf(items) => {
-                    let below = items.partition_point(|item| item.compare(key) == Ordering::Less);
+                    let below = items.partition_point(|item| is_low(item.compare(key)));
                     return match below {
                         0 => left.map(Node::last),
                         _ => Some(&items[below - 1]),

@@ -81,7 +81,7 @@ impl Engine {
 
     fn publish_staged(&mut self, entry: &Entry, mut staged: Staged) {
         // Flushes and rewrites have continued. No buffer was sealed, because no checkpoint starts during staging.
-        staged.state.mvcc.values_mut().files.clone_from(&self.state.values().files);
+        staged.state.copy_files_from(&self.state);
         self.replace_state(staged.state);
         for (proposal, applied) in entry.proposals.iter().zip(staged.applied) {
             self.publish(proposal, applied);

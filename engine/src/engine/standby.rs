@@ -113,7 +113,8 @@ impl Engine {
             return;
         }
         let (store, leases) = (self.state.mvcc.current(), &self.state.leases);
-        let mut records = store.records_from(range.start()).take_while(|record| range.contains(record.key()));
+        let mut records =
+            store.versions_from(range.start()).take_while(|record| range.contains(record.key()));
         let live = records.by_ref().take(SCANNED_RECORDS_MAX).filter_map(|record| store.get(record.key()));
         let mut seen: Vec<LeaseId> = live.map(|record| record.lease()).collect();
         if records.next().is_some() {

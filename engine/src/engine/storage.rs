@@ -2,7 +2,7 @@
 
 use super::Engine;
 use crate::interface::{DiskWork, Job, StorageEvent, Survey};
-use crate::mvcc::FilesUpdate;
+use crate::state::FilesUpdate;
 use crate::storage::index_exceeds;
 
 /// A leader stops proposing while this many write buffers wait for the disk.

@@ -259,7 +259,8 @@ impl Contents {
     /// No run of requests could have made such a state.
     pub fn into_state(self, cluster: &InitialCluster) -> Result<State, String> {
         let Contents { versions, mut leases, alarms, users, revision, compacted, pager, .. } = self;
-        let Rebuilt { store: mut mvcc, leased } = rebuild(revision, compacted, versions, Forgotten::LeftOut)?;
+        let Rebuilt { store: mut mvcc, leased } =
+            rebuild(revision, compacted, versions.into_iter().collect(), Forgotten::LeftOut)?;
         if let Some(FilePager { pager, .. }) = pager {
             *mvcc.values_mut() = pager.finish(Vec::new(), Vec::new(), None)?;
         }

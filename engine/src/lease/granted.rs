@@ -18,6 +18,11 @@ pub struct Lease {
 }
 
 impl Lease {
+    /// Stands for the end of a lease in a list of changes. No grant has number 0.
+    pub(crate) fn removal(id: LeaseId) -> Lease {
+        Lease { id, grant_number: 0, granted_ttl_secs: 0, remaining_ttl_secs: None }
+    }
+
     /// What a command that means this lease and no later one of its id says.
     pub fn grant(&self) -> Grant {
         Grant { lease: self.id, number: self.grant_number }

@@ -12,6 +12,7 @@ use super::granted::{BadLeases, Lease, check};
 use crate::ids::Grant;
 use crate::request::{LeaseId, RequestError};
 use bytes::Bytes;
+use itertools::{EitherOrBoth, Itertools};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
@@ -55,6 +56,27 @@ impl LeaseView {
         let chunk = id.and_then(|id| self.chunks.range(..=id).next_back()).map(|(first, _)| *first);
         let chunks = chunk.map_or_else(|| self.chunks.range(..), |first| self.chunks.range(first..));
         chunks.flat_map(|(_, chunk)| chunk.iter()).filter(is_after)
+    }
+
+    /// What turns `older` into this view, in order of ID: new and changed leases, and a `Lease::removal` for the others.
+    pub(crate) fn changes_since(&self, older: &LeaseView) -> Vec<Lease> {
+        let pairs = self.unshared(older).merge_join_by(older.unshared(self), |new, old| new.id.cmp(&old.id));
+        let change = |pair: EitherOrBoth<&Lease>| match pair {
+            EitherOrBoth::Both(new, old) => (new != old).then_some(*new),
+            EitherOrBoth::Left(new) => Some(*new),
+            EitherOrBoth::Right(old) => Some(Lease::removal(old.id)),
+        };
+        pairs.filter_map(change).collect()
+    }
+
+    /// The leases of the chunks that `other` does not have.
+    fn unshared<'a>(&'a self, other: &'a LeaseView) -> impl Iterator<Item = &'a Lease> {
+        let is_shared =
+            |first, chunk| other.chunks.get(first).is_some_and(|theirs| Arc::ptr_eq(chunk, theirs));
+        self.chunks
+            .iter()
+            .filter(move |(first, chunk)| !is_shared(*first, *chunk))
+            .flat_map(|(_, chunk)| chunk.iter())
     }
 
     /// How many grants there ever were.

@@ -6,7 +6,7 @@ use crate::snapshot::{Reader, SnapshotError, Writer};
 use crate::state::{State, StateView};
 use crate::storage::{
     Cleanup, CleanupPlan, FileId, FilesUpdate, Flush, Location, Missing, NewIndex, Provided, RunReader,
-    RunWriter, Urgency, ValueFile, ValueFileWriter, Values, named_files,
+    Urgency, ValueFile, ValueFileWriter, Values, named_files,
 };
 use bytes::Bytes;
 use std::collections::BTreeMap;
@@ -94,11 +94,11 @@ impl MemoryFiles {
             records.extend(chunk.records);
             bytes.extend(chunk.values);
         }
-        let (mut writer, id) = (RunWriter::default(), self.allocate());
-        let first = writer.push(&records);
-        let (last, run) = writer.finish(id.clone());
+        let (first, id) =
+            (std::iter::from_fn(|| flush.next_run_chunk()).flatten().collect(), self.allocate());
+        let (last, update) = flush.finish(self.write_values(&records, bytes), id.clone());
         self.files.insert(id.number(), [first, last].concat().into());
-        Some(flush.finish(self.write_values(&records, bytes), run))
+        Some(update)
     }
 
     /// Rewrites the files of a flushed state.
@@ -131,8 +131,8 @@ impl MemoryFiles {
         reader.push(manifest).expect("a valid manifest");
         let runs = list.runs.iter().map(|number| {
             let mut run = RunReader::new(FileId::new(*number));
-            reader.add_entries(run.push(&self.files[number]).expect("a valid run"));
-            run.finish().expect("a complete run")
+            run.push(&self.files[number]).expect("a valid run");
+            run.finish(&mut reader).expect("a complete run")
         });
         let runs = runs.collect();
         let values = list.values.iter().map(|(number, data_bytes)| {

@@ -3,67 +3,104 @@
 //! Reading values in key order is random I/O, which takes hours for a store that exceeds the page cache.
 
 use super::kept_versions::KeptVersions;
+use super::lowest::Lowest;
 use super::record::RecordRef;
 use super::view::View;
-use std::collections::BTreeMap;
-use std::vec::IntoIter;
+use std::collections::VecDeque;
+use std::ops::Range;
 
-/// The addresses that are sorted at once. It bounds the duration of a sort.
-const BUCKET_BYTES: u64 = 4 * 1024 * 1024;
+/// Scanning pauses once this many versions are ready.
+const READY_VERSIONS: usize = 1024;
+
 /// The part of the index that one step scans.
-const STEP_BYTES: usize = 512 * 1024;
+fn step_bytes() -> u64 {
+    tunable!(StorageChunkBytes, 512 * 1024)
+}
 
-/// Yields the versions that hold their value, in key order, and then the stubs by address. It takes a pointer of memory
-/// per version.
+/// One pass over the index, which finds the stubs with the lowest addresses in a range.
 #[derive(Debug)]
-pub struct ByAddress {
-    /// `None` after the scan, so that the view is not held any longer.
-    unscanned: Option<KeptVersions>,
-    buckets: BTreeMap<Option<u64>, Vec<RecordRef>>,
-    sorted: IntoIter<RecordRef>,
+pub struct AddressPass {
+    versions: KeptVersions,
+    lowest: Lowest<u64>,
+    end: u64,
 }
 
-fn address(record: &RecordRef) -> Option<u64> {
-    record.external().map(|external| external.address)
-}
-
-impl ByAddress {
+impl AddressPass {
     /// Scans nothing yet.
-    pub fn new(view: &View) -> ByAddress {
-        ByAddress {
-            unscanned: Some(view.kept_versions()),
-            buckets: BTreeMap::new(),
-            sorted: IntoIter::default(),
+    pub fn new(view: &View, addresses: Range<u64>) -> AddressPass {
+        let lowest = Lowest::new(addresses.start, view.unpacked_max());
+        AddressPass {
+            versions: view.kept_versions(),
+            lowest,
+            end: addresses.end.min(view.values.next_address),
         }
     }
 
     /// Scans a part of the index. Returns false once there is nothing left to scan.
     pub fn scan_step(&mut self) -> bool {
-        let step_bytes = tunable!(StorageChunkBytes, STEP_BYTES) as u64;
-        let Some(records) = self.unscanned.as_mut().and_then(|rest| rest.next_versions(step_bytes)) else {
-            self.unscanned = None;
-            return false;
-        };
-        for record in records {
-            let bucket = address(&record).map(|address| address / BUCKET_BYTES);
-            self.buckets.entry(bucket).or_default().push(record);
-        }
-        true
+        self.versions.visit(usize::MAX, step_bytes(), |version| {
+            if let Some(external) = version.external.filter(|external| external.address < self.end) {
+                self.lowest.add(external.address, version);
+            }
+        });
+        !self.versions.is_done()
+    }
+
+    /// The stubs in order, and the addresses that need another pass.
+    pub fn finish(self) -> (Vec<RecordRef>, Option<Range<u64>>) {
+        assert!(self.versions.is_done(), "a pass was finished before its last step");
+        let (stubs, rest) = self.lowest.finish();
+        (stubs, rest.map(|start| start..self.end))
     }
 }
 
-impl Iterator for ByAddress {
-    type Item = RecordRef;
+/// Yields the versions that hold their value, in key order, and then the stubs by address.
+#[derive(Debug)]
+pub struct ByAddress {
+    view: View,
+    loaded: KeptVersions,
+    pass: Option<AddressPass>,
+    ready: VecDeque<RecordRef>,
+}
 
-    fn next(&mut self) -> Option<RecordRef> {
-        if self.sorted.len() == 0 {
-            while self.scan_step() {}
-            let (bucket, mut records) = self.buckets.pop_first()?;
-            if bucket.is_some() {
-                records.sort_by_cached_key(address);
-            }
-            self.sorted = records.into_iter();
+impl ByAddress {
+    /// Scans nothing yet.
+    pub fn new(view: &View) -> ByAddress {
+        let pass = Some(AddressPass::new(view, 0..u64::MAX));
+        ByAddress { view: view.clone(), loaded: view.kept_versions(), pass, ready: VecDeque::new() }
+    }
+
+    /// Scans a part of the index. Returns false once `next_window` has nothing to scan.
+    pub(crate) fn scan_step(&mut self) -> bool {
+        if self.ready.len() >= READY_VERSIONS || self.pass.is_none() {
+            return false;
         }
-        self.sorted.next()
+        if !self.loaded.is_done() {
+            self.loaded.visit(usize::MAX, step_bytes(), |version| {
+                self.ready.extend(version.external.is_none().then(|| version.to_record()));
+            });
+        } else if let Some(pass) = self.pass.take_if(|pass| !pass.scan_step()) {
+            let (stubs, rest) = pass.finish();
+            self.ready.extend(stubs);
+            self.pass = rest.map(|addresses| AddressPass::new(&self.view, addresses));
+        }
+        true
+    }
+
+    /// The next versions, up to the first that brings their total size to `window_bytes`. Empty only at the end.
+    pub fn next_window(
+        &mut self,
+        window_bytes: usize,
+        size_bytes: impl Fn(&RecordRef) -> usize,
+    ) -> Vec<RecordRef> {
+        while self.scan_step() {}
+        let (mut window, mut total_bytes) = (Vec::new(), 0);
+        while total_bytes < window_bytes
+            && let Some(record) = self.ready.pop_front()
+        {
+            total_bytes += size_bytes(&record);
+            window.push(record);
+        }
+        window
     }
 }

@@ -1,22 +1,17 @@
 //! The kept versions in the order of their changes, a few at a time and in bounded memory.
 //!
-//! From the compacted revision on the history has that order. What is older is kept because it could still be seen at
-//! that revision, and only the index of keys knows it: so it is gathered by going through all keys, and sorted. Of many
-//! keys the oldest are taken first, and what is left over is gathered by going through the keys again.
+//! The history has that order from the compacted revision on. Older versions are only in the key index, so they are
+//! collected from it and sorted, in several passes if there are many.
 
-use super::key_index::Versions;
+use super::key_index::Stored;
+use super::lowest::Lowest;
 use super::range_request::RevisionError;
-use super::record::RecordRef;
+use super::record::{Position, RecordRef};
+use super::version::Version;
 use super::view::View;
 use crate::key_range::KeyRange;
 use bytes::Bytes;
 use std::vec::IntoIter;
-
-/// How many versions one pass over the keys gathers. Twice as many are in memory at most, of 24 bytes each: 12 MB.
-const GATHERED_MAX: usize = 1 << 18;
-
-/// Main and sub revision.
-type Position = (i64, u32);
 
 /// See the module.
 #[derive(Clone, Debug)]
@@ -40,24 +35,13 @@ struct Wanted {
 
 #[derive(Clone, Debug)]
 enum Stage {
-    Gather(Pass),
+    /// A pass over the keys, and the key at which it continues.
+    Gather(Lowest<Position>, Vec<u8>),
     /// What was gathered is handed out; then comes what lies from this position on, unless that was all.
-    HandOut(IntoIter<(Position, RecordRef)>, Option<Position>),
+    HandOut(IntoIter<RecordRef>, Option<Position>),
     /// The changes from this position on.
     History(Position),
     Done,
-}
-
-/// One pass over the keys.
-#[derive(Clone, Debug)]
-struct Pass {
-    /// Older versions were handed out.
-    from: Position,
-    /// From here on they are left for the next pass.
-    until: Option<Position>,
-    /// The key to go on with.
-    key: Vec<u8>,
-    gathered: Vec<(Position, RecordRef)>,
 }
 
 impl View {
@@ -83,25 +67,33 @@ impl View {
         self.readable(revision)?;
         let revision = if revision == 0 { self.revision } else { revision };
         let (end, compacted_end) = ((revision.saturating_add(1), 0), (self.compacted.saturating_add(1), 0));
-        let all = KeyRange::From(Bytes::new());
-        let is_any_seen = revision > 0 && self.count(&all, Some(end)) > 0;
+        let is_any_seen = revision > 0 && self.keys_at(revision) > 0;
         let seen_before = if revision < 0 || is_any_seen { end } else { compacted_end };
         Ok((revision, ByRevision::new(self, Wanted { history: compacted_end, seen_before, end })))
+    }
+
+    /// The number of live keys at a readable revision.
+    pub(crate) fn keys_at(&self, revision: i64) -> u64 {
+        self.count(&KeyRange::From(Bytes::new()), Some((revision.saturating_add(1), 0)))
+    }
+
+    /// The versions up to `revision` that are live at the compacted revision.
+    pub(crate) fn survivors_up_to(&self, revision: i64) -> ByRevision {
+        ByRevision::new(
+            self,
+            Wanted { history: (revision + 1, 0), seen_before: (self.compacted + 1, 0), end: (0, 0) },
+        )
     }
 }
 
 impl ByRevision {
     fn new(view: &View, wanted: Wanted) -> ByRevision {
         let oldest = view.compacted_revision();
-        assert!(wanted.history.0 >= oldest, "changes of {:?}, forgotten before {oldest}", wanted.history);
-        // Nothing was ever changed before revision 2.
-        let stage = if wanted.history.0 > 1 { Stage::pass((0, 0)) } else { Stage::History(wanted.history) };
-        ByRevision {
-            view: view.clone(),
-            wanted,
-            gathered_max: tunable!(RevisionPassVersions, GATHERED_MAX),
-            stage,
-        }
+        let is_available = wanted.history.0 >= oldest || wanted.end <= wanted.history;
+        assert!(is_available, "the changes from {:?} on are compacted up to {oldest}", wanted.history);
+        // The first change has revision 2.
+        let stage = Stage::HandOut(IntoIter::default(), (wanted.history.0 > 1).then_some((0, 0)));
+        ByRevision { view: view.clone(), wanted, gathered_max: view.unpacked_max(), stage }
     }
 
     /// Looks at this many keys or changes at most, and answers what is found. Nothing found does not mean that there is
@@ -109,12 +101,12 @@ impl ByRevision {
     pub fn next_records(&mut self, looks_max: usize) -> Vec<RecordRef> {
         assert!(looks_max > 0, "looking at nothing never comes to an end");
         let (found, stage) = match std::mem::replace(&mut self.stage, Stage::Done) {
-            Stage::Gather(pass) => (Vec::new(), self.gather(pass, looks_max)),
+            Stage::Gather(lowest, key) => (Vec::new(), self.gather(lowest, &key, looks_max)),
             Stage::HandOut(mut gathered, then) => {
-                let found = gathered.by_ref().take(looks_max).map(|(_, record)| record).collect();
+                let found = gathered.by_ref().take(looks_max).collect();
                 let stage = match then {
                     _ if gathered.len() > 0 => Stage::HandOut(gathered, then),
-                    Some(from) => Stage::pass(from),
+                    Some(from) => Stage::Gather(Lowest::new(from, self.gathered_max), Vec::new()),
                     None => Stage::History(self.wanted.history),
                 };
                 (found, stage)
@@ -131,26 +123,24 @@ impl ByRevision {
         matches!(self.stage, Stage::Done)
     }
 
-    fn gather(&self, mut pass: Pass, looks_max: usize) -> Stage {
-        let mut last = None;
-        let mut looked_at = 0;
-        for versions in self.view.index.iter_from(&pass.key).take(looks_max) {
-            looked_at += 1;
-            last = Some(versions.key());
-            if let Some(record) = self.wanted.old(versions) {
-                pass.add(record, self.gathered_max);
+    fn gather(&self, mut lowest: Lowest<Position>, key: &[u8], looks_max: usize) -> Stage {
+        let mut keys = self.view.index.iter_from(key);
+        let mut add = |stored: Stored<'_, '_>| {
+            let version = match stored {
+                Stored::Recent(versions) => versions.live_before(self.wanted.seen_before).map(Version::of),
+                Stored::Packed(version) => Some(version),
+            };
+            let end = self.wanted.history.min(self.wanted.seen_before);
+            if let Some(version) = version.filter(|version| version.position() < end) {
+                lowest.add(version.position(), &version);
             }
+        };
+        (0..looks_max).try_for_each(|_| keys.visit_next(&mut add));
+        if let Some(key) = keys.next_key() {
+            return Stage::Gather(lowest, key.to_vec());
         }
-        match last {
-            Some(last) if looked_at == looks_max => {
-                pass.key = [last, &[0]].concat();
-                Stage::Gather(pass)
-            }
-            _ => {
-                pass.gathered.sort_unstable_by_key(|(position, _)| *position);
-                Stage::HandOut(pass.gathered.into_iter(), pass.until)
-            }
-        }
+        let (records, rest) = lowest.finish();
+        Stage::HandOut(records.into_iter(), rest)
     }
 
     fn changes(&self, from: Position, looks_max: usize) -> (Vec<RecordRef>, Stage) {
@@ -162,34 +152,6 @@ impl ByRevision {
             _ => Stage::Done,
         };
         (found, stage)
-    }
-}
-
-impl Wanted {
-    fn old<'a>(&self, versions: &'a Versions) -> Option<&'a RecordRef> {
-        versions.live_before(self.seen_before).filter(|record| record.position() < self.history)
-    }
-}
-
-impl Stage {
-    fn pass(from: Position) -> Stage {
-        Stage::Gather(Pass { from, until: None, key: Vec::new(), gathered: Vec::new() })
-    }
-}
-
-impl Pass {
-    fn add(&mut self, record: &RecordRef, gathered_max: usize) {
-        let position = record.position();
-        if position < self.from || self.until.is_some_and(|until| position >= until) {
-            return;
-        }
-        self.gathered.push((position, record.clone()));
-        if self.gathered.len() >= 2 * gathered_max {
-            let (_, first_left, _) =
-                self.gathered.select_nth_unstable_by_key(gathered_max, |(position, _)| *position);
-            self.until = Some(first_left.0);
-            self.gathered.truncate(gathered_max);
-        }
     }
 }
 
@@ -214,7 +176,7 @@ mod tests {
             write.finish();
             if round == 60 {
                 store.compact(store.revision() - 3).expect("a revision that was written");
-                store.compact_slice(10);
+                store.compact_slice(80);
             }
         }
         store

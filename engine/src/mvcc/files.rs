@@ -61,7 +61,7 @@ impl ValueFile {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct IndexRun {
     pub(crate) id: FileId,
-    /// The `resident_bytes` of its entries.
+    /// The `resident_bytes` of its entries, and the size of its lease changes.
     pub(crate) weight_bytes: u64,
 }
 
@@ -74,19 +74,22 @@ pub(crate) struct Files {
     pub(crate) sealed: Vec<Buffer>,
     /// In address order, with disjoint spans.
     pub(crate) values: Vec<Arc<ValueFile>>,
-    /// Together they hold every flushed version that is kept, and some that are compacted.
+    /// Together they hold every flushed version that is kept, and some that are compacted. Oldest first, because a
+    /// run's lease changes apply to the leases of the runs before it.
     pub(crate) runs: Vec<IndexRun>,
 }
 
 /// Files that the server has written durably, and what they replace.
 #[derive(Clone, Debug)]
-pub struct FilesUpdate {
+pub(crate) struct FileChanges {
     pub(crate) lineage: Arc<()>,
     pub(crate) flushed_buffers: usize,
     /// File numbers, sorted.
     pub(crate) removed: Vec<u64>,
     pub(crate) values: Vec<Arc<ValueFile>>,
     pub(crate) run: Option<IndexRun>,
+    /// `run` goes before the runs that were flushed while it was written.
+    pub(crate) is_whole_index: bool,
 }
 
 impl Files {
@@ -100,15 +103,23 @@ impl Files {
     }
 
     /// An update for this lineage that changes nothing.
-    pub(crate) fn update(&self) -> FilesUpdate {
+    pub(crate) fn update(&self) -> FileChanges {
         let lineage = Arc::clone(&self.lineage);
-        FilesUpdate { lineage, flushed_buffers: 0, removed: Vec::new(), values: Vec::new(), run: None }
+        FileChanges {
+            lineage,
+            flushed_buffers: 0,
+            removed: Vec::new(),
+            values: Vec::new(),
+            run: None,
+            is_whole_index: false,
+        }
     }
 
-    pub(crate) fn apply(&mut self, update: FilesUpdate) {
+    /// False if the update is for another lineage.
+    pub(crate) fn apply(&mut self, update: FileChanges) -> bool {
         if !Arc::ptr_eq(&self.lineage, &update.lineage) {
             probe!("files_update_after_snapshot_install");
-            return;
+            return false;
         }
         let is_kept = |id: &FileId| update.removed.binary_search(&id.number()).is_err();
         assert!(update.flushed_buffers <= self.sealed.len(), "a write buffer was flushed twice");
@@ -120,7 +131,10 @@ impl Files {
         self.values.extend(update.values);
         self.values.sort_by_key(|file| file.extents[0].address);
         assert!(self.are_disjoint(), "value files overlap");
-        self.runs.retain(|run| is_kept(&run.id));
-        self.runs.extend(update.run);
+        let replaced = self.runs.iter().take_while(|run| !is_kept(&run.id)).count();
+        let place = if update.is_whole_index { 0..replaced } else { self.runs.len()..self.runs.len() };
+        self.runs.splice(place, update.run);
+        assert!(self.runs.iter().all(|run| is_kept(&run.id)), "only the oldest runs are replaced");
+        true
     }
 }

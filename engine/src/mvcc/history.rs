@@ -7,6 +7,7 @@
 //! tree, so that a compaction takes effect at once however much it forgets.
 
 use super::record::RecordRef;
+use super::version::Version;
 use crate::cow_tree::{Builder, CowTree, Item, Iter, Summary};
 use std::cmp::Ordering;
 
@@ -27,6 +28,16 @@ impl Total {
     pub(crate) fn of(record: &RecordRef) -> Total {
         let bytes = record.size_bytes();
         Total { hash: record.hash(), bytes, external_bytes: bytes - record.resident_bytes(), versions: 1 }
+    }
+
+    pub(crate) fn of_version(version: &Version<'_>) -> Total {
+        let external_bytes = version.external_bytes();
+        Total {
+            hash: version.hash(),
+            bytes: version.resident_bytes() + external_bytes,
+            external_bytes,
+            versions: 1,
+        }
     }
 
     pub(crate) fn resident_bytes(&self) -> u64 {

@@ -1,36 +1,53 @@
 //! A cursor over all kept versions of a view, in key order.
 
+use super::key_index::Stored;
 use super::record::RecordRef;
+use super::version::Version;
 use super::view::{View, kept};
 
 /// Between two calls it holds only the view and a key.
 #[derive(Clone, Debug)]
-pub struct KeptVersions {
+pub(crate) struct KeptVersions {
     view: View,
     /// `None` at the end.
     next_key: Option<Vec<u8>>,
 }
 
 impl View {
-    #[doc(hidden)]
-    pub fn kept_versions(&self) -> KeptVersions {
+    pub(crate) fn kept_versions(&self) -> KeptVersions {
         KeptVersions { view: self.clone(), next_key: Some(Vec::new()) }
     }
 }
 
 impl KeptVersions {
-    /// The versions of the next keys, about `resident_bytes` of them. They may be none before the end, which is `None`.
-    pub fn next_versions(&mut self, resident_bytes: u64) -> Option<Vec<RecordRef>> {
-        let start = self.next_key.take()?;
-        let (mut found, mut bytes) = (Vec::new(), 0);
-        for versions in self.view.index.iter_from(&start) {
-            if bytes >= resident_bytes {
-                self.next_key = Some(versions.key().to_vec());
+    pub(crate) fn is_done(&self) -> bool {
+        self.next_key.is_none()
+    }
+
+    /// Visits the versions of the next keys, until it has passed `keys_max` keys or about `resident_bytes`.
+    pub(crate) fn visit(
+        &mut self,
+        keys_max: usize,
+        resident_bytes: u64,
+        mut visit: impl FnMut(&Version<'_>),
+    ) {
+        let Some(start) = &self.next_key else { return };
+        let (mut keys, mut passed_bytes) = (self.view.index.iter_from(start), 0);
+        for _ in 0..keys_max {
+            let visited = keys.visit_next(|stored| match stored {
+                Stored::Recent(versions) => {
+                    kept(versions, self.view.compacted).for_each(|record| visit(&Version::of(record)));
+                    passed_bytes += versions.iter().map(RecordRef::resident_bytes).sum::<u64>();
+                }
+                Stored::Packed(version) => {
+                    visit(&version);
+                    passed_bytes += version.resident_bytes();
+                }
+            });
+            if visited.is_none() || passed_bytes >= resident_bytes {
                 break;
             }
-            bytes += versions.iter().map(RecordRef::resident_bytes).sum::<u64>();
-            found.extend(kept(versions, self.view.compacted).cloned());
         }
-        Some(found)
+        self.next_key = keys.next_key().map(<[u8]>::to_vec);
     }
 }

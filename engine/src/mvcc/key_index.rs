@@ -1,15 +1,18 @@
-//! Which versions a key has: the way from a key to its records.
+//! Finds the versions of a key.
 //!
-//! Most keys have one version. So a key costs a leaf of the tree two words: its newest record (which carries the
-//! key), and a tree of the older ones, empty for most. etcd's *generations* (of a key, each between creation
-//! and tombstone) need no structure of their own here: a tombstone is a version, and a version after it has version
-//! 1 again.
+//! Each key is in exactly one of two trees. A *recent* key has a record for each version, which the history shares. Once
+//! a compaction has passed its last change, it is *packed*, which takes a third of the memory. A write unpacks it again.
+//! Which keys are packed is local to a member, and affects no result.
 //!
-//! Nothing outside this file knows how keys are kept; a prefix-compressed form would replace it alone.
+//! etcd's *generations* need no structure here: a tombstone is a version, and the version after it has number 1.
 
+use super::entries::shared_bytes;
+use super::packed::{BlockWriter, Cursor, PackedKeys, is_packable};
 use super::record::RecordRef;
+use super::version::Version;
 use crate::cow_tree::{Builder, CowTree, Item, Iter};
 use crate::key_range::KeyRange;
+use std::borrow::Cow;
 use std::cmp::Ordering;
 use std::sync::Arc;
 
@@ -59,9 +62,7 @@ impl Item for Versions {
         self.newest.key().cmp(key)
     }
     fn separator(left: &Versions, right: &Versions) -> Arc<[u8]> {
-        let (left, right) = (left.newest.key(), right.newest.key());
-        let common = left.iter().zip(right).take_while(|(left, right)| left == right).count();
-        right[..=common].into()
+        right.key()[..=shared_bytes(left.key(), right.key())].into()
     }
     fn compare_separator(separator: &Arc<[u8]>, key: &[u8]) -> Ordering {
         separator.as_ref().cmp(key)
@@ -72,6 +73,10 @@ impl Item for Versions {
 }
 
 impl Versions {
+    fn single(newest: RecordRef) -> Versions {
+        Versions { newest, older: CowTree::default() }
+    }
+
     /// The key.
     pub(crate) fn key(&self) -> &[u8] {
         self.newest.key()
@@ -103,10 +108,11 @@ impl Versions {
     }
 }
 
-/// An index under way, of keys that come in order.
+/// Builds an index from keys that come in order.
 #[derive(Default)]
 pub(crate) struct IndexBuilder {
     keys: Builder<Versions>,
+    pub(super) packed: BlockWriter,
 }
 
 impl IndexBuilder {
@@ -120,62 +126,137 @@ impl IndexBuilder {
 
     /// The index of all that was pushed.
     pub(crate) fn finish(self) -> KeyIndex {
-        KeyIndex { tree: self.keys.finish() }
+        KeyIndex { recent: self.keys.finish(), packed: self.packed.finish() }
+    }
+}
+
+/// A key, as the index stores it.
+pub(super) enum Stored<'a, 'cursor> {
+    Recent(&'a Versions),
+    Packed(Version<'cursor>),
+}
+
+/// The keys of both trees, in order.
+pub(crate) struct Keys<'a> {
+    next_recent: Option<&'a Versions>,
+    recent: Iter<'a, Versions>,
+    packed: Cursor<'a>,
+    is_live_only: bool,
+}
+
+impl<'a> Keys<'a> {
+    fn new(index: &'a KeyIndex, from: &[u8], is_live_only: bool) -> Keys<'a> {
+        let (recent, packed) = (index.recent.iter_from(from), index.packed.cursor_from(from));
+        let mut keys = Keys { next_recent: None, recent, packed, is_live_only };
+        keys.advance_recent();
+        keys
+    }
+
+    fn advance_recent(&mut self) {
+        self.next_recent =
+            if self.is_live_only { self.recent.next_with(|live| live > 0) } else { self.recent.next() };
+    }
+
+    pub(super) fn next_key(&self) -> Option<&[u8]> {
+        self.next_recent.map(Versions::key).into_iter().chain(self.packed.key()).min()
+    }
+
+    /// Like `next`, but does not unpack the key.
+    #[inline]
+    pub(super) fn visit_next<R>(&mut self, visit: impl FnOnce(Stored<'a, '_>) -> R) -> Option<R> {
+        let packed = self.packed.key();
+        if let Some(recent) = self.next_recent.filter(|recent| packed.is_none_or(|key| recent.key() < key)) {
+            self.advance_recent();
+            return Some(visit(Stored::Recent(recent)));
+        }
+        let result = packed.map(|_| visit(Stored::Packed(self.packed.version())))?;
+        self.packed.advance();
+        Some(result)
+    }
+}
+
+impl<'a> Iterator for Keys<'a> {
+    type Item = Cow<'a, Versions>;
+
+    fn next(&mut self) -> Option<Cow<'a, Versions>> {
+        self.visit_next(|stored| match stored {
+            Stored::Recent(versions) => Cow::Borrowed(versions),
+            Stored::Packed(version) => Cow::Owned(Versions::single(version.to_record())),
+        })
     }
 }
 
 /// All keys, in order.
 #[derive(Clone, Default)]
 pub(crate) struct KeyIndex {
-    tree: CowTree<Versions>,
+    pub(super) recent: CowTree<Versions>,
+    pub(super) packed: PackedKeys,
 }
 
 impl KeyIndex {
     /// The versions of `key`.
-    pub(crate) fn get(&self, key: &[u8]) -> Option<&Versions> {
-        self.tree.get(key)
+    pub(crate) fn get(&self, key: &[u8]) -> Option<Cow<'_, Versions>> {
+        let packed = || self.packed.get(key).map(Versions::single).map(Cow::Owned);
+        self.recent.get(key).map(Cow::Borrowed).or_else(packed)
     }
 
-    /// The keys from `key` on, dead ones included.
-    pub(crate) fn iter_from(&self, key: &[u8]) -> Iter<'_, Versions> {
-        self.tree.iter_from(key)
+    /// The keys from `key` on, including deleted ones.
+    pub(crate) fn iter_from(&self, key: &[u8]) -> Keys<'_> {
+        Keys::new(self, key, false)
     }
 
-    /// The keys of `range`, dead ones included.
-    pub(crate) fn iter_range<'a>(&'a self, range: &'a KeyRange) -> impl Iterator<Item = &'a Versions> {
-        let keys = self.tree.iter_from(range.start());
-        keys.take_while(move |versions| range.contains(versions.key()))
+    /// The keys of `range`, including deleted ones.
+    pub(crate) fn iter_range<'a>(&'a self, range: &'a KeyRange) -> impl Iterator<Item = Cow<'a, Versions>> {
+        self.iter_from(range.start()).take_while(move |versions| range.contains(versions.key()))
     }
 
-    /// The keys of `range` as they are now, dead ones passed over. How long each takes is bounded however many dead ones
-    /// lie between: whole nodes of them are skipped.
-    pub(crate) fn iter_live<'a>(&'a self, range: &'a KeyRange) -> impl Iterator<Item = &'a RecordRef> {
-        let mut keys = self.tree.iter_from(range.start());
-        std::iter::from_fn(move || keys.next_with(|live| live > 0)?.live())
-            .take_while(|record| range.contains(record.key()))
+    /// The live keys of `range`. Subtrees of deleted keys are skipped, so each step takes bounded time.
+    pub(crate) fn iter_live<'a>(&'a self, range: &'a KeyRange) -> impl Iterator<Item = RecordRef> {
+        let live = Keys::new(self, range.start(), true).map(|versions| versions.newest.clone());
+        live.take_while(|record| range.contains(record.key()))
     }
 
-    /// The keys of `range`, last first, dead ones included. Each step costs a walk from the root.
-    pub(crate) fn iter_range_back<'a>(&'a self, range: &'a KeyRange) -> impl Iterator<Item = &'a Versions> {
-        let mut next = match range {
-            KeyRange::One(key) => self.tree.get(key),
-            KeyRange::Span { end, .. } => self.tree.last_before(end),
-            KeyRange::From(_) => self.tree.last(),
+    /// The keys of `range` in reverse, including deleted ones. Each step searches from the root.
+    pub(crate) fn iter_range_back<'a>(
+        &'a self,
+        range: &'a KeyRange,
+    ) -> impl Iterator<Item = Cow<'a, Versions>> {
+        let (mut recent, mut packed) = match range {
+            KeyRange::One(key) => (self.recent.get(key), self.packed.get(key)),
+            KeyRange::Span { end, .. } => (self.recent.last_before(end), self.packed.last_before(Some(end))),
+            KeyRange::From(_) => (self.recent.last(), self.packed.last_before(None)),
         };
-        std::iter::from_fn(move || {
-            let versions = next.filter(|versions| range.contains(versions.key()))?;
-            next = self.tree.last_before(versions.key());
-            Some(versions)
-        })
+        let previous = move || {
+            if let Some(record) = packed.take_if(|packed| Some(packed.key()) > recent.map(Versions::key)) {
+                packed = self.packed.last_before(Some(record.key()));
+                return Some(Cow::Owned(Versions::single(record)));
+            }
+            let versions = recent?;
+            recent = self.recent.last_before(versions.key());
+            Some(Cow::Borrowed(versions))
+        };
+        std::iter::from_fn(previous).take_while(|versions| range.contains(versions.key()))
     }
 
     /// How many keys of `range` are live.
     pub(crate) fn live_count(&self, range: &KeyRange) -> u64 {
+        let before = |key: &[u8]| self.recent.summary_before(key) + self.packed.count_before(key);
         match range {
-            KeyRange::One(key) => self.get(key).map_or(0, Item::summary),
+            KeyRange::One(key) => self.get(key).map_or(0, |versions| versions.summary()),
             KeyRange::Span { .. } if range.is_empty() => 0,
-            KeyRange::Span { start, end } => self.tree.summary_before(end) - self.tree.summary_before(start),
-            KeyRange::From(start) => self.tree.summary() - self.tree.summary_before(start),
+            KeyRange::Span { start, end } => before(end) - before(start),
+            KeyRange::From(start) => self.recent.summary() + self.packed.count() - before(start),
+        }
+    }
+
+    /// Packs the key of a record that has left the history, unless the key has a later version.
+    pub(crate) fn pack(&mut self, record: &RecordRef) {
+        let is_newest = |versions: &Versions| versions.newest.position() == record.position();
+        let version = Version::of(record);
+        if is_packable(&version) && self.recent.get(record.key()).is_some_and(is_newest) {
+            let versions = self.recent.remove(record.key()).expect("it was just found");
+            assert!(versions.older.is_empty(), "{record:?} is packed before its older versions are removed");
+            self.packed.insert(&version);
         }
     }
 
@@ -185,36 +266,41 @@ impl KeyIndex {
         key: &[u8],
         mut make: impl FnMut(Option<&RecordRef>) -> RecordRef,
     ) -> (RecordRef, Option<RecordRef>) {
-        let pushed = self.tree.modify(key, |versions| {
+        let mut push = |versions: &mut Versions| {
             let record = make(Some(&versions.newest));
             (record.clone(), Some(versions.push(record)))
-        });
-        pushed.unwrap_or_else(|| {
-            let record = make(None);
-            self.tree.insert(Versions { newest: record.clone(), older: CowTree::default() });
-            (record, None)
-        })
+        };
+        if let Some(pushed) = self.recent.modify(key, &mut push) {
+            return pushed;
+        }
+        let mut unpacked = None;
+        self.packed.take_each(&[key], |record| unpacked = Some(Versions::single(record)));
+        let pushed = unpacked.as_mut().map(push).unwrap_or_else(|| (make(None), None));
+        self.recent.insert(unpacked.unwrap_or_else(|| Versions::single(pushed.0.clone())));
+        pushed
     }
 
     /// Adds the next of `records` to each of `keys`, which ascend and exist. Returns the versions before.
     pub(crate) fn push_each(&mut self, keys: &[&[u8]], records: &[RecordRef]) -> Vec<RecordRef> {
+        self.packed.take_each(keys, |record| drop(self.recent.insert(Versions::single(record))));
         let mut previous = Vec::with_capacity(keys.len());
-        self.tree.modify_each(keys, |versions| previous.push(versions.push(records[previous.len()].clone())));
+        self.recent
+            .modify_each(keys, |versions| previous.push(versions.push(records[previous.len()].clone())));
         previous
     }
 
     /// Replaces the superseded version that has the same key and position.
     #[cfg(feature = "simulation")]
     pub(super) fn replace_older(&mut self, record: &RecordRef) {
-        self.tree.modify(record.key(), |versions| versions.older.insert(Older(record.clone())));
+        self.recent.modify(record.key(), |versions| versions.older.insert(Older(record.clone())));
     }
 
     /// Forgets one version, if it is still kept; the key goes with its last.
     pub(crate) fn forget(&mut self, record: &RecordRef) {
-        let Some(versions) = self.tree.get(record.key()) else { return };
+        let Some(versions) = self.recent.get(record.key()) else { return };
         if versions.newest.position() != record.position() {
             if versions.older.get(record.position()).is_some() {
-                self.tree.modify(record.key(), |versions| versions.older.remove(record.position()));
+                self.recent.modify(record.key(), |versions| versions.older.remove(record.position()));
             }
             return;
         }
@@ -223,6 +309,6 @@ impl KeyIndex {
             "the newest version of a key is forgotten only when it is a tombstone"
         );
         assert!(versions.older.is_empty(), "what a forgotten tombstone ended was forgotten before it");
-        self.tree.remove(record.key());
+        self.recent.remove(record.key());
     }
 }

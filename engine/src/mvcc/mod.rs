@@ -16,21 +16,31 @@
 //!
 //! A [`View`] is the store as it was, for one reference count: the shell evaluates it while the store goes on.
 //!
-//! `record` is one version; `key_index` finds versions by key, `history` by revision; `range_request` is what a read asks
-//! and is answered, `view` and `range` read, `scan` a few keys at a time, `by_revision` all versions in the order of
-//! their changes; `store` holds and compacts, `write` changes; `rebuild` makes a store of a snapshot's records; `hash` says what members
-//! compare, and `rehash` whether memory still holds it. `values`, `buffer` and `files` track the values of a paged store.
+//! | Modules | Job |
+//! | --- | --- |
+//! | `record`, `version`, `entries` | One version: owned, borrowed and encoded |
+//! | `key_index`, `packed`, `history` | Versions by key and by revision |
+//! | `store`, `write` | Changes and compaction |
+//! | `view`, `range_request`, `range`, `scan` | Reads |
+//! | `kept_versions`, `by_revision`, `by_address`, `lowest` | Traversals of all versions |
+//! | `merge`, `rebuild`, `pager` | Building a store from files or a snapshot |
+//! | `hash`, `rehash` | The state hash |
+//! | `values`, `buffer`, `files` | The values of a paged store |
 
 #[cfg(feature = "simulation")]
 mod bit_flip;
 mod buffer;
 mod by_address;
 mod by_revision;
+mod entries;
 mod files;
 mod hash;
 mod history;
 mod kept_versions;
 mod key_index;
+mod lowest;
+mod merge;
+mod packed;
 mod pager;
 mod range;
 mod range_request;
@@ -42,22 +52,24 @@ mod store;
 #[cfg(test)]
 mod tests;
 mod values;
+mod version;
 mod view;
 mod write;
 
 #[doc(hidden)]
-pub use by_address::ByAddress;
+pub use by_address::{AddressPass, ByAddress};
 pub use by_revision::ByRevision;
-pub(crate) use files::{Extent, Files};
+pub(crate) use entries::EntryWriter;
+pub(crate) use files::{Extent, FileChanges, Files};
 #[doc(hidden)]
-pub use files::{FileId, FilesUpdate, IndexRun, ValueFile};
+pub use files::{FileId, IndexRun, ValueFile};
 pub(crate) use history::Total;
-#[doc(hidden)]
-pub use kept_versions::KeptVersions;
+pub(crate) use kept_versions::KeptVersions;
+pub(crate) use merge::{Merge, sort_by_key};
 pub(crate) use pager::Pager;
 pub use range_request::{RangeRequest, RangeResponse, RevisionError, SortOrder, SortTarget};
 pub(crate) use rebuild::{Forgotten, Rebuilt, rebuild};
-pub(crate) use record::{Digest, External, Position};
+pub(crate) use record::{Digest, External, Position, key_parity};
 pub use record::{RECORD_OVERHEAD_BYTES, RecordHeader, RecordRef};
 pub(crate) use rehash::Recount;
 pub use rehash::Rehash;
@@ -66,6 +78,7 @@ pub use store::Store;
 pub(crate) use values::Need;
 #[doc(hidden)]
 pub use values::{Location, Missing, Provided, Values};
+pub(crate) use version::Version;
 pub(crate) use view::LaterRange;
 pub use view::View;
 pub(crate) use write::SuspendedWrite;

@@ -35,11 +35,11 @@ impl View {
         keys_left: &mut u64,
     ) -> Option<RangeResponse> {
         if let KeyRange::One(key) = &request.range {
-            let found = self.index.get(key).and_then(|versions| visible(versions, end));
+            let found = self.index.get(key).and_then(|versions| visible(&versions, end).cloned());
             let count = u64::from(found.is_some());
             let found = found.filter(|record| !request.count_only && passes(request, record));
             *keys_left = keys_left.checked_sub(1)?;
-            return Some(answer(request, found.cloned().into_iter().collect(), false, count));
+            return Some(answer(request, found.into_iter().collect(), false, count));
         }
         let count = self.count_within(&request.range, end, keys_left)?;
         if request.count_only || count == 0 {
@@ -92,7 +92,7 @@ impl View {
         let is_backwards = request.target == SortTarget::Key && request.order == SortOrder::Descend;
         let step = if is_backwards { LOOKS_BACKWARDS } else { 1 };
         let mut found = Vec::new();
-        let mut look = |versions| {
+        let mut look = |versions: &Versions| {
             let record = visible(versions, end).filter(|record| passes(request, record));
             let to_sort = record.filter(|_| request.target == SortTarget::Value);
             let to_sort = to_sort.map_or(0, |record| record.value_bytes() / SORTED_BYTES_PER_LOOK);
@@ -102,13 +102,13 @@ impl View {
         };
         if is_backwards {
             for versions in self.index.iter_range_back(&request.range) {
-                if !look(versions)? {
+                if !look(&versions)? {
                     break;
                 }
             }
         } else {
             for versions in self.index.iter_range(&request.range) {
-                if !look(versions)? {
+                if !look(&versions)? {
                     break;
                 }
             }

@@ -1,20 +1,18 @@
-//! A store from a snapshot's records. They come from a disk or a peer, so nothing about them is taken on trust:
-//! whatever a store could never have held is an error that says so.
+//! Builds a store from versions that come from a disk or a peer, and rejects any that no store could have held.
 
-use super::hash::is_kept;
+use super::entries::decode;
 use super::history::{Change, History, Total};
 use super::key_index::IndexBuilder;
-use super::record::RecordRef;
+use super::merge::{INVALID_ENTRY, Merge};
+use super::packed::is_packable;
+use super::record::{Position, RecordHeader, RecordRef};
 use super::store::Store;
+use super::version::Version;
 use crate::cow_tree::Summary;
 use crate::ids::LeaseId;
 
 /// A store that counts to here is refused: none ever does, and additions below cannot overflow.
 const REVISION_LIMIT: i64 = 1 << 62;
-/// The records that `fetch` loads at once.
-const FETCHED_RECORDS: usize = 64;
-/// No version has revision 0.
-const NOT_IN_HISTORY: (u64, u64) = (0, 0);
 
 /// What to make of versions that a store compacted where it is would have forgotten.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -36,7 +34,8 @@ pub(crate) struct Rebuilt {
 impl Store {
     /// The store at `revision`, compacted at `compacted`, that keeps exactly `records`, given in any order.
     pub fn from_records(revision: i64, compacted: i64, records: Vec<RecordRef>) -> Result<Store, String> {
-        rebuild(revision, compacted, records, Forgotten::Refused).map(|rebuilt| rebuilt.store)
+        rebuild(revision, compacted, records.into_iter().collect(), Forgotten::Refused)
+            .map(|rebuilt| rebuilt.store)
     }
 
     /// Moves the revision on without a change, and compacts there: whoever read further in another history of this store
@@ -52,11 +51,11 @@ impl Store {
     }
 }
 
-/// The store at `revision`, compacted at `compacted`, of `records`, given in any order.
+/// The store at `revision`, compacted at `compacted`, that has these versions.
 pub(crate) fn rebuild(
     revision: i64,
     compacted: i64,
-    records: Vec<RecordRef>,
+    records: Merge,
     forgotten: Forgotten,
 ) -> Result<Rebuilt, String> {
     if !(1..REVISION_LIMIT).contains(&revision) || compacted < -1 || compacted > revision {
@@ -65,149 +64,137 @@ pub(crate) fn rebuild(
     let mut rebuilt = Rebuilt { store: Store::new(), leased: Vec::new() };
     rebuilt.store.current.revision = revision;
     rebuilt.store.current.compacted = compacted;
-    let (mut slots, mut index, mut versions) = (by_key(records), IndexBuilder::default(), Vec::new());
-    let (mut start, mut fetched) = (0, 0);
-    while start < slots.len() {
-        if start >= fetched {
-            fetched = slots.len().min(start + FETCHED_RECORDS);
-            fetch(&slots[start..fetched]);
-        }
-        let count = slots[start..].iter().take_while(|slot| slot.has_key_of(&slots[start])).count();
-        let of_key = &mut slots[start..start + count];
-        start += count;
-        let left_out = if forgotten == Forgotten::LeftOut { count_forgotten(of_key, compacted) } else { 0 };
-        of_key.iter_mut().for_each(|slot| slot.order = NOT_IN_HISTORY);
-        if left_out < count {
-            versions.extend(of_key[left_out..].iter().map(|slot| slot.change.record.clone()));
-            rebuilt.add_key(&versions, &mut of_key[left_out..])?;
-            index.push(&mut versions);
-        }
-    }
+    let (index, changes, key, older, versions) = Default::default();
+    let mut builder =
+        StoreBuilder { rebuilt, forgotten, index, changes, key, position: None, older, versions };
+    records.for_each(|key, body| builder.add(key, body))?;
+    builder.end_key()?;
+    let StoreBuilder { mut rebuilt, index, mut changes, .. } = builder;
     rebuilt.store.current.index = index.finish();
-    slots.retain(|slot| slot.order != NOT_IN_HISTORY);
-    slots.sort_unstable_by_key(|slot| slot.order);
-    check_order(&slots, revision, compacted)?;
-    rebuilt.store.current.history = History::from_ordered(slots.into_iter().map(|slot| slot.change));
+    changes.sort_unstable_by_key(|(position, _)| *position);
+    check_order(&changes, revision, compacted)?;
+    rebuilt.store.current.history = History::from_ordered(changes.into_iter().map(|(_, change)| change));
     Ok(rebuilt)
 }
 
-/// A version with a sort key beside it, because each access to a record is a cache miss. One array of these is sorted
-/// first by key and then by position, which keeps the memory of a restart close to that of the running member.
-struct Slot {
-    /// A part of the key, and later the position.
-    order: (u64, u64),
-    change: Change,
+/// Takes versions in the order of key and position.
+struct StoreBuilder {
+    rebuilt: Rebuilt,
+    forgotten: Forgotten,
+    index: IndexBuilder,
+    /// With their positions, because reading one from its record is a cache miss.
+    changes: Vec<(Position, Change)>,
+    /// Of the last version.
+    key: Vec<u8>,
+    position: Option<Position>,
+    /// The encoded body of that key's last version before the compacted revision, or empty.
+    older: Vec<u8>,
+    /// Its later versions.
+    versions: Vec<RecordRef>,
 }
 
-impl Slot {
-    fn has_key_of(&self, other: &Slot) -> bool {
-        self.order == other.order && self.change.record.key() == other.change.record.key()
+impl StoreBuilder {
+    fn add(&mut self, key: &[u8], body: &[u8]) -> Result<(), String> {
+        let version = decode(key, body).ok_or(INVALID_ENTRY)?;
+        let order = key.cmp(&self.key);
+        if order.is_gt() {
+            self.end_key()?;
+            key.clone_into(&mut self.key);
+        } else if order.is_lt() || self.position >= Some(version.position()) {
+            return Err(format!("duplicate or out-of-order key version: {:?}", version.to_record()));
+        }
+        self.position = Some(version.position());
+        let age = version.header.mod_revision.cmp(&self.rebuilt.store.compacted_revision());
+        if age.is_le() && !self.older.is_empty() || age.is_lt() && version.is_tombstone() {
+            if self.forgotten == Forgotten::Refused {
+                return Err(format!(
+                    "a key version should have been compacted, up to {:?}",
+                    version.to_record()
+                ));
+            }
+            self.older.clear();
+        }
+        if age.is_ge() {
+            self.versions.push(version.to_record());
+        } else if !version.is_tombstone() {
+            self.older.extend_from_slice(body);
+        }
+        Ok(())
     }
-}
 
-/// Brings records into the CPU's cache. These loads are independent, so their misses overlap.
-fn fetch(slots: &[Slot]) {
-    std::hint::black_box(slots.iter().filter(|slot| slot.change.record.is_loaded()).count());
-}
-
-impl Rebuilt {
-    /// Validates and counts all versions of a key, and prepares their slots for the history.
-    fn add_key(&mut self, versions: &[RecordRef], slots: &mut [Slot]) -> Result<(), String> {
-        let store = &mut self.store;
-        let (revision, compacted) = (store.revision(), store.compacted_revision());
-        let mut before: Option<&RecordRef> = None;
-        for (at, record) in versions.iter().enumerate() {
-            let next = versions.get(at + 1).map(RecordRef::mod_revision);
-            check(record, before, next, revision, compacted)
-                .map_err(|problem| format!("{problem}: {record:?}, after {before:?}"))?;
-            store.kept.add(Total::of(record));
-            if next.is_none() && !record.is_tombstone() {
-                store.live_bytes += record.size_bytes();
-                if record.lease() != LeaseId(0) {
-                    self.leased.push(record.clone());
-                }
+    fn end_key(&mut self) -> Result<(), String> {
+        match decode(&self.key, &self.older) {
+            Some(older) if self.versions.is_empty() && is_packable(&older) => {
+                self.rebuilt.add(&older, None, true)?;
+                self.index.packed.push(&self.key, &self.older);
             }
-            if record.mod_revision() >= compacted {
-                slots[at].order = (record.mod_revision().cast_unsigned(), record.sub().into());
-                slots[at].change.previous = before.cloned();
+            Some(older) => self.versions.insert(0, older.to_record()),
+            None => {}
+        }
+        self.older.clear();
+        let mut previous = None;
+        for (at, record) in self.versions.iter().enumerate() {
+            self.rebuilt.add(&Version::of(record), previous, at + 1 == self.versions.len())?;
+            if record.mod_revision() >= self.rebuilt.store.compacted_revision() {
+                self.changes.push((
+                    record.position(),
+                    Change { record: record.clone(), previous: previous.cloned() },
+                ));
             }
-            before = Some(record);
+            previous = Some(record);
+        }
+        if !self.versions.is_empty() {
+            self.index.push(&mut self.versions);
         }
         Ok(())
     }
 }
 
-/// How many of a key's oldest versions the compaction hides.
-fn count_forgotten(of_key: &[Slot], compacted: i64) -> usize {
-    let is_forgotten = |at: usize| {
-        let next = of_key.get(at + 1).map(|next| next.change.record.mod_revision());
-        !is_kept(&of_key[at].change.record, next, compacted)
-    };
-    (0..of_key.len()).take_while(|at| is_forgotten(*at)).count()
-}
-
-/// Sorts versions by key, and those of one key by position.
-///
-/// Most keys differ within 16 bytes of their common prefix, so whole keys are compared only where those are equal.
-fn by_key(records: Vec<RecordRef>) -> Vec<Slot> {
-    fn order(record: &RecordRef) -> (&[u8], (i64, u32)) {
-        (record.key(), record.position())
-    }
-    let (is_sorted, common) = (records.is_sorted_by_key(order), common_prefix_bytes(&records));
-    let slot = |record: RecordRef| {
-        let mut head = [0; 16];
-        let rest = &record.key()[common..];
-        let length = rest.len().min(head.len());
-        head[..length].copy_from_slice(&rest[..length]);
-        let head = u128::from_be_bytes(head);
-        Slot { order: ((head >> 64) as u64, head as u64), change: Change { record, previous: None } }
-    };
-    let mut slots: Vec<Slot> = records.into_iter().map(slot).collect();
-    if !is_sorted {
-        slots.sort_unstable_by_key(|slot| slot.order);
-        for alike in slots.chunk_by_mut(|left, right| left.order == right.order) {
-            alike
-                .sort_unstable_by(|left, right| order(&left.change.record).cmp(&order(&right.change.record)));
+impl Rebuilt {
+    /// Validates and counts a kept version.
+    fn add(
+        &mut self,
+        version: &Version<'_>,
+        before: Option<&RecordRef>,
+        is_newest: bool,
+    ) -> Result<(), String> {
+        let store = &mut self.store;
+        check(version, before, store.revision(), store.compacted_revision())
+            .map_err(|problem| format!("{problem}: {:?}, after {before:?}", version.to_record()))?;
+        let total = Total::of_version(version);
+        store.kept.add(total);
+        if is_newest && !version.is_tombstone() {
+            store.live_bytes += total.bytes;
+            if version.header.lease != LeaseId(0) {
+                self.leased.push(version.to_record());
+            }
         }
+        Ok(())
     }
-    slots
 }
 
-/// How many bytes all keys begin with.
-fn common_prefix_bytes(records: &[RecordRef]) -> usize {
-    let Some(first) = records.first().map(RecordRef::key) else { return 0 };
-    records.iter().fold(first.len(), |common, record| {
-        let same = first[..common].iter().zip(record.key()).take_while(|(left, right)| left == right);
-        same.count()
-    })
-}
-
-/// What can be said of a record by its key's other records.
+/// Checks a version against the previous one of its key.
 fn check(
-    record: &RecordRef,
+    record: &Version<'_>,
     before: Option<&RecordRef>,
-    next: Option<i64>,
     revision: i64,
     compacted: i64,
 ) -> Result<(), &'static str> {
-    let (main, create, version) = (record.mod_revision(), record.create_revision(), record.version());
-    if record.key().is_empty() {
+    let RecordHeader { mod_revision: main, create_revision: create, version, lease, .. } = record.header;
+    if record.key.is_empty() {
         return Err("empty key");
+    }
+    if !record.is_key_intact() {
+        return Err("the key does not match its parity");
     }
     if main < 2 || main > revision {
         return Err("mod revision is out of range");
-    }
-    if before.is_some_and(|before| before.position() >= record.position()) {
-        return Err("duplicate or out-of-order key version");
-    }
-    if !is_kept(record, next, compacted) {
-        return Err("key version should have been compacted");
     }
     // Of a key whose earlier versions were forgotten nothing is known but that it lived.
     let unknown = before.is_none() && main <= compacted;
     let live = before.filter(|before| !before.is_tombstone());
     let sound = if record.is_tombstone() {
-        let bare = create == 0 && record.value_bytes() == 0 && record.lease() == LeaseId(0);
+        let bare = create == 0 && record.value.is_empty() && record.external.is_none() && lease == LeaseId(0);
         bare && (unknown || live.is_some())
     } else {
         match live {
@@ -222,15 +209,13 @@ fn check(
 /// I2: every revision after the compacted one has its changes, numbered from 0 without a gap. Of those of the compacted
 /// revision itself some may be missing, or all: a revision that was moved on without a change is compacted at once, and
 /// old releases of etcd forget the tombstones of that revision.
-fn check_order(history: &[Slot], revision: i64, compacted: i64) -> Result<(), String> {
-    let of_compacted = history.partition_point(|slot| slot.change.record.mod_revision() <= compacted);
-    if let Some(pair) = history[..of_compacted].windows(2).find(|pair| pair[0].order == pair[1].order) {
-        return Err(format!("duplicate change {}.{}", pair[0].order.0, pair[0].order.1));
+fn check_order(history: &[(Position, Change)], revision: i64, compacted: i64) -> Result<(), String> {
+    let of_compacted = history.partition_point(|((main, _), _)| *main <= compacted);
+    if let Some(pair) = history[..of_compacted].windows(2).find(|pair| pair[0].0 == pair[1].0) {
+        return Err(format!("duplicate change {}.{}", pair[0].0.0, pair[0].0.1));
     }
     let mut expected = ((compacted + 1).max(2), 0);
-    for found in
-        history.iter().map(|slot| slot.change.record.position()).filter(|(main, _)| *main > compacted)
-    {
+    for &(found, _) in &history[of_compacted..] {
         let next_revision = (expected.0 + 1, 0);
         let ok = found == expected || (expected.1 > 0 && found == next_revision);
         if !ok {

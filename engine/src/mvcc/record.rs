@@ -59,11 +59,28 @@ pub(crate) struct Digest {
     pub(crate) content_hash: u128,
     /// CRC-32C of the value.
     pub(crate) value_crc: u32,
+    /// Shows a flipped bit in the stub's copy of the key.
+    pub(crate) key_parity: u8,
 }
 
 impl Digest {
-    /// With one more byte, the parity of the key.
     const BYTES: usize = 21;
+
+    pub(crate) fn to_bytes(self) -> [u8; Digest::BYTES] {
+        let mut bytes = [self.key_parity; Digest::BYTES];
+        bytes[..16].copy_from_slice(&self.content_hash.to_le_bytes());
+        bytes[16..20].copy_from_slice(&self.value_crc.to_le_bytes());
+        bytes
+    }
+
+    pub(crate) fn from_bytes(bytes: [u8; Digest::BYTES]) -> Digest {
+        let [hash @ .., a, b, c, d, key_parity] = bytes;
+        Digest {
+            content_hash: u128::from_le_bytes(hash),
+            value_crc: u32::from_le_bytes([a, b, c, d]),
+            key_parity,
+        }
+    }
 }
 
 #[derive(Clone, Copy, PartialEq)]
@@ -77,7 +94,7 @@ struct Stored {
 #[derive(Clone)]
 pub struct RecordRef(ThinArc<Stored, u8>);
 
-fn parity(key: &[u8]) -> u8 {
+pub(crate) fn key_parity(key: &[u8]) -> u8 {
     key.iter().fold(0, |parity, byte| parity ^ byte)
 }
 
@@ -95,7 +112,12 @@ impl RecordRef {
         RecordRef::build(header, key, &[], Some(external))
     }
 
-    fn build(header: RecordHeader, key: &[u8], value: &[u8], external: Option<External>) -> RecordRef {
+    pub(super) fn build(
+        header: RecordHeader,
+        key: &[u8],
+        value: &[u8],
+        external: Option<External>,
+    ) -> RecordRef {
         let RecordHeader { create_revision, mod_revision, sub, version, lease } = header;
         let key_length = u32::try_from(key.len()).ok().filter(|length| *length < TOMBSTONE);
         let key_length = key_length.expect("a key is below 2 GiB") | if version == 0 { TOMBSTONE } else { 0 };
@@ -108,9 +130,7 @@ impl RecordRef {
         if let Some(External { address, value_bytes, digest }) = external {
             encode_varint(address, &mut bytes);
             encode_varint(value_bytes.into(), &mut bytes);
-            bytes.extend_from_slice(&digest.content_hash.to_le_bytes());
-            bytes.extend_from_slice(&digest.value_crc.to_le_bytes());
-            bytes.push(parity(key));
+            bytes.extend_from_slice(&digest.to_bytes());
         }
         let tail_bytes =
             u8::try_from(bytes.len() + 1 - key.len() - value.len()).expect("at most TAIL_BYTES_MAX");
@@ -132,7 +152,11 @@ impl RecordRef {
     /// The stub of a loaded record whose value is stored at `address`.
     pub(crate) fn to_stub(&self, address: u64) -> RecordRef {
         let value = self.value();
-        let digest = Digest { content_hash: self.content_hash(), value_crc: crc32c::crc32c(value) };
+        let digest = Digest {
+            content_hash: self.content_hash(),
+            value_crc: crc32c::crc32c(value),
+            key_parity: key_parity(self.key()),
+        };
         let value_bytes = u32::try_from(value.len()).expect("a value is below 4 GiB");
         RecordRef::stub(self.header(), self.key(), External { address, value_bytes, digest })
     }
@@ -172,9 +196,7 @@ impl RecordRef {
         }
         let mut tail = self.split().1;
         let [_, _, _, address, value_bytes] = [(); 5].map(|()| varint(&mut tail));
-        let (content_hash, rest) = tail.split_first_chunk()?;
-        let content_hash = u128::from_le_bytes(*content_hash);
-        let digest = Digest { content_hash, value_crc: u32::from_le_bytes(*rest.first_chunk()?) };
+        let digest = Digest::from_bytes(*tail.first_chunk()?);
         Some(External { address, value_bytes: u32::try_from(value_bytes).ok()?, digest })
     }
 
@@ -182,11 +204,6 @@ impl RecordRef {
     #[doc(hidden)]
     pub fn is_loaded(&self) -> bool {
         self.last_byte() & STUB == 0
-    }
-
-    /// False if a bit of a stub's key has changed in memory, which `hash` does not show.
-    pub(crate) fn is_key_intact(&self) -> bool {
-        self.is_loaded() || self.0.slice[self.0.slice.len() - 2] == parity(self.key())
     }
 
     /// The key.
@@ -250,24 +267,27 @@ impl RecordRef {
         RECORD_OVERHEAD_BYTES + self.split().0.len() as u64
     }
 
-    fn content_hash(&self) -> u128 {
+    pub(super) fn content_hash(&self) -> u128 {
         self.external().map_or_else(|| XxHash3_128::oneshot(self.split().0), |stub| stub.digest.content_hash)
     }
 
     /// The hash of this version: of the hash of key and value (`xxh3-128`) and all of the header, each field
     /// little-endian and of fixed width.
     pub fn hash(&self) -> u128 {
-        let (header, key_length) = (self.header(), self.stored().key_length & !TOMBSTONE);
-        let mut canonical = [0_u8; 56];
-        canonical[..16].copy_from_slice(&self.content_hash().to_le_bytes());
-        canonical[16..24].copy_from_slice(&header.create_revision.to_le_bytes());
-        canonical[24..32].copy_from_slice(&header.mod_revision.to_le_bytes());
-        canonical[32..40].copy_from_slice(&header.version.to_le_bytes());
-        canonical[40..48].copy_from_slice(&header.lease.0.to_le_bytes());
-        canonical[48..52].copy_from_slice(&header.sub.to_le_bytes());
-        canonical[52..56].copy_from_slice(&key_length.to_le_bytes());
-        XxHash3_128::oneshot(&canonical)
+        version_hash(&self.header(), self.key(), self.content_hash())
     }
+}
+
+pub(super) fn version_hash(header: &RecordHeader, key: &[u8], content_hash: u128) -> u128 {
+    let mut canonical = [0_u8; 56];
+    canonical[..16].copy_from_slice(&content_hash.to_le_bytes());
+    canonical[16..24].copy_from_slice(&header.create_revision.to_le_bytes());
+    canonical[24..32].copy_from_slice(&header.mod_revision.to_le_bytes());
+    canonical[32..40].copy_from_slice(&header.version.to_le_bytes());
+    canonical[40..48].copy_from_slice(&header.lease.0.to_le_bytes());
+    canonical[48..52].copy_from_slice(&header.sub.to_le_bytes());
+    canonical[52..56].copy_from_slice(&(key.len() as u32).to_le_bytes());
+    XxHash3_128::oneshot(&canonical)
 }
 
 impl PartialEq for RecordRef {

@@ -5,8 +5,10 @@
 
 use super::hash;
 use super::history::Total;
+use super::kept_versions::KeptVersions;
 use super::record::RecordRef;
-use super::view::{View, kept};
+use super::version::Version;
+use super::view::View;
 use crate::cow_tree::Summary;
 
 /// Adds versions up for whoever goes through all of a store.
@@ -16,8 +18,12 @@ pub(crate) struct Recount(Total);
 impl Recount {
     /// A version that is logically kept: each of them once, in any order.
     pub(crate) fn add(&mut self, record: &RecordRef) {
-        self.0.add(Total::of(record));
-        self.0.hash = self.0.hash.wrapping_add(u128::from(!record.is_key_intact()));
+        self.add_version(&Version::of(record));
+    }
+
+    pub(crate) fn add_version(&mut self, version: &Version<'_>) {
+        self.0.add(Total::of_version(version));
+        self.0.hash = self.0.hash.wrapping_add(u128::from(!version.is_key_intact()));
     }
 
     /// What `Store::hash` should have been at this view, once all were added.
@@ -30,33 +36,20 @@ impl Recount {
 #[derive(Clone, Debug)]
 pub struct Rehash {
     view: View,
-    /// To go on with.
-    key: Vec<u8>,
+    versions: KeptVersions,
     recount: Recount,
 }
 
 impl Rehash {
     /// Of the store as this view has it.
     pub fn begin(view: View) -> Rehash {
-        Rehash { view, key: Vec::new(), recount: Recount::default() }
+        Rehash { versions: view.kept_versions(), view, recount: Recount::default() }
     }
 
     /// Looks at so many keys. What `Store::hash` should have been, once all were looked at.
     pub fn go_on(&mut self, keys_max: usize) -> Option<u128> {
-        let compacted = self.view.compacted_revision();
-        let (mut looked_at, mut last) = (0, None);
-        for versions in self.view.index.iter_from(&self.key).take(keys_max) {
-            kept(versions, compacted).for_each(|record| self.recount.add(record));
-            looked_at += 1;
-            last = Some(versions.key());
-        }
-        match last {
-            Some(last) if looked_at == keys_max => {
-                self.key = [last, &[0]].concat();
-                None
-            }
-            _ => Some(self.recount.hash(&self.view)),
-        }
+        self.versions.visit(keys_max, u64::MAX, |version| self.recount.add_version(version));
+        self.versions.is_done().then(|| self.recount.hash(&self.view))
     }
 }
 

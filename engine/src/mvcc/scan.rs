@@ -3,12 +3,14 @@
 //! A scan holds a view and a place in it, and no records, so an answer of a million keys costs the memory of the piece
 //! that is being sent. Only ranges in the order of their keys can be scanned; another order must see all keys first.
 
+use super::key_index::Versions;
 use super::range::{passes, visible};
 use super::range_request::{RangeRequest, RevisionError, SortOrder, SortTarget};
 use super::record::RecordRef;
 use super::view::{End, View};
 use crate::key_range::KeyRange;
 use bytes::Bytes;
+use std::borrow::Cow;
 
 /// Looked at in one go by a scan of its own.
 const KEYS_AT_ONCE: usize = 1024;
@@ -65,7 +67,7 @@ impl Scan {
         let mut last = None;
         let mut look = |versions| {
             looked_at += 1;
-            last = Some(super::key_index::Versions::key(versions));
+            let versions: &Cow<'_, Versions> = last.insert(versions);
             let record = visible(versions, self.end).filter(|record| passes(&self.request, record));
             if let Some(record) = record {
                 found.push(record.clone());
@@ -78,7 +80,7 @@ impl Scan {
         } else {
             index.iter_range(&range).all(&mut look);
         }
-        self.place = match last.map(Bytes::copy_from_slice) {
+        self.place = match last.map(|versions| Bytes::copy_from_slice(versions.key())) {
             Some(key) if self.left == 0 => Place::Full(key),
             Some(key) if looked_at == keys_max => Place::Behind(key),
             _ => Place::End,

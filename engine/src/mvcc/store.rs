@@ -187,6 +187,7 @@ impl Store {
                     probe!("tombstone_swept");
                     self.current.index.forget(&change.record);
                 }
+                self.current.index.pack(&change.record);
                 self.current.history.drop_change(position);
                 self.swept += 1;
             } else if change.previous.as_ref().filter(forgotten).is_some() {

@@ -1,7 +1,7 @@
 //! Where a store's values are: in their records, in a write buffer or in a file. See [`crate::storage`] for the design.
 
 use super::buffer::{Buffer, Buffered};
-use super::files::{Files, FilesUpdate};
+use super::files::{FileChanges, Files};
 use super::record::{Position, RecordRef};
 use bytes::Bytes;
 use std::collections::BTreeMap;
@@ -196,12 +196,13 @@ impl Values {
         }
     }
 
-    pub(crate) fn update(&mut self, update: FilesUpdate) {
-        if let Some(files) = &mut self.files {
-            Arc::make_mut(files).apply(update);
-            let end = files.values.last().map_or(0, |last| last.span().end);
-            assert!(end <= self.next_address, "a value file ends at address {end}, which was never assigned");
-        }
+    /// False if the update does not apply to these files.
+    pub(crate) fn update(&mut self, update: FileChanges) -> bool {
+        let Some(files) = &mut self.files else { return false };
+        let is_applied = Arc::make_mut(files).apply(update);
+        let end = files.values.last().map_or(0, |last| last.span().end);
+        assert!(end <= self.next_address, "a value file ends at address {end}, which was never assigned");
+        is_applied
     }
 
     /// The size of all write buffers.

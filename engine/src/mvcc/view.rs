@@ -11,6 +11,7 @@ use super::record::{Position, RecordRef};
 use super::values::{Need, Provided, Values};
 use crate::key_range::KeyRange;
 use bytes::Bytes;
+use itertools::Itertools;
 use std::fmt;
 
 /// A read sees the changes before this position; `None` where it sees all of them.
@@ -131,9 +132,9 @@ impl View {
     }
 
     /// The keys of `range` as they are, in order; the time for each is bounded (see `KeyIndex::iter_live`).
-    pub(crate) fn live<'a>(&'a self, range: &'a KeyRange) -> impl Iterator<Item = &'a RecordRef> {
+    pub(crate) fn live<'a>(&'a self, range: &'a KeyRange) -> impl Iterator<Item = RecordRef> {
         let (one, several) = match range {
-            KeyRange::One(key) => (self.index.get(key).and_then(Versions::live), None),
+            KeyRange::One(key) => (self.get(key), None),
             KeyRange::Span { .. } | KeyRange::From(_) => (None, Some(self.index.iter_live(range))),
         };
         one.into_iter().chain(several.into_iter().flatten())
@@ -153,9 +154,9 @@ impl View {
     }
 
     /// The put at this position, unless it is compacted or not applied yet.
-    pub(crate) fn kept_put(&self, key: &[u8], (main, sub): Position) -> Option<&RecordRef> {
+    pub(crate) fn kept_put(&self, key: &[u8], (main, sub): Position) -> Option<RecordRef> {
         let end = if main < self.compacted { (self.compacted + 1, 0) } else { (main, sub.checked_add(1)?) };
-        self.index.get(key)?.live_before(end).filter(|record| record.position() == (main, sub))
+        self.index.get(key)?.live_before(end).filter(|record| record.position() == (main, sub)).cloned()
     }
 
     /// The changes of main revision `revision` and later, in order; those before the compacted revision are gone.
@@ -181,8 +182,9 @@ impl View {
         self.history.count_from(position.max((self.compacted, 0)))
     }
 
-    /// Every version that is kept, in key order and oldest first: what a snapshot holds. How far the memory of
-    /// forgotten ones has been given back does not show.
+    /// Every kept version, by key and then oldest first, regardless of the progress of physical compaction.
+    ///
+    /// Packed keys that the iterator passes take three times their usual memory until they change. [`View::scan`] has no such cost.
     pub fn records(&self) -> impl Iterator<Item = &RecordRef> + use<'_> {
         self.records_from(&[])
     }
@@ -190,8 +192,15 @@ impl View {
     /// As `records`, from `key` on: a writer that works in pieces goes on after its last key (that key with a zero
     /// byte appended).
     pub fn records_from(&self, key: &[u8]) -> impl Iterator<Item = &RecordRef> + use<'_> {
-        let compacted = self.compacted;
-        self.index.iter_from(key).flat_map(move |versions| kept(versions, compacted))
+        let recent = self.index.recent.iter_from(key).flat_map(|versions| kept(versions, self.compacted));
+        recent.merge_by(self.index.packed.records_from(key), |left, right| left.key() < right.key())
+    }
+
+    /// Like `records_from`, but keeps no unpacked records in memory.
+    #[doc(hidden)]
+    pub fn versions_from(&self, key: &[u8]) -> impl Iterator<Item = RecordRef> + use<'_> {
+        let recent = self.index.recent.iter_from(key).flat_map(|versions| kept(versions, self.compacted));
+        recent.cloned().merge_by(self.index.packed.cursor_from(key), |left, right| left.key() < right.key())
     }
 }
 

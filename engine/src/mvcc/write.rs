@@ -124,7 +124,7 @@ impl Write<'_> {
         let (deleted, is_empty) = {
             let mut live = self.store.current.live(range);
             let first = live.by_ref().take(usize::try_from(keys_max).unwrap_or(usize::MAX));
-            let deleted: Vec<RecordRef> = first.cloned().collect();
+            let deleted: Vec<RecordRef> = first.collect();
             let is_empty = (deleted.len() as u64) < keys_max || live.next().is_none();
             (deleted, is_empty)
         };

@@ -10,6 +10,8 @@ pub enum Tunable {
     TreeLeafItems,
     /// Children of an inner node of a copy-on-write tree.
     TreeInnerChildren,
+    /// One block of packed keys.
+    PackedBlockBytes,
     /// Entries between two comparisons of state hashes.
     HashIntervalEntries,
     /// Leases that one command expires or checkpoints.
@@ -26,7 +28,7 @@ pub enum Tunable {
     BackupStepVersions,
     /// Leases that a backup writes per step.
     BackupStepLeases,
-    /// Versions that one pass in revision order collects.
+    /// Versions that one pass in revision or address order collects.
     RevisionPassVersions,
     /// One message of a backup stream.
     BackupMessageBytes,

@@ -9,7 +9,7 @@ use crate::dedup_window::DedupWindow;
 use crate::ids::{ClusterId, Incarnation, LeaseId, MemberId};
 use crate::lease::{Lease, Lessor};
 use crate::membership::Member;
-use crate::mvcc::{Forgotten, IndexRun, Pager, Rebuilt, RecordHeader, RecordRef, ValueFile, rebuild};
+use crate::mvcc::{Forgotten, IndexRun, Merge, Pager, Rebuilt, RecordHeader, RecordRef, ValueFile, rebuild};
 use crate::raft::SnapshotMeta;
 use crate::release::{Release, read_release};
 use crate::request::Alarm;
@@ -26,9 +26,11 @@ pub struct Reader {
     header: Option<Header>,
     auth: AuthReader,
     leases: Vec<Lease>,
-    records: Vec<RecordRef>,
-    /// Of `records`, those that came from index runs.
-    run_entries: usize,
+    /// The leases of the index runs.
+    flushed_leases: BTreeMap<LeaseId, Lease>,
+    records: Merge,
+    /// Without those of the index runs.
+    record_count: u64,
     /// `None` if the state is to be resident.
     pager: Option<Pager>,
     files: Option<FileList>,
@@ -101,11 +103,10 @@ impl Reader {
         self.files.as_ref()
     }
 
-    /// Takes entries from the index runs that the manifest names.
-    #[doc(hidden)]
-    pub fn add_entries(&mut self, entries: Vec<RecordRef>) {
-        self.run_entries += entries.len();
-        self.records.extend(entries);
+    /// Takes the contents of the next index run that the manifest names.
+    pub(crate) fn add_run(&mut self, entries: Merge, lease_changes: Vec<Lease>) {
+        self.records.append(entries);
+        apply_lease_changes(&mut self.flushed_leases, lease_changes);
     }
 
     /// Like `finish`, with the files that a manifest names or that `take_values` was written to.
@@ -132,11 +133,11 @@ impl Reader {
     }
 
     /// The state, where the whole snapshot was read and is what its writer had.
-    pub fn finish(self) -> Result<(SnapshotMeta, State), SnapshotError> {
+    pub fn finish(mut self) -> Result<(SnapshotMeta, State), SnapshotError> {
         let is_manifest = self.sections.magic == MANIFEST_MAGIC;
         let at = self.sections.finish()?;
         let fail = |problem: String| SnapshotError { at, problem };
-        if is_manifest != self.files.is_some() || (is_manifest && self.records.len() > self.run_entries) {
+        if is_manifest != self.files.is_some() || (is_manifest && self.record_count > 0) {
             return Err(fail(
                 "a manifest must have a file list, and a snapshot must have records".to_owned(),
             ));
@@ -145,7 +146,7 @@ impl Reader {
         let forgotten = if is_manifest { Forgotten::LeftOut } else { Forgotten::Refused };
         let header = self.header.expect("no section comes before it");
         let end = self.end.expect("it was the last section");
-        let found = (self.leases.len() as u64, (self.records.len() - self.run_entries) as u64);
+        let found = (self.leases.len() as u64, self.record_count);
         if found != (end.lease_count, end.record_count) {
             return Err(fail(format!(
                 "{} leases and {} records expected, {} and {} found",
@@ -155,13 +156,21 @@ impl Reader {
         let (revision, compacted) = (header.revision, header.compacted_revision);
         let Rebuilt { store: mvcc, leased } =
             rebuild(revision, compacted, self.records, forgotten).map_err(fail)?;
-        let mut leases =
-            Lessor::from_leases(header.lease_grants, self.leases).map_err(|error| fail(error.to_string()))?;
+        let lessor = |leases: Vec<Lease>| {
+            Lessor::from_leases(header.lease_grants, leases).map_err(|error| fail(error.to_string()))
+        };
+        let flushed_leases = lessor(self.flushed_leases.values().copied().collect())?.view();
+        if is_manifest {
+            apply_lease_changes(&mut self.flushed_leases, self.leases);
+            self.leases = self.flushed_leases.into_values().collect();
+        }
+        let mut leases = lessor(self.leases)?;
         attach_keys(leased, &mut leases).map_err(fail)?;
         let state = State {
             cluster: header.cluster,
             mvcc,
             leases,
+            flushed_leases,
             alarms: header.alarms,
             members: header.members,
             removed: header.removed,
@@ -195,12 +204,25 @@ impl Reader {
             section::HEADER => read_header(payload).map(|header| self.header = Some(header)),
             section::LEASES => read_leases(payload, &mut self.leases),
             section::AUTH => self.auth.piece(payload),
-            section::RECORDS => read_records(payload, &mut self.records, self.pager.as_mut()),
+            section::RECORDS => self.read_records(payload),
             section::FILES => FileList::decode(payload).map(|files| self.files = Some(files)),
             section::END => read_end(payload).map(|end| self.end = Some(end)),
             other => return Err(format!("unknown section kind {other}")),
         };
         read.map_err(|error| error.to_string())
+    }
+
+    fn read_records(&mut self, mut from: Decoder) -> Result<(), DecodeError> {
+        while from.remaining() > 0 {
+            let (header, key) = read_record_head(&mut from)?;
+            let record = RecordRef::new(header, &key, &from.bytes("record value")?);
+            self.records.push(match &mut self.pager {
+                Some(pager) => pager.page(&record),
+                None => record,
+            });
+            self.record_count += 1;
+        }
+        Ok(())
     }
 }
 
@@ -281,7 +303,17 @@ fn read_members(from: &mut Decoder) -> Result<BTreeMap<MemberId, Member>, Decode
     Ok(members)
 }
 
-fn read_leases(mut from: Decoder, leases: &mut Vec<Lease>) -> Result<(), DecodeError> {
+fn apply_lease_changes(leases: &mut BTreeMap<LeaseId, Lease>, changes: Vec<Lease>) {
+    for change in changes {
+        if change == Lease::removal(change.id) {
+            leases.remove(&change.id);
+        } else {
+            leases.insert(change.id, change);
+        }
+    }
+}
+
+pub(crate) fn read_leases(mut from: Decoder, leases: &mut Vec<Lease>) -> Result<(), DecodeError> {
     while from.remaining() > 0 {
         let id = LeaseId(from.i64("lease id")?);
         let grant_number = from.u64("grant number")?;
@@ -294,27 +326,13 @@ fn read_leases(mut from: Decoder, leases: &mut Vec<Lease>) -> Result<(), DecodeE
     Ok(())
 }
 
-fn read_records(
-    mut from: Decoder,
-    records: &mut Vec<RecordRef>,
-    mut pager: Option<&mut Pager>,
-) -> Result<(), DecodeError> {
-    while from.remaining() > 0 {
-        let create_revision = from.i64("create revision")?;
-        let mod_revision = from.i64("mod revision")?;
-        let sub = from.u32("sub revision")?;
-        let version = from.i64("version")?;
-        let lease = LeaseId(from.i64("record lease")?);
-        let key = from.bytes("record key")?;
-        let value = from.bytes("record value")?;
-        let header = RecordHeader { create_revision, mod_revision, sub, version, lease };
-        let record = RecordRef::new(header, &key, &value);
-        records.push(match &mut pager {
-            Some(pager) => pager.page(&record),
-            None => record,
-        });
-    }
-    Ok(())
+fn read_record_head(from: &mut Decoder) -> Result<(RecordHeader, Bytes), DecodeError> {
+    let create_revision = from.i64("create revision")?;
+    let mod_revision = from.i64("mod revision")?;
+    let sub = from.u32("sub revision")?;
+    let version = from.i64("version")?;
+    let lease = LeaseId(from.i64("record lease")?);
+    Ok((RecordHeader { create_revision, mod_revision, sub, version, lease }, from.bytes("record key")?))
 }
 
 fn read_end(mut from: Decoder) -> Result<End, DecodeError> {

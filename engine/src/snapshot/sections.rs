@@ -1,6 +1,6 @@
 //! Bytes, as they come, to the sections of a snapshot, each of which is under a checksum.
 
-use super::{MAGIC, MANIFEST_MAGIC, RUN_MAGIC, SECTION_BYTES_MAX, SnapshotError, section};
+use super::{MAGIC, MANIFEST_MAGIC, RUN_MAGIC, RUN_VERSION, SECTION_BYTES_MAX, SnapshotError, section};
 use crate::codec::{DecodeError, Decoder, Encode};
 use crate::release::simulated::newest_release;
 use bytes::Bytes;
@@ -101,7 +101,7 @@ impl Sections {
         }
         let version: [u8; 4] = self.buffer[8..12].try_into().expect("four bytes");
         let version = u32::from_le_bytes(version);
-        let format_max = newest_release().format();
+        let format_max = if self.magic == RUN_MAGIC { RUN_VERSION } else { newest_release().format() };
         if !(1..=u32::from(format_max)).contains(&version) {
             return Err(self.error(format!("format version 1 to {format_max} expected, {version} found")));
         }

@@ -4,7 +4,7 @@ use super::sections::put_section;
 use super::{FileList, MAGIC, MANIFEST_MAGIC, section, section_bytes};
 use crate::auth::AuthWriter;
 use crate::codec::Encode;
-use crate::ids::LeaseId;
+use crate::lease::{Lease, LeaseView};
 use crate::mvcc::{ByAddress, RecordHeader, RecordRef, Recount};
 use crate::raft::SnapshotMeta;
 use crate::release::put_release;
@@ -17,6 +17,8 @@ const SECTION_BYTES_WITHIN_KEY: usize = 16 * 1024 * 1024;
 const SEQUENTIAL_SECTION_BYTES: usize = 256 * 1024;
 /// A record's header and its two lengths.
 const RECORD_FIELDS_BYTES: usize = 44;
+/// An encoded lease.
+pub(crate) const LEASE_BYTES: u64 = 33;
 
 /// Writes a snapshot piece by piece; between two pieces the state may change as it likes, the view does not.
 #[derive(Debug)]
@@ -30,8 +32,8 @@ pub struct Writer {
     /// The records of the next section, once they are chosen.
     upcoming: Vec<RecordRef>,
     auth: AuthWriter,
-    /// The last lease written.
-    last_lease: Option<LeaseId>,
+    /// The leases that are left to write. A manifest has only the changes that its index runs lack.
+    leases: std::vec::IntoIter<Lease>,
     /// Key and position of the last record written.
     last_record: Option<(Vec<u8>, (i64, u32))>,
     lease_count: u64,
@@ -64,7 +66,7 @@ impl Writer {
             next: Next::Header,
             upcoming: Vec::new(),
             auth,
-            last_lease: None,
+            leases: Vec::new().into_iter(),
             last_record: None,
             lease_count: 0,
             record_count: 0,
@@ -86,7 +88,7 @@ impl Writer {
         Writer { by_address: Some(ByAddress::new(&state.mvcc)), ..Writer::new(meta, state) }
     }
 
-    /// Does a bounded part of the work that the first `upcoming` would otherwise do. Returns false once none is left.
+    /// Does a bounded part of the work that the next `upcoming` would otherwise do. Returns false once none is left.
     #[doc(hidden)]
     pub fn prepare(&mut self) -> bool {
         self.by_address.as_mut().is_some_and(ByAddress::scan_step)
@@ -97,7 +99,10 @@ impl Writer {
     pub fn upcoming(&mut self) -> &mut [RecordRef] {
         if self.upcoming.is_empty() && !self.is_manifest {
             match &mut self.by_address {
-                Some(records) => self.upcoming = sequential_section(records),
+                Some(records) => {
+                    self.upcoming = records
+                        .next_window(tunable!(SnapshotSectionBytes, SEQUENTIAL_SECTION_BYTES), encoded_bytes)
+                }
                 None => self.choose_records(),
             }
         }
@@ -129,11 +134,15 @@ impl Writer {
             Next::Auth => match self.auth.next_piece(section_bytes()) {
                 Some(payload) => Some(self.section(section::AUTH, &payload)),
                 None => {
+                    let flushed =
+                        if self.is_manifest { &self.state.flushed_leases } else { &LeaseView::default() };
+                    self.leases = self.state.leases.changes_since(flushed).into_iter();
+                    self.lease_count = self.leases.len() as u64;
                     self.next = Next::Leases;
                     self.next_piece()
                 }
             },
-            Next::Leases => match self.lease_payload() {
+            Next::Leases => match lease_payload(&mut self.leases) {
                 Some(payload) => Some(self.section(section::LEASES, &payload)),
                 None => {
                     self.next = Next::Records;
@@ -186,40 +195,22 @@ impl Writer {
         payload
     }
 
-    /// The next leases; `None` where all are written.
-    fn lease_payload(&mut self) -> Option<Vec<u8>> {
-        let mut payload = Vec::new();
-        for lease in self.state.leases.iter_after(self.last_lease) {
-            payload.put_i64_field(lease.id.0);
-            payload.put_u64_field(lease.grant_number);
-            payload.put_i64_field(lease.granted_ttl_secs);
-            payload.put_bool_field(lease.remaining_ttl_secs.is_some());
-            payload.put_i64_field(lease.remaining_ttl_secs.unwrap_or(0));
-            self.lease_count += 1;
-            self.last_lease = Some(lease.id);
-            if payload.len() >= section_bytes() {
-                break;
-            }
-        }
-        (!payload.is_empty()).then_some(payload)
-    }
-
     fn choose_records(&mut self) {
         let (from, after) = match &self.last_record {
             Some((key, position)) => (key.as_slice(), Some((key.as_slice(), *position))),
             None => (&[][..], None),
         };
-        let is_written = |record: &&RecordRef| {
+        let is_written = |record: &RecordRef| {
             after.is_some_and(|(key, last)| record.key() == key && record.position() <= last)
         };
         let mut payload_bytes = 0;
-        for record in self.state.mvcc.records_from(from).skip_while(is_written) {
+        for record in self.state.mvcc.versions_from(from).skip_while(is_written) {
             let is_new_key = self.upcoming.last().is_none_or(|last| last.key() != record.key());
             if payload_bytes >= if is_new_key { section_bytes() } else { SECTION_BYTES_WITHIN_KEY } {
                 break;
             }
-            payload_bytes += encoded_bytes(record);
-            self.upcoming.push(record.clone());
+            payload_bytes += encoded_bytes(&record);
+            self.upcoming.push(record);
         }
         if let Some(last) = self.upcoming.last() {
             self.last_record = Some((last.key().to_vec(), last.position()));
@@ -256,13 +247,15 @@ fn encoded_bytes(record: &RecordRef) -> usize {
     RECORD_FIELDS_BYTES + record.key().len() + record.value_bytes()
 }
 
-fn sequential_section(records: &mut ByAddress) -> Vec<RecordRef> {
-    let (mut section, mut payload_bytes) = (Vec::new(), 0);
-    while payload_bytes < tunable!(SnapshotSectionBytes, SEQUENTIAL_SECTION_BYTES)
-        && let Some(record) = records.next()
-    {
-        payload_bytes += encoded_bytes(&record);
-        section.push(record);
+/// The next section of leases; `None` once all are written.
+pub(crate) fn lease_payload(leases: &mut impl Iterator<Item = Lease>) -> Option<Vec<u8>> {
+    let mut payload = Vec::new();
+    for lease in leases.take(section_bytes().div_ceil(LEASE_BYTES as usize)) {
+        payload.put_i64_field(lease.id.0);
+        payload.put_u64_field(lease.grant_number);
+        payload.put_i64_field(lease.granted_ttl_secs);
+        payload.put_bool_field(lease.remaining_ttl_secs.is_some());
+        payload.put_i64_field(lease.remaining_ttl_secs.unwrap_or(0));
     }
-    section
+    (!payload.is_empty()).then_some(payload)
 }

@@ -2,13 +2,36 @@
 
 use super::{State, StateView};
 use crate::command::{Caller, Command, Proposal};
-use crate::mvcc::{FilesUpdate, Missing, Need, Provided, ValueFile, Values};
+use crate::lease::LeaseView;
+use crate::mvcc::{FileChanges, Missing, Need, Provided, ValueFile, Values};
 use crate::txn;
 use std::sync::Arc;
 
 /// Values for later commands of an entry are loaded along with the next command's, up to these limits.
 const READ_AHEAD_VALUES: usize = 256;
 const READ_AHEAD_BYTES: usize = 4 * 1024 * 1024;
+
+/// The result of a flush or a rewrite, to apply to a state once its files are durable.
+#[derive(Clone, Debug)]
+pub struct FilesUpdate {
+    pub(crate) files: FileChanges,
+    /// The leases that the index runs now describe, if those have changed.
+    pub(crate) leases: Option<LeaseView>,
+}
+
+impl FilesUpdate {
+    pub(crate) fn of(files: FileChanges) -> FilesUpdate {
+        FilesUpdate { files, leases: None }
+    }
+
+    fn apply(self, values: &mut Values, flushed_leases: &mut LeaseView) {
+        if values.update(self.files)
+            && let Some(leases) = self.leases
+        {
+            *flushed_leases = leases;
+        }
+    }
+}
 
 impl State {
     /// False if the command can be applied without loading a value, also after other commands.
@@ -90,7 +113,13 @@ impl State {
 
     #[doc(hidden)]
     pub fn update_files(&mut self, update: FilesUpdate) {
-        self.mvcc.values_mut().update(update);
+        update.apply(self.mvcc.values_mut(), &mut self.flushed_leases);
+    }
+
+    /// Takes over the updates that another copy of this state has received.
+    pub(crate) fn copy_files_from(&mut self, other: &State) {
+        self.mvcc.values_mut().files.clone_from(&other.values().files);
+        self.flushed_leases = other.flushed_leases.clone();
     }
 
     /// Adds the files of a state that `Contents::read_paged` built. Panics unless they hold all its values.
@@ -104,16 +133,16 @@ impl State {
             *next_address,
             "values are missing"
         );
-        self.update_files(FilesUpdate {
+        self.update_files(FilesUpdate::of(FileChanges {
             values: files.into_iter().map(Arc::new).collect(),
             ..current.update()
-        });
+        }));
     }
 }
 
 impl StateView {
     #[doc(hidden)]
     pub fn update_files(&mut self, update: FilesUpdate) {
-        self.mvcc.values.update(update);
+        update.apply(&mut self.mvcc.values, &mut self.flushed_leases);
     }
 }

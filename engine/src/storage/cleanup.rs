@@ -5,16 +5,20 @@
 
 use super::chunk_bytes;
 use super::run::RunWriter;
-use crate::mvcc::{FileId, Files, FilesUpdate, KeptVersions, RecordRef, Recount, ValueFile, Values};
-use crate::state::{MemoryDamage, StateView};
+use crate::lease::LeaseView;
+use crate::mvcc::{FileChanges, FileId, Files, KeptVersions, RecordRef, Recount, ValueFile, Values};
+use crate::snapshot::LEASE_BYTES;
+use crate::state::{FilesUpdate, MemoryDamage, StateView};
 use std::collections::BTreeSet;
 use std::ops::Range;
 use std::sync::Arc;
 
 /// Files beyond those that the data needs, before small ones are merged.
 const SMALL_FILES_MAX: u64 = 32;
-/// The most versions that one cleanup moves, which bounds its memory. The next cleanup continues.
+/// One cleanup moves at most this many versions, or as many as the store has, which bounds its memory. The next cleanup continues.
 const MOVED_VERSIONS_MAX: u64 = 2_000_000;
+/// A packed version needs a record while it is moved, which takes as much memory as this many pointers.
+const PACKED_VERSION_COST: u64 = 12;
 /// On a full disk, a file is rewritten once one of this many parts is unreachable.
 const FULL_DISK_PARTS: u64 = 8;
 
@@ -28,19 +32,29 @@ fn has_too_many(count: usize, needed: u64) -> bool {
     count as u64 > needed + tunable!(SmallFilesMax, SMALL_FILES_MAX)
 }
 
+/// The size of the current leases in the index runs.
+fn lease_bytes(state: &StateView) -> u64 {
+    state.flushed_leases.len() as u64 * LEASE_BYTES
+}
+
 /// The bytes in files and write buffers that compactions have made unreachable.
 pub fn reclaimable_bytes(state: &StateView) -> u64 {
     let values = &state.mvcc.values;
     let Some(files) = &values.files else { return 0 };
     let data_bytes: u64 = values.files().map(|(_, data_bytes)| data_bytes).sum();
     let run_bytes: u64 = files.runs.iter().map(|run| run.weight_bytes).sum();
-    (data_bytes + run_bytes + values.buffered_bytes()).saturating_sub(state.kept.bytes)
+    (data_bytes + run_bytes + values.buffered_bytes()).saturating_sub(state.kept.bytes + lease_bytes(state))
 }
 
 /// The least that a cleanup frees on a full disk, however the unreachable values are spread over the files.
 pub fn sparse_bytes(state: &StateView) -> u64 {
     let data_bytes: u64 = state.mvcc.values.files().map(|(_, data_bytes)| data_bytes).sum();
     (data_bytes - data_bytes / FULL_DISK_PARTS).saturating_sub(state.kept.external_bytes)
+}
+
+/// An upper bound of the size of all versions and flushed leases on disk, with or without the values of stubs.
+pub fn encoded_bytes(state: &StateView, with_values: bool) -> u64 {
+    lease_bytes(state) + if with_values { state.kept.bytes } else { state.kept.resident_bytes() }
 }
 
 /// The size of the state, as it counts towards the quota.
@@ -70,15 +84,19 @@ pub struct NewIndex {
     versions: KeptVersions,
     writer: RunWriter,
     recount: Recount,
+    /// The leases of the new run, unless they are those of the old runs.
+    leases: Option<LeaseView>,
 }
 
 impl NewIndex {
-    /// Whether a third of the entries on disk are compacted, or there are so many runs that a restart would be slower.
+    /// Whether a third of the entries on disk are compacted, or merging the runs would slow a restart down.
     pub fn is_due(state: &StateView, file_bytes: u64) -> bool {
         let Some(files) = files_of(state) else { return false };
         let weight_bytes: u64 = files.runs.iter().map(|run| run.weight_bytes).sum();
-        let kept_bytes = state.kept.resident_bytes();
+        let kept_bytes = state.kept.resident_bytes() + lease_bytes(state);
+        let oldest_bytes = files.runs.first().map_or(0, |run| run.weight_bytes);
         weight_bytes > kept_bytes + kept_bytes / 2 + file_bytes
+            || weight_bytes > oldest_bytes + oldest_bytes / 2 + 8 * file_bytes
             || has_too_many(files.runs.len(), 8 * kept_bytes / file_bytes)
     }
 
@@ -86,14 +104,30 @@ impl NewIndex {
     pub fn begin(state: StateView) -> NewIndex {
         assert!(files_of(&state).is_some(), "a resident store has no index runs");
         let versions = state.mvcc.kept_versions();
-        NewIndex { state, versions, writer: RunWriter::default(), recount: Recount::default() }
+        let writer = RunWriter::new(state.flushed_leases.iter().copied().collect());
+        NewIndex { state, versions, writer, recount: Recount::default(), leases: None }
+    }
+
+    /// Like `begin`, for directory format 2, whose manifests hold all leases.
+    pub fn begin_format_2(state: StateView) -> NewIndex {
+        NewIndex {
+            writer: RunWriter::version_1(),
+            leases: Some(LeaseView::default()),
+            ..NewIndex::begin(state)
+        }
     }
 
     /// The next bytes of the run; `None` when only `finish` is left.
     pub fn next_chunk(&mut self) -> Option<Vec<u8>> {
-        let records = self.versions.next_versions(chunk_bytes())?;
-        records.iter().for_each(|record| self.recount.add(record));
-        Some(self.writer.push(&records))
+        let leases = self.writer.lease_section();
+        if leases.is_some() || self.versions.is_done() {
+            return leases;
+        }
+        self.versions.visit(usize::MAX, chunk_bytes(), |version| {
+            self.recount.add_version(version);
+            self.writer.push(version);
+        });
+        Some(self.writer.entry_section())
     }
 
     /// The last bytes of the run, and the update to apply once it is durable.
@@ -106,7 +140,8 @@ impl NewIndex {
         let mut removed: Vec<u64> = files.runs.iter().map(|run| run.id.number()).collect();
         removed.sort_unstable();
         let (bytes, run) = self.writer.finish(id);
-        Ok((bytes, FilesUpdate { removed, run: Some(run), ..files.update() }))
+        let files = FileChanges { removed, run: Some(run), is_whole_index: true, ..files.update() };
+        Ok((bytes, FilesUpdate { files, leases: self.leases }))
     }
 }
 
@@ -124,7 +159,7 @@ pub struct Rewrite {
     pub values: Values,
     /// The stubs, in address order.
     pub stubs: Vec<RecordRef>,
-    update: FilesUpdate,
+    update: FileChanges,
 }
 
 impl Rewrite {
@@ -133,7 +168,7 @@ impl Rewrite {
         let kept_bytes: u64 = self.stubs.iter().map(|stub| stub.value_bytes() as u64).sum();
         let written_bytes: u64 = values.iter().map(|file| file.data_bytes).sum();
         assert_eq!(written_bytes, kept_bytes, "the new files hold the kept values");
-        FilesUpdate { values: values.into_iter().map(Arc::new).collect(), ..self.update }
+        FilesUpdate::of(FileChanges { values: values.into_iter().map(Arc::new).collect(), ..self.update })
     }
 }
 
@@ -165,29 +200,29 @@ impl Cleanup {
 
     /// Does a few milliseconds of work. Returns the rewrites once they are known.
     pub fn step(&mut self) -> Option<Vec<Rewrite>> {
-        let Some(records) = self.versions.next_versions(4 * chunk_bytes()) else {
+        if self.versions.is_done() {
             if let Some(groups) = self.groups.take() {
                 return Some(groups.into_iter().map(|(group, stubs)| self.rewrite(group, stubs)).collect());
             }
             self.groups = Some(self.choose().into_iter().map(|group| (group, Vec::new())).collect());
             self.versions = self.state.mvcc.kept_versions();
             return None;
-        };
-        for record in records {
-            let Some(external) = record.external() else { continue };
-            let Some(file) = self.files.file_index(external.address) else { continue };
+        }
+        self.versions.visit(usize::MAX, 4 * chunk_bytes(), |version| {
+            let Some(external) = version.external else { return };
+            let Some(file) = self.files.file_index(external.address) else { return };
             let Some(groups) = &mut self.groups else {
                 self.usage[file].kept_bytes += u64::from(external.value_bytes);
-                self.usage[file].versions += 1;
+                self.usage[file].versions += if version.record.is_some() { 1 } else { PACKED_VERSION_COST };
                 self.usage[file].end =
                     self.usage[file].end.max(external.address + u64::from(external.value_bytes));
-                continue;
+                return;
             };
             let at = groups.partition_point(|(group, _)| group.end <= file);
             if let Some((_, stubs)) = groups.get_mut(at).filter(|(group, _)| group.contains(&file)) {
-                stubs.push(record);
+                stubs.push(version.to_record());
             }
-        }
+        });
         None
     }
 
@@ -212,7 +247,9 @@ impl Cleanup {
                 continue;
             }
             let is_wanted = is_sparse(file) || is_corrupt(file) || kept_bytes < self.file_bytes / 4;
-            if !is_wanted || (versions > 0 && moved_versions >= MOVED_VERSIONS_MAX) {
+            if !is_wanted
+                || (versions > 0 && moved_versions >= MOVED_VERSIONS_MAX.max(self.state.kept.versions))
+            {
                 continue;
             }
             (moved_versions, group_end) = (moved_versions + versions, end);
@@ -240,6 +277,6 @@ impl Cleanup {
         let mut removed: Vec<u64> = self.files.values[group].iter().map(|file| file.id.number()).collect();
         removed.sort_unstable();
         let values = self.state.mvcc.values.clone();
-        Rewrite { values, stubs, update: FilesUpdate { removed, ..self.files.update() } }
+        Rewrite { values, stubs, update: FileChanges { removed, ..self.files.update() } }
     }
 }

@@ -1,12 +1,18 @@
-//! Turns the sealed write buffers of a state into the contents of an index run and a value file.
+//! Turns the sealed write buffers of a state into the contents of a value file and an index run. The run also has the
+//! lease changes since the last flush.
 //!
 //! Puts that are already compacted are left out, so that a member with a full disk can flush once its keys are deleted.
 //! Tombstones are always written, because they hide versions in older runs.
 
 use super::chunk_bytes;
-use crate::mvcc::{Files, FilesUpdate, IndexRun, Position, RecordRef, ValueFile, View};
-use crate::state::{MemoryDamage, StateView};
+use super::run::RunWriter;
+use crate::lease::LeaseView;
+use crate::mvcc::{FileChanges, FileId, Files, Position, RecordRef, ValueFile, Version, View, sort_by_key};
+use crate::state::{FilesUpdate, MemoryDamage, StateView};
 use std::sync::Arc;
+
+/// Up to this many lease changes are not worth a run of their own, and stay in the manifest.
+const MANIFEST_LEASES_MAX: usize = 512;
 
 /// A flush in progress.
 pub struct Flush {
@@ -19,6 +25,10 @@ pub struct Flush {
     values_bytes: u64,
     /// All versions were returned, and their hashes match the buffers'.
     is_verified: bool,
+    leases: LeaseView,
+    run: RunWriter,
+    /// The versions that are not in the run yet. After the last chunk they are in descending order.
+    entries: Vec<RecordRef>,
 }
 
 /// The next versions of a flush, or of an import.
@@ -32,9 +42,13 @@ pub struct FlushChunk {
 }
 
 impl Flush {
-    /// `None` if the state has no sealed buffer.
+    /// `None` if the state has no sealed buffer and few lease changes.
     pub fn begin(state: &StateView) -> Option<Flush> {
-        let files = state.mvcc.values.files.clone().filter(|files| !files.sealed.is_empty())?;
+        let files = state.mvcc.values.files.clone()?;
+        let lease_changes = state.leases.changes_since(&state.flushed_leases);
+        if files.sealed.is_empty() && lease_changes.len() <= tunable!(CommandLeases, MANIFEST_LEASES_MAX) {
+            return None;
+        }
         probe!("several_buffers_flushed", files.sealed.len() >= 2);
         Some(Flush {
             files,
@@ -43,6 +57,9 @@ impl Flush {
             hash: 0,
             values_bytes: 0,
             is_verified: false,
+            leases: state.leases.clone(),
+            run: RunWriter::new(lease_changes),
+            entries: Vec::new(),
         })
     }
 
@@ -77,9 +94,27 @@ impl Flush {
                 self.hash,
             )?;
             self.is_verified = true;
+            sort_by_key(&mut self.entries);
+            self.entries.reverse();
         }
+        self.entries.extend_from_slice(&chunk.records);
         self.values_bytes += chunk.values.len() as u64;
         Ok((size_bytes > 0).then_some(chunk))
+    }
+
+    /// The next bytes of the run, once `next_chunk` has returned `None`. `None` when only `finish` is left.
+    pub fn next_run_chunk(&mut self) -> Option<Vec<u8>> {
+        assert!(self.is_verified, "a run was begun before the last chunk of its flush");
+        self.run.lease_section().or_else(|| {
+            let mut size_bytes = 0;
+            while size_bytes < chunk_bytes()
+                && let Some(record) = self.entries.pop()
+            {
+                size_bytes += record.resident_bytes();
+                self.run.push(&Version::of(&record));
+            }
+            (size_bytes > 0).then(|| self.run.entry_section())
+        })
     }
 
     fn is_needed(&self, record: &RecordRef) -> bool {
@@ -96,12 +131,14 @@ impl Flush {
         }
     }
 
-    /// The update to apply once these files are durable.
-    pub fn finish(self, values: Vec<ValueFile>, run: IndexRun) -> FilesUpdate {
-        assert!(self.is_verified, "a flush was finished before its last chunk");
+    /// The last bytes of the run, and the update to apply once the files are durable.
+    pub fn finish(self, values: Vec<ValueFile>, run: FileId) -> (Vec<u8>, FilesUpdate) {
+        assert!(self.is_verified && self.entries.is_empty(), "a flush was finished before its last chunk");
         let written_bytes: u64 = values.iter().map(|file| file.data_bytes).sum();
         assert_eq!(written_bytes, self.values_bytes, "the files hold the flushed values");
         let (flushed_buffers, values) = (self.files.sealed.len(), values.into_iter().map(Arc::new).collect());
-        FilesUpdate { flushed_buffers, values, run: Some(run), ..self.files.update() }
+        let (bytes, run) = self.run.finish(run);
+        let files = FileChanges { flushed_buffers, values, run: Some(run), ..self.files.update() };
+        (bytes, FilesUpdate { files, leases: Some(self.leases) })
     }
 }

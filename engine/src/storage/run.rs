@@ -1,132 +1,146 @@
-//! The layout of an index run: index entries in any order, in the checksummed sections that snapshots use.
+//! The layout of an index run: lease changes and sorted index entries, in the checksummed sections that snapshots use.
 
-use crate::codec::Encode;
-use crate::ids::LeaseId;
-use crate::mvcc::{Digest, External, FileId, IndexRun, RecordHeader, RecordRef};
-use crate::snapshot::{RUN_MAGIC, Sections, SnapshotError, put_section, section};
-use bytes::Buf;
-use prost::encoding::{decode_varint, encode_varint};
+use super::run_v1;
+use crate::codec::{Decoder, Encode};
+use crate::lease::Lease;
+use crate::mvcc::{EntryWriter, FileId, IndexRun, Merge, Version};
+use crate::snapshot::{
+    RUN_MAGIC, RUN_VERSION, Reader, Sections, SnapshotError, lease_payload, put_section, read_leases, section,
+};
+use bytes::{Buf, Bytes};
+use std::vec::IntoIter;
 
-const VERSION: u32 = 1;
+/// No run is so large, and sums below it cannot overflow.
+const WEIGHT_LIMIT: u64 = 1 << 44;
 
 /// Encodes a run, one section at a time.
 #[derive(Debug, Default)]
-pub struct RunWriter {
+pub(super) struct RunWriter {
     is_begun: bool,
     crc: u32,
     weight_bytes: u64,
+    lease_changes: IntoIter<Lease>,
+    entries: EntryWriter,
+    /// Takes the place of `entries` in a run of version 1.
+    v1_entries: Option<Vec<u8>>,
 }
 
 impl RunWriter {
-    /// The next bytes of the file.
-    pub fn push<'a>(&mut self, records: impl IntoIterator<Item = &'a RecordRef>) -> Vec<u8> {
-        let mut payload = Vec::new();
-        for record in records {
-            self.weight_bytes += record.resident_bytes();
-            put_entry(&mut payload, record);
+    pub(super) fn new(lease_changes: Vec<Lease>) -> RunWriter {
+        RunWriter { lease_changes: lease_changes.into_iter(), ..RunWriter::default() }
+    }
+
+    pub(super) fn version_1() -> RunWriter {
+        RunWriter { v1_entries: Some(Vec::new()), ..RunWriter::default() }
+    }
+
+    /// The next bytes of the file, until all lease changes are written.
+    pub(super) fn lease_section(&mut self) -> Option<Vec<u8>> {
+        let payload = lease_payload(&mut self.lease_changes)?;
+        self.weight_bytes += payload.len() as u64;
+        let mut out = self.preamble();
+        put_section(&mut out, &mut self.crc, section::LEASES, &payload);
+        Some(out)
+    }
+
+    /// Versions must ascend by key and position.
+    pub(super) fn push(&mut self, version: &Version<'_>) {
+        self.weight_bytes += version.resident_bytes();
+        match &mut self.v1_entries {
+            Some(out) => run_v1::put_entry(out, &version.to_record()),
+            None => self.entries.push(version),
         }
-        self.section(section::ENTRIES, &payload)
+    }
+
+    /// The next bytes of the file, with the versions since the last call.
+    pub(super) fn entry_section(&mut self) -> Vec<u8> {
+        let mut out = self.preamble();
+        match self.v1_entries.as_mut().map(std::mem::take) {
+            Some(payload) => put_section(&mut out, &mut self.crc, section::ENTRIES, &payload),
+            None => put_section(&mut out, &mut self.crc, section::SORTED_ENTRIES, self.entries.bytes()),
+        }
+        self.entries.clear();
+        out
     }
 
     /// The last bytes of the file, and the finished run.
-    pub fn finish(mut self, id: FileId) -> (Vec<u8>, IndexRun) {
-        (
-            self.section(section::END, &id.number().to_le_bytes()),
-            IndexRun { id, weight_bytes: self.weight_bytes },
-        )
+    pub(super) fn finish(mut self, id: FileId) -> (Vec<u8>, IndexRun) {
+        assert_eq!(self.lease_changes.len(), 0, "a run was finished before its lease changes");
+        let (mut out, mut payload) = (self.preamble(), id.number().to_le_bytes().to_vec());
+        if self.v1_entries.is_none() {
+            payload.put_u64_field(self.weight_bytes);
+        }
+        put_section(&mut out, &mut self.crc, section::END, &payload);
+        (out, IndexRun { id, weight_bytes: self.weight_bytes })
     }
 
-    fn section(&mut self, kind: u8, payload: &[u8]) -> Vec<u8> {
-        let mut out = Vec::with_capacity(payload.len() + 32);
+    /// Empty after the first call.
+    fn preamble(&mut self) -> Vec<u8> {
+        let mut out = Vec::new();
         if !std::mem::replace(&mut self.is_begun, true) {
             out.extend_from_slice(&RUN_MAGIC);
-            out.put_u32_field(VERSION);
+            out.put_u32_field(if self.v1_entries.is_some() { 1 } else { RUN_VERSION.into() });
         }
-        put_section(&mut out, &mut self.crc, kind, payload);
         out
     }
 }
 
-fn put_entry(out: &mut Vec<u8>, record: &RecordRef) {
-    let RecordHeader { create_revision, mod_revision, sub, version, lease } = record.header();
-    let age = mod_revision.wrapping_sub(create_revision);
-    for number in [mod_revision, sub.into(), version, age, lease.0] {
-        encode_varint(number.cast_unsigned(), out);
-    }
-    encode_varint(record.key().len() as u64, out);
-    out.extend_from_slice(record.key());
-    encode_varint((record.value_bytes() as u64) << 1 | u64::from(!record.is_loaded()), out);
-    match record.external() {
-        Some(External { address, digest, .. }) => {
-            encode_varint(address, out);
-            out.extend_from_slice(&digest.content_hash.to_le_bytes());
-            out.put_u32_field(digest.value_crc);
-        }
-        None => out.extend_from_slice(record.value()),
-    }
-}
-
-fn read_entry(from: &mut &[u8]) -> Option<RecordRef> {
-    let number = |from: &mut &[u8]| decode_varint(from).ok();
-    let (mod_revision, sub) = (number(from)?.cast_signed(), u32::try_from(number(from)?).ok()?);
-    let (version, age, lease) = (number(from)?.cast_signed(), number(from)?.cast_signed(), number(from)?);
-    let create_revision = mod_revision.wrapping_sub(age);
-    let header =
-        RecordHeader { create_revision, mod_revision, sub, version, lease: LeaseId(lease.cast_signed()) };
-    let key_bytes = usize::try_from(number(from)?).ok()?;
-    let key = from.split_off(..key_bytes)?;
-    let tagged_length = number(from)?;
-    let value_bytes = u32::try_from(tagged_length >> 1).ok()?;
-    if tagged_length & 1 == 0 {
-        return Some(RecordRef::new(header, key, from.split_off(..value_bytes as usize)?));
-    }
-    let address = number(from)?;
-    let digest =
-        Digest { content_hash: from.try_get_u128_le().ok()?, value_crc: from.try_get_u32_le().ok()? };
-    (value_bytes > 0).then(|| RecordRef::stub(header, key, External { address, value_bytes, digest }))
-}
-
-/// Decodes a run that is pushed in chunks of any size.
+/// Reads a run of either version that is pushed in chunks of any size. Sorted entries are validated when they are merged.
 #[derive(Debug)]
 pub struct RunReader {
-    id: FileId,
+    run: IndexRun,
     sections: Sections,
-    weight_bytes: u64,
+    lease_changes: Vec<Lease>,
+    sorted: Vec<Bytes>,
+    entries: Merge,
 }
 
 impl RunReader {
     /// For the file of this ID.
     pub fn new(id: FileId) -> RunReader {
-        RunReader { id, sections: Sections::accepting(&[RUN_MAGIC]), weight_bytes: 0 }
+        let (run, sections) = (IndexRun { id, weight_bytes: 0 }, Sections::accepting(&[RUN_MAGIC]));
+        RunReader { run, sections, lease_changes: Vec::new(), sorted: Vec::new(), entries: Merge::default() }
     }
 
-    /// Returns the entries that these bytes complete.
-    ///
     /// # Errors
     /// The run is corrupt, or is another file's.
-    pub fn push(&mut self, bytes: &[u8]) -> Result<Vec<RecordRef>, SnapshotError> {
-        let mut records = Vec::new();
-        self.sections.push(bytes, |kind, payload| match kind {
-            section::ENTRIES => {
-                let mut from = payload.as_ref();
-                while !from.is_empty() {
-                    let record = read_entry(&mut from).ok_or("invalid index entry")?;
-                    self.weight_bytes += record.resident_bytes();
-                    records.push(record);
+    pub fn push(&mut self, bytes: &[u8]) -> Result<(), SnapshotError> {
+        self.sections.push(bytes, |kind, mut payload| {
+            match kind {
+                section::SORTED_ENTRIES => self.sorted.push(payload),
+                section::LEASES => read_leases(Decoder::new(payload), &mut self.lease_changes)
+                    .map_err(|error| error.to_string())?,
+                section::ENTRIES => {
+                    let mut from = payload.as_ref();
+                    while !from.is_empty() {
+                        let record = run_v1::read_entry(&mut from).ok_or("invalid index entry")?;
+                        self.run.weight_bytes += record.resident_bytes();
+                        self.entries.push(record);
+                    }
                 }
-                Ok(())
+                section::END => {
+                    if payload.try_get_u64_le().ok() != Some(self.run.id.number()) {
+                        return Err("the index run belongs to another file".to_owned());
+                    }
+                    self.run.weight_bytes = payload.try_get_u64_le().unwrap_or(self.run.weight_bytes);
+                    if !payload.is_empty() || self.run.weight_bytes >= WEIGHT_LIMIT {
+                        return Err("invalid weight in the last section".to_owned());
+                    }
+                }
+                other => return Err(format!("unknown section kind {other}")),
             }
-            section::END if *payload == self.id.number().to_le_bytes() => Ok(()),
-            section::END => Err("the index run belongs to another file".to_owned()),
-            other => Err(format!("unknown section kind {other}")),
-        })?;
-        Ok(records)
+            Ok(())
+        })
     }
 
+    /// Passes the contents to the reader of a manifest, which needs its runs in the order in which it names them.
+    ///
     /// # Errors
     /// The run is truncated.
-    pub fn finish(self) -> Result<IndexRun, SnapshotError> {
+    pub fn finish(mut self, manifest: &mut Reader) -> Result<IndexRun, SnapshotError> {
         self.sections.finish()?;
-        Ok(IndexRun { id: self.id, weight_bytes: self.weight_bytes })
+        self.entries.push_sorted(self.sorted);
+        manifest.add_run(self.entries, self.lease_changes);
+        Ok(self.run)
     }
 }

@@ -8,6 +8,7 @@ use crate::ids::{CommandId, LeaseId, MemberId, RequestId};
 use crate::key_range::KeyRange;
 use crate::memory_member::files::{MemoryFiles, write_manifest};
 use crate::memory_member::{first_state, write_snapshot};
+use crate::mvcc::FileChanges;
 use crate::random::Random;
 use crate::request::*;
 use crate::snapshot::{Reader, Writer, meta_of};
@@ -253,7 +254,11 @@ fn files_whose_guessed_boundary_is_within_a_value_are_rewritten_together() {
         let second = ValueFile::guess(FileId::new(102), 100, Some(&first));
         let removed = state.values().files().map(|(number, _)| number).collect();
         let unchanged = state.values().files.as_ref().unwrap().update();
-        state.update_files(FilesUpdate { removed, values: vec![first.into(), second.into()], ..unchanged });
+        state.update_files(FilesUpdate::of(FileChanges {
+            removed,
+            values: vec![first.into(), second.into()],
+            ..unchanged
+        }));
         let urgency = Urgency { corrupt_files: [101, 102].into(), is_disk_full: false };
         let mut cleanup = Cleanup::begin(state.view(), FILE_BYTES, urgency).unwrap();
         let rewrites = std::iter::repeat_with(|| cleanup.step()).flatten().next().unwrap();

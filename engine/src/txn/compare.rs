@@ -96,8 +96,8 @@ fn holds(view: &View, compare: &Compare, looks_left: &mut u64, missing: &mut Vec
     *looks_left = looks_left.checked_sub(COMPARE_LOOKS)?;
     let mut is_any = false;
     for record in view.live(&compare.range) {
-        *looks_left = looks_left.checked_sub(looks(compare, record))?;
-        match ordering(view, compare, Some(record)) {
+        *looks_left = looks_left.checked_sub(looks(compare, &record))?;
+        match ordering(view, compare, Some(&record)) {
             Ok(ordering) if !holds_for(compare, ordering) => return Some(false),
             Ok(_) => {}
             Err(need) => missing.push(need),

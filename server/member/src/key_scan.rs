@@ -17,11 +17,11 @@ fn visit_slice(
     is_in_range: impl Fn(&[u8]) -> bool,
     mut visit: impl FnMut(&RecordRef, bool),
 ) -> bool {
-    let mut records = view.records_from(next_key).take_while(|record| is_in_range(record.key())).peekable();
+    let mut records = view.versions_from(next_key).take_while(|record| is_in_range(record.key())).peekable();
     let mut visited = 0;
     while let Some(record) = records.next() {
         let is_newest = records.peek().is_none_or(|next| next.key() != record.key());
-        visit(record, is_newest);
+        visit(&record, is_newest);
         visited += 1;
         if is_newest && visited >= LOOKS_AT_ONCE {
             *next_key = [record.key(), b"\0"].concat();

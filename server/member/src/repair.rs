@@ -128,7 +128,7 @@ impl Repairer {
     /// and whether all failures are corruption rather than I/O errors.
     async fn read_current(&self, state: &StateView, stubs: &mut [&mut RecordRef]) -> (Vec<Verdict>, bool) {
         let view = state.store();
-        let current = |stub: &RecordRef| kept_put(view, stub.key(), stub.position()).cloned();
+        let current = |stub: &RecordRef| kept_put(view, stub.key(), stub.position());
         let kept: Vec<Option<RecordRef>> = stubs.iter().map(|stub| current(stub)).collect();
         let mut records: Vec<RecordRef> = kept.iter().flatten().cloned().collect();
         let failures = self.member.store.verify(view.values(), &mut records).await;

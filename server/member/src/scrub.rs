@@ -19,8 +19,9 @@ use detcd_engine::mvcc::{RecordRef, Rehash, View};
 use detcd_engine::probe;
 use detcd_engine::request::RequestError;
 use detcd_engine::state::MemoryDamage;
-use detcd_engine::storage::{ByAddress, kept_put};
+use detcd_engine::storage::{AddressPass, kept_put};
 use futures_util::future::BoxFuture;
+use std::vec::IntoIter;
 
 /// A start needs one of two snapshots and the log from there on: with two new ones it needs nothing that is older.
 const SNAPSHOTS_KEPT: u8 = 2;
@@ -137,9 +138,19 @@ async fn check_store(member: &MemberHandle, files: &FilesAtRest) -> Result<(), R
         member.store.verify_footer(number, data_bytes).await;
     }
     drop(values);
-    let versions = ByAddress::new(member.state().await?.store());
-    let ((), mut versions) =
-        member.elsewhere_in_pieces(versions, |versions| (!versions.scan_step()).then_some(())).await?;
+    let mut rest = Some(0..u64::MAX);
+    while let Some(addresses) = rest {
+        let pass = AddressPass::new(member.state().await?.store(), addresses);
+        let ((), pass) = member.elsewhere_in_pieces(pass, |pass| (!pass.scan_step()).then_some(())).await?;
+        let stubs;
+        (stubs, rest) = member.elsewhere(move || pass.finish()).await?;
+        check_values(member, stubs.into_iter()).await?;
+    }
+    Ok(())
+}
+
+/// Holds no view while it pauses.
+async fn check_values(member: &MemberHandle, mut versions: IntoIter<RecordRef>) -> Result<(), RequestError> {
     loop {
         let view = member.state().await?.store().clone();
         let (window, view, rest) =
@@ -155,7 +166,7 @@ async fn check_store(member: &MemberHandle, files: &FilesAtRest) -> Result<(), R
 }
 
 /// The next stubs, about a megabyte of values, as far as the view still keeps them. `None` at the end.
-fn next_window(versions: &mut ByAddress, view: &View) -> Option<Vec<RecordRef>> {
+fn next_window(versions: &mut IntoIter<RecordRef>, view: &View) -> Option<Vec<RecordRef>> {
     let mut window = vec![versions.next()?];
     let mut size_bytes = window[0].value_bytes();
     while size_bytes < WINDOW_BYTES
@@ -165,8 +176,7 @@ fn next_window(versions: &mut ByAddress, view: &View) -> Option<Vec<RecordRef>> 
         size_bytes += record.value_bytes();
         window.push(record);
     }
-    let stubs = window.iter().filter(|record| !record.is_loaded());
-    Some(stubs.filter_map(|stub| kept_put(view, stub.key(), stub.position()).cloned()).collect())
+    Some(window.iter().filter_map(|stub| kept_put(view, stub.key(), stub.position())).collect())
 }
 
 /// Looks once: whether the versions that this view has give the hash that was kept of them.

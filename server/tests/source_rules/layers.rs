@@ -35,7 +35,7 @@ const ENGINE: &[Layer] = &[
         "snapshot",
         "ids codec release membership mvcc request lease auth command dedup_window state raft peer_message",
     ),
-    ("storage", "time ids codec mvcc request command state raft snapshot"),
+    ("storage", "time ids codec mvcc request lease command state raft snapshot"),
     ("bbolt", "codec"),
     ("etcd_file", "ids release membership mvcc request lease auth state snapshot storage bbolt"),
     ("wal", "ids codec raft"),

@@ -68,8 +68,8 @@ impl State {
         }
         for number in files.runs {
             let mut run = RunReader::new(FileId::new(number));
-            reader.add_entries(run.push(&read(number, "idx")?)?);
-            runs.push(run.finish()?);
+            run.push(&read(number, "idx")?)?;
+            runs.push(run.finish(&mut reader)?);
         }
         Ok(reader.finish_paged(values, runs).map(drop)?)
     }

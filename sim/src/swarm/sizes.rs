@@ -100,7 +100,9 @@ impl SizeGroup {
     fn small_values(self) -> &'static [(Tunable, usize)] {
         use Tunable as T;
         match self {
-            SizeGroup::Trees => &[(T::TreeLeafItems, 8), (T::TreeInnerChildren, 8)],
+            SizeGroup::Trees => {
+                &[(T::TreeLeafItems, 8), (T::TreeInnerChildren, 8), (T::PackedBlockBytes, 96)]
+            }
             SizeGroup::Hashes => &[(T::HashIntervalEntries, 8)],
             SizeGroup::Leases => &[(T::CommandLeases, 3), (T::ChunkLeases, 8)],
             SizeGroup::Forwards => &[(T::ForwardBytes, 1024)],

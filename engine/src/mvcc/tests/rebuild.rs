@@ -115,12 +115,13 @@ fn versions_in_any_order_become_the_store_that_they_are_from() {
             store.compact(compacted).expect("later than the last");
             while store.compact_slice(10) {}
             let rebuilt =
-                rebuild(store.revision(), compacted, versions.clone(), Forgotten::LeftOut).expect("sound");
+                rebuild(store.revision(), compacted, versions.iter().cloned().collect(), Forgotten::LeftOut)
+                    .expect("sound");
             assert_eq!(rebuilt.store.hash(), store.hash(), "{prefix:?} compacted at {compacted}");
             assert!(rebuilt.store.current().records().eq(store.current().records()));
-            let is_leased = |record: &&RecordRef| record.lease() != LeaseId(0);
+            let is_leased = |record: &RecordRef| record.lease() != LeaseId(0);
             let all = KeyRange::From(bytes::Bytes::new());
-            assert!(store.current().index.iter_live(&all).filter(is_leased).eq(&rebuilt.leased));
+            assert!(store.current().index.iter_live(&all).filter(is_leased).eq(rebuilt.leased));
         }
     }
 }

@@ -10,7 +10,7 @@ use crate::disk::{Disk, DiskError, is_media_error};
 use crate::storage::checkpoint::write_manifest;
 use crate::storage::data_dir::{DataDir, DataDirError, Meta};
 use crate::storage::snapshot_file::{self, ReadError, SnapshotName};
-use crate::storage::value_store::{OnCorruption, ValueStore, window_len};
+use crate::storage::value_store::{OnCorruption, ValueStore, WINDOW_BYTES};
 use crate::storage::wal::{self, OldSegments, OpenError, SEGMENT_BYTES, WalConfig};
 use bytes::Bytes;
 use detcd_engine::engine::apply_offline;
@@ -191,11 +191,12 @@ impl Salvage {
 
     async fn find_lost_values(&mut self, progress: &(dyn Fn(u64, u64) + Sync)) -> Result<(), DiskError> {
         let view = self.state.store().view();
-        let (mut records, mut done_bytes): (Vec<RecordRef>, u64) = (ByAddress::new(&view).collect(), 0);
-        let mut rest = records.as_mut_slice();
-        while !rest.is_empty() {
-            let (stubs, later) = rest.split_at_mut(window_len(rest.iter()));
-            let mut window = stubs.to_vec();
+        let (mut records, mut done_bytes) = (ByAddress::new(&view), 0);
+        loop {
+            let mut window = records.next_window(WINDOW_BYTES, |record| record.size_bytes() as usize);
+            if window.is_empty() {
+                break;
+            }
             self.read(view.values(), &mut window).await?;
             for record in &window {
                 done_bytes += record.size_bytes();
@@ -212,7 +213,6 @@ impl Salvage {
                 }
             }
             progress(done_bytes, self.state.store().state_bytes());
-            rest = later;
         }
         self.losses.keys.sort();
         Ok(())

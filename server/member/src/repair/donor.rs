@@ -77,7 +77,7 @@ impl Repairer {
         let view = state.store();
         let find = |wanted: &WantedValue| {
             let found = kept_put(view, &wanted.key, (wanted.revision, wanted.sub_revision));
-            found.filter(|record| record.hash().to_le_bytes() == *wanted.hash).cloned()
+            found.filter(|record| record.hash().to_le_bytes() == *wanted.hash)
         };
         let kept: Vec<Option<RecordRef>> = wanted.iter().take(VALUES_MAX).map(find).collect();
         let mut records: Vec<RecordRef> = kept.iter().flatten().cloned().collect();

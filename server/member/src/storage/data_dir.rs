@@ -24,8 +24,8 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-/// The layout of the directory, the log and the snapshots in it. Format 1 has no `member/values`, and is converted.
-pub const FORMAT: u32 = 2;
+/// The layout of the directory, the log and the snapshots in it. Earlier formats are converted.
+pub const FORMAT: u32 = 3;
 const TITLE: &str = "detcd data directory";
 
 /// What the directory says of the member it belongs to.
@@ -221,9 +221,9 @@ impl DataDir {
         Ok(meta)
     }
 
-    /// Lets earlier releases open the directory. It must hold no manifest.
-    pub(super) async fn mark_format_1(&self, meta: &Meta) -> Result<(), DataDirError> {
-        Ok(replace(&*self.disk, &self.dir.join("member"), "meta", format_as(meta, 1)).await?)
+    /// Lets earlier releases open the directory. Its files must already have that format.
+    pub(super) async fn mark_format(&self, meta: &Meta, format: u32) -> Result<(), DataDirError> {
+        Ok(replace(&*self.disk, &self.dir.join("member"), "meta", format_as(meta, format)).await?)
     }
 
     /// Makes the directories of a first start, under a temporary name; answers where its log and its snapshot go.

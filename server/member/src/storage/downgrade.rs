@@ -1,14 +1,16 @@
-//! Converts a stopped member's data directory to format 1, which earlier releases read.
+//! Converts a stopped member's data directory to a format that earlier releases read.
 //!
-//! Each manifest is replaced by a snapshot that holds its values, then `member/meta` is rewritten, and only then is
-//! `member/values` removed. This release starts from every intermediate state, and the conversion can be repeated.
+//! Each manifest is replaced, then `member/meta` is rewritten, and only then are obsolete files removed. For format 1
+//! the replacement is a snapshot that holds its values. For format 2 it is a manifest with all leases and a new index
+//! run. This release starts from every intermediate state, and the conversion can be repeated.
 
+use super::checkpoint::write_manifest;
 use super::data_dir::{DataDir, DataDirError};
 use super::snapshot_file::{self, SnapshotName, SnapshotWriter};
-use super::value_store::{Caching, OnCorruption, StateError, ValueStore};
+use super::value_store::{Caching, OnCorruption, StateError, ValueStore, WriteError};
 use crate::disk::{Context, Disk, DiskError};
-use detcd_engine::snapshot::{MANIFEST_MAGIC, SnapshotError, Writer};
-use detcd_engine::storage::Limits;
+use detcd_engine::snapshot::{Checkpoint, MANIFEST_MAGIC, SnapshotError, Writer};
+use detcd_engine::storage::{Limits, NewIndex, encoded_bytes};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
@@ -51,16 +53,44 @@ pub enum DowngradeError {
     },
 }
 
-/// Receives the bytes written of the current snapshot, and an upper bound of its size.
+/// Receives the bytes written of the current snapshot or index run, and an upper bound of its size.
 pub type Progress<'a> = &'a (dyn Fn(u64, u64) + Sync);
 
-/// Converts the directory. One that is already in format 1 is left as it is.
+/// An earlier directory format.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Format {
+    Snapshots = 1,
+    UnsortedRuns = 2,
+}
+
+/// Converts the directory to format 1. One that is already in format 1 is left as it is.
 ///
 /// # Errors
 /// See `DowngradeError`.
 pub async fn to_format_1(
     disk: &Arc<dyn Disk>,
     dir: &Path,
+    progress: Progress<'_>,
+) -> Result<(), DowngradeError> {
+    convert(disk, dir, Format::Snapshots, progress).await
+}
+
+/// Converts the directory to format 2. Value files are not copied.
+///
+/// # Errors
+/// See `DowngradeError`.
+pub async fn to_format_2(
+    disk: &Arc<dyn Disk>,
+    dir: &Path,
+    progress: Progress<'_>,
+) -> Result<(), DowngradeError> {
+    convert(disk, dir, Format::UnsortedRuns, progress).await
+}
+
+async fn convert(
+    disk: &Arc<dyn Disk>,
+    dir: &Path,
+    format: Format,
     progress: Progress<'_>,
 ) -> Result<(), DowngradeError> {
     let uninitialized = || DowngradeError::Uninitialized(dir.to_owned());
@@ -73,20 +103,32 @@ pub async fn to_format_1(
         let snap = data_dir.snap();
         snapshot_file::sync_names(&**disk, &snap).await?;
         for name in snapshot_file::list(&**disk, &snap).await? {
-            replace_manifest(disk, &snap, name, progress).await?;
+            replace_manifest(disk, &snap, name, format, progress).await?;
         }
-        data_dir.mark_format_1(&meta).await?;
-        Ok(ValueStore::remove_all(&**disk, &snap).await?)
+        data_dir.mark_format(&meta, format as u32).await?;
+        match format {
+            Format::Snapshots => ValueStore::remove_all(&**disk, &snap).await?,
+            Format::UnsortedRuns => drop(open_clean(disk, &snap).await?),
+        }
+        Ok(())
     };
     let converted = converted.await;
     data_dir.release().await;
     converted
 }
 
+/// Opens the store, and deletes the files that no manifest names.
+async fn open_clean(disk: &Arc<dyn Disk>, snap: &Path) -> Result<Arc<ValueStore>, DiskError> {
+    let store = ValueStore::open(disk, snap, Limits::of_budget(0)).await?;
+    store.collect(&store.unused()).await?;
+    Ok(store)
+}
+
 async fn replace_manifest(
     disk: &Arc<dyn Disk>,
     snap: &Path,
     name: SnapshotName,
+    format: Format,
     progress: Progress<'_>,
 ) -> Result<(), DowngradeError> {
     let path = name.path(snap);
@@ -94,18 +136,28 @@ async fn replace_manifest(
     if file.read_at(0, MANIFEST_MAGIC.len()).await.context("read", &path)? != MANIFEST_MAGIC {
         return Ok(());
     }
-    let store = ValueStore::new(disk, snap, Limits::of_budget(0));
-    let (meta, state, _) =
+    let store = open_clean(disk, snap).await?;
+    let (meta, mut state, _) =
         store.read_state(&path, OnCorruption::Fail).await.map_err(|error| match error {
             StateError::Disk(error) => DowngradeError::Disk(error),
             StateError::Corrupt { path: culprit, cause } => {
                 DowngradeError::Corrupt { path: culprit.unwrap_or_else(|| path.clone()), cause }
             }
         })?;
-    let needed_bytes = state.store().state_bytes() + file.length().await.context("measure", &path)?;
+    let needed_bytes = encoded_bytes(&state.view(), format == Format::Snapshots)
+        + file.length().await.context("measure", &path)?;
     let free_bytes = disk.free_bytes(snap).await.context("measure", snap)?;
     if let Some(free_bytes) = free_bytes.filter(|free_bytes| *free_bytes < needed_bytes) {
         return Err(DowngradeError::NoSpace { path, needed_bytes, free_bytes });
+    }
+    if format == Format::UnsortedRuns {
+        let index = NewIndex::begin_format_2(state.view());
+        match store.write_index_with(index, |written_bytes| progress(written_bytes, needed_bytes)).await {
+            Ok(update) => state.update_files(update),
+            Err(WriteError::Disk(error)) => return Err(error.into()),
+            Err(WriteError::Memory(damage)) => panic!("{damage}"),
+        }
+        return Ok(write_manifest(disk, snap, Checkpoint { meta, state: state.view() }).await?);
     }
     let (loader, mut writer) =
         (store.loader(state.values(), Caching::Bypass), Writer::sequential(meta, state.view()));

@@ -236,13 +236,13 @@ impl ValueStore {
         let free_bytes = self.disk.free_bytes(&self.dir.0).await.context("measure", &self.dir.0)?;
         if let Some(free_bytes) = free_bytes.filter(|free_bytes| *free_bytes < needed_bytes) {
             let problem = format!(
-                "directory format 2 needs {needed_bytes} bytes of free space, but {free_bytes} are available; free \
+                "directory format 3 needs {needed_bytes} bytes of free space, but {free_bytes} are available; free \
                  some space, or start the previous release, which can still read this directory"
             );
             let cause = io::Error::new(io::ErrorKind::StorageFull, problem);
             return Err(DiskError { operation: "convert", path: path.to_owned(), cause });
         }
-        tracing::info!(file = %path.display(), bytes = length, "converting the snapshot to directory format 2");
+        tracing::info!(file = %path.display(), bytes = length, "converting the snapshot to directory format 3");
         Ok(length)
     }
 }
@@ -326,20 +326,20 @@ impl FileReader<'_> {
                     damage.has_corrupt_run.store(true, Ordering::Relaxed);
                     stripe = restored;
                 }
-                reader.add_entries(run.push(&stripe).map_err(in_file)?);
+                run.push(&stripe).map_err(in_file)?;
             }
-            return run.finish().map_err(in_file);
+            return run.finish(reader).map_err(in_file);
         }
         let mut next = file.read_at(0, READ_BYTES);
         loop {
             let chunk = read_result(next.await, &path, offset)?;
             if chunk.is_empty() {
-                return run.finish().map_err(in_file);
+                return run.finish(reader).map_err(in_file);
             }
             offset += chunk.len() as u64;
             // The disk reads the next chunk while this one is decoded.
             next = file.read_at(offset, READ_BYTES);
-            reader.add_entries(run.push(&chunk).map_err(in_file)?);
+            run.push(&chunk).map_err(in_file)?;
         }
     }
 }

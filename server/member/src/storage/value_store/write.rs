@@ -6,9 +6,7 @@ use detcd_engine::mvcc::RecordRef;
 use detcd_engine::probe;
 use detcd_engine::state::{MemoryDamage, State, StateView};
 use detcd_engine::storage::parity::{self, ParityWriter};
-use detcd_engine::storage::{
-    FileId, FilesUpdate, Flush, NewIndex, Rewrite, RunWriter, ValueFile, ValueFileWriter,
-};
+use detcd_engine::storage::{FileId, FilesUpdate, Flush, NewIndex, Rewrite, ValueFile, ValueFileWriter};
 use std::path::PathBuf;
 use std::sync::Arc;
 use tokio::task::yield_now;
@@ -141,27 +139,27 @@ impl ValueStore {
         self.disk.sync_dir(&self.dir.0).await.context("sync", &self.dir.0)
     }
 
-    /// Writes the sealed buffers of a state. `None` if it has none.
+    /// Writes the sealed buffers and the lease changes of a state. `None` if there is nothing to write.
     pub(crate) async fn flush(
         self: &Arc<Self>,
         state: &StateView,
     ) -> Result<Option<FilesUpdate>, WriteError> {
         let Some(mut flush) = Flush::begin(state) else { return Ok(None) };
-        let (mut run_file, mut run) = (RunFiles::create(self).await?, RunWriter::default());
+        let mut run_file = RunFiles::create(self).await?;
         let mut values = ValueWriter::new(self);
         while let Some(chunk) = flush.next_chunk()? {
             values.append(&chunk.records, chunk.values).await?;
-            if !chunk.records.is_empty() {
-                run_file.append(run.push(&chunk.records)).await?;
-            }
             yield_now().await;
         }
-        let (last_bytes, run) = run.finish(run_file.run.id.clone());
+        while let Some(chunk) = flush.next_run_chunk() {
+            run_file.append(chunk).await?;
+            yield_now().await;
+        }
+        let (last_bytes, update) = flush.finish(values.finish().await?, run_file.run.id.clone());
         run_file.finish(last_bytes).await?;
-        let values = values.finish().await?;
         self.sync_names().await?;
         probe!("write_buffer_flushed");
-        Ok(Some(flush.finish(values, run)))
+        Ok(Some(update))
     }
 
     /// Flushes the write buffer of a state that no engine owns, if it holds at least `bytes_min`.
@@ -183,9 +181,19 @@ impl ValueStore {
 
     /// Writes the whole index of a flushed state as one run.
     pub(crate) async fn write_index(&self, state: StateView) -> Result<FilesUpdate, WriteError> {
-        let (mut file, mut index) = (RunFiles::create(self).await?, NewIndex::begin(state));
+        self.write_index_with(NewIndex::begin(state), |_| {}).await
+    }
+
+    /// `progress` receives the bytes written so far.
+    pub(crate) async fn write_index_with(
+        &self,
+        mut index: NewIndex,
+        progress: impl Fn(u64),
+    ) -> Result<FilesUpdate, WriteError> {
+        let mut file = RunFiles::create(self).await?;
         while let Some(chunk) = index.next_chunk() {
             file.append(chunk).await?;
+            progress(file.run.length);
             yield_now().await;
         }
         let (last_bytes, update) = index.finish(file.run.id.clone())?;

@@ -1,0 +1,136 @@
+//! Brings versions into the order of key and position by merging sorted sequences, such as index runs.
+//!
+//! Versions wait in their packed encoding, and each chunk is freed once it is merged. Building a store therefore takes
+//! little more memory than the store itself.
+
+use super::entries::{EntryCursor, EntryWriter};
+use super::record::RecordRef;
+use super::version::Version;
+use bytes::Bytes;
+use std::cmp::Ordering;
+use std::collections::BinaryHeap;
+use std::collections::binary_heap::PeekMut;
+use std::vec::IntoIter;
+
+/// Versions that come in any order are sorted in batches of this many chunks.
+const BATCH_CHUNKS: u64 = 128;
+pub(super) const INVALID_ENTRY: &str = "invalid index entry";
+
+fn chunk_bytes() -> usize {
+    tunable!(PackedBlockBytes, 64 * 1024)
+}
+
+pub(crate) fn sort_by_key(records: &mut [RecordRef]) {
+    records.sort_by(|left, right| (left.key(), left.position()).cmp(&(right.key(), right.position())));
+}
+
+#[derive(Debug, Default)]
+pub(crate) struct Merge {
+    /// Each is a list of chunks of entries.
+    sequences: Vec<Vec<Bytes>>,
+    unsorted: Vec<RecordRef>,
+    unsorted_bytes: u64,
+}
+
+impl Merge {
+    pub(crate) fn push(&mut self, record: RecordRef) {
+        self.unsorted_bytes += record.resident_bytes();
+        self.unsorted.push(record);
+        if self.unsorted_bytes >= BATCH_CHUNKS * chunk_bytes() as u64 {
+            self.sort_batch();
+        }
+    }
+
+    pub(crate) fn push_sorted(&mut self, chunks: Vec<Bytes>) {
+        self.sequences.push(chunks);
+    }
+
+    pub(crate) fn append(&mut self, mut other: Merge) {
+        other.sort_batch();
+        self.sequences.append(&mut other.sequences);
+    }
+
+    fn sort_batch(&mut self) {
+        sort_by_key(&mut self.unsorted);
+        let (mut chunks, mut entries) = (Vec::new(), EntryWriter::default());
+        for record in self.unsorted.drain(..) {
+            if entries.bytes().len() >= chunk_bytes() {
+                chunks.push(Bytes::copy_from_slice(entries.bytes()));
+                entries.clear();
+            }
+            entries.push(&Version::of(&record));
+        }
+        chunks.push(Bytes::copy_from_slice(entries.bytes()));
+        self.sequences.push(chunks);
+        self.unsorted_bytes = 0;
+    }
+
+    /// Calls `visit` with the key and the encoded body of each version. They ascend only if every sequence does.
+    pub(super) fn for_each(
+        mut self,
+        mut visit: impl FnMut(&[u8], &[u8]) -> Result<(), String>,
+    ) -> Result<(), String> {
+        self.sort_batch();
+        let mut heap = BinaryHeap::new();
+        for chunks in self.sequences {
+            let mut sequence =
+                Box::new(Sequence { cursor: EntryCursor::default(), chunks: chunks.into_iter() });
+            if sequence.advance()? {
+                heap.push(sequence);
+            }
+        }
+        while let Some(mut first) = heap.peek_mut() {
+            visit(first.cursor.key(), first.cursor.body())?;
+            if !first.advance()? {
+                PeekMut::pop(first);
+            }
+        }
+        Ok(())
+    }
+}
+
+impl FromIterator<RecordRef> for Merge {
+    fn from_iter<I: IntoIterator<Item = RecordRef>>(records: I) -> Merge {
+        let mut merge = Merge::default();
+        records.into_iter().for_each(|record| merge.push(record));
+        merge
+    }
+}
+
+struct Sequence {
+    cursor: EntryCursor<Bytes>,
+    chunks: IntoIter<Bytes>,
+}
+
+impl Sequence {
+    /// False at the end.
+    fn advance(&mut self) -> Result<bool, &'static str> {
+        while !self.cursor.has_next() {
+            let Some(chunk) = self.chunks.next() else { return Ok(false) };
+            self.cursor.reset(chunk);
+        }
+        self.cursor.advance().map(|()| true).ok_or(INVALID_ENTRY)
+    }
+}
+
+/// Reversed, so that the heap yields the smallest version.
+impl Ord for Sequence {
+    fn cmp(&self, other: &Sequence) -> Ordering {
+        let position = |sequence: &Sequence| sequence.cursor.version().map(|version| version.position());
+        other.cursor.key().cmp(self.cursor.key()).then_with(|| position(other).cmp(&position(self)))
+    }
+}
+
+impl PartialOrd for Sequence {
+    fn partial_cmp(&self, other: &Sequence) -> Option<Ordering> {
+        Some(self.cmp(other))
+    }
+}
+
+impl PartialEq for Sequence {
+    fn eq(&self, other: &Sequence) -> bool {
+        self.cmp(other).is_eq()
+    }
+}
+
+impl Eq for Sequence {}

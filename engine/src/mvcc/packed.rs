@@ -1,0 +1,275 @@
+//! The packed part of the key index: live keys with a single version, in a counted tree of prefix-compressed blocks.
+//!
+//! Blocks are immutable, and small enough that a search scans one and an edit rewrites one.
+
+use super::entries::{EntryCursor, EntryWriter, first_key, put_body, shared_bytes};
+use super::record::RecordRef;
+use super::version::Version;
+use crate::cow_tree::{Builder, CowTree, Item, Iter};
+use std::cmp::Ordering;
+use std::sync::{Arc, OnceLock};
+use triomphe::ThinArc;
+
+/// A larger value stays in its record, because each read of a packed key copies it.
+const VALUE_BYTES_MAX: usize = 64;
+const CORRUPT: &str = "a block of the key index is corrupt in memory";
+
+/// A block is split when it grows beyond this.
+fn block_bytes() -> usize {
+    tunable!(PackedBlockBytes, 2048)
+}
+
+pub(super) fn is_packable(version: &Version<'_>) -> bool {
+    !version.is_tombstone() && version.value.len() <= VALUE_BYTES_MAX
+}
+
+struct BlockHeader {
+    count: usize,
+    /// Filled only by `PackedKeys::records_from`.
+    records: OnceLock<Box<[RecordRef]>>,
+}
+
+/// Never empty.
+#[derive(Clone)]
+struct Block(ThinArc<BlockHeader, u8>);
+
+impl Block {
+    fn cursor(&self) -> Cursor<'_> {
+        Cursor::new(Some(self), None)
+    }
+}
+
+impl Item for Block {
+    type Key<'a> = &'a [u8];
+    type Separator = Arc<[u8]>;
+    /// The number of keys.
+    type Summary = u64;
+
+    fn key(&self) -> &[u8] {
+        first_key(&self.0.slice).expect(CORRUPT)
+    }
+    fn compare(&self, key: &[u8]) -> Ordering {
+        self.key().cmp(key)
+    }
+    fn separator(left: &Block, right: &Block) -> Arc<[u8]> {
+        right.key()[..=shared_bytes(left.key(), right.key())].into()
+    }
+    fn compare_separator(separator: &Arc<[u8]>, key: &[u8]) -> Ordering {
+        separator.as_ref().cmp(key)
+    }
+    fn summary(&self) -> u64 {
+        self.0.header.header.count as u64
+    }
+}
+
+/// A position among packed keys.
+pub(super) struct Cursor<'a> {
+    entries: EntryCursor<&'a [u8]>,
+    later: Option<Iter<'a, Block>>,
+    is_at_end: bool,
+}
+
+impl<'a> Cursor<'a> {
+    fn new(first: Option<&'a Block>, later: Option<Iter<'a, Block>>) -> Cursor<'a> {
+        let mut cursor = Cursor { entries: EntryCursor::default(), later, is_at_end: false };
+        cursor.entries.reset(first.map_or(&[], |block| &block.0.slice));
+        cursor.advance();
+        cursor
+    }
+
+    /// `None` at the end.
+    pub(super) fn key(&self) -> Option<&[u8]> {
+        (!self.is_at_end).then(|| self.entries.key())
+    }
+
+    #[inline]
+    pub(super) fn version(&self) -> Version<'_> {
+        self.entries.version().expect(CORRUPT)
+    }
+
+    pub(super) fn advance(&mut self) {
+        if !self.entries.has_next() {
+            match self.later.as_mut().and_then(Iterator::next) {
+                Some(block) => self.entries.reset(&block.0.slice),
+                None => return self.is_at_end = true,
+            }
+        }
+        self.entries.advance().expect(CORRUPT);
+    }
+
+    /// Moves to the first key that is not below `key`. Returns how many keys it passed.
+    fn seek(&mut self, key: &[u8]) -> u64 {
+        let mut passed = 0;
+        while self.key().is_some_and(|current| current < key) {
+            self.advance();
+            passed += 1;
+        }
+        passed
+    }
+
+    /// Copies the entries below `end`, or all that are left.
+    fn copy_to(&mut self, out: &mut BlockWriter, end: Option<&[u8]>) {
+        while let Some(key) = self.key().filter(|key| end.is_none_or(|end| *key < end)) {
+            out.push(key, self.entries.body());
+            self.advance();
+        }
+    }
+}
+
+impl Iterator for Cursor<'_> {
+    type Item = RecordRef;
+
+    fn next(&mut self) -> Option<RecordRef> {
+        let record = self.key().map(|_| self.version().to_record())?;
+        self.advance();
+        Some(record)
+    }
+}
+
+/// Cuts entries, which come in key order, into blocks.
+pub(super) struct BlockWriter {
+    entries: EntryWriter,
+    /// A block ends once it has this size.
+    target_bytes: usize,
+    blocks: Vec<Block>,
+}
+
+impl Default for BlockWriter {
+    /// With the last entry and the header, most blocks then just fit the allocator's size class.
+    fn default() -> BlockWriter {
+        BlockWriter::new(block_bytes() - block_bytes() / 16)
+    }
+}
+
+impl BlockWriter {
+    fn new(target_bytes: usize) -> BlockWriter {
+        BlockWriter {
+            entries: EntryWriter::with_capacity(2 * block_bytes()),
+            target_bytes,
+            blocks: Vec::new(),
+        }
+    }
+
+    pub(super) fn push(&mut self, key: &[u8], body: &[u8]) {
+        self.entries.push_encoded(key, body);
+        if self.entries.bytes().len() >= self.target_bytes {
+            self.end_block();
+        }
+    }
+
+    fn end_block(&mut self) {
+        if self.entries.count() > 0 {
+            let header = BlockHeader { count: self.entries.count(), records: OnceLock::new() };
+            self.blocks.push(Block(ThinArc::from_header_and_slice(header, self.entries.bytes())));
+            self.entries.clear();
+        }
+    }
+
+    pub(super) fn finish(mut self) -> PackedKeys {
+        self.end_block();
+        let mut tree = Builder::default();
+        self.blocks.into_iter().for_each(|block| tree.push(block));
+        PackedKeys { blocks: tree.finish() }
+    }
+}
+
+/// Cheap to clone.
+#[derive(Clone, Default)]
+pub(super) struct PackedKeys {
+    blocks: CowTree<Block>,
+}
+
+impl PackedKeys {
+    pub(super) fn count(&self) -> u64 {
+        self.blocks.summary()
+    }
+
+    pub(super) fn count_before(&self, key: &[u8]) -> u64 {
+        let block = self.blocks.last_before(key);
+        block.map_or(0, |block| self.blocks.summary_before(block.key()) + block.cursor().seek(key))
+    }
+
+    pub(super) fn get(&self, key: &[u8]) -> Option<RecordRef> {
+        let mut cursor = self.blocks.last_up_to(key)?.cursor();
+        cursor.seek(key);
+        (cursor.key()? == key).then(|| cursor.version().to_record())
+    }
+
+    /// The largest key below `end`, or the largest of all.
+    pub(super) fn last_before(&self, end: Option<&[u8]>) -> Option<RecordRef> {
+        let block = end.map_or_else(|| self.blocks.last(), |end| self.blocks.last_before(end))?;
+        let below = end.map_or(block.summary(), |end| block.cursor().seek(end));
+        let mut cursor = block.cursor();
+        (1..below).for_each(|_| cursor.advance());
+        cursor.next()
+    }
+
+    fn blocks_from(&self, key: &[u8]) -> Iter<'_, Block> {
+        self.blocks.iter_from(self.blocks.last_up_to(key).map_or(key, Block::key))
+    }
+
+    pub(super) fn cursor_from(&self, key: &[u8]) -> Cursor<'_> {
+        let mut cursor = Cursor::new(None, Some(self.blocks_from(key)));
+        cursor.seek(key);
+        cursor
+    }
+
+    /// For the released API, which returns references. The records stay in memory until their block changes.
+    pub(super) fn records_from(&self, key: &[u8]) -> impl Iterator<Item = &RecordRef> + use<'_> {
+        let start = key.to_vec();
+        self.blocks_from(key)
+            .flat_map(|block| block.0.header.header.records.get_or_init(|| block.cursor().collect()))
+            .skip_while(move |record| *record.key() < *start)
+    }
+
+    /// Panics if the key is already packed.
+    pub(super) fn insert(&mut self, version: &Version<'_>) {
+        let old = self.blocks.last_up_to(version.key).or_else(|| self.blocks.first()).cloned();
+        let old_bytes = old.as_ref().map_or(0, |old| old.0.slice.len());
+        let is_full = old_bytes + version.key.len() >= block_bytes();
+        probe!("packed_block_split", is_full);
+        let mut new = BlockWriter::new(if is_full { block_bytes() / 8 * 5 } else { usize::MAX });
+        let (mut cursor, mut body) = (Cursor::new(old.as_ref(), None), Vec::with_capacity(128));
+        cursor.copy_to(&mut new, Some(version.key));
+        assert!(cursor.key() != Some(version.key), "key {} is packed twice", version.key.escape_ascii());
+        put_body(&mut body, version);
+        new.push(version.key, &body);
+        cursor.copy_to(&mut new, None);
+        self.replace(old.as_ref(), new);
+    }
+
+    /// Removes those of `keys`, which ascend, that are packed, and passes them on. Rewrites each block once.
+    pub(super) fn take_each(&mut self, mut keys: &[&[u8]], mut taken: impl FnMut(RecordRef)) {
+        while let Some(first) = keys.split_off_first() {
+            let Some(old) = self.blocks.last_up_to(first) else { continue };
+            let mut cursor = old.cursor();
+            cursor.seek(first);
+            if cursor.key() != Some(first) {
+                continue;
+            }
+            probe!("key_unpacked");
+            let (old, mut new) = (old.clone(), BlockWriter::new(usize::MAX));
+            let mut cursor = old.cursor();
+            cursor.copy_to(&mut new, Some(first));
+            taken(cursor.next().expect("it was just found"));
+            loop {
+                cursor.copy_to(&mut new, keys.first().copied());
+                let Some(key) = cursor.key() else { break };
+                if keys.split_off_first() == Some(&key) {
+                    taken(cursor.next().expect("it was just found"));
+                }
+            }
+            self.replace(Some(&old), new);
+        }
+    }
+
+    fn replace(&mut self, old: Option<&Block>, mut new: BlockWriter) {
+        new.end_block();
+        if let Some(old) = old.filter(|old| new.blocks.first().is_none_or(|first| first.key() != old.key())) {
+            self.blocks.remove(old.key());
+        }
+        for block in new.blocks {
+            self.blocks.insert(block);
+        }
+    }
+}
