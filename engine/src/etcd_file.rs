@@ -5,6 +5,7 @@
 //! and such a file. `hash_kv` hashes the versions and `file_hash` all buckets. `log` reads etcd's WAL.
 //! `metadata` and `rewrite` roll a file forward, for point-in-time restore.
 
+mod compaction;
 mod crc;
 mod export;
 mod file_hash;
@@ -21,6 +22,8 @@ mod tests;
 mod users;
 mod value_pass;
 
+#[doc(hidden)]
+pub use compaction::{Compaction, CompactionScan};
 pub use export::Export;
 pub use file_hash::FileHash;
 pub use hash_kv::{HashKv, KvHash};

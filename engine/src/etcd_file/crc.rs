@@ -7,10 +7,10 @@
 const POLYNOMIAL: u32 = 0x82f6_3b78;
 
 /// x^(8·2^i) for each bit i of a length.
-const SHIFTS: [u32; 32] = {
-    let mut shifts = [1 << (31 - 8); 32];
+const SHIFTS: [u32; 64] = {
+    let mut shifts = [1 << (31 - 8); 64];
     let mut bit = 1;
-    while bit < 32 {
+    while bit < 64 {
         shifts[bit] = multiply(shifts[bit - 1], shifts[bit - 1]);
         bit += 1;
     }
@@ -27,8 +27,9 @@ const fn multiply(mut left: u32, mut right: u32) -> u32 {
     product
 }
 
-pub(super) fn append(crc: u32, appended_crc: u32, appended_bytes: u32) -> u32 {
-    let bits = (0..32).filter(|bit| appended_bytes >> bit & 1 == 1);
+pub(super) fn append(crc: u32, appended_crc: u32, appended_bytes: u64) -> u32 {
+    let bits = (0..(u64::BITS - appended_bytes.leading_zeros()) as usize)
+        .filter(|bit| appended_bytes >> bit & 1 == 1);
     bits.fold(crc, |crc, bit| multiply(SHIFTS[bit], crc)) ^ appended_crc
 }
 
@@ -36,7 +37,7 @@ pub(super) fn append(crc: u32, appended_crc: u32, appended_bytes: u32) -> u32 {
 mod tests {
     #[test]
     fn matches_the_library() {
-        for length in [1, 2, 3, 255, 256, 4097, 1_572_864, u32::MAX] {
+        for length in [1, 2, 3, 255, 256, 4097, 1_572_864, u32::MAX.into(), (1 << 40) + 5] {
             let expected = crc32c::crc32c_combine(0x1234_5678, 0x9abc_def0, length as usize);
             assert_eq!(super::append(0x1234_5678, 0x9abc_def0, length), expected, "{length} bytes");
         }

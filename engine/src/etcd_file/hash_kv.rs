@@ -4,13 +4,29 @@
 //! It is a function of that revision and the compacted one: which of the older versions are in it is said by
 //! `View::hashed`, and how far the physical work of a compaction has come does not matter.
 
-use super::key_bucket;
-use crate::mvcc::{ByRevision, RevisionError, View};
+use super::{crc, key_bucket};
+use crate::mvcc::{ByRevision, Position, RecordRef, RevisionError, View};
 
-/// A hash on its way: computed in pieces, each as long as its caller likes.
+/// What consecutive versions add to a hash.
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) struct Checksum {
+    crc: u32,
+    size_bytes: u64,
+}
+
+impl Checksum {
+    pub(super) fn push(&mut self, record: &RecordRef, scratch: &mut Vec<u8>) {
+        self.crc = key_bucket::append_crc(self.crc, record, scratch);
+        self.size_bytes += (key_bucket::key_bytes(record) + key_bucket::value_bytes(record)) as u64;
+    }
+}
+
+/// A hash that is computed in steps.
 #[derive(Debug)]
 pub struct HashKv {
     records: ByRevision,
+    /// Versions that the store no longer has, in descending order.
+    removed: Vec<(Position, Checksum)>,
     hash: KvHash,
     /// The bytes of one version.
     bytes: Vec<u8>,
@@ -34,17 +50,35 @@ impl HashKv {
     /// A revision that is compacted or in the future.
     pub fn begin(view: &View, revision: i64) -> Result<HashKv, RevisionError> {
         let (revision, records) = view.hashed(revision)?;
-        let crc = crc32c::crc32c(key_bucket::NAME);
-        let hash = KvHash { crc, compacted_revision: view.compacted_revision(), revision };
-        Ok(HashKv { records, hash, bytes: Vec::new() })
+        Ok(HashKv::of(records, Vec::new(), view.compacted_revision(), revision))
+    }
+
+    pub(super) fn of(
+        records: ByRevision,
+        removed: Vec<(Position, Checksum)>,
+        compacted_revision: i64,
+        revision: i64,
+    ) -> HashKv {
+        let hash = KvHash { crc: crc32c::crc32c(key_bucket::NAME), compacted_revision, revision };
+        HashKv { records, removed, hash, bytes: Vec::new() }
     }
 
     /// Looks at this many keys or changes at most. The hash, once all were looked at.
     pub fn go_on(&mut self, looks_max: usize) -> Option<KvHash> {
         for record in self.records.next_records(looks_max) {
+            self.add_removed_up_to(record.position());
             self.hash.crc = key_bucket::append_crc(self.hash.crc, &record, &mut self.bytes);
         }
-        self.records.is_done().then_some(self.hash)
+        self.records.is_done().then(|| {
+            self.add_removed_up_to((i64::MAX, 0));
+            self.hash
+        })
+    }
+
+    fn add_removed_up_to(&mut self, end: Position) {
+        while let Some((_, checksum)) = self.removed.pop_if(|(position, _)| *position <= end) {
+            self.hash.crc = crc::append(self.hash.crc, checksum.crc, checksum.size_bytes);
+        }
     }
 
     /// The whole of it.

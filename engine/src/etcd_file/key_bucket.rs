@@ -83,12 +83,17 @@ pub(super) fn append_crc(mut crc: u32, record: &RecordRef, scratch: &mut Vec<u8>
             crc = crc::append(
                 crc32c::crc32c_append(crc, scratch),
                 external.digest.value_crc,
-                external.value_bytes,
+                external.value_bytes.into(),
             );
             scratch.clear();
         }
     });
     crc32c::crc32c_append(crc, scratch)
+}
+
+/// How many bytes `put_key` appends.
+pub(super) fn key_bytes(record: &RecordRef) -> usize {
+    REVISION_BYTES + usize::from(record.is_tombstone())
 }
 
 /// How many bytes `put_value` appends.

@@ -2,8 +2,8 @@
 //! serves `HashKV` from them until it exits, and clients request them to compare the state before and after a
 //! compaction.
 
-use crate::readers::{LOOKS_AT_ONCE, Readers};
-use detcd_engine::etcd_file::{HashKv, KvHash};
+use crate::readers::{LOOKS_AT_ONCE, Readers, run_on};
+use detcd_engine::etcd_file::{Compaction, CompactionScan, KvHash};
 use detcd_engine::mvcc::View;
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -15,13 +15,13 @@ const REMEMBERED_MAX: usize = 10;
 const COMPUTED_AT_ONCE_MAX: usize = 2;
 
 /// `None` while it is computed.
-type Hash = watch::Receiver<Option<KvHash>>;
+type Scanned = watch::Receiver<Option<Arc<Compaction>>>;
 
 /// See the module. Cheap to clone: all clones are one.
 #[derive(Clone, Debug)]
 pub(crate) struct CompactionHashes {
     readers: Arc<dyn Readers>,
-    by_revision: Arc<Mutex<BTreeMap<i64, Hash>>>,
+    by_revision: Arc<Mutex<BTreeMap<i64, Scanned>>>,
 }
 
 impl CompactionHashes {
@@ -46,33 +46,43 @@ impl CompactionHashes {
         }
         drop(by_revision);
         let readers = Arc::clone(&self.readers);
-        self.readers.run(Box::new(move || {
-            let hash = HashKv::begin(&before, revision).expect("it could be read before it was compacted to");
-            drop(before);
-            go_on(hash, readers, done);
-        }));
+        self.readers.run(Box::new(move || go_on(CompactionScan::begin(before, revision), readers, done)));
     }
 
-    /// That hash, where it is remembered; waits until it is computed.
-    pub(crate) async fn of(&self, revision: i64) -> Option<KvHash> {
-        let mut hash = self.lock().get(&revision)?.clone();
-        // Whoever computes it may be ending.
-        hash.wait_for(Option::is_some).await.ok().and_then(|hash| *hash)
+    /// That hash, if the compaction is remembered. `view` is the current store.
+    pub(crate) async fn of(&self, revision: i64, view: View) -> Option<KvHash> {
+        let scanned = async |mut scan: Scanned| scan.wait_for(Option::is_some).await.ok()?.clone();
+        let scan = self.lock().get(&revision)?.clone();
+        let compaction = scanned(scan).await?;
+        if let Some(hash) = compaction.hash() {
+            return Some(hash);
+        }
+        let scans: Vec<Scanned> = self.lock().range(revision + 1..).map(|(_, scan)| scan.clone()).collect();
+        let mut later = Vec::new();
+        for scan in scans {
+            later.push(scanned(scan).await?);
+        }
+        let begin = move || compaction.begin_hash(&view, later.iter().map(Arc::as_ref));
+        let mut hash = run_on(&*self.readers, begin).await.ok()??;
+        loop {
+            match run_on(&*self.readers, move || (hash.go_on(LOOKS_AT_ONCE), hash)).await.ok()? {
+                (None, rest) => hash = rest,
+                (computed, _) => return computed,
+            }
+        }
     }
 
-    fn lock(&self) -> MutexGuard<'_, BTreeMap<i64, Hash>> {
+    fn lock(&self) -> MutexGuard<'_, BTreeMap<i64, Scanned>> {
         self.by_revision.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
-/// A piece at a time: other long reads go on in between.
-fn go_on(mut hash: HashKv, readers: Arc<dyn Readers>, done: watch::Sender<Option<KvHash>>) {
-    match hash.go_on(LOOKS_AT_ONCE) {
-        Some(computed) => drop(done.send_replace(Some(computed))),
-        None => {
-            let next = Arc::clone(&readers);
-            readers.run(Box::new(move || go_on(hash, next, done)));
-        }
+/// Runs one step per job, so that long reads can run in between.
+fn go_on(mut scan: CompactionScan, readers: Arc<dyn Readers>, done: watch::Sender<Option<Arc<Compaction>>>) {
+    if scan.step(LOOKS_AT_ONCE) {
+        Arc::clone(&readers).run(Box::new(move || go_on(scan, readers, done)));
+    } else {
+        done.send_replace(Some(Arc::new(scan.finish())));
     }
 }
 
@@ -80,6 +90,7 @@ fn go_on(mut hash: HashKv, readers: Arc<dyn Readers>, done: watch::Sender<Option
 mod tests {
     use super::*;
     use crate::readers::{Job, OnTheSpot};
+    use detcd_engine::etcd_file::HashKv;
     use detcd_engine::ids::LeaseId;
     use detcd_engine::mvcc::Store;
     use futures_util::FutureExt;
@@ -98,16 +109,32 @@ mod tests {
     async fn a_revision_keeps_its_hash_through_a_compaction() {
         let mut store = store();
         let hashes = CompactionHashes::new(Arc::new(OnTheSpot));
-        assert_eq!(hashes.of(7).await, None);
+        assert_eq!(hashes.of(7, store.view()).await, None);
         for revision in 7..20 {
             let before = HashKv::begin(store.current(), revision).expect("it is there").finish();
             store.compact(revision).expect("it is there");
             hashes.remember(revision, store.before_compaction());
             while store.compact_slice(100) {}
-            assert_eq!(hashes.of(revision).await, Some(before));
+            assert_eq!(hashes.of(revision, store.view()).await, Some(before));
         }
-        assert_eq!(hashes.of(9).await, None, "the last ten are remembered");
-        assert!(hashes.of(10).await.is_some());
+        assert_eq!(hashes.of(9, store.view()).await, None, "the last ten are remembered");
+        assert!(hashes.of(10, store.view()).await.is_some());
+    }
+
+    #[tokio::test]
+    async fn a_large_store_computes_the_hashes_of_small_compactions_on_request() {
+        let (mut store, hashes) = (store(), CompactionHashes::new(Arc::new(OnTheSpot)));
+        let mut expected = Vec::new();
+        for keys in [0..2 * LOOKS_AT_ONCE, 5..8, 7..12, 100..101] {
+            keys.for_each(|key| drop(store.write().put(&key.to_le_bytes(), b"value", LeaseId(0))));
+            expected.push(HashKv::begin(store.current(), 0).unwrap().finish());
+            store.compact(store.revision()).unwrap();
+            hashes.remember(store.revision(), store.before_compaction());
+            store.compact_slice(usize::MAX);
+        }
+        for hash in expected {
+            assert_eq!(hashes.of(hash.revision, store.view()).await, Some(hash));
+        }
     }
 
     /// Readers that come to nothing before the test does it.
@@ -157,16 +184,16 @@ mod tests {
         hashes.remember(revision, store.current().clone());
         // Whoever asks for revision 0 means the newest.
         hashes.remember(0, store.current().clone());
-        assert_eq!(hashes.of(0).now_or_never(), Some(None));
+        assert_eq!(hashes.of(0, store.view()).now_or_never(), Some(None));
         let mut pieces = 0;
         loop {
             let job = busy.0.lock().unwrap().pop();
             let Some(job) = job else { break };
-            assert_eq!(hashes.of(revision).now_or_never(), None);
+            assert_eq!(hashes.of(revision, store.view()).now_or_never(), None);
             job();
             pieces += 1;
         }
         assert!(pieces > 2, "{pieces} pieces");
-        assert_eq!(hashes.of(revision).now_or_never(), Some(Some(before)));
+        assert_eq!(hashes.of(revision, store.view()).now_or_never(), Some(Some(before)));
     }
 }

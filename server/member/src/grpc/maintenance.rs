@@ -71,7 +71,7 @@ impl pb::maintenance_server::Maintenance for Service {
         let view = self.member.state().await.map_err(status)?.store().clone();
         let header = self.header(view.revision(), self.member.status().term);
         let revision = request.into_inner().revision;
-        let hash = match self.member.compaction_hashes.of(revision).await {
+        let hash = match self.member.compaction_hashes.of(revision, view.clone()).await {
             Some(remembered) => remembered,
             None => self.hash_of(view, revision).await.map_err(status)?,
         };

@@ -1,0 +1,178 @@
+//! What a member keeps of a compaction, so that it can later return the `HashKV` that etcd computes during it.
+//!
+//! That hash covers the changes between the previous compacted revision and this one, preceded by the older versions
+//! that are still live. A small compaction of a large store hashes only the changes. The older versions are hashed on
+//! request: each is still in the store, or a later compaction has kept its checksum.
+
+use super::hash_kv::{Checksum, HashKv, KvHash};
+use crate::mvcc::{Position, View};
+use std::cmp::Reverse;
+
+/// The whole hash is computed at once if the store has at most this many keys, plus `KEYS_PER_CHANGE` for each change.
+const EAGER_KEYS: u64 = 4096;
+const KEYS_PER_CHANGE: u64 = 16;
+
+/// The result of a `CompactionScan`.
+#[derive(Debug)]
+pub struct Compaction {
+    previous: i64,
+    revision: i64,
+    /// `None` if it is computed on request.
+    hash: Option<KvHash>,
+    changes: Checksum,
+    /// The versions up to `previous` that the changes superseded. `None` if they were too many to keep.
+    removed: Option<Vec<(Position, Checksum)>>,
+}
+
+impl Compaction {
+    /// The hash, if it was computed at once.
+    pub fn hash(&self) -> Option<KvHash> {
+        self.hash
+    }
+
+    /// Starts to compute the hash. `None` unless `later` has each compaction between this one and the view's, in order.
+    pub fn begin_hash<'a>(
+        &self,
+        view: &View,
+        later: impl IntoIterator<Item = &'a Compaction>,
+    ) -> Option<HashKv> {
+        assert!(self.hash.is_none(), "the hash of revision {} is already known", self.revision);
+        let (mut compacted, mut removed) = (self.revision, Vec::new());
+        for next in later.into_iter().take_while(|next| next.revision <= view.compacted_revision()) {
+            let superseded = next.removed.as_ref().filter(|_| next.previous == compacted)?;
+            removed.extend(superseded.iter().copied().filter(|((main, _), _)| *main <= self.previous));
+            compacted = next.revision;
+        }
+        removed.push(((i64::MAX, 0), self.changes));
+        removed.sort_unstable_by_key(|(position, _)| Reverse(*position));
+        (compacted == view.compacted_revision())
+            .then(|| HashKv::of(view.survivors_up_to(self.previous), removed, self.previous, self.revision))
+    }
+}
+
+/// Reads the changes that a compaction passes, in steps.
+#[derive(Debug)]
+pub struct CompactionScan {
+    before: View,
+    eager: Option<HashKv>,
+    next: Position,
+    removed_max: usize,
+    found: Compaction,
+}
+
+impl CompactionScan {
+    /// `before` is the store before its compaction to `revision`, which must be positive.
+    pub fn begin(before: View, revision: i64) -> CompactionScan {
+        CompactionScan::with_limits(before, revision, EAGER_KEYS, KEYS_PER_CHANGE)
+    }
+
+    fn with_limits(before: View, revision: i64, eager_keys: u64, keys_per_change: u64) -> CompactionScan {
+        let (previous, keys) = (before.compacted_revision(), before.keys_at(revision));
+        let changes = before.changes_since(previous) - before.changes_since(revision);
+        // This includes a store without keys, for which etcd has another rule.
+        let eager = (keys <= eager_keys + keys_per_change * changes)
+            .then(|| HashKv::begin(&before, revision).expect("it was readable before the compaction"));
+        let found = Compaction {
+            previous,
+            revision,
+            hash: None,
+            changes: Checksum::default(),
+            removed: Some(Vec::new()),
+        };
+        let removed_max = (EAGER_KEYS + keys / KEYS_PER_CHANGE) as usize;
+        CompactionScan { before, eager, next: (previous + 1, 0), removed_max, found }
+    }
+
+    /// Examines at most this many versions. Returns false once nothing is left.
+    pub fn step(&mut self, versions_max: usize) -> bool {
+        let (found, mut scratch) = (&mut self.found, Vec::new());
+        if let Some(eager) = self.eager.as_mut().filter(|_| found.hash.is_none()) {
+            found.hash = eager.go_on(versions_max);
+            return true;
+        }
+        let (start, last) = (self.next, found.revision);
+        let changes =
+            self.before.superseded_from(start).take_while(|(record, _)| record.mod_revision() <= last);
+        for (record, superseded) in changes.take(versions_max) {
+            if found.hash.is_none() {
+                found.changes.push(record, &mut scratch);
+            }
+            if let Some(removed) = &mut found.removed
+                && let Some(old) = superseded.filter(|old| old.mod_revision() <= found.previous)
+            {
+                let mut checksum = Checksum::default();
+                checksum.push(old, &mut scratch);
+                removed.push((old.position(), checksum));
+            }
+            self.next = (record.mod_revision(), record.sub() + 1);
+        }
+        found.removed.take_if(|removed| removed.len() > self.removed_max);
+        self.next != start
+    }
+
+    /// Call it once `step` has returned false.
+    pub fn finish(self) -> Compaction {
+        self.found
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::ids::LeaseId;
+    use crate::key_range::KeyRange;
+    use crate::mvcc::Store;
+    use crate::random::Random;
+
+    fn write_randomly(store: &mut Store, random: &mut Random) {
+        let mut write = store.write();
+        write.put(&[random.below(30) as u8], &random.below(99).to_le_bytes(), LeaseId(0));
+        let start = vec![random.below(30) as u8];
+        match random.below(20) {
+            0 => drop(write.delete_range(&KeyRange::From(start.into()))),
+            1..5 => drop(write.delete_range(&KeyRange::One(start.into()))),
+            _ => drop(write.put(&start, b"second", LeaseId(0))),
+        }
+    }
+
+    #[test]
+    fn a_deferred_hash_equals_the_hash_before_its_compaction() {
+        let mut deferred = 0;
+        for seed in 0..200 {
+            let (mut random, mut store) = (Random::new(seed), Store::new());
+            let (mut expected, mut compactions) = (Vec::new(), Vec::new());
+            for _ in 0..8 {
+                (0..3 + random.below(10)).for_each(|_| write_randomly(&mut store, &mut random));
+                let revision = store.revision() - random.below(3).cast_signed();
+                expected.push(HashKv::begin(store.current(), revision).unwrap().finish());
+                let mut scan = CompactionScan::with_limits(store.view(), revision, random.below(12), 0);
+                while scan.step(3) {}
+                compactions.push(scan.finish());
+                store.compact(revision).unwrap();
+                store.compact_slice(random.below(40) as usize);
+                for (at, compaction) in compactions.iter().enumerate() {
+                    let hash = compaction.hash().or_else(|| {
+                        deferred += 1;
+                        if let Some(with_gap) = compactions.get(at + 2..) {
+                            assert!(compaction.begin_hash(store.current(), with_gap).is_none());
+                        }
+                        compaction.begin_hash(store.current(), &compactions[at + 1..]).map(HashKv::finish)
+                    });
+                    assert_eq!(hash, Some(expected[at]), "seed {seed}; replay: cargo test a_deferred_hash");
+                }
+            }
+        }
+        assert!(deferred > 1000, "{deferred}");
+    }
+
+    #[test]
+    fn a_small_compaction_of_a_large_store_examines_only_its_changes() {
+        let mut store = Store::new();
+        for key in (0..2 * EAGER_KEYS).chain([0]) {
+            store.write().put(&key.to_le_bytes(), b"v", LeaseId(0));
+        }
+        store.compact(store.revision() - 1).unwrap();
+        let mut scan = CompactionScan::begin(store.view(), store.revision());
+        assert_eq!([scan.step(1), scan.step(1)], [true, false]);
+    }
+}
