@@ -72,6 +72,7 @@ pub(crate) mod section {
     pub(super) const FILES: u8 = 6;
     pub(crate) const ENTRIES: u8 = 7;
     pub(crate) const SORTED_ENTRIES: u8 = 8;
+    pub(super) const STUBS: u8 = 9;
 }
 
 /// Why some bytes are not a snapshot. Nothing of it is used then.

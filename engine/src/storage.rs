@@ -33,6 +33,7 @@ mod flush;
 mod index_size;
 mod offline;
 pub mod parity;
+mod receipt;
 mod run;
 mod run_v1;
 mod scheduler;
@@ -46,7 +47,7 @@ use crate::raft::SnapshotMeta;
 use crate::state::StateView;
 
 pub use crate::mvcc::{
-    AddressPass, ByAddress, FileId, IndexRun, Location, Missing, Provided, ValueFile, Values,
+    AddressPass, ByAddress, FileId, IndexRun, Location, Missing, Provided, Received, ValueFile, Values,
 };
 pub use crate::snapshot::reader::named_members;
 pub use crate::snapshot::{FileList, named_files};
@@ -59,6 +60,7 @@ pub use flush::{Flush, FlushChunk};
 pub(crate) use index_size::index_exceeds;
 pub use index_size::{full_index_bytes, index_bytes};
 pub use offline::missing_for_entry;
+pub use receipt::Receipt;
 pub use run::RunReader;
 pub use scheduler::CleanupPlan;
 pub(crate) use scheduler::Scheduler;

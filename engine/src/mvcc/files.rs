@@ -42,6 +42,11 @@ pub struct ValueFile {
 }
 
 impl ValueFile {
+    /// Unique within a data directory.
+    pub fn number(&self) -> u64 {
+        self.id.number()
+    }
+
     /// The addresses from its first value to the end of its last.
     pub(crate) fn span(&self) -> Range<u64> {
         let last = self.extents[self.extents.len() - 1];

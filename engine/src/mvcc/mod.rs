@@ -66,7 +66,9 @@ pub use files::{FileId, IndexRun, ValueFile};
 pub(crate) use history::Total;
 pub(crate) use kept_versions::KeptVersions;
 pub(crate) use merge::{Merge, sort_by_key};
-pub(crate) use pager::Pager;
+#[doc(hidden)]
+pub use pager::Received;
+pub(crate) use pager::{Pager, ReceivedValue};
 pub use range_request::{RangeRequest, RangeResponse, RevisionError, SortOrder, SortTarget};
 pub(crate) use rebuild::{Forgotten, Rebuilt, rebuild};
 pub(crate) use record::{Digest, External, Position, key_parity};

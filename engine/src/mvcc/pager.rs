@@ -1,12 +1,42 @@
 //! Builds the values of a paged store from records that arrive with theirs, as in a snapshot or a backup.
 
 use super::files::{Files, IndexRun, ValueFile};
-use super::record::RecordRef;
+use super::record::{External, Position, RecordRef};
 use super::values::Values;
 use std::fmt;
 use std::sync::Arc;
 
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct ReceivedValue {
+    pub(crate) position: Position,
+    /// The low half of the version's hash.
+    pub(crate) hash: u64,
+    pub(crate) address: u64,
+}
+
+/// The values that interrupted snapshot transfers have left on disk.
+#[derive(Debug, Default)]
+pub struct Received {
+    pub(crate) values: Vec<ReceivedValue>,
+    pub(crate) next_address: u64,
+}
+
+impl Received {
+    /// The values before this revision need not be sent again. Values nearly always arrive in revision order. If one is
+    /// missing after all, the snapshot is rejected.
+    pub fn resume_revision(&self) -> i64 {
+        self.values.iter().map(|value| value.position.0).fold(0, i64::max)
+    }
+
+    /// Their total size.
+    pub fn size_bytes(&self) -> u64 {
+        self.next_address
+    }
+}
+
 pub(crate) struct Pager {
+    /// Sorted by position.
+    received: Vec<ReceivedValue>,
     values: Values,
     stubs: Vec<RecordRef>,
     bytes: Vec<u8>,
@@ -14,13 +44,36 @@ pub(crate) struct Pager {
 
 impl Default for Pager {
     fn default() -> Pager {
-        Pager { values: Values::paged(Files::default(), 0), stubs: Vec::new(), bytes: Vec::new() }
+        Pager::resume(Received::default())
     }
 }
 
 impl Pager {
+    pub(crate) fn resume(Received { values: mut received, next_address }: Received) -> Pager {
+        received.sort_by_key(|value| value.position);
+        Pager {
+            received,
+            values: Values::paged(Files::default(), next_address),
+            stubs: Vec::new(),
+            bytes: Vec::new(),
+        }
+    }
+
+    /// The same stub with its local address, if its value has been received.
+    pub(crate) fn find(&self, stub: &RecordRef) -> Option<RecordRef> {
+        let at = self.received.binary_search_by_key(&stub.position(), |value| value.position).ok()?;
+        let ReceivedValue { hash, address, .. } = self.received[at];
+        let external = External { address, ..stub.external()? };
+        (hash == stub.hash() as u64).then(|| RecordRef::stub(stub.header(), stub.key(), external))
+    }
+
     /// The record to index. If it is a stub, the value waits for `take_values`.
     pub(crate) fn page(&mut self, record: &RecordRef) -> RecordRef {
+        if self.received.last().is_some_and(|last| record.position() <= last.position)
+            && let Some(stub) = self.find(&record.to_stub(0))
+        {
+            return stub;
+        }
         let indexed = self.values.indexed(record);
         if !indexed.is_loaded() {
             self.stubs.push(indexed.clone());

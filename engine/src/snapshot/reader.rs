@@ -9,7 +9,10 @@ use crate::dedup_window::DedupWindow;
 use crate::ids::{ClusterId, Incarnation, LeaseId, MemberId};
 use crate::lease::{Lease, Lessor};
 use crate::membership::Member;
-use crate::mvcc::{Forgotten, IndexRun, Merge, Pager, Rebuilt, RecordHeader, RecordRef, ValueFile, rebuild};
+use crate::mvcc::{
+    Digest, External, Forgotten, IndexRun, Merge, Pager, Rebuilt, Received, RecordHeader, RecordRef,
+    ValueFile, rebuild,
+};
 use crate::raft::SnapshotMeta;
 use crate::release::{Release, read_release};
 use crate::request::Alarm;
@@ -89,6 +92,12 @@ impl Reader {
     pub fn paged(is_local: bool) -> Reader {
         let sections = Sections::accepting(if is_local { &[MAGIC, MANIFEST_MAGIC] } else { &[MAGIC] });
         Reader { sections, pager: Some(Pager::default()), ..Reader::default() }
+    }
+
+    /// Like `paged(false)`, for a snapshot that may omit these values.
+    #[doc(hidden)]
+    pub fn resuming(received: Received) -> Reader {
+        Reader { pager: Some(Pager::resume(received)), ..Reader::default() }
     }
 
     /// The stubs that were made since the last call, and their values back to back, to be written to value files.
@@ -205,11 +214,27 @@ impl Reader {
             section::LEASES => read_leases(payload, &mut self.leases),
             section::AUTH => self.auth.piece(payload),
             section::RECORDS => self.read_records(payload),
+            section::STUBS => self.read_stubs(payload),
             section::FILES => FileList::decode(payload).map(|files| self.files = Some(files)),
             section::END => read_end(payload).map(|end| self.end = Some(end)),
             other => return Err(format!("unknown section kind {other}")),
         };
         read.map_err(|error| error.to_string())
+    }
+
+    fn read_stubs(&mut self, mut from: Decoder) -> Result<(), DecodeError> {
+        while from.remaining() > 0 {
+            let (header, key) = read_record_head(&mut from)?;
+            let (value_bytes, digest) =
+                (from.u32("value length")?, Digest::from_bytes(from.array("digest")?));
+            let stub = RecordRef::stub(header, &key, External { address: 0, value_bytes, digest });
+            let found = self.pager.as_ref().and_then(|pager| pager.find(&stub));
+            probe!("received_value_reused", found.is_some());
+            self.records
+                .push(found.ok_or_else(|| from.error("stub", "no earlier transfer delivered its value"))?);
+            self.record_count += 1;
+        }
+        Ok(())
     }
 
     fn read_records(&mut self, mut from: Decoder) -> Result<(), DecodeError> {

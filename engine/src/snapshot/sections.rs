@@ -3,7 +3,7 @@
 use super::{MAGIC, MANIFEST_MAGIC, RUN_MAGIC, RUN_VERSION, SECTION_BYTES_MAX, SnapshotError, section};
 use crate::codec::{DecodeError, Decoder, Encode};
 use crate::release::simulated::newest_release;
-use bytes::Bytes;
+use bytes::{Buf, Bytes, BytesMut};
 
 /// The magic number and the format version.
 const PREAMBLE_BYTES: usize = 12;
@@ -28,7 +28,7 @@ pub(crate) struct Sections {
     accepted: &'static [[u8; 8]],
     /// The magic number that was found.
     pub(super) magic: [u8; 8],
-    buffer: Vec<u8>,
+    buffer: BytesMut,
     /// Offset of `buffer` in the whole snapshot.
     at: u64,
     crc: u32,
@@ -37,9 +37,22 @@ pub(crate) struct Sections {
 
 /// Appends kind, length, payload, and the checksum of all that and of every section before.
 pub(crate) fn put_section(out: &mut Vec<u8>, crc: &mut u32, kind: u8, payload: &[u8]) {
+    put_section_with(out, crc, kind, |out| out.extend_from_slice(payload));
+}
+
+/// Like `put_section`, for a payload that is encoded in place.
+pub(super) fn put_section_with(
+    out: &mut Vec<u8>,
+    crc: &mut u32,
+    kind: u8,
+    put_payload: impl FnOnce(&mut Vec<u8>),
+) {
     let start = out.len();
     out.put_u8_field(kind);
-    out.put_bytes_field(payload);
+    out.put_u32_field(0);
+    put_payload(out);
+    let payload_bytes = u32::try_from(out.len() - start - 5).expect("a section is below 4 GiB");
+    out[start + 1..start + 5].copy_from_slice(&payload_bytes.to_le_bytes());
     *crc = crc32c::crc32c_append(*crc, &out[start..]);
     out.put_u32_field(*crc);
 }
@@ -53,7 +66,7 @@ impl Default for Sections {
 impl Sections {
     /// For a file that begins with one of these magic numbers.
     pub(crate) fn accepting(accepted: &'static [[u8; 8]]) -> Sections {
-        Sections { accepted, magic: [0; 8], buffer: Vec::new(), at: 0, crc: 0, is_over: false }
+        Sections { accepted, magic: [0; 8], buffer: BytesMut::new(), at: 0, crc: 0, is_over: false }
     }
 
     /// Takes the next bytes in; `take` gets the kind and the payload of each section that is whole.
@@ -66,16 +79,13 @@ impl Sections {
         if self.at == 0 && !self.take_preamble()? {
             return Ok(());
         }
-        let mut taken = 0;
-        while let Some(section_bytes) = self.whole_section(taken)? {
-            let section = Bytes::copy_from_slice(&self.buffer[taken..taken + section_bytes]);
+        while let Some(section_bytes) = self.whole_section()? {
+            let section = self.buffer.split_to(section_bytes).freeze();
             self.check(&section)?;
             let payload = section.slice(5..section.len() - 4);
             take(section[0], payload).map_err(|problem| self.error(problem))?;
-            taken += section_bytes;
             self.at += section_bytes as u64;
         }
-        self.buffer.drain(..taken);
         Ok(())
     }
 
@@ -105,7 +115,7 @@ impl Sections {
         if !(1..=u32::from(format_max)).contains(&version) {
             return Err(self.error(format!("format version 1 to {format_max} expected, {version} found")));
         }
-        self.buffer.drain(..PREAMBLE_BYTES);
+        self.buffer.advance(PREAMBLE_BYTES);
         self.at = PREAMBLE_BYTES as u64;
         Ok(true)
     }
@@ -114,9 +124,9 @@ impl Sections {
         SnapshotError { at: self.at, problem }
     }
 
-    /// The size of the section at `start`, frame included, if all of it is in the buffer.
-    fn whole_section(&self, start: usize) -> Result<Option<usize>, SnapshotError> {
-        let rest = &self.buffer[start..];
+    /// The size of the next section, frame included, if all of it is in the buffer.
+    fn whole_section(&self) -> Result<Option<usize>, SnapshotError> {
+        let rest = &self.buffer;
         let Some(length) = rest.get(1..5) else {
             return Ok(None);
         };

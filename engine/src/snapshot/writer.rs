@@ -1,6 +1,6 @@
 //! A view to bytes, one piece at a time.
 
-use super::sections::put_section;
+use super::sections::{put_section, put_section_with};
 use super::{FileList, MAGIC, MANIFEST_MAGIC, section, section_bytes};
 use crate::auth::AuthWriter;
 use crate::codec::Encode;
@@ -31,6 +31,10 @@ pub struct Writer {
     next: Next,
     /// The records of the next section, once they are chosen.
     upcoming: Vec<RecordRef>,
+    /// The receiver has the values of the stubs before this revision.
+    resume_revision: i64,
+    /// Such stubs, which were chosen along with `upcoming`.
+    upcoming_stubs: Vec<RecordRef>,
     auth: AuthWriter,
     /// The leases that are left to write. A manifest has only the changes that its index runs lack.
     leases: std::vec::IntoIter<Lease>,
@@ -65,6 +69,8 @@ impl Writer {
             by_address: None,
             next: Next::Header,
             upcoming: Vec::new(),
+            resume_revision: 0,
+            upcoming_stubs: Vec::new(),
             auth,
             leases: Vec::new().into_iter(),
             last_record: None,
@@ -88,6 +94,13 @@ impl Writer {
         Writer { by_address: Some(ByAddress::new(&state.mvcc)), ..Writer::new(meta, state) }
     }
 
+    /// Makes a sequential writer omit the values that the receiver has (`Received::resume_revision`).
+    #[doc(hidden)]
+    #[must_use]
+    pub fn resuming_at(self, resume_revision: i64) -> Writer {
+        Writer { resume_revision, ..self }
+    }
+
     /// Does a bounded part of the work that the next `upcoming` would otherwise do. Returns false once none is left.
     #[doc(hidden)]
     pub fn prepare(&mut self) -> bool {
@@ -97,11 +110,17 @@ impl Writer {
     /// The records of the next section of records. For a paged state, load them before each `next_piece`.
     #[doc(hidden)]
     pub fn upcoming(&mut self) -> &mut [RecordRef] {
-        if self.upcoming.is_empty() && !self.is_manifest {
+        if self.upcoming.is_empty() && self.upcoming_stubs.is_empty() && !self.is_manifest {
+            let is_received =
+                |record: &RecordRef| !record.is_loaded() && record.mod_revision() < self.resume_revision;
+            let size_bytes = |record: &RecordRef| {
+                encoded_bytes(record) - if is_received(record) { record.value_bytes() } else { 0 }
+            };
             match &mut self.by_address {
                 Some(records) => {
-                    self.upcoming = records
-                        .next_window(tunable!(SnapshotSectionBytes, SEQUENTIAL_SECTION_BYTES), encoded_bytes)
+                    let window = records
+                        .next_window(tunable!(SnapshotSectionBytes, SEQUENTIAL_SECTION_BYTES), size_bytes);
+                    (self.upcoming_stubs, self.upcoming) = window.into_iter().partition(is_received);
                 }
                 None => self.choose_records(),
             }
@@ -149,8 +168,8 @@ impl Writer {
                     self.next_piece()
                 }
             },
-            Next::Records => match self.record_payload() {
-                Some(payload) => Some(self.section(section::RECORDS, &payload)),
+            Next::Records => match self.record_sections() {
+                Some(sections) => Some(sections),
                 None => {
                     self.next = Next::End;
                     self.next_piece()
@@ -217,29 +236,47 @@ impl Writer {
         }
     }
 
-    /// The next records; `None` where all are written.
-    fn record_payload(&mut self) -> Option<Vec<u8>> {
-        self.upcoming().first()?;
-        let mut payload = Vec::new();
-        for record in self.upcoming.drain(..) {
-            let RecordHeader { create_revision, mod_revision, sub, version, lease } = record.header();
-            payload.put_i64_field(create_revision);
-            payload.put_i64_field(mod_revision);
-            payload.put_u32_field(sub);
-            payload.put_i64_field(version);
-            payload.put_i64_field(lease.0);
-            payload.put_bytes_field(record.key());
-            payload.put_bytes_field(record.value());
-            self.recount.add(&record);
-            self.record_count += 1;
+    /// The next sections of stubs and records; `None` once all are written.
+    fn record_sections(&mut self) -> Option<Vec<u8>> {
+        let mut out = Vec::with_capacity(self.upcoming().iter().map(encoded_bytes).sum::<usize>() + 32);
+        for (kind, records) in
+            [(section::STUBS, &mut self.upcoming_stubs), (section::RECORDS, &mut self.upcoming)]
+        {
+            if records.is_empty() {
+                continue;
+            }
+            self.record_count += records.len() as u64;
+            put_section_with(&mut out, &mut self.crc, kind, |payload| {
+                for record in records.drain(..) {
+                    put_record(payload, &record, kind);
+                    self.recount.add(&record);
+                }
+            });
         }
-        Some(payload)
+        (!out.is_empty()).then_some(out)
     }
 
     fn section(&mut self, kind: u8, payload: &[u8]) -> Vec<u8> {
         let mut out = Vec::with_capacity(payload.len() + 9);
         put_section(&mut out, &mut self.crc, kind, payload);
         out
+    }
+}
+
+fn put_record(out: &mut Vec<u8>, record: &RecordRef, kind: u8) {
+    let RecordHeader { create_revision, mod_revision, sub, version, lease } = record.header();
+    out.put_i64_field(create_revision);
+    out.put_i64_field(mod_revision);
+    out.put_u32_field(sub);
+    out.put_i64_field(version);
+    out.put_i64_field(lease.0);
+    out.put_bytes_field(record.key());
+    match record.external().filter(|_| kind == section::STUBS) {
+        Some(external) => {
+            out.put_u32_field(external.value_bytes);
+            out.extend_from_slice(&external.digest.to_bytes());
+        }
+        None => out.put_bytes_field(record.value()),
     }
 }
 

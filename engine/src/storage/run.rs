@@ -107,7 +107,8 @@ impl RunReader {
     pub fn push(&mut self, bytes: &[u8]) -> Result<(), SnapshotError> {
         self.sections.push(bytes, |kind, mut payload| {
             match kind {
-                section::SORTED_ENTRIES => self.sorted.push(payload),
+                // A copy, so that it is freed as soon as it is merged.
+                section::SORTED_ENTRIES => self.sorted.push(Bytes::copy_from_slice(&payload)),
                 section::LEASES => read_leases(Decoder::new(payload), &mut self.lease_changes)
                     .map_err(|error| error.to_string())?,
                 section::ENTRIES => {

@@ -1,6 +1,8 @@
 //! Sends a snapshot, in chunks, to a member that is behind the retained log. The receiver acknowledges each chunk with
 //! its current offset, which is 0 after a restart. A chunk is retried if no response arrives. Snapshot encoding is
 //! deterministic, so the sender can re-encode from a view that it still holds and keeps no copy of what it sent.
+//!
+//! A transfer starts by asking which values the receiver has from interrupted transfers, and omits those.
 
 pub(crate) mod receiver;
 
@@ -10,11 +12,13 @@ use crate::clock::Clock;
 use crate::disk::DiskError;
 use crate::metrics::PeerMetrics;
 use crate::storage::value_store::{Loader, WriteError};
+use bytes::Bytes;
 use detcd_engine::frame;
 use detcd_engine::ids::{ClusterId, MemberId};
 use detcd_engine::probe;
 use detcd_engine::snapshot::{OutgoingSnapshot, Writer};
 use futures_util::future::join;
+use receiver::RESUME_OFFSET;
 use std::sync::Arc;
 
 /// How long a piece may take: longer than any sync of its few bytes.
@@ -38,8 +42,9 @@ pub(crate) async fn send(
     metrics: &PeerMetrics,
 ) -> Result<bool, WriteError> {
     let to = outgoing.message.to;
-    let announcement = bytes::Bytes::from(frame::encode(&outgoing.message, cluster));
-    let mut pieces = Pieces::of(&outgoing, loader).await?;
+    let announcement = Bytes::from(frame::encode(&outgoing.message, cluster));
+    let has_files = outgoing.state.store().values().files().next().is_some();
+    let (mut pieces, mut must_ask) = (Pieces::of(&outgoing, loader, 0).await?, has_files);
     let mut attempts = 0;
     let error = loop {
         let Some((piece, last)) = pieces.current() else {
@@ -49,12 +54,9 @@ pub(crate) async fn send(
             probe!("memory_corruption_found_sending_snapshot", pieces.writer.damage().is_some());
             pieces.writer.damage().map_or(Ok(()), Err)?;
         }
-        let chunk = SnapshotChunk {
-            announcement: announcement.clone(),
-            offset: pieces.offset,
-            piece: bytes::Bytes::copy_from_slice(piece),
-            last,
-        };
+        let (offset, piece, last) =
+            if must_ask { (RESUME_OFFSET, Bytes::new(), false) } else { (pieces.offset, piece, last) };
+        let chunk = SnapshotChunk { announcement: announcement.clone(), offset, piece, last };
         let piece_bytes = chunk.piece.len();
         let expected = chunk.offset + piece_bytes as u64;
         let read_ahead = pieces.loader.load_upcoming(&mut pieces.writer);
@@ -64,6 +66,13 @@ pub(crate) async fn send(
             Ok(SnapshotAck { refused: true, .. }) => {
                 break "the peer rejected the snapshot; its log has the reason".to_owned();
             }
+            Ok(SnapshotAck { offset, .. }) if must_ask => {
+                must_ask = false;
+                let revision = offset.saturating_sub(RESUME_OFFSET).cast_signed();
+                if revision != pieces.resume_revision {
+                    pieces = Pieces::of(&outgoing, pieces.loader, revision).await?;
+                }
+            }
             Ok(SnapshotAck { offset, .. }) if offset == expected => {
                 attempts = 0;
                 metrics.sending.acknowledged(to, piece_bytes);
@@ -71,6 +80,7 @@ pub(crate) async fn send(
             }
             Ok(SnapshotAck { offset, .. }) => {
                 probe!("snapshot_resumed");
+                must_ask = has_files && offset == 0;
                 attempts += 1;
                 if !pieces.seek(&outgoing, offset).await? || attempts == ATTEMPTS_MAX {
                     break format!("the peer acknowledged offset {offset} instead of {expected}");
@@ -108,34 +118,40 @@ async fn answer(
 struct Pieces {
     writer: Writer,
     loader: Loader,
+    resume_revision: i64,
     offset: u64,
-    current: Option<Vec<u8>>,
-    next: Option<Vec<u8>>,
+    current: Option<Bytes>,
+    next: Option<Bytes>,
 }
 
 impl Pieces {
-    async fn of(outgoing: &OutgoingSnapshot, loader: Loader) -> Result<Pieces, DiskError> {
-        let mut writer = Writer::sequential(outgoing.meta.clone(), outgoing.state.clone());
-        let current = loader.next_piece(&mut writer).await?;
-        let next = loader.next_piece(&mut writer).await?;
-        Ok(Pieces { writer, loader, offset: 0, current, next })
+    async fn of(
+        outgoing: &OutgoingSnapshot,
+        loader: Loader,
+        resume_revision: i64,
+    ) -> Result<Pieces, DiskError> {
+        let mut writer =
+            Writer::sequential(outgoing.meta.clone(), outgoing.state.clone()).resuming_at(resume_revision);
+        let current = loader.next_piece(&mut writer).await?.map(Bytes::from);
+        let next = loader.next_piece(&mut writer).await?.map(Bytes::from);
+        Ok(Pieces { writer, loader, resume_revision, offset: 0, current, next })
     }
 
-    fn current(&self) -> Option<(&[u8], bool)> {
-        Some((self.current.as_deref()?, self.next.is_none()))
+    fn current(&self) -> Option<(Bytes, bool)> {
+        Some((self.current.clone()?, self.next.is_none()))
     }
 
     async fn advance(&mut self) -> Result<(), DiskError> {
         self.offset += self.current.as_ref().map_or(0, |piece| piece.len() as u64);
         self.current = self.next.take();
-        self.next = self.loader.next_piece(&mut self.writer).await?;
+        self.next = self.loader.next_piece(&mut self.writer).await?.map(Bytes::from);
         Ok(())
     }
 
     /// Goes to where the receiver is; `false` where no piece begins there.
     async fn seek(&mut self, outgoing: &OutgoingSnapshot, offset: u64) -> Result<bool, DiskError> {
         if offset < self.offset {
-            *self = Pieces::of(outgoing, self.loader.clone()).await?;
+            *self = Pieces::of(outgoing, self.loader.clone(), self.resume_revision).await?;
         }
         while self.offset < offset && self.current.is_some() {
             self.advance().await?;

@@ -120,6 +120,7 @@ async fn convert(
 /// Opens the store, and deletes the files that no manifest names.
 async fn open_clean(disk: &Arc<dyn Disk>, snap: &Path) -> Result<Arc<ValueStore>, DiskError> {
     let store = ValueStore::open(disk, snap, Limits::of_budget(0)).await?;
+    store.forget_received();
     store.collect(&store.unused()).await?;
     Ok(store)
 }

@@ -10,6 +10,7 @@ mod read;
 mod read_memory;
 mod registry;
 mod reserve;
+mod resume;
 mod stalls;
 mod verify;
 mod write;
@@ -32,6 +33,7 @@ use quick_cache::unsync::Cache;
 use read_memory::ReadMemory;
 use registry::Registry;
 use reserve::Reserve;
+use resume::Resumable;
 use stalls::Stalls;
 use std::fmt;
 use std::path::{Path, PathBuf};
@@ -73,6 +75,10 @@ impl Dir {
         self.0.join(format!("{number:016x}.{}", kind.extension()))
     }
 
+    fn receipt_path(&self, values: u64) -> PathBuf {
+        self.path(values, Kind::Values).with_extension("rcv")
+    }
+
     fn parity_path(&self, run: u64) -> PathBuf {
         self.path(run, Kind::Run).with_extension("par")
     }
@@ -94,6 +100,7 @@ pub(crate) struct ValueStore {
     snap_dir: PathBuf,
     limits: Limits,
     registry: Mutex<Registry>,
+    resumable: Mutex<Resumable>,
     /// The `charged_bytes` of the last checkpoint.
     checkpointed_bytes: AtomicU64,
     pub(crate) reserve: Reserve,
@@ -120,6 +127,7 @@ impl ValueStore {
             snap_dir: snap_dir.to_owned(),
             limits,
             registry: Mutex::default(),
+            resumable: Mutex::default(),
             checkpointed_bytes: AtomicU64::default(),
             damage: Damage::default(),
             stalls: Stalls::default(),
@@ -146,6 +154,17 @@ impl ValueStore {
         let is_orphan = |run: &str| names.binary_search(&format!("{run}.idx")).is_err();
         for name in names.iter().filter(|name| name.strip_suffix(".par").is_some_and(is_orphan)) {
             disk.remove(&dir.join(name)).await.context("remove", &dir.join(name))?;
+        }
+        // A start on a nearly full disk may need the space of an interrupted transfer.
+        let free_bytes = disk.free_bytes(dir).await.context("measure", dir)?;
+        let has_room = free_bytes.is_none_or(|free_bytes| free_bytes >= 16 * limits.buffer_bytes);
+        for values in names.iter().filter_map(|name| Some(format!("{}.val", name.strip_suffix(".rcv")?))) {
+            let Some((number, kind)) = Kind::parse(&values) else { continue };
+            // A receipt without its file is registered too, so that it is collected and its number is not used again.
+            let id = lock(&store.registry).pin(number, kind);
+            if has_room && names.binary_search(&values).is_ok() {
+                lock(&store.resumable).push(id);
+            }
         }
         store.reserve.adopt(&names).await?;
         Ok(store)
@@ -190,6 +209,7 @@ impl ValueStore {
 
     /// Enforces the limit on pinned files, and updates the gauges. Called about twice a second.
     pub(crate) fn survey(&self, now: Time, metrics: &StorageMetrics) {
+        lock(&self.resumable).expire(now, self.reserve.is_disk_full());
         let mut registry = lock(&self.registry);
         let files = registry.revoke_excess(now, self.limits.buffer_bytes, self.reserve.is_disk_full());
         if files > 0 {

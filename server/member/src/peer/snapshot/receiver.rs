@@ -3,7 +3,8 @@
 //! ```text
 //!   first chunk ─▶ engine: admit it? ─no─▶ rejected, nothing stored
 //!                         │ yes
-//!   chunks ──────▶ the decoder, and new value files ─corrupt, too large, timed out─▶ removed
+//!   chunks ──────▶ the decoder, and new value files ─corrupt, too large─▶ removed
+//!                         │                       └─interrupted─▶ kept for the next transfer
 //!                         │ complete: index run and received.snap.tmp written, all synced
 //!                 engine: accept it? ─no─▶ removed
 //!                         │ yes
@@ -40,6 +41,10 @@ pub(super) const SILENT_MS_MAX: u64 = 60_000;
 /// One of which no piece came for so long is replaced by any other that the engine admits: a sender that is alive sends
 /// again after 5 s.
 pub(super) const YIELDS_AFTER_MS: u64 = 10_000;
+
+/// The offset of an empty chunk that asks which values the receiver has. The acknowledgement's offset is this plus the
+/// resume revision. Earlier releases respond with their usual offset, which is smaller.
+pub(super) const RESUME_OFFSET: u64 = 1 << 63;
 
 /// The temporary name of the manifest.
 const RECEIVED: &str = "received";
@@ -83,8 +88,8 @@ struct Incoming {
     meta: SnapshotMeta,
     /// For the manifest.
     file: SnapshotWriter,
-    /// Dropping it leaves its files to be collected.
     import: Import,
+    resume_revision: i64,
     received_bytes: u64,
     /// When its last piece came.
     heard_at: Time,
@@ -146,7 +151,7 @@ impl Receiver {
         let untaken = match self.try_take(message, chunk).await {
             Ok(offset) => return SnapshotAck { offset, refused: false },
             // Its sender tries again later.
-            Err(Untaken::Disk(error)) if error.is_no_room() => match self.give_up().await {
+            Err(Untaken::Disk(error)) if error.is_no_room() => match self.discard().await {
                 Ok(()) => Untaken::Refused(error.to_string()),
                 Err(error) => Untaken::Disk(error),
             },
@@ -199,6 +204,9 @@ impl Receiver {
         }
         let incoming = self.current.as_mut().expect("it arrives, or has just begun");
         incoming.heard_at = self.config.clock.now();
+        if chunk.offset == RESUME_OFFSET {
+            return Ok(RESUME_OFFSET + incoming.resume_revision.cast_unsigned());
+        }
         if chunk.offset != incoming.received_bytes {
             return Ok(incoming.received_bytes);
         }
@@ -206,7 +214,7 @@ impl Receiver {
         let is_last = chunk.last;
         // What goes wrong with a piece from here on ends its whole snapshot.
         if let Err(reason) = self.push(chunk).await? {
-            self.give_up().await?;
+            self.discard().await?;
             return Err(reason.into());
         }
         if is_last {
@@ -231,9 +239,20 @@ impl Receiver {
         tracing::info!(remote_snapshot_sender_id = %from, incoming_snapshot_index = meta.index, "receiving database snapshot");
         self.begun += 1;
         let (number, heard_at) = (self.begun, self.config.clock.now());
-        let (import, measured) = (self.config.store.import(), self.config.metrics.receiving_snapshot(from));
-        self.current =
-            Some(Incoming { number, from, term, meta, file, import, received_bytes: 0, heard_at, measured });
+        let (import, resume_revision) = self.config.store.resume_import().await;
+        let measured = self.config.metrics.receiving_snapshot(from);
+        self.current = Some(Incoming {
+            number,
+            from,
+            term,
+            meta,
+            file,
+            import,
+            resume_revision,
+            received_bytes: 0,
+            heard_at,
+            measured,
+        });
         Ok(())
     }
 
@@ -300,7 +319,13 @@ impl Receiver {
         Ok(())
     }
 
-    /// Nothing is left of the one that was arriving.
+    /// Ends the current transfer, and makes the next one start from the beginning.
+    async fn discard(&mut self) -> Result<(), DiskError> {
+        self.config.store.forget_received();
+        self.give_up().await
+    }
+
+    /// Ends the current transfer. The next one can use its finished value files.
     async fn give_up(&mut self) -> Result<(), DiskError> {
         match self.current.take() {
             Some(incoming) => incoming.file.discard().await,

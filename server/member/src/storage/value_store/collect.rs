@@ -52,10 +52,11 @@ impl ValueStore {
             let path = self.dir.path(number, kind);
             probe!("obsolete_file_deleted");
             self.disk.remove(&path).await.context("remove", &path)?;
-            if kind == Kind::Run {
-                let parity = self.dir.parity_path(number);
-                self.disk.remove(&parity).await.context("remove", &parity)?;
-            }
+            let companion = match kind {
+                Kind::Run => self.dir.parity_path(number),
+                Kind::Values => self.dir.receipt_path(number),
+            };
+            self.disk.remove(&companion).await.context("remove", &companion)?;
         }
         Ok(Some(kept))
     }

@@ -113,6 +113,17 @@ impl ValueStore {
         Import { store: Arc::clone(self), reader: Reader::paged(false), values: ValueWriter::new(self) }
     }
 
+    /// Like `import`, but continues with the values of interrupted transfers. Also returns their `resume_revision`.
+    pub(crate) async fn resume_import(self: &Arc<Self>) -> (Import, i64) {
+        let (received, files) = self.read_receipts().await;
+        let (revision, received_bytes) = (received.resume_revision(), received.size_bytes());
+        if received_bytes > 0 {
+            tracing::info!(revision, received_bytes, "resuming an interrupted snapshot transfer");
+        }
+        let (reader, values) = (Reader::resuming(received), ValueWriter::resumable(self, files));
+        (Import { store: Arc::clone(self), reader, values }, revision)
+    }
+
     /// The paged form of a resident state.
     pub(crate) async fn import_state(self: &Arc<Self>, state: &State) -> Result<State, DiskError> {
         let (mut writer, mut import) = (Writer::new(meta_of(state), state.view()), self.import());
@@ -217,15 +228,10 @@ impl ValueStore {
         Ok((meta, state, converted_bytes.is_some()))
     }
 
-    /// Checks that a start could read the footer of a value file.
-    pub(super) async fn check_footer(&self, number: u64, data_bytes: u64) -> Result<(), StateError> {
-        let reader = FileReader {
-            disk: &*self.disk,
-            dir: &self.dir,
-            pin: &|number, _| FileId::new(number),
-            damage: None,
-        };
-        reader.read_footer(number, data_bytes).await.map(drop)
+    /// Reads the footer of a value file as a start would.
+    pub(super) async fn read_footer(&self, id: &FileId, data_bytes: u64) -> Result<ValueFile, StateError> {
+        let reader = FileReader { disk: &*self.disk, dir: &self.dir, pin: &|_, _| id.clone(), damage: None };
+        reader.read_footer(id.number(), data_bytes).await
     }
 
     /// Checks the free space, and returns the snapshot's length.

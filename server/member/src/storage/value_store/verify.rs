@@ -4,6 +4,7 @@ use super::load::Failures;
 use super::{Kind, StateError, ValueStore};
 use crate::disk::DiskError;
 use detcd_engine::mvcc::RecordRef;
+use detcd_engine::storage::FileId;
 use detcd_engine::storage::Values;
 use std::io;
 use std::path::PathBuf;
@@ -29,8 +30,8 @@ impl ValueStore {
 
     /// Checks the footer of a value file.
     pub(crate) async fn verify_footer(&self, number: u64, data_bytes: u64) {
-        match self.check_footer(number, data_bytes).await {
-            Ok(()) | Err(StateError::Disk(_)) => {}
+        match self.read_footer(&FileId::new(number), data_bytes).await {
+            Ok(_) | Err(StateError::Disk(_)) => {}
             Err(corrupt) => {
                 let cause = io::Error::new(io::ErrorKind::InvalidData, corrupt.to_string());
                 self.report(

@@ -6,7 +6,9 @@ use detcd_engine::mvcc::RecordRef;
 use detcd_engine::probe;
 use detcd_engine::state::{MemoryDamage, State, StateView};
 use detcd_engine::storage::parity::{self, ParityWriter};
-use detcd_engine::storage::{FileId, FilesUpdate, Flush, NewIndex, Rewrite, ValueFile, ValueFileWriter};
+use detcd_engine::storage::{
+    FileId, FilesUpdate, Flush, NewIndex, Receipt, Rewrite, ValueFile, ValueFileWriter,
+};
 use std::path::PathBuf;
 use std::sync::Arc;
 use tokio::task::yield_now;
@@ -88,11 +90,18 @@ pub(super) struct ValueWriter {
     store: Arc<ValueStore>,
     current: Option<(Appender, ValueFileWriter)>,
     finished: Vec<ValueFile>,
+    /// Of the current file, if the files are those of a resumable transfer.
+    receipt: Option<Receipt>,
 }
 
 impl ValueWriter {
     pub(super) fn new(store: &Arc<ValueStore>) -> ValueWriter {
-        ValueWriter { store: Arc::clone(store), current: None, finished: Vec::new() }
+        ValueWriter { store: Arc::clone(store), current: None, finished: Vec::new(), receipt: None }
+    }
+
+    /// Continues after these files, and writes a receipt for each full one.
+    pub(super) fn resumable(store: &Arc<ValueStore>, finished: Vec<ValueFile>) -> ValueWriter {
+        ValueWriter { finished, receipt: Some(Receipt::default()), ..ValueWriter::new(store) }
     }
 
     /// `values` are those of the stubs among `records`, back to back.
@@ -112,7 +121,10 @@ impl ValueWriter {
                 none.insert((file, layout))
             }
         };
-        records.iter().filter(|record| !record.is_loaded()).for_each(|stub| layout.push(stub));
+        for stub in records.iter().filter(|record| !record.is_loaded()) {
+            layout.push(stub);
+            self.receipt.iter_mut().for_each(|receipt| receipt.push(stub));
+        }
         file.append(values).await?;
         assert_eq!(file.length, layout.data_bytes(), "the values are those of the stubs");
         Ok(())
@@ -120,22 +132,28 @@ impl ValueWriter {
 
     async fn finish_file(&mut self) -> Result<(), DiskError> {
         if let Some((file, layout)) = self.current.take() {
-            let (footer, finished) = layout.finish();
+            let ((footer, finished), id) = (layout.finish(), file.id.clone());
             file.finish(footer).await?;
             self.finished.push(finished);
+            if let Some(receipt) = self.receipt.as_mut().map(std::mem::take) {
+                self.store.write_receipt(id, receipt).await?;
+            }
         }
         Ok(())
     }
 
     /// The caller syncs the directory.
     pub(super) async fn finish(mut self) -> Result<Vec<ValueFile>, DiskError> {
+        if self.receipt.take().is_some() && !self.finished.is_empty() {
+            self.store.remove_receipts(&self.finished).await?;
+        }
         self.finish_file().await?;
         Ok(self.finished)
     }
 }
 
 impl ValueStore {
-    async fn sync_names(&self) -> Result<(), DiskError> {
+    pub(super) async fn sync_names(&self) -> Result<(), DiskError> {
         self.disk.sync_dir(&self.dir.0).await.context("sync", &self.dir.0)
     }
 

@@ -1,0 +1,79 @@
+//! Keeps the value files of an interrupted snapshot transfer, so that the next transfer can continue with them.
+//!
+//! Each such file has a receipt (`detcd_engine::storage::Receipt`). A receipt is written after its file is durable, and is
+//! not synced, because losing it only repeats a part of the transfer. It is durably removed before a manifest names the file.
+
+use super::{ValueStore, lock};
+use crate::disk::{Context, DiskError, read_all};
+use detcd_engine::probe;
+use detcd_engine::storage::{FileId, Receipt, Received, ValueFile};
+use detcd_engine::time::Time;
+
+/// The files are deleted once no transfer has added one for this long.
+const KEPT_MS: u64 = 10 * 60_000;
+
+/// The files that have receipts.
+#[derive(Debug, Default)]
+pub(super) struct Resumable {
+    /// In address order.
+    files: Vec<FileId>,
+    /// Set by the first survey after a file was added.
+    idle_since: Option<Time>,
+}
+
+impl Resumable {
+    pub(super) fn push(&mut self, file: FileId) {
+        self.files.push(file);
+        self.idle_since = None;
+    }
+
+    pub(super) fn expire(&mut self, now: Time, is_disk_full: bool) {
+        if is_disk_full || now.ms_since(*self.idle_since.get_or_insert(now)) >= KEPT_MS {
+            self.files.clear();
+        }
+    }
+}
+
+impl ValueStore {
+    /// Leaves the files of an interrupted transfer to be collected.
+    pub(crate) fn forget_received(&self) {
+        lock(&self.resumable).files.clear();
+    }
+
+    pub(super) async fn write_receipt(&self, file: FileId, receipt: Receipt) -> Result<(), DiskError> {
+        let path = self.dir.receipt_path(file.number());
+        let created = self.disk.create(&path).await.context("create", &path)?;
+        created.write_at(0, receipt.encode(file.number())).await.context("write", &path)?;
+        lock(&self.resumable).push(file);
+        Ok(())
+    }
+
+    /// The values and files to continue with. A file that is unreadable or out of sequence is given up.
+    pub(super) async fn read_receipts(&self) -> (Received, Vec<ValueFile>) {
+        let (mut received, mut files) = (Received::default(), Vec::new());
+        let candidates = std::mem::take(&mut lock(&self.resumable).files);
+        for id in candidates {
+            if let Ok(bytes) = read_all(&*self.disk, &self.dir.receipt_path(id.number())).await
+                && let Some(receipt) = Receipt::decode(id.number(), bytes.into())
+                && let Ok(file) = self.read_footer(&id, receipt.data_bytes()).await
+                && receipt.add_to(&mut received, &file)
+            {
+                lock(&self.resumable).push(id);
+                files.push(file);
+            } else {
+                probe!("receipt_unusable");
+            }
+        }
+        (received, files)
+    }
+
+    /// Call it before a manifest names these files.
+    pub(super) async fn remove_receipts(&self, files: &[ValueFile]) -> Result<(), DiskError> {
+        self.forget_received();
+        for file in files {
+            let path = self.dir.receipt_path(file.number());
+            self.disk.remove(&path).await.context("remove", &path)?;
+        }
+        self.sync_names().await
+    }
+}
