@@ -82,12 +82,26 @@ pub enum PeerBody {
 
 /// No member starts this often.
 const HEALTH_BOOT: u32 = u32::MAX;
+/// The first number of the health message that is a `ReadIndex` with the sender's term.
+const READ_INDEX_IN_TERM: u64 = 5;
 
 /// Earlier releases close the connection on an unknown kind of frame. So health messages travel as a `CancelForward` of a
 /// boot that cannot exist, which those releases ignore.
 impl PeerBody {
     pub(crate) fn health(numbers: Vec<u64>) -> PeerBody {
         PeerBody::CancelForward { boot: HEALTH_BOOT, numbers }
+    }
+
+    pub(crate) fn read_index_in_term(attempt: u64, term: u64) -> PeerBody {
+        PeerBody::health(vec![READ_INDEX_IN_TERM, attempt, term])
+    }
+
+    /// Its attempt and term.
+    #[doc(hidden)]
+    pub fn as_read_index_in_term(&self) -> Option<(u64, u64)> {
+        let PeerBody::CancelForward { boot: HEALTH_BOOT, numbers } = self else { return None };
+        let [READ_INDEX_IN_TERM, attempt, term, ..] = numbers[..] else { return None };
+        Some((attempt, term))
     }
 
     #[doc(hidden)]

@@ -175,7 +175,8 @@ impl Engine {
         if self.raft.is_leader() {
             self.health.is_quorum_full = is_quorum_full;
         }
-        let probe = Probe { sent_at: self.now, needed_after, wants_links, is_quorum_full };
+        let leader_term = if self.raft.is_leader() { self.raft.term() } else { 0 };
+        let probe = Probe { sent_at: self.now, needed_after, wants_links, is_quorum_full, leader_term };
         for &member in self.state.members().keys().filter(|member| **member != self.config.member) {
             if is_punctual {
                 self.health.links.entry(member).or_default().probed(self.now);
@@ -194,6 +195,7 @@ impl Engine {
     }
 
     fn on_probe(&mut self, from: MemberId, probe: Probe) {
+        self.reads.announced_term = self.reads.announced_term.max(probe.leader_term);
         if self.raft.leader() == Some(from) {
             self.raft.set_needed_after(probe.needed_after);
             self.health.is_quorum_full = probe.is_quorum_full;

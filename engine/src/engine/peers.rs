@@ -33,6 +33,9 @@ impl Engine {
             return self.refuse(from, reason);
         }
         self.heard_at.insert(from, self.now);
+        if let Some((attempt, term)) = message.body.as_read_index_in_term() {
+            return self.on_read_index(from, attempt, Some(term));
+        }
         let is_health = message.body.is_health();
         match message.body {
             PeerBody::Raft(message) => self.on_raft(from, message),
@@ -48,13 +51,7 @@ impl Engine {
                     self.proposals.forget(CommandId { member: from, boot, number });
                 }
             }
-            PeerBody::ReadIndex { attempt } => {
-                if self.raft.is_leader() {
-                    self.reads.push(WaitingRead::Member { from, attempt });
-                } else {
-                    self.answer_read_index(from, attempt, None);
-                }
-            }
+            PeerBody::ReadIndex { attempt } => self.on_read_index(from, attempt, None),
             PeerBody::ReadIndexReply { attempt, index } => self.on_read_index_reply(attempt, index),
             PeerBody::LeaseRequest { id, caller, request } => {
                 if self.raft.is_leader() {

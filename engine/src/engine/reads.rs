@@ -4,6 +4,9 @@
 //! follower. One is under way at a time; what comes meanwhile waits for the next (raft §8, thesis 6.4). A question
 //! that gets no answer is asked again under a new number: numbers are never used twice (etcd-io/raft #397). The answer to
 //! any of a round's questions confirms it, because a round trip may take longer than the interval between retries.
+//!
+//! A follower's request carries its term. If that is the leader's term and the two are a quorum, the leader responds
+//! without a round: both were still in that term after the read began, so no later leader had been elected before it.
 
 use super::Engine;
 use crate::effects::ReadQuery;
@@ -25,6 +28,8 @@ pub(super) struct Reads {
     confirmed: VecDeque<(u64, Vec<WaitingRead>)>,
     /// Number of the last question to a leader; begins with the boot, see `Reads::new`.
     last_attempt: u64,
+    /// The latest term whose leader is known to accept requests with a term. Earlier releases ignore them.
+    pub(super) announced_term: u64,
 }
 
 /// What waits for an index.
@@ -90,6 +95,7 @@ impl Reads {
             waiting: Vec::new(),
             round: None,
             confirmed: VecDeque::new(),
+            announced_term: 0,
             last_attempt: u64::from(boot) * ATTEMPTS_PER_BOOT,
         }
     }
@@ -209,9 +215,24 @@ impl Engine {
     fn send_read_index(&mut self, leader: MemberId) -> u64 {
         self.reads.last_attempt += 1;
         let attempt = self.reads.last_attempt;
-        let message = self.address(leader, PeerBody::ReadIndex { attempt });
+        let body = match self.raft.term() {
+            term if term == self.reads.announced_term => PeerBody::read_index_in_term(attempt, term),
+            _ => PeerBody::ReadIndex { attempt },
+        };
+        let message = self.address(leader, body);
         self.effects.send.push(message);
         attempt
+    }
+
+    /// Another member requests a read index. `term` was its term when it did.
+    pub(super) fn on_read_index(&mut self, from: MemberId, attempt: u64, term: Option<u64>) {
+        let index = term.and_then(|term| self.raft.read_index_confirmed_by(from, term));
+        probe!("read_confirmed_by_its_follower", index.is_some());
+        if index.is_none() && self.raft.is_leader() {
+            self.reads.push(WaitingRead::Member { from, attempt });
+        } else {
+            self.answer_read_index(from, attempt, index);
+        }
     }
 
     /// When a question to the leader is asked again.

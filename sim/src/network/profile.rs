@@ -140,6 +140,7 @@ impl FrameKind {
                 RaftMessageKind::Snapshot => FrameKind::Piece,
             },
             PeerBody::Removed | PeerBody::HearsNoLeader => FrameKind::Vote,
+            body if body.as_read_index_in_term().is_some() => FrameKind::ReadIndex,
             body if body.is_health() => FrameKind::Heartbeat,
             PeerBody::Forward(_) | PeerBody::CancelForward { .. } => FrameKind::Forward,
             PeerBody::ReadIndex { .. } | PeerBody::ReadIndexReply { .. } => FrameKind::ReadIndex,

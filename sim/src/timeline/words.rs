@@ -24,9 +24,13 @@ impl fmt::Display for FrameWords<'_> {
             Ok(message) => match message.body {
                 PeerBody::Raft(message) => raft(&message, f),
                 PeerBody::Forward(commands) => write!(f, "Forward {} commands", commands.len()),
-                PeerBody::CancelForward { .. } if message.body.is_health() => {
-                    write!(f, "Heartbeat for health")
-                }
+                PeerBody::CancelForward { .. } if message.body.is_health() => match message
+                    .body
+                    .as_read_index_in_term()
+                {
+                    Some((attempt, term)) => write!(f, "ReadIndex {{ attempt: {attempt}, term: {term} }}"),
+                    None => write!(f, "Heartbeat for health"),
+                },
                 PeerBody::CancelForward { numbers, .. } => {
                     write!(f, "CancelForward of {} commands", numbers.len())
                 }

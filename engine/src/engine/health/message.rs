@@ -24,6 +24,8 @@ pub(super) struct Probe {
     pub(super) wants_links: bool,
     /// From a leader: the voters with free disk space are no quorum.
     pub(super) is_quorum_full: bool,
+    /// From a leader: its term, which shows that it accepts read index requests with a term. Otherwise 0.
+    pub(super) leader_term: u64,
 }
 
 /// How well a member could lead.
@@ -47,8 +49,15 @@ pub(super) struct Report {
 impl Message {
     pub(super) fn encode(self) -> PeerBody {
         PeerBody::health(match self {
-            Message::Probe(Probe { sent_at, needed_after, wants_links, is_quorum_full }) => {
-                vec![PROBE, sent_at.as_ms(), needed_after, wants_links.into(), is_quorum_full.into()]
+            Message::Probe(Probe { sent_at, needed_after, wants_links, is_quorum_full, leader_term }) => {
+                vec![
+                    PROBE,
+                    sent_at.as_ms(),
+                    needed_after,
+                    wants_links.into(),
+                    is_quorum_full.into(),
+                    leader_term,
+                ]
             }
             Message::Report(report) => {
                 let Report {
@@ -75,6 +84,7 @@ impl Message {
                 needed_after,
                 wants_links: wants_links != 0,
                 is_quorum_full: is_set(later.first()),
+                leader_term: later.get(1).copied().unwrap_or(0),
             })),
             [
                 REPORT,
@@ -109,7 +119,8 @@ mod tests {
     #[test]
     fn the_encoding_is_stable_and_extensible() {
         let at = Time::from_ms(7);
-        let probe = Probe { sent_at: at, needed_after: 40, wants_links: true, is_quorum_full: false };
+        let probe =
+            Probe { sent_at: at, needed_after: 40, wants_links: true, is_quorum_full: false, leader_term: 0 };
         let report = Report {
             probed_at: at,
             latency_ms: [3, 4, 5, 6],
@@ -119,9 +130,9 @@ mod tests {
             has_good_links: true,
             is_damaged: false,
         };
-        for (message, numbers) in [
-            (Message::Probe(probe), vec![1, 7, 40, 1, 0]),
-            (Message::Report(report), vec![2, 7, 3, 4, 5, 6, 1, 0, 0, 1, 0]),
+        for (message, numbers, required) in [
+            (Message::Probe(probe), vec![1, 7, 40, 1, 0, 0], 4),
+            (Message::Report(report), vec![2, 7, 3, 4, 5, 6, 1, 0, 0, 1, 0], 10),
         ] {
             assert_eq!(
                 message.encode(),
@@ -129,8 +140,8 @@ mod tests {
             );
             assert_eq!(Message::decode(&numbers), Some(message));
             assert_eq!(Message::decode(&[&numbers[..], &[9]].concat()), Some(message));
-            assert_eq!(Message::decode(&numbers[..numbers.len() - 1]), Some(message), "the last is optional");
-            assert_eq!(Message::decode(&numbers[..numbers.len() - 2]), None);
+            assert_eq!(Message::decode(&numbers[..required]), Some(message), "the others are optional");
+            assert_eq!(Message::decode(&numbers[..required - 1]), None);
         }
     }
 }

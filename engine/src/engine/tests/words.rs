@@ -191,7 +191,8 @@ pub(super) fn persist(persist: &Persist) -> String {
 /// What members say while nothing happens: heartbeats that confirm nothing, their answers, hashes.
 pub(super) fn is_idle(message: &PeerMessage) -> bool {
     let PeerBody::Raft(message) = &message.body else {
-        return message.body.is_health() || matches!(message.body, PeerBody::StateHash { .. });
+        return message.body.is_health() && message.body.as_read_index_in_term().is_none()
+            || matches!(message.body, PeerBody::StateHash { .. });
     };
     let is_beat = matches!(message.kind, RaftMessageKind::Heartbeat | RaftMessageKind::HeartbeatResponse);
     is_beat && message.context.is_empty()
@@ -201,6 +202,7 @@ pub(super) fn message(message: &PeerMessage) -> String {
     let PeerMessage { from, to, body, .. } = message;
     let said = match body {
         PeerBody::Raft(message) => raft(message),
+        _ if body.as_read_index_in_term().is_some() => "asks for a read index in its term".to_owned(),
         PeerBody::Forward(commands) => format!("forwards {} commands", commands.len()),
         PeerBody::CancelForward { numbers, .. } => format!("cancels {} commands", numbers.len()),
         PeerBody::Removed => "says that it was removed".to_owned(),

@@ -71,6 +71,16 @@ impl Driver {
         self.is_leader() && self.raw.raft.commit_to_current_term()
     }
 
+    /// The index for a read that began while `follower` was in `term`, if that member and this leader are a quorum.
+    pub(crate) fn read_index_confirmed_by(&self, follower: MemberId, term: u64) -> Option<u64> {
+        let raft = &self.raw.raft;
+        let is_quorum = raft.prs().has_quorum(&[raft.id, follower.0].into_iter().collect());
+        let is_current = term == self.term() && self.can_read();
+        probe!("follower_read_during_membership_change", is_current && raft.has_pending_conf());
+        // While the voters change, a round decides.
+        (is_quorum && is_current && !raft.has_pending_conf()).then(|| self.committed())
+    }
+
     /// To whom leadership is being handed. Nothing can be proposed meanwhile, for one election timeout at most.
     pub fn lead_transferee(&self) -> Option<MemberId> {
         self.raw.raft.lead_transferee.map(MemberId)
