@@ -50,9 +50,13 @@ pub(crate) fn run(arguments: impl Iterator<Item = String>) -> ExitCode {
 fn serve(settings: Settings, level: LeastLevel) -> Result<(), Box<dyn std::error::Error>> {
     let launch = Launch::new(settings)?;
     resources::raise_descriptor_limit();
-    // The main loop, the WAL task and the peer streams wake each other constantly, which is cheapest on one thread.
-    // Clients, long reads and background work have their own.
-    let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(1).enable_all().build()?;
+    // Clients, long reads and background work have threads of their own.
+    let threads = resources::replication_threads().unwrap_or(1);
+    let runtime = tokio::runtime::Builder::new_multi_thread()
+        .worker_threads(threads)
+        .thread_name("replication")
+        .enable_all()
+        .build()?;
     let _level = runtime.spawn(level.follow_signals());
     match runtime.block_on(Box::pin(launch.run(&Process))) {
         Ok(()) => Ok(()),

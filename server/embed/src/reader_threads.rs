@@ -3,6 +3,7 @@
 
 use detcd_member::clock::BoxFuture;
 use detcd_member::readers::{Job, Readers};
+use detcd_net::resources;
 use std::io;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, OnceLock, mpsc};
@@ -32,12 +33,13 @@ pub(crate) struct ReaderThreads {
     waiting: Arc<AtomicUsize>,
     /// For `spawn`, which starts it. It has normal priority, because writes can wait for a checkpoint.
     runtime: OnceLock<Option<Runtime>>,
+    main_loop: OnceLock<Option<Runtime>>,
 }
 
 impl ReaderThreads {
     /// Starts one thread per two cores, named after `what`.
     pub(crate) fn start(what: &str, priority: Priority) -> io::Result<ReaderThreads> {
-        let count = thread::available_parallelism().map_or(1, |cores| cores.get().div_ceil(2));
+        let count = resources::cores().div_ceil(2);
         let (jobs, queue) = mpsc::channel::<Job>();
         let (queue, waiting) = (Arc::new(Mutex::new(queue)), Arc::<AtomicUsize>::default());
         for number in 0..count {
@@ -62,7 +64,7 @@ impl ReaderThreads {
                 }
             })?;
         }
-        Ok(ReaderThreads { jobs, waiting, runtime: OnceLock::new() })
+        Ok(ReaderThreads { jobs, waiting, runtime: OnceLock::new(), main_loop: OnceLock::new() })
     }
 }
 
@@ -79,23 +81,41 @@ impl Readers for ReaderThreads {
     }
 
     fn spawn(&self, task: BoxFuture<'static, ()>) -> JoinHandle<()> {
-        let start = || {
-            let mut builder = Builder::new_multi_thread();
-            let started =
-                builder.worker_threads(BACKGROUND_THREADS).thread_name("background").enable_all().build();
-            started.inspect_err(|error| warn!(%error, "failed to start the background threads")).ok()
-        };
-        match self.runtime.get_or_init(start) {
-            Some(runtime) => runtime.spawn(task),
+        spawn_on(&self.runtime, "background", BACKGROUND_THREADS, task)
+    }
+
+    fn spawn_main_loop(&self, task: BoxFuture<'static, ()>) -> JoinHandle<()> {
+        match resources::replication_threads() {
+            Some(_) => spawn_on(&self.main_loop, "main-loop", 1, task),
             None => tokio::spawn(task),
         }
+    }
+}
+
+/// Starts the runtime on first use. If that fails, the task runs on the caller's.
+fn spawn_on(
+    runtime: &OnceLock<Option<Runtime>>,
+    name: &str,
+    threads: usize,
+    task: BoxFuture<'static, ()>,
+) -> JoinHandle<()> {
+    let start = || {
+        let started =
+            Builder::new_multi_thread().worker_threads(threads).thread_name(name).enable_all().build();
+        started.inspect_err(|error| warn!(%error, name, "failed to start a thread")).ok()
+    };
+    match runtime.get_or_init(start) {
+        Some(runtime) => runtime.spawn(task),
+        None => tokio::spawn(task),
     }
 }
 
 impl Drop for ReaderThreads {
     fn drop(&mut self) {
         // A plain drop blocks, which an async caller must not.
-        if let Some(runtime) = self.runtime.take().flatten() {
+        for runtime in
+            [&mut self.runtime, &mut self.main_loop].into_iter().filter_map(|runtime| runtime.take()?)
+        {
             runtime.shutdown_background();
         }
     }

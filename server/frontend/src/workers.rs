@@ -85,7 +85,7 @@ impl Workers {
     /// Like `start`, with a lower limit on the incomplete and unread requests of all connections.
     #[doc(hidden)]
     pub fn start_within(stop: &watch::Receiver<bool>, unread_bytes_max: usize) -> io::Result<Workers> {
-        let count = thread::available_parallelism().map_or(1, usize::from).min(resources::workers_max());
+        let count = resources::cores().min(resources::workers_max());
         let runtimes = vec![Handle::current().metrics()];
         let mut workers =
             Workers { queues: Vec::new(), ends: Vec::new(), runtimes, abort: watch::Sender::new(()) };

@@ -28,6 +28,12 @@ pub trait Readers: Send + Sync + fmt::Debug {
     fn spawn(&self, task: Pin<Box<dyn Future<Output = ()> + Send>>) -> JoinHandle<()> {
         tokio::spawn(task)
     }
+
+    /// Starts the main loop, on a thread of its own if there are enough cores.
+    #[doc(hidden)]
+    fn spawn_main_loop(&self, task: Pin<Box<dyn Future<Output = ()> + Send>>) -> JoinHandle<()> {
+        tokio::spawn(task)
+    }
 }
 
 /// A job that does this work, unless whoever waits for it has left before it begins; and where they wait.

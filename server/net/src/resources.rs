@@ -4,6 +4,7 @@
 
 use rustix::process::{Resource, getrlimit};
 use std::path::Path;
+use std::sync::LazyLock;
 use tracing::{info, warn};
 
 /// For storage, outgoing peer connections, DNS, logs and TLS reloads.
@@ -31,6 +32,28 @@ pub fn raise_descriptor_limit() {
 
 fn descriptor_limit() -> usize {
     getrlimit(Resource::Nofile).current.unwrap_or(u64::MAX).min(1 << 24) as usize
+}
+
+/// The number of cores that threads are planned for: `DETCD_CORES`, or those that the process may use.
+pub fn cores() -> usize {
+    static CORES: LazyLock<usize> = LazyLock::new(|| {
+        let configured = std::env::var_os("DETCD_CORES").and_then(|value| {
+            let cores =
+                value.to_str().and_then(|text| text.parse().ok()).filter(|cores| (1..=1024).contains(cores));
+            if cores.is_none() {
+                tracing::warn!(?value, "ignoring DETCD_CORES; set it to a number from 1 to 1024");
+            }
+            cores
+        });
+        configured.unwrap_or_else(|| std::thread::available_parallelism().map_or(1, usize::from))
+    });
+    *CORES
+}
+
+/// The threads for the WAL task and the peer connections. `None` if they share one with the main loop, because on few
+/// cores the wake-ups between threads cost more than they gain.
+pub fn replication_threads() -> Option<usize> {
+    (cores() >= 4).then(|| (cores() / 4).min(4))
 }
 
 /// Each worker's runtime holds four descriptors. On a host with many cores they get at most an eighth of the limit.

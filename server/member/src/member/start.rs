@@ -218,8 +218,9 @@ fn start(recovery: Recovery, mut setup: Setup, deps: Deps, seed: u64) -> Member 
         named: None,
     };
     let log_task = tokio::spawn(log_task.run(failures));
+    let threads = Arc::clone(&outlets.readers);
     let main_loop = MainLoop::new(engine, Arc::clone(&clock), inboxes, outlets, Replies::new(me, boot));
-    let main_loop = tokio::spawn(main_loop.run(first_output));
+    let main_loop = threads.spawn_main_loop(Box::pin(main_loop.run(first_output)));
 
     Member {
         handle,

@@ -34,8 +34,9 @@ use std::error::Error;
 use std::fmt;
 use std::io;
 use std::mem::take;
-use std::sync::{Arc, Mutex, Weak};
+use std::sync::{Arc, Mutex, OnceLock, Weak};
 use std::time::Duration;
+use tokio::runtime::Handle;
 use tokio::sync::mpsc;
 use tokio::task::JoinHandle;
 use tonic::transport::{Channel, Endpoint};
@@ -126,6 +127,8 @@ pub struct GrpcTransport {
     peers: Mutex<Peers>,
     configured: Vec<Member>,
     starting: StartingService,
+    /// The runtime of `attach`, so that connections do not run on the main loop's thread.
+    runtime: OnceLock<Handle>,
 }
 
 #[derive(Debug, Default)]
@@ -153,8 +156,8 @@ struct Outgoing {
 impl GrpcTransport {
     /// Without peers, until it is attached.
     pub fn new(clock: Arc<dyn Clock>, dialer: Arc<dyn Dial>, metrics: Arc<PeerMetrics>) -> GrpcTransport {
-        let (peers, configured, starting) = Default::default();
-        GrpcTransport { clock, dialer, metrics, peers, configured, starting }
+        let (peers, configured, starting, runtime) = Default::default();
+        GrpcTransport { clock, dialer, metrics, peers, configured, starting, runtime }
     }
 
     /// The service for the peer URLs while the member repairs its files.
@@ -172,6 +175,10 @@ impl GrpcTransport {
 
     fn peers(&self) -> std::sync::MutexGuard<'_, Peers> {
         self.peers.lock().expect("no panic while it is held")
+    }
+
+    fn spawn(&self, task: impl Future<Output = ()> + Send + 'static) -> JoinHandle<()> {
+        self.runtime.get().expect("the transport is attached").spawn(task)
     }
 
     fn prober(&self, peer: MemberId, inbox: &PeerInbox) -> Prober {
@@ -201,7 +208,7 @@ impl GrpcTransport {
             label: id.to_string(),
             acks: RepeatedAcks::default(),
             control: router,
-            task: tokio::spawn(stream.run()),
+            task: self.spawn(stream.run()),
             recorded: None,
         }
     }
@@ -219,7 +226,7 @@ impl GrpcTransport {
             let (queue, messages) = mpsc::channel(STRANGER_QUEUE_MESSAGES);
             queue.try_send(message).expect("there is room for one");
             strangers.insert(to, queue);
-            tokio::spawn(tell_stranger(urls, messages, self.prober(to, inbox), Arc::clone(&self.clock)));
+            self.spawn(tell_stranger(urls, messages, self.prober(to, inbox), Arc::clone(&self.clock)));
         }
     }
 }
@@ -227,6 +234,7 @@ impl GrpcTransport {
 impl Transport for GrpcTransport {
     fn attach(&self, inbox: PeerInbox) {
         self.metrics.is(inbox.me);
+        self.runtime.get_or_init(Handle::current);
         self.peers().inbox = Some(inbox);
     }
 
