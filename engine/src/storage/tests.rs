@@ -11,7 +11,7 @@ use crate::memory_member::{first_state, write_snapshot};
 use crate::mvcc::FileChanges;
 use crate::random::Random;
 use crate::request::*;
-use crate::snapshot::{Reader, Writer, meta_of};
+use crate::snapshot::{Reader, SnapshotError, Writer, meta_of};
 use crate::state::{Outcome, State};
 use bytes::Bytes;
 
@@ -263,5 +263,90 @@ fn files_whose_guessed_boundary_is_within_a_value_are_rewritten_together() {
         let mut cleanup = Cleanup::begin(state.view(), FILE_BYTES, urgency).unwrap();
         let rewrites = std::iter::repeat_with(|| cleanup.step()).flatten().next().unwrap();
         assert_eq!(rewrites.iter().map(|rewrite| rewrite.stubs.len()).collect::<Vec<_>>(), expected);
+    }
+}
+
+#[test]
+fn a_checkpoint_writes_only_the_leases_that_changed() {
+    let mut disk = MemoryFiles::default();
+    let mut state = disk.page(&first_state(1).1);
+    (1..=10_000).for_each(|id| drop(state.leases.grant(LeaseId(id), 10)));
+    disk.flush_all(&mut state);
+    for round in 1..=6 {
+        // A rewrite of the index that finishes after the next flush must not undo that flush's changes.
+        let rewritten = disk.clean_up(&state.view(), CleanupPlan::SparseFilesAndIndex, FILE_BYTES);
+        state.leases.revoke(LeaseId(round * 1000)).unwrap();
+        state.leases.grant(LeaseId(-round), 10).unwrap();
+        if round % 2 == 0 {
+            state.mvcc.write().put(b"key", b"value", LeaseId(-round));
+        }
+        let used_bytes = |disk: &MemoryFiles| disk.files.values().map(Bytes::len).sum::<usize>();
+        let before_bytes = used_bytes(&disk);
+        disk.flush_all(&mut state);
+        let written_bytes = used_bytes(&disk) - before_bytes + write_manifest(meta_of(&state), state.view()).len();
+        assert!(written_bytes < 1000, "round {round} wrote {written_bytes} bytes");
+        rewritten.into_iter().for_each(|update| state.update_files(update));
+        let restarted = disk.restart(&state);
+        assert_eq!(restarted.leases.view(), state.leases.view());
+        state = restarted;
+    }
+}
+
+/// A paged state with one value of 100 bytes for each of `contents`.
+fn with_values(disk: &mut MemoryFiles, contents: std::ops::Range<u8>) -> State {
+    let mut state = disk.page(&first_state(1).1);
+    for (key, content) in (0..).zip(contents) {
+        state.mvcc.write().put(&[key], &[content; 100], LeaseId(0));
+    }
+    state
+}
+
+/// Transfers a state to a receiver that has the first ten values of `earlier`. Returns the value bytes that it stores.
+fn resume(earlier: &State, later: &State, omits_values: bool) -> Result<usize, SnapshotError> {
+    let (mut receipt, mut file) = (Receipt::default(), ValueFileWriter::new(FileId::new(7)));
+    for stub in earlier.mvcc.history_from(0).take(10) {
+        receipt.push(stub);
+        file.push(stub);
+    }
+    let (mut received, file) = (Received::default(), file.finish().1);
+    assert!(Receipt::decode(7, receipt.encode(7).into()).unwrap().add_to(&mut received, &file));
+    assert!(!receipt.add_to(&mut received, &file), "the addresses repeat");
+    let revision = if omits_values { received.resume_revision() } else { 0 };
+    let mut writer = Writer::sequential(meta_of(later), later.view()).resuming_at(revision);
+    let mut reader = Reader::resuming(received);
+    loop {
+        assert!(writer.upcoming().iter().all(|record| record.mod_revision() >= revision));
+        MemoryFiles::default().load(later.values(), writer.upcoming());
+        let Some(piece) = writer.next_piece() else { break };
+        reader.push(&piece)?;
+    }
+    let stored_bytes = reader.take_values().1.len();
+    let (_, state) = reader.finish_paged(vec![file], Vec::new())?;
+    assert_eq!(state.values().locate(&state.mvcc.get(&[5]).unwrap()), Some(Location { file: 7, offset: 500 }));
+    Ok(stored_bytes)
+}
+
+#[test]
+fn a_resumed_transfer_reuses_only_identical_versions() {
+    let mut disk = MemoryFiles::default();
+    let (earlier, mut later) = (with_values(&mut disk, 0..12), with_values(&mut disk, 0..15));
+    later.mvcc.write().delete_range(&KeyRange::One(vec![2].into()));
+    later.mvcc.write().put(&[3], &[9; 100], LeaseId(0));
+    later.mvcc.compact(later.mvcc.revision()).unwrap();
+    assert_eq!([true, false].map(|omits_values| resume(&earlier, &later, omits_values)), [Ok(600), Ok(600)]);
+    let error = resume(&with_values(&mut disk, 1..13), &later, true).unwrap_err();
+    assert!(error.problem.contains("no earlier transfer delivered its value"), "{error}");
+}
+
+#[test]
+fn a_truncated_corrupt_or_foreign_receipt_is_rejected() {
+    let mut receipt = Receipt::default();
+    with_values(&mut MemoryFiles::default(), 0..3).mvcc.history_from(0).for_each(|stub| receipt.push(stub));
+    let bytes = receipt.encode(7);
+    assert!(Receipt::decode(8, bytes.clone().into()).is_none());
+    for at in 0..bytes.len() {
+        let mut flipped = bytes.clone();
+        flipped[at] ^= 1;
+        assert!([flipped, bytes[..at].to_vec()].into_iter().all(|bytes| Receipt::decode(7, bytes.into()).is_none()));
     }
 }

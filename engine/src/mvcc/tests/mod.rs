@@ -2,6 +2,7 @@
 
 mod compaction;
 mod model;
+mod packed;
 mod random;
 mod rebuild;
 mod script;

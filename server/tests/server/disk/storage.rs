@@ -3,10 +3,11 @@
 use super::identity::Recording;
 use super::power::{Kept, Machine, Tree};
 use super::recovery::{Keys, config_in, deps_on};
-use detcd::disk::downgrade::to_format_1;
+use detcd::disk::downgrade::{to_format_1, to_format_2};
 use detcd::member::{Member, Options};
 use detcd_engine::key_range::KeyRange;
 use detcd_engine::request::{RangeRequest, Request, Response};
+use detcd_engine::storage::named_files;
 use detcd_testkit::eventually;
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -119,4 +120,25 @@ async fn a_conversion_that_fills_the_disk_can_be_repeated() {
     machine.has_room_for(None);
     to_format_1(&machine.boot(), Path::new("/data"), &|_, _| {}).await.unwrap();
     assert_eq!(recovered_puts(&machine.left(Kept::All, Kept::All)).await, PUTS);
+}
+
+#[tokio::test]
+async fn an_interrupted_conversion_to_format_2_loses_nothing() {
+    let machine = Machine::with(&Tree::from([("/data".into(), None)]));
+    write_and_clean_up(&machine).await;
+    machine.remember();
+    to_format_2(&machine.boot(), Path::new("/data"), &|_, _| {}).await.unwrap();
+    let mut checked_runs = 0;
+    for tree in machine.left_at_any_time().into_keys() {
+        assert_eq!(recovered_puts(&tree).await, PUTS);
+        let read = |path: &str| tree[&Path::new("/data/member").join(path)].clone().unwrap();
+        if String::from_utf8(read("meta")).unwrap().contains("format 2\n") {
+            let manifests = contents(&Machine::with(&tree), "snap");
+            for run in manifests.iter().flat_map(|manifest| named_files(manifest).unwrap().unwrap().runs) {
+                assert!(read(&format!("values/{run:016x}.idx")).starts_with(b"DETCDRUN\x01\0\0\0"));
+                checked_runs += 1;
+            }
+        }
+    }
+    assert!(checked_runs >= 2);
 }

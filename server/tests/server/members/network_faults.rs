@@ -11,7 +11,7 @@ use std::process::Command;
 use std::time::Duration;
 
 /// Adds `new` as a voter with these peer URLs, and starts it. It listens on its own `peer_url` only.
-async fn join(cluster: &mut Cluster, mut new: Process, urls: Vec<String>) {
+async fn begin_join(cluster: &mut Cluster, mut new: Process, urls: Vec<String>) {
     let founder = &cluster.members[0];
     let listed: Vec<String> = urls.iter().map(|url| format!("{}={url}", new.name)).collect();
     new.add_flag(&format!("--initial-advertise-peer-urls={}", urls.join(",")));
@@ -19,8 +19,12 @@ async fn join(cluster: &mut Cluster, mut new: Process, urls: Vec<String>) {
     let request = pb::MemberAddRequest { peer_ur_ls: urls, is_learner: false };
     ClusterClient::new(founder.channel()).member_add(request).await.unwrap();
     new.start();
-    new.ready().await;
     cluster.members.push(new);
+}
+
+async fn join(cluster: &mut Cluster, new: Process, urls: Vec<String>) {
+    begin_join(cluster, new, urls).await;
+    cluster.members.last().unwrap().ready().await;
 }
 
 /// One member, with a state of several snapshot chunks.
@@ -132,4 +136,39 @@ async fn a_cluster_forms_although_dns_is_slow() {
     }
     cluster.start_all();
     accepts_a_write(&cluster.members[0]).await;
+}
+
+/// The relay's delay makes the transfer of 24 MiB take seconds. The members run with a thread for the main loop.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_snapshot_transfer_resumes_after_a_restart_of_either_member() {
+    let flags = [AT_ONCE, "--memory-budget-bytes=67108864"];
+    let mut cluster = Cluster::alone(&flags).await;
+    let value = |number: u8| vec![number; 128 * 1024];
+    for number in 0..192 {
+        cluster.members[0].kv().put(put(format!("key/{number:03}"), value(number))).await.unwrap();
+    }
+    let mut new = cluster.newcomer("m2", &flags);
+    let (relay, values) = (Relay::to(&new.peer_url, Duration::from_millis(10)).await, new.data_dir.join("member/values"));
+    let receipts = || if values.exists() { crate::disk::files(&values, ".rcv").len() } else { 0 };
+    new.set_variable("DETCD_CORES", 8);
+    cluster.members[0].set_variable("DETCD_CORES", 4);
+    begin_join(&mut cluster, new, vec![relay.url.clone()]).await;
+    for restarted in [1, 0] {
+        let before = receipts();
+        eventually("more value files", || async { (receipts() >= before + 2).then_some(()) }).await;
+        cluster.members[restarted].kill();
+        cluster.members[restarted].start();
+    }
+    let new = &cluster.members[1];
+    new.has_logged("\"msg\":\"applied snapshot\"").await;
+    let log = new.log();
+    let saved = log.lines().find(|line| line.contains("received and saved")).unwrap();
+    let saved: serde_json::Value = serde_json::from_str(saved).unwrap();
+    assert!(saved["incoming-snapshot-size-bytes"].as_u64().unwrap() < 17 << 20, "{log}");
+    assert_eq!(receipts(), 0);
+    accepts_a_write(new).await;
+    let found = new.kv().max_decoding_message_size(usize::MAX).range(detcd_testkit::local_range("key/")).await;
+    assert!(found.unwrap().into_inner().kvs.iter().map(|kv| kv.value().to_vec()).eq((0..192).map(value)));
+    cluster.members[1].ask_to_stop();
+    assert!(cluster.members[1].ended().await.success());
 }

@@ -2,6 +2,7 @@ package main
 
 import (
 	"context"
+	"crypto/tls"
 	"fmt"
 	"os"
 	"slices"
@@ -12,6 +13,8 @@ import (
 	"detcd/clients/launch"
 	clientv3 "go.etcd.io/etcd/client/v3"
 	"go.uber.org/zap"
+	"google.golang.org/grpc"
+	"google.golang.org/grpc/backoff"
 )
 
 type server struct{ name, path string }
@@ -24,12 +27,21 @@ type cluster struct {
 	clients []*clientv3.Client
 	// endpoints has the leader first.
 	endpoints []string
+	// Both are nil without TLS.
+	tls       *tls.Config
+	loadFlags []string
 }
 
 // The offsets of the ports after the three client ports.
 const peerPorts, proxiedPorts = 3, 6
 
-func loopback(offset int) string { return fmt.Sprintf("http://127.0.0.1:%d", *firstPort+offset) }
+func loopback(offset int) string {
+	scheme := "http"
+	if *usesTLS {
+		scheme = "https"
+	}
+	return fmt.Sprintf("%s://127.0.0.1:%d", scheme, *firstPort+offset)
+}
 
 // start returns once every member serves.
 func (s server) start(size int) *cluster { return s.startBehind(size, peerPorts) }
@@ -37,7 +49,10 @@ func (s server) start(size int) *cluster { return s.startBehind(size, peerPorts)
 // startBehind starts members that listen for peers at the ports from listenPorts on, and advertise the usual ones.
 func (s server) startBehind(size, listenPorts int) *cluster {
 	c := &cluster{dir: must(os.MkdirTemp(*dataDir, "bench"))}
-	var peers []string
+	var peers, tlsFlags []string
+	if *usesTLS {
+		tlsFlags, c.loadFlags, c.tls = mutualTLS(c.dir)
+	}
 	for i := range size {
 		peers = append(peers, fmt.Sprintf("m%d=%s", i, loopback(peerPorts+i)))
 	}
@@ -46,7 +61,7 @@ func (s server) startBehind(size, listenPorts int) *cluster {
 			Program: s.path, Name: fmt.Sprint("m", i), DataDir: fmt.Sprintf("%s/m%d", c.dir, i),
 			ClientURL: loopback(i), PeerURL: loopback(peerPorts + i), ListenPeerURL: loopback(listenPorts + i),
 			InitialCluster: strings.Join(peers, ","),
-			Flags:          []string{"--quota-backend-bytes=8589934592", "--log-level=error"},
+			Flags:          append([]string{"--quota-backend-bytes=137438953472", "--log-level=error"}, tlsFlags...),
 			Log:            os.Stderr,
 		}
 		c.configs, c.members = append(c.configs, config), append(c.members, must(config.Start()))
@@ -67,7 +82,10 @@ func (s server) startBehind(size, listenPorts int) *cluster {
 
 // connect opens a connection that lasts until the cluster stops.
 func (c *cluster) connect(endpoint string) *clientv3.Client {
-	client := must(clientv3.New(clientv3.Config{Endpoints: []string{endpoint}, Logger: zap.NewNop()}))
+	// gRPC's default delay of a second between attempts would be part of each restart time.
+	const retry = 10 * time.Millisecond
+	quickly := grpc.WithConnectParams(grpc.ConnectParams{Backoff: backoff.Config{BaseDelay: retry, Multiplier: 1, MaxDelay: retry}, MinConnectTimeout: time.Hour})
+	client := must(clientv3.New(clientv3.Config{Endpoints: []string{endpoint}, TLS: c.tls, DialOptions: []grpc.DialOption{quickly}, Logger: zap.NewNop()}))
 	c.clients = append(c.clients, client)
 	return client
 }

@@ -35,6 +35,7 @@ var cpuWorkloads = []cpuWorkload{
 	{"watch event, 1 member", 1, 1000 * watchers,
 		"watch-latency --clients=20 --conns=20 --streams=20 --watchers-per-stream=10 --val-size=256 --put-rate=250 --put-total=%d"},
 	{"put, one client, 3 members", 3, 3000, "put" + keySpace + " --total=%d"},
+	{"linearizable get, one client, 3 members", 3, 6000, "range key --total=%d"},
 }
 
 func (w cpuWorkload) microsPerOperation(s server) float64 {
@@ -49,7 +50,7 @@ func (w cpuWorkload) microsPerOperation(s server) float64 {
 	var output []byte
 	micros := c.cpuMicrosPer(w.operations, func() {
 		var err error
-		output, err = exec.Command(*loadPath, arguments...).CombinedOutput()
+		output, err = exec.Command(*loadPath, append(arguments, c.loadFlags...)...).CombinedOutput()
 		if err != nil || strings.Contains(string(output), "Error distribution") {
 			panic(fmt.Sprintf("%s failed with %s: %v\n%s", w.name, s.name, err, output))
 		}
@@ -76,9 +77,16 @@ func compareCPU(servers []server, filter *regexp.Regexp) {
 			comparison = fmt.Sprintf("%.1f | %.2f", theirs, ours/theirs)
 			bars = append(bars, bar{w.name, ours / theirs})
 		}
+		if baseline := samples["baseline"]; len(baseline) > 0 {
+			comparison += fmt.Sprintf(" | %.1f", quantile(baseline, 0.5))
+		}
 		rows = append(rows, fmt.Sprintf("%s | %.1f | %s", w.name, ours, comparison))
 	}
-	printTable([]string{"CPU time per operation", "detcd, µs", "etcd, µs", "Ratio"}, rows)
+	header := []string{"CPU time per operation", "detcd, µs", "etcd, µs", "Ratio"}
+	if *baselinePath != "" {
+		header = append(header, "baseline, µs")
+	}
+	printTable(header, rows)
 	if *chartPath != "" && len(bars) > 0 {
 		writeChart(*chartPath, bars)
 	}

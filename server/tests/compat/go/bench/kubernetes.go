@@ -32,12 +32,7 @@ func kubernetes(c *cluster, objects int) []figure {
 	}
 	swap := func(n int) {
 		key := fmt.Sprintf("/registry/%d/namespace-%d/object-%d", n%resources, n%997, n)
-		response := must(client.Txn(ctx).If(clientv3.Compare(clientv3.ModRevision(key), "=", revisions[n])).
-			Then(clientv3.OpPut(key, value[:2<<10+n*7919%(6<<10)])).Else(clientv3.OpGet(key)).Commit())
-		if !response.Succeeded {
-			panic("the compare-and-swap of " + key + " failed")
-		}
-		revisions[n] = response.Header.Revision
+		revisions[n] = compareAndSwap(client, key, value[:2<<10+n*7919%(6<<10)], revisions[n])
 	}
 	micros := c.cpuMicrosPer(passes*objects, func() {
 		for pass := range passes {

@@ -20,6 +20,11 @@ var (
 	only      = flag.String("only", "", "regular expression that selects workloads by name")
 	chartPath = flag.String("chart", "", "file for an SVG chart of the CPU ratios")
 	firstPort = flag.Int("port", 23790, "first of nine free loopback ports")
+	usesTLS   = flag.Bool("tls", false, "mutual TLS for clients and peers, in the CPU and large workloads")
+
+	baselinePath   = flag.String("baseline", "", "another build of detcd, for the CPU and large workloads")
+	largeKeys      = flag.Int("keys", 10_000_000, "keys of the large workload")
+	largeMegabytes = flag.Int("megabytes", 5000, "objects of the large workload, in MB; the disk needs four times as much")
 )
 
 func main() {
@@ -34,7 +39,15 @@ func main() {
 	if *etcdPath != "" {
 		servers = append(servers, server{"etcd", *etcdPath})
 	}
-	compareCPU(servers, filter)
+	withBaseline := slices.Clone(servers)
+	if *baselinePath != "" {
+		withBaseline = append(withBaseline, server{"baseline", *baselinePath})
+	}
+	compareCPU(withBaseline, filter)
+	compareLarge(withBaseline, filter)
+	if *usesTLS {
+		return
+	}
 	compareFairness(servers, filter)
 	compareFaults(servers, filter)
 	compareLogins(servers, filter)

@@ -22,7 +22,8 @@ var (
 	to   = flag.String("to", "detcd", "binary to upgrade to")
 	port = flag.Int("port", 15500, "first of six free loopback ports")
 
-	convert = flag.Bool("convert", true, "convert the data directories to format 1 before the downgrade")
+	convert = flag.Bool("convert", true, "convert the data directories before the downgrade")
+	format  = flag.String("format", "1", "directory format to convert to")
 )
 
 const size = 3
@@ -97,7 +98,7 @@ func TestRollingUpgrade(t *testing.T) {
 			}
 			must(0, member.Stop())
 			if converts {
-				command := exec.Command(*to, "convert", "--to-format=1", fmt.Sprintf("--data-dir=%s/m%d", dir, i))
+				command := exec.Command(*to, "convert", "--to-format="+*format, fmt.Sprintf("--data-dir=%s/m%d", dir, i))
 				if output, err := command.CombinedOutput(); err != nil {
 					t.Fatalf("detcd convert: %v: %s", err, output)
 				}

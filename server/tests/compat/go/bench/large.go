@@ -1,0 +1,123 @@
+package main
+
+import (
+	"context"
+	"fmt"
+	"math"
+	"regexp"
+	"strings"
+	"time"
+
+	clientv3 "go.etcd.io/etcd/client/v3"
+)
+
+// largeWorkload measures what limits the size and the throughput of one cluster.
+type largeWorkload struct {
+	name    string
+	members int
+	run     func(c *cluster) []figure
+}
+
+func largeWorkloads() (workloads []largeWorkload) {
+	add := func(name string, size, members int, run func(*cluster, int) []figure) {
+		workloads = append(workloads, largeWorkload{fmt.Sprintf(name, size), members, func(c *cluster) []figure { return run(c, size) }})
+	}
+	for _, divisor := range []int{10, 1} {
+		add("%d keys", *largeKeys/divisor, 1, manyKeys)
+		add("%d MB of objects", *largeMegabytes/divisor, 3, replaceMember)
+	}
+	add("%d leases", 100_000, 1, checkpointWithLeases)
+	add("writes of %d bytes", 512, 3, serialTime)
+	add("writes of %d bytes", 8<<10, 3, serialTime)
+	return workloads
+}
+
+func compareLarge(servers []server, filter *regexp.Regexp) {
+	for _, w := range largeWorkloads() {
+		if !filter.MatchString("large, " + w.name) {
+			continue
+		}
+		header, rows := []string{w.name}, []string{}
+		for _, s := range servers {
+			progress("%s, %s", w.name, s.name)
+			header = append(header, s.name)
+			for i, f := range w.measure(s) {
+				if i == len(rows) {
+					rows = append(rows, f.name)
+				}
+				rows[i] += strings.Replace(fmt.Sprintf(" | %.2f", f.value), "NaN", "-", 1)
+			}
+		}
+		printTable(header, rows)
+	}
+}
+
+func (w largeWorkload) measure(s server) []figure {
+	c := s.start(w.members)
+	defer c.stop()
+	return w.run(c)
+}
+
+// objectKey returns distinct keys of 40 bytes, in random order.
+func objectKey(n int) string {
+	return fmt.Sprintf("/registry/pods/team-%03d/%016x", n%997, uint64(n)*0x9e3779b97f4a7c15)
+}
+
+// fill puts count objects from first on, in transactions.
+func fill(client *clientv3.Client, first, count int, value string) {
+	batch := min(100, 500_000/len(value))
+	parallel(8, (count+batch-1)/batch, func(b int) {
+		var puts []clientv3.Op
+		for n := b * batch; n < min(count, (b+1)*batch); n++ {
+			puts = append(puts, clientv3.OpPut(objectKey(first+n), value))
+		}
+		must(client.Txn(context.Background()).Then(puts...).Commit())
+	})
+}
+
+// compactAll overwrites one key and compacts everything before that.
+func compactAll(client *clientv3.Client) {
+	ctx := context.Background()
+	must(client.Compact(ctx, must(client.Put(ctx, "revision", "")).Header.Revision))
+}
+
+func manyKeys(c *cluster, keys int) []figure {
+	const compactions = 5
+	client, emptyBytes := c.connect(c.endpoints[0]), c.anonymousBytes()
+	for tenth := range 10 {
+		fill(client, tenth*(keys/10), keys/10, strings.Repeat("v", 64))
+		compactAll(client)
+	}
+	c.awaitIdle()
+	bytesPerKey := func() float64 { return (c.anonymousBytes() - emptyBytes) / float64(keys) }
+	figures := []figure{{"memory per key, B", bytesPerKey()}}
+	compacting := c.threadMicros(0, func() {
+		for range compactions {
+			compactAll(client)
+			c.awaitIdle()
+		}
+	})
+	c.members[0].Kill()
+	started := time.Now()
+	c.members[0] = must(c.configs[0].Start())
+	expect("keys", c.awaitKeys(c.endpoints[0]), keys/10*10)
+	restart := time.Since(started)
+	c.awaitIdle()
+	return append(figures,
+		figure{"memory per key after a restart, B", bytesPerKey()},
+		figure{"restart after SIGKILL, s", restart.Seconds()},
+		figure{"CPU time of a put, its compaction and an idle second, ms", compacting.total / compactions / 1000})
+}
+
+// checkpointWithLeases reports what a checkpoint writes besides the keys and values that have changed.
+func checkpointWithLeases(c *cluster, leases int) []figure {
+	client := c.connect(c.endpoints[0])
+	parallel(256, leases, func(int) { must(client.Grant(context.Background(), 3600)) })
+	fill(client, 0, 1000, strings.Repeat("v", 100_000))
+	c.awaitIdle()
+	written := math.NaN()
+	if run := c.newestFileBytes("values/*.idx"); run > 0 {
+		written = (run + c.newestFileBytes("snap/*.snap")) / 1000
+	}
+	return []figure{{"manifest and index run of a checkpoint, kB", written}}
+}
