@@ -56,6 +56,7 @@ pub const TARGETS: [Target; 20] = [
     ("snapshot_decode", snapshot_decode::run),
     ("manifest_decode", storage_decode::manifest),
     ("index_run_decode", storage_decode::index_run),
+    ("receipt_decode", storage_decode::receipt),
     ("value_footer_decode", storage_decode::value_footer),
     ("backup_read", backup_read::run),
     ("peer_frame", peer_frame::run),

@@ -11,7 +11,7 @@ use detcd_engine::request::{LeaseId, PutLease, PutRequest, PutValue, Request};
 use detcd_engine::snapshot::{Reader, Writer};
 use detcd_engine::state::State;
 use detcd_engine::storage::{
-    FileId, FilesUpdate, NewIndex, RunReader, ValueFile, ValueFileWriter, named_files,
+    FileId, FilesUpdate, NewIndex, Receipt, Received, RunReader, ValueFile, ValueFileWriter, named_files,
 };
 use std::error::Error;
 use std::sync::OnceLock;
@@ -83,6 +83,26 @@ pub fn value_footer(input: &[u8]) {
         let end = state.values().locate(&stub).map(|found| found.offset + stub.value_bytes() as u64);
         assert!(end <= Some(files.data_bytes), "{stub:?} lies beyond the values");
     }
+}
+
+/// The receipt of a value file, raw or with arbitrary entries and a valid checksum.
+pub fn receipt(input: &[u8]) {
+    /// Magic number, version and file number.
+    const HEAD_BYTES: usize = 20;
+    let (files, (is_raw, body)) = (valid_files(), split(input));
+    let mut bytes = body.to_vec();
+    if !is_raw {
+        bytes = [&Receipt::default().encode(VALUES)[..HEAD_BYTES], &files.data_bytes.to_le_bytes(), body]
+            .concat();
+        bytes.extend(crc32c::crc32c(&bytes).to_le_bytes());
+    }
+    let Some(receipt) = Receipt::decode(VALUES, bytes.clone().into()) else { return };
+    assert_eq!(receipt.encode(VALUES), bytes, "a receipt has one encoding");
+    let file =
+        ValueFile::decode(FileId::new(VALUES), files.data_bytes, files.footer.into()).expect("it is valid");
+    let (mut received, fits) = (Received::default(), receipt.data_bytes() == files.data_bytes);
+    assert_eq!(receipt.add_to(&mut received, &file), fits, "a receipt must have its file's length");
+    assert!(received.resume_revision() >= 0);
 }
 
 fn raw_or_changed(input: &[u8], valid: &[u8]) -> Vec<u8> {
