@@ -10,12 +10,14 @@
 //!
 //! A paged state writes only what has changed, so one is also due whenever its write buffer is full, after
 //! `LOG_BYTES_MIN` of log, and when a compaction has freed as much as a buffer holds, so that its files are cleaned up.
+//! One also follows a compaction that passed that many index entries, so that a restart need not pack them again.
 //!
 //! One is due at once where the cluster's version went down: only with that can an older release start here; and where the
 //! shell wants one, as files of its disk are damaged or are to shrink.
 
 use super::Engine;
 use crate::interface::DiskWork;
+use crate::mvcc::RECORD_OVERHEAD_BYTES;
 use crate::release::Release;
 use crate::snapshot::{Checkpoint, meta_of};
 use crate::state::State;
@@ -44,6 +46,8 @@ pub(super) struct Checkpoints {
     wanted: u8,
     /// Of the state in the last snapshot.
     state_bytes: u64,
+    /// `Store::swept` of the same.
+    swept: u64,
     log_bytes: u64,
     commands: u64,
 }
@@ -73,6 +77,7 @@ impl Checkpoints {
             has_failed: false,
             wanted: 0,
             state_bytes: state.mvcc.state_bytes(),
+            swept: 0,
             log_bytes: 0,
             commands: 0,
         }
@@ -126,7 +131,7 @@ impl Checkpoints {
     pub(super) fn installed(&mut self, index: u64, state: &State) {
         self.written = Place::of(index, state);
         self.has_failed = false;
-        self.state_bytes = state.mvcc.state_bytes();
+        (self.state_bytes, self.swept) = (state.mvcc.state_bytes(), 0);
         self.log_bytes = 0;
         self.commands = 0;
     }
@@ -145,9 +150,11 @@ impl Engine {
             && due.log_bytes >= due.state_bytes.min(self.state.mvcc.state_bytes());
         let (values, buffer_bytes) = (self.state.values(), self.limits.buffer_bytes);
         let has_shrunk = self.state.mvcc.state_bytes() + buffer_bytes <= due.state_bytes;
+        let swept_bytes = self.state.mvcc.swept().saturating_sub(due.swept) * RECORD_OVERHEAD_BYTES;
+        let has_packed = swept_bytes >= buffer_bytes && !self.state.mvcc.is_sweeping();
         let is_outweighed = is_outweighed
             || values.is_paged()
-                && (values.active.size_bytes >= buffer_bytes || has_enough_bytes || has_shrunk);
+                && (values.active.size_bytes >= buffer_bytes || has_enough_bytes || has_shrunk || has_packed);
         let is_due = match due.again_at {
             Some(again_at) => self.now >= again_at || has_shrunk,
             None => is_outweighed || due.wanted > 0 || self.state.cluster_version() < due.written.reader,
@@ -164,6 +171,7 @@ impl Engine {
         probe!("checkpoint_due_by_bytes", is_outweighed && !has_enough_commands);
         probe!("checkpoint_during_compaction", self.state.mvcc.is_sweeping());
         self.checkpoints.state_bytes = self.state.mvcc.state_bytes();
+        self.checkpoints.swept = self.state.mvcc.swept();
         self.checkpoints.log_bytes = 0;
         self.checkpoints.commands = 0;
         let meta = meta_of(&self.state);

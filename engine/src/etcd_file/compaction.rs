@@ -1,16 +1,17 @@
 //! What a member keeps of a compaction, so that it can later return the `HashKV` that etcd computes during it.
 //!
 //! That hash covers the changes between the previous compacted revision and this one, preceded by the older versions
-//! that are still live. A small compaction of a large store hashes only the changes. The older versions are hashed on
+//! that are still live. In a large store, a compaction hashes only the changes. The older versions are hashed on
 //! request: each is still in the store, or a later compaction has kept its checksum.
 
 use super::hash_kv::{Checksum, HashKv, KvHash};
 use crate::mvcc::{Position, View};
 use std::cmp::Reverse;
 
-/// The whole hash is computed at once if the store has at most this many keys, plus `KEYS_PER_CHANGE` for each change.
+/// The whole hash is computed at once if the store has at most this many keys.
 const EAGER_KEYS: u64 = 4096;
-const KEYS_PER_CHANGE: u64 = 16;
+/// It is also computed at once if the compaction removes more than one of this many keys, which then pays for it.
+const KEYS_PER_REMOVAL: u64 = 16;
 
 /// The result of a `CompactionScan`.
 #[derive(Debug)]
@@ -54,6 +55,7 @@ impl Compaction {
 #[derive(Debug)]
 pub struct CompactionScan {
     before: View,
+    is_small: bool,
     eager: Option<HashKv>,
     next: Position,
     removed_max: usize,
@@ -63,15 +65,7 @@ pub struct CompactionScan {
 impl CompactionScan {
     /// `before` is the store before its compaction to `revision`, which must be positive.
     pub fn begin(before: View, revision: i64) -> CompactionScan {
-        CompactionScan::with_limits(before, revision, EAGER_KEYS, KEYS_PER_CHANGE)
-    }
-
-    fn with_limits(before: View, revision: i64, eager_keys: u64, keys_per_change: u64) -> CompactionScan {
         let (previous, keys) = (before.compacted_revision(), before.keys_at(revision));
-        let changes = before.changes_since(previous) - before.changes_since(revision);
-        // This includes a store without keys, for which etcd has another rule.
-        let eager = (keys <= eager_keys + keys_per_change * changes)
-            .then(|| HashKv::begin(&before, revision).expect("it was readable before the compaction"));
         let found = Compaction {
             previous,
             revision,
@@ -79,24 +73,24 @@ impl CompactionScan {
             changes: Checksum::default(),
             removed: Some(Vec::new()),
         };
-        let removed_max = (EAGER_KEYS + keys / KEYS_PER_CHANGE) as usize;
-        CompactionScan { before, eager, next: (previous + 1, 0), removed_max, found }
+        let removed_max = (EAGER_KEYS + keys / KEYS_PER_REMOVAL) as usize;
+        // That includes a store without keys, for which etcd has another rule.
+        let is_small = keys <= EAGER_KEYS;
+        CompactionScan { before, is_small, eager: None, next: (previous + 1, 0), removed_max, found }
     }
 
     /// Examines at most this many versions. Returns false once nothing is left.
     pub fn step(&mut self, versions_max: usize) -> bool {
         let (found, mut scratch) = (&mut self.found, Vec::new());
-        if let Some(eager) = self.eager.as_mut().filter(|_| found.hash.is_none()) {
+        if let Some(eager) = self.eager.as_mut() {
             found.hash = eager.go_on(versions_max);
-            return true;
+            return found.hash.is_none();
         }
         let (start, last) = (self.next, found.revision);
         let changes =
             self.before.superseded_from(start).take_while(|(record, _)| record.mod_revision() <= last);
         for (record, superseded) in changes.take(versions_max) {
-            if found.hash.is_none() {
-                found.changes.push(record, &mut scratch);
-            }
+            found.changes.push(record, &mut scratch);
             if let Some(removed) = &mut found.removed
                 && let Some(old) = superseded.filter(|old| old.mod_revision() <= found.previous)
             {
@@ -107,7 +101,12 @@ impl CompactionScan {
             self.next = (record.mod_revision(), record.sub() + 1);
         }
         found.removed.take_if(|removed| removed.len() > self.removed_max);
-        self.next != start
+        let is_at_end = self.next == start;
+        if found.removed.is_none() || is_at_end && self.is_small {
+            self.eager =
+                Some(HashKv::begin(&self.before, last).expect("it was readable before the compaction"));
+        }
+        !is_at_end || self.eager.is_some()
     }
 
     /// Call it once `step` has returned false.
@@ -145,7 +144,8 @@ mod tests {
                 (0..3 + random.below(10)).for_each(|_| write_randomly(&mut store, &mut random));
                 let revision = store.revision() - random.below(3).cast_signed();
                 expected.push(HashKv::begin(store.current(), revision).unwrap().finish());
-                let mut scan = CompactionScan::with_limits(store.view(), revision, random.below(12), 0);
+                let mut scan = CompactionScan::begin(store.view(), revision);
+                scan.is_small = store.current().keys_at(revision) <= random.below(12);
                 while scan.step(3) {}
                 compactions.push(scan.finish());
                 store.compact(revision).unwrap();

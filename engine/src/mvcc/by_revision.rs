@@ -176,7 +176,7 @@ mod tests {
             write.finish();
             if round == 60 {
                 store.compact(store.revision() - 3).expect("a revision that was written");
-                store.compact_slice(80);
+                store.compact_slice(1000);
             }
         }
         store

@@ -7,32 +7,11 @@
 //!
 //! Numbers are varints. The body's length lets a search or a copy pass over it without decoding it.
 
-use super::record::{Digest, External, RecordHeader};
+use super::record::{Digest, External, Position, RecordHeader};
+use super::varint::{put_varint, varint};
 use super::version::Version;
 use crate::ids::LeaseId;
 use std::ops::Range;
-
-/// prost's varint functions are generic over buffers, and take several times as long for these short numbers.
-fn put_varint(out: &mut Vec<u8>, mut number: u64) {
-    while number >= 0x80 {
-        out.push(number as u8 | 0x80);
-        number >>= 7;
-    }
-    out.push(number as u8);
-}
-
-#[inline]
-fn varint(from: &mut &[u8]) -> Option<u64> {
-    let (mut number, mut shift) = (0, 0);
-    loop {
-        let byte = *from.split_off_first()?;
-        number |= u64::from(byte & 0x7f).checked_shl(shift)?;
-        if byte < 0x80 {
-            return Some(number);
-        }
-        shift += 7;
-    }
-}
 
 /// The length of the common prefix.
 pub(super) fn shared_bytes(left: &[u8], right: &[u8]) -> usize {
@@ -109,7 +88,7 @@ pub(super) fn put_body(out: &mut Vec<u8>, version: &Version<'_>) {
 }
 
 /// `None` if the body is invalid.
-#[inline]
+#[inline(always)]
 pub(super) fn decode<'a>(key: &'a [u8], mut body: &'a [u8]) -> Option<Version<'a>> {
     let from = &mut body;
     let (mod_revision, sub) = (varint(from)?.cast_signed(), u32::try_from(varint(from)?).ok()?);
@@ -128,14 +107,25 @@ pub(super) fn decode<'a>(key: &'a [u8], mut body: &'a [u8]) -> Option<Version<'a
     (value_bytes > 0).then_some(Version { header, key, value: &[], external, record: None })
 }
 
+/// The position of a body's version, and whether it is a tombstone.
+#[inline]
+pub(super) fn decode_head(mut body: &[u8]) -> Option<(Position, bool)> {
+    let from = &mut body;
+    Some(((varint(from)?.cast_signed(), u32::try_from(varint(from)?).ok()?), varint(from)? == 0))
+}
+
 /// The first key, which is stored in full.
 pub(super) fn first_key(mut bytes: &[u8]) -> Option<&[u8]> {
     let [_, suffix_bytes, _] = lengths(&mut bytes)?;
     bytes.get(..suffix_bytes)
 }
 
-#[inline]
+#[inline(always)]
 fn lengths(from: &mut &[u8]) -> Option<[usize; 3]> {
+    if let [shared @ ..0x80, suffix @ ..0x80, body @ ..0x80, ref rest @ ..] = **from {
+        *from = rest;
+        return Some([shared.into(), suffix.into(), body.into()]);
+    }
     let mut length = || usize::try_from(varint(from)?).ok();
     Some([length()?, length()?, length()?])
 }

@@ -249,15 +249,21 @@ impl KeyIndex {
         }
     }
 
-    /// Packs the key of a record that has left the history, unless the key has a later version.
-    pub(crate) fn pack(&mut self, record: &RecordRef) {
-        let is_newest = |versions: &Versions| versions.newest.position() == record.position();
-        let version = Version::of(record);
-        if is_packable(&version) && self.recent.get(record.key()).is_some_and(is_newest) {
-            let versions = self.recent.remove(record.key()).expect("it was just found");
-            assert!(versions.older.is_empty(), "{record:?} is packed before its older versions are removed");
-            self.packed.insert(&version);
-        }
+    /// Examines up to `keys_max` recent keys from `start` on, and packs those whose only version precedes `revision`.
+    /// Returns the key at which to continue.
+    pub(crate) fn pack(&mut self, start: &[u8], revision: i64, keys_max: usize) -> Option<Arc<[u8]>> {
+        let mut keys = self.recent.iter_from(start);
+        let is_old =
+            |versions: &&Versions| versions.older.is_empty() && versions.newest.mod_revision() < revision;
+        let old: Vec<&Versions> = keys.by_ref().take(keys_max).filter(is_old).collect();
+        // A second loop, so that the cache misses of the first overlap.
+        let records = old.into_iter().map(|versions| &versions.newest);
+        let records: Vec<RecordRef> =
+            records.filter(|record| is_packable(&Version::of(record))).cloned().collect();
+        let next = keys.next().map(|versions| versions.key().into());
+        records.iter().for_each(|record| drop(self.recent.remove(record.key())));
+        self.packed.insert_each(&records);
+        next
     }
 
     /// Adds a version of `key`, made from the newest so far; returns it and that one.

@@ -3,13 +3,12 @@
 //! Versions wait in their packed encoding, and each chunk is freed once it is merged. Building a store therefore takes
 //! little more memory than the store itself.
 
-use super::entries::{EntryCursor, EntryWriter};
+use super::entries::{EntryCursor, EntryWriter, decode_head};
 use super::record::RecordRef;
 use super::version::Version;
 use bytes::Bytes;
 use std::cmp::Ordering;
 use std::collections::BinaryHeap;
-use std::collections::binary_heap::PeekMut;
 use std::vec::IntoIter;
 
 /// Versions that come in any order are sorted in batches of this many chunks.
@@ -79,10 +78,16 @@ impl Merge {
                 heap.push(sequence);
             }
         }
-        while let Some(mut first) = heap.peek_mut() {
-            visit(first.cursor.key(), first.cursor.body())?;
-            if !first.advance()? {
-                PeekMut::pop(first);
+        // Most versions are in the oldest run, which stays outside the heap for as long as it is first.
+        while let Some(mut first) = heap.pop() {
+            loop {
+                visit(first.cursor.key(), first.cursor.body())?;
+                if !first.advance()? {
+                    break;
+                }
+                if let Some(mut second) = heap.peek_mut().filter(|second| **second > first) {
+                    std::mem::swap(&mut first, &mut second);
+                }
             }
         }
         Ok(())
@@ -116,7 +121,7 @@ impl Sequence {
 /// Reversed, so that the heap yields the smallest version.
 impl Ord for Sequence {
     fn cmp(&self, other: &Sequence) -> Ordering {
-        let position = |sequence: &Sequence| sequence.cursor.version().map(|version| version.position());
+        let position = |sequence: &Sequence| decode_head(sequence.cursor.body());
         other.cursor.key().cmp(self.cursor.key()).then_with(|| position(other).cmp(&position(self)))
     }
 }

@@ -18,7 +18,7 @@
 //!
 //! | Modules | Job |
 //! | --- | --- |
-//! | `record`, `version`, `entries` | One version: owned, borrowed and encoded |
+//! | `record`, `version`, `entries`, `varint` | One version: owned, borrowed and encoded |
 //! | `key_index`, `packed`, `history` | Versions by key and by revision |
 //! | `store`, `write` | Changes and compaction |
 //! | `view`, `range_request`, `range`, `scan` | Reads |
@@ -52,6 +52,7 @@ mod store;
 #[cfg(test)]
 mod tests;
 mod values;
+mod varint;
 mod version;
 mod view;
 mod write;

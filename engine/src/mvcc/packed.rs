@@ -222,20 +222,37 @@ impl PackedKeys {
             .skip_while(move |record| *record.key() < *start)
     }
 
-    /// Panics if the key is already packed.
-    pub(super) fn insert(&mut self, version: &Version<'_>) {
-        let old = self.blocks.last_up_to(version.key).or_else(|| self.blocks.first()).cloned();
-        let old_bytes = old.as_ref().map_or(0, |old| old.0.slice.len());
-        let is_full = old_bytes + version.key.len() >= block_bytes();
-        probe!("packed_block_split", is_full);
-        let mut new = BlockWriter::new(if is_full { block_bytes() / 8 * 5 } else { usize::MAX });
-        let (mut cursor, mut body) = (Cursor::new(old.as_ref(), None), Vec::with_capacity(128));
-        cursor.copy_to(&mut new, Some(version.key));
-        assert!(cursor.key() != Some(version.key), "key {} is packed twice", version.key.escape_ascii());
-        put_body(&mut body, version);
-        new.push(version.key, &body);
-        cursor.copy_to(&mut new, None);
-        self.replace(old.as_ref(), new);
+    /// Adds keys, which ascend, and rewrites each block once. Panics if one is already packed.
+    pub(super) fn insert_each(&mut self, mut records: &[RecordRef]) {
+        let mut body = Vec::new();
+        while let Some(first) = records.first() {
+            let mut blocks = self.blocks_from(first.key());
+            let (old, end) = (blocks.next().cloned(), blocks.next().map(Block::key));
+            let count = records.iter().take_while(|record| end.is_none_or(|end| record.key() < end)).count();
+            let added;
+            (added, records) = records.split_at(count);
+            // A key's length is a fair estimate of its compressed entry.
+            let added_bytes: usize = added.iter().map(|record| record.key().len().max(32)).sum();
+            let size_bytes = old.as_ref().map_or(0, |old| old.0.slice.len()) + added_bytes;
+            let parts = size_bytes.div_ceil(block_bytes());
+            probe!("packed_block_split", parts > 1);
+            let mut new =
+                BlockWriter::new(if parts > 1 { size_bytes / parts * 9 / 8 } else { 2 * block_bytes() });
+            let mut cursor = Cursor::new(old.as_ref(), None);
+            for record in added {
+                cursor.copy_to(&mut new, Some(record.key()));
+                assert!(
+                    cursor.key() != Some(record.key()),
+                    "the key at {:?} is packed twice",
+                    record.position()
+                );
+                body.clear();
+                put_body(&mut body, &Version::of(record));
+                new.push(record.key(), &body);
+            }
+            cursor.copy_to(&mut new, None);
+            self.replace(old.as_ref(), new);
+        }
     }
 
     /// Removes those of `keys`, which ascend, that are packed, and passes them on. Rewrites each block once.

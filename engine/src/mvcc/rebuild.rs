@@ -1,6 +1,6 @@
 //! Builds a store from versions that come from a disk or a peer, and rejects any that no store could have held.
 
-use super::entries::decode;
+use super::entries::{decode, decode_head};
 use super::history::{Change, History, Total};
 use super::key_index::IndexBuilder;
 use super::merge::{INVALID_ENTRY, Merge};
@@ -95,28 +95,26 @@ struct StoreBuilder {
 
 impl StoreBuilder {
     fn add(&mut self, key: &[u8], body: &[u8]) -> Result<(), String> {
-        let version = decode(key, body).ok_or(INVALID_ENTRY)?;
+        let (position, is_tombstone) = decode_head(body).ok_or(INVALID_ENTRY)?;
+        let record = || decode(key, body).map(Version::to_record).ok_or(INVALID_ENTRY);
         let order = key.cmp(&self.key);
         if order.is_gt() {
             self.end_key()?;
             key.clone_into(&mut self.key);
-        } else if order.is_lt() || self.position >= Some(version.position()) {
-            return Err(format!("duplicate or out-of-order key version: {:?}", version.to_record()));
+        } else if order.is_lt() || self.position >= Some(position) {
+            return Err(format!("duplicate or out-of-order key version: {:?}", record()?));
         }
-        self.position = Some(version.position());
-        let age = version.header.mod_revision.cmp(&self.rebuilt.store.compacted_revision());
-        if age.is_le() && !self.older.is_empty() || age.is_lt() && version.is_tombstone() {
+        self.position = Some(position);
+        let age = position.0.cmp(&self.rebuilt.store.compacted_revision());
+        if age.is_le() && !self.older.is_empty() || age.is_lt() && is_tombstone {
             if self.forgotten == Forgotten::Refused {
-                return Err(format!(
-                    "a key version should have been compacted, up to {:?}",
-                    version.to_record()
-                ));
+                return Err(format!("a key version should have been compacted, up to {:?}", record()?));
             }
             self.older.clear();
         }
         if age.is_ge() {
-            self.versions.push(version.to_record());
-        } else if !version.is_tombstone() {
+            self.versions.push(record()?);
+        } else if !is_tombstone {
             self.older.extend_from_slice(body);
         }
         Ok(())
@@ -129,7 +127,8 @@ impl StoreBuilder {
                 self.index.packed.push(&self.key, &self.older);
             }
             Some(older) => self.versions.insert(0, older.to_record()),
-            None => {}
+            None if self.older.is_empty() => {}
+            None => return Err(INVALID_ENTRY.to_owned()),
         }
         self.older.clear();
         let mut previous = None;

@@ -10,8 +10,8 @@
 //!
 //! The numbers in the tail are varints, because this layout determines the memory per key.
 
+use super::varint::{self, put_varint};
 use crate::ids::LeaseId;
-use prost::encoding::{decode_varint, encode_varint};
 use std::fmt;
 use triomphe::ThinArc;
 use twox_hash::XxHash3_128;
@@ -98,8 +98,9 @@ pub(crate) fn key_parity(key: &[u8]) -> u8 {
     key.iter().fold(0, |parity, byte| parity ^ byte)
 }
 
+#[inline(always)]
 fn varint(tail: &mut &[u8]) -> u64 {
-    decode_varint(tail).expect("the tail was encoded by `build`")
+    varint::varint(tail).expect("the tail was encoded by `build`")
 }
 
 impl RecordRef {
@@ -125,11 +126,11 @@ impl RecordRef {
         bytes.extend_from_slice(key);
         bytes.extend_from_slice(value);
         for number in [version, mod_revision.wrapping_sub(create_revision), lease.0] {
-            encode_varint(number.cast_unsigned(), &mut bytes);
+            put_varint(&mut bytes, number.cast_unsigned());
         }
         if let Some(External { address, value_bytes, digest }) = external {
-            encode_varint(address, &mut bytes);
-            encode_varint(value_bytes.into(), &mut bytes);
+            put_varint(&mut bytes, address);
+            put_varint(&mut bytes, value_bytes.into());
             bytes.extend_from_slice(&digest.to_bytes());
         }
         let tail_bytes =

@@ -10,6 +10,10 @@ use super::values::Values;
 use super::view::View;
 use crate::cow_tree::Summary;
 use std::fmt;
+use std::sync::Arc;
+
+/// Packing examines all recent keys, so it starts once there is one swept change for this many of them.
+const KEYS_PER_SWEPT_CHANGE: u64 = 8;
 
 /// Every version of every key since the last compaction.
 #[derive(Clone)]
@@ -25,6 +29,9 @@ pub struct Store {
     sweep: Option<(i64, u32)>,
     /// Versions whose memory that work gave back. Member-local, too.
     swept: u64,
+    /// Where the packing that follows a sweep continues, and `swept` when it last started. Member-local.
+    packing: Option<Arc<[u8]>>,
+    swept_before_packing: u64,
     /// What that has not given back yet, at most. Member-local, as `sweep`.
     forgotten_bytes: u64,
 }
@@ -47,7 +54,17 @@ impl Store {
         let (index, history, values) = (KeyIndex::default(), History::default(), Values::default());
         let current = View { index, history, values, revision: 1, compacted: -1 };
         let (kept, compacted_before) = (Total::default(), current.compacted);
-        Store { current, kept, live_bytes: 0, compacted_before, sweep: None, swept: 0, forgotten_bytes: 0 }
+        Store {
+            current,
+            kept,
+            live_bytes: 0,
+            compacted_before,
+            sweep: None,
+            swept: 0,
+            packing: None,
+            swept_before_packing: 0,
+            forgotten_bytes: 0,
+        }
     }
 
     /// The main revision of the last change; 1 where there was none.
@@ -137,7 +154,7 @@ impl Store {
 
     /// Whether a compaction is still freeing memory.
     pub(crate) fn is_sweeping(&self) -> bool {
-        self.sweep.is_some()
+        self.sweep.is_some() || self.packing.is_some()
     }
 
     /// Makes `revision` the oldest readable one, at once. Memory is given back by `compact_slice`.
@@ -165,9 +182,32 @@ impl Store {
         View { compacted: self.compacted_before, ..self.view() }
     }
 
-    /// Gives back memory of what compactions have made forgotten: looks at up to `most` changes. Returns whether
-    /// there is more to do.
+    /// Frees the memory of compacted versions, and then packs the keys that have no history left. Examines up to `most`
+    /// changes and as many keys. Returns whether there is more to do.
     pub fn compact_slice(&mut self, most: usize) -> bool {
+        let was_sweeping = self.is_sweeping();
+        self.sweep_slice(most) || was_sweeping && self.pack_slice(most)
+    }
+
+    /// In key order, because packing each key as the sweep passes it takes a dozen cache misses.
+    fn pack_slice(&mut self, keys_max: usize) -> bool {
+        self.start_packing_if_due();
+        if let Some(start) = &self.packing {
+            self.packing = self.current.index.pack(start, self.current.compacted, keys_max);
+        }
+        self.start_packing_if_due();
+        self.packing.is_some()
+    }
+
+    fn start_packing_if_due(&mut self) {
+        let swept = self.swept - self.swept_before_packing;
+        let recent = self.kept.versions - self.current.index.packed.count();
+        if self.packing.is_none() && swept * KEYS_PER_SWEPT_CHANGE > recent {
+            (self.packing, self.swept_before_packing) = (Some(Arc::default()), self.swept);
+        }
+    }
+
+    fn sweep_slice(&mut self, most: usize) -> bool {
         let compacted = self.compacted_revision();
         let Some(mut position) = self.sweep else { return false };
         for _ in 0..most {
@@ -187,7 +227,6 @@ impl Store {
                     probe!("tombstone_swept");
                     self.current.index.forget(&change.record);
                 }
-                self.current.index.pack(&change.record);
                 self.current.history.drop_change(position);
                 self.swept += 1;
             } else if change.previous.as_ref().filter(forgotten).is_some() {

@@ -283,7 +283,8 @@ fn a_checkpoint_writes_only_the_leases_that_changed() {
         let used_bytes = |disk: &MemoryFiles| disk.files.values().map(Bytes::len).sum::<usize>();
         let before_bytes = used_bytes(&disk);
         disk.flush_all(&mut state);
-        let written_bytes = used_bytes(&disk) - before_bytes + write_manifest(meta_of(&state), state.view()).len();
+        let written_bytes =
+            used_bytes(&disk) - before_bytes + write_manifest(meta_of(&state), state.view()).len();
         assert!(written_bytes < 1000, "round {round} wrote {written_bytes} bytes");
         rewritten.into_iter().for_each(|update| state.update_files(update));
         let restarted = disk.restart(&state);
@@ -322,7 +323,10 @@ fn resume(earlier: &State, later: &State, omits_values: bool) -> Result<usize, S
     }
     let stored_bytes = reader.take_values().1.len();
     let (_, state) = reader.finish_paged(vec![file], Vec::new())?;
-    assert_eq!(state.values().locate(&state.mvcc.get(&[5]).unwrap()), Some(Location { file: 7, offset: 500 }));
+    assert_eq!(
+        state.values().locate(&state.mvcc.get(&[5]).unwrap()),
+        Some(Location { file: 7, offset: 500 })
+    );
     Ok(stored_bytes)
 }
 
@@ -347,6 +351,10 @@ fn a_truncated_corrupt_or_foreign_receipt_is_rejected() {
     for at in 0..bytes.len() {
         let mut flipped = bytes.clone();
         flipped[at] ^= 1;
-        assert!([flipped, bytes[..at].to_vec()].into_iter().all(|bytes| Receipt::decode(7, bytes.into()).is_none()));
+        assert!(
+            [flipped, bytes[..at].to_vec()]
+                .into_iter()
+                .all(|bytes| Receipt::decode(7, bytes.into()).is_none())
+        );
     }
 }

@@ -174,7 +174,7 @@ mod tests {
         let mut store = store();
         for number in 0..2 * LOOKS_AT_ONCE as u64 {
             let mut write = store.write();
-            write.put(&number.to_le_bytes(), b"value", LeaseId(0));
+            write.put(&(number % 1000).to_le_bytes(), b"value", LeaseId(0));
             write.finish();
         }
         let busy = Arc::new(Busy::default());

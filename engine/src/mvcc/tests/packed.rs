@@ -35,7 +35,7 @@ fn compare_stores(seed: u64) {
         assert_eq!(packed.write().delete_range(&deleted), plain.write().delete_range(&deleted));
         let compacted = packed.revision() - random.below(50).cast_signed();
         assert_eq!((packed.compact(compacted), plain.compact(compacted)), (Ok(()), Ok(())));
-        packed.compact_slice(random.below(400) as usize);
+        packed.compact_slice(random.below(600) as usize);
         packed_max = packed_max.max(packed.current().index.packed.count());
         for _ in 0..10 {
             let request = RangeRequest {
