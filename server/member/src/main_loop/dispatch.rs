@@ -151,8 +151,14 @@ impl MainLoop {
         let sizes: Vec<usize> = responses.iter().map(|(_, response)| size_bytes(response)).collect();
         let (outlets, values, batches) =
             (&self.outlets, self.engine.state().values(), batches.into_iter().zip(are_large));
-        let mut output =
-            WatchOutput::new(batches, outlets.encode_events, &outlets.store, values, &outlets.readers);
+        let mut output = WatchOutput::new(
+            batches,
+            responses.len(),
+            outlets.encode_events,
+            &outlets.store,
+            values,
+            &outlets.readers,
+        );
         for ((stream, response), size_bytes) in responses.into_iter().zip(sizes) {
             // The `Close` of a dropped stream is already queued.
             let Some(responses) = self.streams.get(&stream) else { continue };

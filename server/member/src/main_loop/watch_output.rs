@@ -1,6 +1,6 @@
 //! Encodes the events of a turn once for all watchers.
 //!
-//! A small batch whose values are in memory is encoded at once. Otherwise it is loaded and encoded one response at a
+//! A small batch whose values are in memory is encoded at once, unless it has many events for few watchers. Otherwise it is loaded and encoded one response at a
 //! time, by the first stream that needs the response. A large batch is only measured that way, and each stream encodes it
 //! as its client reads.
 
@@ -15,6 +15,12 @@ use detcd_engine::watch::{EventBatch, EventRange};
 use futures_util::FutureExt;
 use std::collections::BTreeMap;
 use std::sync::Arc;
+
+/// A turn with at most this many responses leaves the encoding of its longer batches to the streams' threads. With more,
+/// responses that overlap would encode the same events many times.
+const FEW_RESPONSES: usize = 8;
+/// Fewer events take less time to encode than to hand over.
+const LONG_BATCH_EVENTS: usize = 4;
 
 type Encode = fn(&EventBatch) -> Arc<[Bytes]>;
 
@@ -37,6 +43,7 @@ impl<'a> WatchOutput<'a> {
     /// Each batch comes with `LargeEvents::is_large`.
     pub(super) fn new(
         batches: impl Iterator<Item = (EventBatch, bool)>,
+        responses: usize,
         encode: Encode,
         store: &Arc<ValueStore>,
         values: &Values,
@@ -45,6 +52,9 @@ impl<'a> WatchOutput<'a> {
         let prepare = |(batch, is_large): (EventBatch, bool)| {
             if is_large {
                 return Batch::Large(Arc::new(batch), Source::new(store, values));
+            }
+            if responses <= FEW_RESPONSES && batch.events.len() >= LONG_BATCH_EVENTS {
+                return Batch::Unloaded(Arc::new(batch), Source::new(store, values));
             }
             match MaybeLoaded::new(batch, store, values) {
                 MaybeLoaded::Loaded(batch) => Batch::Encoded(encode(&batch)),
