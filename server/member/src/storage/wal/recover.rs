@@ -14,7 +14,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 /// How much is read, and how much is put zeros into, at once.
-pub(super) const PIECE_BYTES: usize = 1024 * 1024;
+pub(super) const PIECE_BYTES: usize = 256 * 1024;
 /// How much of a piece is decoded at once: what the reader holds besides the records grows with it.
 pub(super) const DECODED_BYTES: usize = 64 * 1024;
 
