@@ -25,8 +25,12 @@ const EARLY_UNREAD_BYTES_MAX: usize = 64 * 1024;
 /// Without pings, the subscription of a member whose host vanished would appear to work for about 15 minutes.
 const PINGS: Pings = Pings { interval: Duration::from_secs(5), answer_max: Duration::from_secs(10) };
 /// Calls at once on a connection, and how long one may be without any: members keep theirs busy or open them again.
-pub const LIMITS: Limits =
-    Limits { calls_max: 16, idle_max: Some(Duration::from_secs(60)), pings: Some(PINGS) };
+pub const LIMITS: Limits = Limits {
+    calls_max: 16,
+    idle_max: Some(Duration::from_secs(60)),
+    pings: Some(PINGS),
+    frame_bytes_max: 128 * 1024,
+};
 
 /// Serves other members on all listeners, until `stop` becomes true and open calls have ended. Connections
 /// beyond `connections_max` are closed at once.

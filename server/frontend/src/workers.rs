@@ -33,7 +33,7 @@ const ALL_UNREAD_MAX_BYTES: usize = 1024 * 1024 * 1024;
 
 /// What a client's connection may cost. As with etcd, its life is not bounded: one that watches has much and says nothing.
 pub fn limits(calls_max: u32, pings: Option<Pings>) -> connection::Limits {
-    connection::Limits { calls_max, idle_max: None, pings }
+    connection::Limits { calls_max, idle_max: None, pings, frame_bytes_max: 16 * 1024 }
 }
 
 /// An accepted connection on its way from one runtime to another.

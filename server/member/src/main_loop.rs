@@ -204,7 +204,7 @@ impl MainLoop {
     fn survey_storage(&mut self, now: Time) {
         self.survey_at = now.plus_ms(SURVEY_INTERVAL_MS);
         let metrics = &self.outlets.metrics.storage;
-        self.outlets.store.survey(now, metrics);
+        self.outlets.store.survey(now, self.engine.status().leader.is_some(), metrics);
         let (state, limits) = (self.engine.state(), self.outlets.store.limits());
         metrics.index_bytes.set(index_bytes(state, limits.index_bytes).cast_signed());
         let revoked =

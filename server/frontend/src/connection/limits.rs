@@ -16,6 +16,8 @@ pub struct Limits {
     pub(crate) idle_max: Option<Duration>,
     /// Whether the other side is asked if it is there.
     pub pings: Option<Pings>,
+    /// The largest HTTP/2 frame that the other side may send. Larger ones need fewer system calls, and a larger buffer.
+    pub(crate) frame_bytes_max: u32,
 }
 
 /// From the accepted socket to the end of HTTP/2's preface and settings. Clients send both at once.

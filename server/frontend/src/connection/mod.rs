@@ -154,6 +154,7 @@ fn settings(limits: &Limits) -> h2::server::Builder {
         .initial_window_size(STREAM_WINDOW_BYTES)
         .initial_connection_window_size(CONNECTION_WINDOW_BYTES)
         .max_send_buffer_size(limits::SEND_BUFFER_BYTES)
+        .max_frame_size(limits.frame_bytes_max)
         .max_header_list_size(HEADER_LIST_BYTES_MAX)
         .max_concurrent_streams(limits.calls_max)
         .max_pending_accept_reset_streams(CANCELLED_UNSEEN_MAX)

@@ -188,13 +188,12 @@ impl PeerInbox {
         self.readers.spawn(Box::pin(async move {
             let mut held = receiver.lock().await;
             let before = held.arriving();
-            let ack = held.take(message, chunk).await;
+            held.take_pipelined(message, chunk, |ack| _ = acknowledge.send(ack)).await;
             let begun = held.arriving().filter(|number| Some(*number) != before);
             drop((held, room));
             if let Some(number) = begun {
                 tokio::spawn(give_up_when_idle(Arc::downgrade(&receiver), clock, number));
             }
-            _ = acknowledge.send(ack);
         }));
         // It ends early only with the whole process.
         acknowledged.await.unwrap_or(refusal)

@@ -17,7 +17,7 @@ use detcd_engine::frame;
 use detcd_engine::ids::{ClusterId, MemberId};
 use detcd_engine::probe;
 use detcd_engine::snapshot::{OutgoingSnapshot, Writer};
-use futures_util::future::join;
+use futures_util::future::{OptionFuture, join};
 use receiver::RESUME_OFFSET;
 use std::sync::Arc;
 
@@ -44,49 +44,51 @@ pub(crate) async fn send(
     let to = outgoing.message.to;
     let announcement = Bytes::from(frame::encode(&outgoing.message, cluster));
     let has_files = outgoing.state.store().values().files().next().is_some();
-    let (mut pieces, mut must_ask) = (Pieces::of(&outgoing, loader, 0).await?, has_files);
+    // `None` until the receiver has said which values it has.
+    let mut started = if has_files { None } else { Some(Pieces::of(&outgoing, loader.clone(), 0).await?) };
     let mut attempts = 0;
     let error = loop {
-        let Some((piece, last)) = pieces.current() else {
-            return Ok(true);
+        let mut chunk = SnapshotChunk {
+            announcement: announcement.clone(),
+            offset: RESUME_OFFSET,
+            ..SnapshotChunk::default()
         };
-        if last {
-            probe!("memory_corruption_found_sending_snapshot", pieces.writer.damage().is_some());
-            pieces.writer.damage().map_or(Ok(()), Err)?;
+        if let Some(pieces) = &started {
+            let Some((piece, last)) = pieces.current() else { return Ok(true) };
+            if last {
+                probe!("memory_corruption_found_sending_snapshot", pieces.writer.damage().is_some());
+                pieces.writer.damage().map_or(Ok(()), Err)?;
+            }
+            chunk = SnapshotChunk { offset: pieces.offset, piece, last, ..chunk };
         }
-        let (offset, piece, last) =
-            if must_ask { (RESUME_OFFSET, Bytes::new(), false) } else { (pieces.offset, piece, last) };
-        let chunk = SnapshotChunk { announcement: announcement.clone(), offset, piece, last };
         let piece_bytes = chunk.piece.len();
         let expected = chunk.offset + piece_bytes as u64;
-        let read_ahead = pieces.loader.load_upcoming(&mut pieces.writer);
+        let read_ahead = OptionFuture::from(started.as_mut().map(Pieces::read_ahead));
         let (ack, loaded) = join(answer(&*transport, &*clock, to, chunk), read_ahead).await;
-        loaded?;
-        match ack {
-            Ok(SnapshotAck { refused: true, .. }) => {
+        loaded.transpose()?;
+        match (ack, &mut started) {
+            (Ok(SnapshotAck { refused: true, .. }), _) => {
                 break "the peer rejected the snapshot; its log has the reason".to_owned();
             }
-            Ok(SnapshotAck { offset, .. }) if must_ask => {
-                must_ask = false;
+            (Ok(SnapshotAck { offset, .. }), None) => {
                 let revision = offset.saturating_sub(RESUME_OFFSET).cast_signed();
-                if revision != pieces.resume_revision {
-                    pieces = Pieces::of(&outgoing, pieces.loader, revision).await?;
-                }
+                started = Some(Pieces::of(&outgoing, loader.clone(), revision).await?);
             }
-            Ok(SnapshotAck { offset, .. }) if offset == expected => {
+            (Ok(SnapshotAck { offset, .. }), Some(pieces)) if offset == expected => {
                 attempts = 0;
                 metrics.sending.acknowledged(to, piece_bytes);
                 pieces.advance().await?;
             }
-            Ok(SnapshotAck { offset, .. }) => {
+            (Ok(SnapshotAck { offset, .. }), Some(pieces)) => {
                 probe!("snapshot_resumed");
-                must_ask = has_files && offset == 0;
                 attempts += 1;
-                if !pieces.seek(&outgoing, offset).await? || attempts == ATTEMPTS_MAX {
+                if has_files && offset == 0 && attempts < ATTEMPTS_MAX {
+                    started = None;
+                } else if !pieces.seek(&outgoing, offset).await? || attempts == ATTEMPTS_MAX {
                     break format!("the peer acknowledged offset {offset} instead of {expected}");
                 }
             }
-            Err(error) => {
+            (Err(error), _) => {
                 attempts += 1;
                 clock.sleep_until(clock.now().plus_ms(RETRY_MS)).await;
                 if attempts == ATTEMPTS_MAX {
@@ -122,6 +124,8 @@ struct Pieces {
     offset: u64,
     current: Option<Bytes>,
     next: Option<Bytes>,
+    /// The piece after `next`, which is encoded while `current` is on its way.
+    ahead: Option<Bytes>,
 }
 
 impl Pieces {
@@ -134,17 +138,25 @@ impl Pieces {
             Writer::sequential(outgoing.meta.clone(), outgoing.state.clone()).resuming_at(resume_revision);
         let current = loader.next_piece(&mut writer).await?.map(Bytes::from);
         let next = loader.next_piece(&mut writer).await?.map(Bytes::from);
-        Ok(Pieces { writer, loader, resume_revision, offset: 0, current, next })
+        Ok(Pieces { writer, loader, resume_revision, offset: 0, current, next, ahead: None })
     }
 
     fn current(&self) -> Option<(Bytes, bool)> {
         Some((self.current.clone()?, self.next.is_none()))
     }
 
+    async fn read_ahead(&mut self) -> Result<(), DiskError> {
+        if self.ahead.is_none() {
+            self.ahead = self.loader.next_piece(&mut self.writer).await?.map(Bytes::from);
+        }
+        Ok(())
+    }
+
     async fn advance(&mut self) -> Result<(), DiskError> {
         self.offset += self.current.as_ref().map_or(0, |piece| piece.len() as u64);
         self.current = self.next.take();
-        self.next = self.loader.next_piece(&mut self.writer).await?.map(Bytes::from);
+        self.read_ahead().await?;
+        self.next = self.ahead.take();
         Ok(())
     }
 

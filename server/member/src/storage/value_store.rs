@@ -208,8 +208,8 @@ impl ValueStore {
     }
 
     /// Enforces the limit on pinned files, and updates the gauges. Called about twice a second.
-    pub(crate) fn survey(&self, now: Time, metrics: &StorageMetrics) {
-        lock(&self.resumable).expire(now, self.reserve.is_disk_full());
+    pub(crate) fn survey(&self, now: Time, has_leader: bool, metrics: &StorageMetrics) {
+        lock(&self.resumable).expire(now, has_leader, self.reserve.is_disk_full());
         let mut registry = lock(&self.registry);
         let files = registry.revoke_excess(now, self.limits.buffer_bytes, self.reserve.is_disk_full());
         if files > 0 {

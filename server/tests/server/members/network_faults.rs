@@ -148,7 +148,8 @@ async fn a_snapshot_transfer_resumes_after_a_restart_of_either_member() {
         cluster.members[0].kv().put(put(format!("key/{number:03}"), value(number))).await.unwrap();
     }
     let mut new = cluster.newcomer("m2", &flags);
-    let (relay, values) = (Relay::to(&new.peer_url, Duration::from_millis(10)).await, new.data_dir.join("member/values"));
+    let (relay, values) =
+        (Relay::to(&new.peer_url, Duration::from_millis(10)).await, new.data_dir.join("member/values"));
     let receipts = || if values.exists() { crate::disk::files(&values, ".rcv").len() } else { 0 };
     new.set_variable("DETCD_CORES", 8);
     cluster.members[0].set_variable("DETCD_CORES", 4);
@@ -167,7 +168,8 @@ async fn a_snapshot_transfer_resumes_after_a_restart_of_either_member() {
     assert!(saved["incoming-snapshot-size-bytes"].as_u64().unwrap() < 17 << 20, "{log}");
     assert_eq!(receipts(), 0);
     accepts_a_write(new).await;
-    let found = new.kv().max_decoding_message_size(usize::MAX).range(detcd_testkit::local_range("key/")).await;
+    let found =
+        new.kv().max_decoding_message_size(usize::MAX).range(detcd_testkit::local_range("key/")).await;
     assert!(found.unwrap().into_inner().kvs.iter().map(|kv| kv.value().to_vec()).eq((0..192).map(value)));
     cluster.members[1].ask_to_stop();
     assert!(cluster.members[1].ended().await.success());

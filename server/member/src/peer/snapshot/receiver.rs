@@ -27,10 +27,10 @@ use crate::storage::snapshot_file::{SnapshotName, SnapshotWriter};
 use crate::storage::value_store::{Import, StateError, ValueStore};
 use detcd_engine::ids::MemberId;
 use detcd_engine::peer_message::{PeerBody, PeerMessage};
-use detcd_engine::probe;
 use detcd_engine::raft::SnapshotMeta;
 use detcd_engine::snapshot::{Checkpoint, ReceivedSnapshot};
 use detcd_engine::time::Time;
+use detcd_engine::{probe, tunable};
 use std::path::PathBuf;
 use std::sync::{Arc, Weak};
 use tokio::sync::{Mutex, mpsc, oneshot};
@@ -45,6 +45,9 @@ pub(super) const YIELDS_AFTER_MS: u64 = 10_000;
 /// The offset of an empty chunk that asks which values the receiver has. The acknowledgement's offset is this plus the
 /// resume revision. Earlier releases respond with their usual offset, which is smaller.
 pub(super) const RESUME_OFFSET: u64 = 1 << 63;
+
+/// A smaller chunk is decoded in less time than a round trip takes.
+const PIPELINED_BYTES_MIN: usize = 128 * 1024;
 
 /// The temporary name of the manifest.
 const RECEIVED: &str = "received";
@@ -75,6 +78,8 @@ pub(crate) struct Receiver {
     begun: u64,
     /// The last one that arrived whole, with its length: its last answer may have been lost.
     finished: Option<(MemberId, SnapshotMeta, u64)>,
+    /// The announcement of a chunk that was acknowledged early and then failed.
+    owed_refusal: Option<PeerMessage>,
     refusals: LineLimit,
 }
 
@@ -137,12 +142,40 @@ impl From<DiskError> for Untaken {
 
 impl Receiver {
     pub(crate) fn new(config: ReceiverConfig) -> Receiver {
-        Receiver { config, current: None, begun: 0, finished: None, refusals: LineLimit::new() }
+        Receiver {
+            config,
+            current: None,
+            begun: 0,
+            finished: None,
+            owed_refusal: None,
+            refusals: LineLimit::new(),
+        }
     }
 
     /// The number of the snapshot that arrives.
     pub(crate) fn arriving(&self) -> Option<u64> {
         self.current.as_ref().map(|incoming| incoming.number)
+    }
+
+    /// Like `take`, but acknowledges a large chunk before it is decoded, so that the next one can arrive meanwhile.
+    /// Only the last acknowledgement promises anything.
+    pub(crate) async fn take_pipelined(
+        &mut self,
+        message: PeerMessage,
+        chunk: SnapshotChunk,
+        acknowledge: impl FnOnce(SnapshotAck),
+    ) {
+        if self.owed_refusal.take_if(|owed| *owed == message).is_some() {
+            return acknowledge(REFUSAL);
+        }
+        let is_next = matches!((&self.current, &message.body), (Some(incoming), PeerBody::Raft(raft))
+            if chunk.offset == incoming.received_bytes
+                && raft.snapshot.as_ref().is_some_and(|meta| incoming.is(message.from, raft.term, meta)));
+        if !is_next || chunk.last || chunk.piece.len() < tunable!(SnapshotSectionBytes, PIPELINED_BYTES_MIN) {
+            return acknowledge(self.take(message, chunk).await);
+        }
+        acknowledge(SnapshotAck { offset: chunk.offset + chunk.piece.len() as u64, refused: false });
+        self.owed_refusal = self.take(message.clone(), chunk).await.refused.then_some(message);
     }
 
     /// Takes a piece if it is the next one, and says how far it has come.
@@ -224,7 +257,7 @@ impl Receiver {
     }
 
     /// The engine knows who leads, and from which of its data directories.
-    async fn may_come(&self, announcement: &PeerMessage) -> Result<(), Untaken> {
+    async fn may_come(&mut self, announcement: &PeerMessage) -> Result<(), Untaken> {
         let (answer, answered) = oneshot::channel();
         let query = Query::AdmitSnapshot { announcement: announcement.clone(), answer };
         let asked = self.config.queries.send(query).await;

@@ -87,6 +87,8 @@ pub(crate) struct Import {
     store: Arc<ValueStore>,
     reader: Reader,
     values: ValueWriter,
+    /// Keeps the files with receipts from expiring.
+    _transfer: Option<Arc<()>>,
 }
 
 impl Import {
@@ -110,18 +112,24 @@ impl Import {
 impl ValueStore {
     /// Starts to import a snapshot from a peer.
     pub(crate) fn import(self: &Arc<Self>) -> Import {
-        Import { store: Arc::clone(self), reader: Reader::paged(false), values: ValueWriter::new(self) }
+        Import {
+            store: Arc::clone(self),
+            reader: Reader::paged(false),
+            values: ValueWriter::new(self),
+            _transfer: None,
+        }
     }
 
     /// Like `import`, but continues with the values of interrupted transfers. Also returns their `resume_revision`.
     pub(crate) async fn resume_import(self: &Arc<Self>) -> (Import, i64) {
+        let _transfer = Some(Arc::clone(&lock(&self.resumable).transfers));
         let (received, files) = self.read_receipts().await;
         let (revision, received_bytes) = (received.resume_revision(), received.size_bytes());
         if received_bytes > 0 {
             tracing::info!(revision, received_bytes, "resuming an interrupted snapshot transfer");
         }
         let (reader, values) = (Reader::resuming(received), ValueWriter::resumable(self, files));
-        (Import { store: Arc::clone(self), reader, values }, revision)
+        (Import { store: Arc::clone(self), reader, values, _transfer }, revision)
     }
 
     /// The paged form of a resident state.

@@ -8,16 +8,18 @@ use crate::disk::{Context, DiskError, read_all};
 use detcd_engine::probe;
 use detcd_engine::storage::{FileId, Receipt, Received, ValueFile};
 use detcd_engine::time::Time;
+use std::sync::Arc;
 
-/// The files are deleted once no transfer has added one for this long.
-const KEPT_MS: u64 = 10 * 60_000;
+/// A member needs no snapshot if it has a leader and receives none for this long.
+const KEPT_MS: u64 = 15_000;
 
 /// The files that have receipts.
 #[derive(Debug, Default)]
 pub(super) struct Resumable {
     /// In address order.
     files: Vec<FileId>,
-    /// Set by the first survey after a file was added.
+    /// A transfer in progress holds a clone.
+    pub(super) transfers: Arc<()>,
     idle_since: Option<Time>,
 }
 
@@ -27,7 +29,10 @@ impl Resumable {
         self.idle_since = None;
     }
 
-    pub(super) fn expire(&mut self, now: Time, is_disk_full: bool) {
+    pub(super) fn expire(&mut self, now: Time, has_leader: bool, is_disk_full: bool) {
+        if !has_leader || Arc::strong_count(&self.transfers) > 1 {
+            self.idle_since = None;
+        }
         if is_disk_full || now.ms_since(*self.idle_since.get_or_insert(now)) >= KEPT_MS {
             self.files.clear();
         }

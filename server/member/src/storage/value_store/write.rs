@@ -1,6 +1,7 @@
 //! Writes value files and index runs. Each function returns once its files and their names are durable.
 
 use super::{Caching, Kind, ValueStore, lock};
+use crate::clock::BoxFuture;
 use crate::disk::{Context, DiskError, File};
 use detcd_engine::mvcc::RecordRef;
 use detcd_engine::probe;
@@ -9,8 +10,10 @@ use detcd_engine::storage::parity::{self, ParityWriter};
 use detcd_engine::storage::{
     FileId, FilesUpdate, Flush, NewIndex, Receipt, Rewrite, ValueFile, ValueFileWriter,
 };
+use std::collections::VecDeque;
 use std::path::PathBuf;
 use std::sync::Arc;
+use std::{fmt, io};
 use tokio::task::yield_now;
 
 /// Why files were not written. Those that were begun are left to `collect`.
@@ -23,12 +26,20 @@ pub(crate) enum WriteError {
 }
 
 /// A file that is written from start to end.
-#[derive(Debug)]
 struct Appender {
     id: FileId,
     path: PathBuf,
     file: Arc<dyn File>,
     length: u64,
+    /// Writes that the disk performs while the next are prepared, with their offsets.
+    pending: VecDeque<(u64, BoxFuture<'static, io::Result<()>>)>,
+    pending_bytes_max: u64,
+}
+
+impl fmt::Debug for Appender {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.path.fmt(f)
+    }
 }
 
 impl Appender {
@@ -39,16 +50,30 @@ impl Appender {
 
     async fn create_at(store: &ValueStore, path: PathBuf, id: FileId) -> Result<Appender, DiskError> {
         let file = store.disk.create(&path).await.context("create", &path)?;
-        Ok(Appender { id, path, file, length: 0 })
+        Ok(Appender {
+            id,
+            path,
+            file,
+            length: 0,
+            pending: VecDeque::new(),
+            pending_bytes_max: store.limits.buffer_bytes / 2,
+        })
     }
 
     async fn append(&mut self, bytes: Vec<u8>) -> Result<(), DiskError> {
         let offset = self.length;
         self.length += bytes.len() as u64;
-        self.file.write_at(offset, bytes).await.context("write", &self.path)
+        self.pending.push_back((offset, self.file.write_at(offset, bytes)));
+        while let Some((_, written)) =
+            self.pending.pop_front_if(|(start, _)| self.length - *start >= self.pending_bytes_max)
+        {
+            written.await.context("write", &self.path)?;
+        }
+        Ok(())
     }
 
     async fn finish(mut self, last_bytes: Vec<u8>) -> Result<(), DiskError> {
+        self.pending_bytes_max = 0;
         self.append(last_bytes).await?;
         self.file.sync_data().await.context("sync", &self.path)
     }
