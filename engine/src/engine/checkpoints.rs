@@ -46,8 +46,7 @@ pub(super) struct Checkpoints {
     wanted: u8,
     /// Of the state in the last snapshot.
     state_bytes: u64,
-    /// `Store::swept` of the same.
-    swept: u64,
+    history_bytes: u64,
     log_bytes: u64,
     commands: u64,
 }
@@ -66,6 +65,11 @@ impl Place {
     }
 }
 
+/// A rough size of the changes after the compacted revision.
+fn history_bytes(state: &State) -> u64 {
+    state.mvcc.uncompacted_changes * RECORD_OVERHEAD_BYTES
+}
+
 impl Checkpoints {
     /// None asked for yet; the state as recovered is the last one's.
     pub(super) fn new(written: u64, state: &State) -> Checkpoints {
@@ -77,7 +81,7 @@ impl Checkpoints {
             has_failed: false,
             wanted: 0,
             state_bytes: state.mvcc.state_bytes(),
-            swept: 0,
+            history_bytes: history_bytes(state),
             log_bytes: 0,
             commands: 0,
         }
@@ -131,7 +135,7 @@ impl Checkpoints {
     pub(super) fn installed(&mut self, index: u64, state: &State) {
         self.written = Place::of(index, state);
         self.has_failed = false;
-        (self.state_bytes, self.swept) = (state.mvcc.state_bytes(), 0);
+        (self.state_bytes, self.history_bytes) = (state.mvcc.state_bytes(), history_bytes(state));
         self.log_bytes = 0;
         self.commands = 0;
     }
@@ -150,8 +154,8 @@ impl Engine {
             && due.log_bytes >= due.state_bytes.min(self.state.mvcc.state_bytes());
         let (values, buffer_bytes) = (self.state.values(), self.limits.buffer_bytes);
         let has_shrunk = self.state.mvcc.state_bytes() + buffer_bytes <= due.state_bytes;
-        let swept_bytes = self.state.mvcc.swept().saturating_sub(due.swept) * RECORD_OVERHEAD_BYTES;
-        let has_packed = swept_bytes >= buffer_bytes && !self.state.mvcc.is_sweeping();
+        let has_packed =
+            history_bytes(&self.state) + buffer_bytes <= due.history_bytes && !self.state.mvcc.is_sweeping();
         let is_outweighed = is_outweighed
             || values.is_paged()
                 && (values.active.size_bytes >= buffer_bytes || has_enough_bytes || has_shrunk || has_packed);
@@ -171,7 +175,7 @@ impl Engine {
         probe!("checkpoint_due_by_bytes", is_outweighed && !has_enough_commands);
         probe!("checkpoint_during_compaction", self.state.mvcc.is_sweeping());
         self.checkpoints.state_bytes = self.state.mvcc.state_bytes();
-        self.checkpoints.swept = self.state.mvcc.swept();
+        self.checkpoints.history_bytes = history_bytes(&self.state);
         self.checkpoints.log_bytes = 0;
         self.checkpoints.commands = 0;
         let meta = meta_of(&self.state);

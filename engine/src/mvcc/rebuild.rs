@@ -74,6 +74,7 @@ pub(crate) fn rebuild(
     changes.sort_unstable_by_key(|(position, _)| *position);
     check_order(&changes, revision, compacted)?;
     rebuilt.store.current.history = History::from_ordered(changes.into_iter().map(|(_, change)| change));
+    rebuilt.store.uncompacted_changes = rebuilt.store.current.changes_since(compacted);
     Ok(rebuilt)
 }
 

@@ -23,6 +23,8 @@ pub struct Store {
     pub(crate) kept: Total,
     /// The size of those that are the present state of a live key.
     pub(super) live_bytes: u64,
+    /// The number of changes after the compacted revision.
+    pub(crate) uncompacted_changes: u64,
     /// The compacted revision before the last compaction. Member-local, as `sweep`.
     compacted_before: i64,
     /// Where the physical work of compaction goes on. Member-local: in no answer, hash or snapshot.
@@ -58,6 +60,7 @@ impl Store {
             current,
             kept,
             live_bytes: 0,
+            uncompacted_changes: 0,
             compacted_before,
             sweep: None,
             swept: 0,
@@ -170,6 +173,7 @@ impl Store {
         self.kept.subtract(forgotten);
         self.forgotten_bytes += forgotten.bytes;
         self.compacted_before = std::mem::replace(&mut self.current.compacted, revision);
+        self.uncompacted_changes = self.current.changes_since(revision);
         probe!("compacted");
         probe!("compacted_during_a_sweep", self.sweep.is_some());
         probe!("compacted_at_the_current_revision", revision == self.revision());

@@ -177,6 +177,7 @@ impl Write<'_> {
         let store = &mut *self.store;
         let total = Total::of(&record);
         store.kept.add(total);
+        store.uncompacted_changes += 1;
         if !record.is_tombstone() {
             store.live_bytes += record.size_bytes();
         }

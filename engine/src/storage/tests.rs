@@ -270,7 +270,9 @@ fn files_whose_guessed_boundary_is_within_a_value_are_rewritten_together() {
 fn a_checkpoint_writes_only_the_leases_that_changed() {
     let mut disk = MemoryFiles::default();
     let mut state = disk.page(&first_state(1).1);
-    (1..=10_000).for_each(|id| drop(state.leases.grant(LeaseId(id), 10)));
+    for id in 1..=10_000 {
+        state.leases.grant(LeaseId(id), 10).unwrap();
+    }
     disk.flush_all(&mut state);
     for round in 1..=6 {
         // A rewrite of the index that finishes after the next flush must not undo that flush's changes.
