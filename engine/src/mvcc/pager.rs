@@ -69,11 +69,6 @@ impl Pager {
 
     /// The record to index. If it is a stub, the value waits for `take_values`.
     pub(crate) fn page(&mut self, record: &RecordRef) -> RecordRef {
-        if self.received.last().is_some_and(|last| record.position() <= last.position)
-            && let Some(stub) = self.find(&record.to_stub(0))
-        {
-            return stub;
-        }
         let indexed = self.values.indexed(record);
         if !indexed.is_loaded() {
             self.stubs.push(indexed.clone());

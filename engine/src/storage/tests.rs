@@ -325,10 +325,8 @@ fn resume(earlier: &State, later: &State, omits_values: bool) -> Result<usize, S
     }
     let stored_bytes = reader.take_values().1.len();
     let (_, state) = reader.finish_paged(vec![file], Vec::new())?;
-    assert_eq!(
-        state.values().locate(&state.mvcc.get(&[5]).unwrap()),
-        Some(Location { file: 7, offset: 500 })
-    );
+    let location = state.values().locate(&state.mvcc.get(&[5]).unwrap());
+    assert_eq!(location, omits_values.then_some(Location { file: 7, offset: 500 }));
     Ok(stored_bytes)
 }
 
@@ -339,7 +337,7 @@ fn a_resumed_transfer_reuses_only_identical_versions() {
     later.mvcc.write().delete_range(&KeyRange::One(vec![2].into()));
     later.mvcc.write().put(&[3], &[9; 100], LeaseId(0));
     later.mvcc.compact(later.mvcc.revision()).unwrap();
-    assert_eq!([true, false].map(|omits_values| resume(&earlier, &later, omits_values)), [Ok(600), Ok(600)]);
+    assert_eq!([true, false].map(|omits_values| resume(&earlier, &later, omits_values)), [Ok(700), Ok(1400)]);
     let error = resume(&with_values(&mut disk, 1..13), &later, true).unwrap_err();
     assert!(error.problem.contains("no earlier transfer delivered its value"), "{error}");
 }

@@ -154,13 +154,12 @@ impl Repairer {
         while wanted.iter().any(|at| !stubs[*at].is_loaded())
             && let Some(response) = responses.next().await
         {
-            let values = match response {
-                Err(error) if error.kind() == ErrorKind::Unsupported => continue,
-                response => response.map(|response| response.values).unwrap_or_default(),
-            };
+            let is_older = response.as_ref().is_err_and(|error| error.kind() == ErrorKind::Unsupported);
+            let values = response.map(|response| response.values).unwrap_or_default();
             for (place, &at) in wanted.iter().enumerate() {
                 let fetched = values.get(place).cloned().unwrap_or_default();
                 let verdict = match fetched.outcome() {
+                    _ if is_older => Verdict::OlderPeer,
                     Outcome::Unreadable => Verdict::Lost,
                     Outcome::Compacted => Verdict::CompactedByPeer,
                     Outcome::NotApplied | Outcome::Found => Verdict::Unavailable,

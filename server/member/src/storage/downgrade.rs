@@ -31,7 +31,8 @@ pub enum DowngradeError {
     #[error("{} is not a detcd data directory; check --data-dir", .0.display())]
     Uninitialized(PathBuf),
     /// A manifest, or a file that it names, is corrupt.
-    #[error("{} is corrupt: {cause}; see docs/storage.md#corruption", path.display())]
+    #[error("{} is corrupt: {cause}; start the member with this release so that it repairs the file, stop it, and convert \
+         again; see docs/storage.md#corruption", path.display())]
     Corrupt {
         /// The file.
         path: PathBuf,

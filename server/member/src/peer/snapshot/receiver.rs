@@ -95,6 +95,8 @@ struct Incoming {
     file: SnapshotWriter,
     import: Import,
     resume_revision: i64,
+    /// The sender has requested it.
+    is_resuming: bool,
     received_bytes: u64,
     /// When its last piece came.
     heard_at: Time,
@@ -238,10 +240,16 @@ impl Receiver {
         let incoming = self.current.as_mut().expect("it arrives, or has just begun");
         incoming.heard_at = self.config.clock.now();
         if chunk.offset == RESUME_OFFSET {
+            incoming.is_resuming = true;
             return Ok(RESUME_OFFSET + incoming.resume_revision.cast_unsigned());
         }
         if chunk.offset != incoming.received_bytes {
             return Ok(incoming.received_bytes);
+        }
+        if incoming.resume_revision > 0 && !incoming.is_resuming {
+            // An earlier release sends all values, and the disk may have no room for two copies.
+            self.config.store.forget_received();
+            (incoming.import, incoming.resume_revision) = self.config.store.resume_import().await;
         }
         let offset = chunk.offset + chunk.piece.len() as u64;
         let is_last = chunk.last;
@@ -282,6 +290,7 @@ impl Receiver {
             file,
             import,
             resume_revision,
+            is_resuming: false,
             received_bytes: 0,
             heard_at,
             measured,

@@ -29,6 +29,8 @@ pub(crate) trait Repair: Send + Sync + fmt::Debug {
 pub(crate) enum Verdict {
     /// No member has a good copy.
     Lost,
+    /// A member that may have one runs a release that cannot supply it.
+    OlderPeer,
     /// A member that may have one did not respond.
     Unavailable,
     /// This member is behind, and a peer has compacted the value.
@@ -60,6 +62,10 @@ impl fmt::Display for Unreadable {
             Verdict::Lost => {
                 "is corrupt, and no member can supply it; overwrite or delete the key without prev_kv and compact, or, \
                  if writes fail too, stop the member and run `detcd util salvage` (see docs/storage.md#corruption)"
+            }
+            Verdict::OlderPeer => {
+                "is corrupt on this member, and the members that may have it run an older release; upgrade one of them, \
+                 or replace this member"
             }
             Verdict::Unavailable => "cannot be read, and no other member has supplied it yet; retry, or use another member",
             Verdict::CompactedByPeer => "cannot be read, and the other members have compacted it",
