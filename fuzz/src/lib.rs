@@ -45,7 +45,7 @@ pub const AS_IT_IS: u8 = b'=';
 pub type Target = (&'static str, fn(&[u8]));
 
 /// All of them.
-pub const TARGETS: [Target; 20] = [
+pub const TARGETS: [Target; 21] = [
     ("txn_parse", txn_parse::run),
     ("range_parse", range_parse::run),
     ("watch_stream", watch_stream::run),
