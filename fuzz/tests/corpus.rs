@@ -19,3 +19,11 @@ fn every_kept_input_passes() {
         }
     }
 }
+
+#[test]
+fn every_target_has_a_dictionary() {
+    for (name, _) in detcd_fuzz::TARGETS {
+        let path = Path::new(env!("CARGO_MANIFEST_DIR")).join(format!("dictionaries/{name}.dict"));
+        assert!(path.exists(), "{} is missing, and .ci/fuzz needs it", path.display());
+    }
+}
