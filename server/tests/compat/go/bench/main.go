@@ -22,9 +22,10 @@ var (
 	firstPort = flag.Int("port", 23790, "first of nine free loopback ports")
 	usesTLS   = flag.Bool("tls", false, "mutual TLS for clients and peers, in the CPU and large workloads")
 
-	baselinePath   = flag.String("baseline", "", "another build of detcd, for the CPU and large workloads")
-	largeKeys      = flag.Int("keys", 10_000_000, "keys of the large workload")
-	largeMegabytes = flag.Int("megabytes", 5000, "objects of the large workload, in MB; the disk needs four times as much")
+	baselinePath    = flag.String("baseline", "", "another build of detcd, for the CPU and large workloads")
+	largeKeys       = flag.Int("keys", 10_000_000, "keys of the large workload")
+	largeMegabytes  = flag.Int("megabytes", 5000, "objects of the large workload, in MB; the disk needs four times as much")
+	throttlePercent = flag.Int("throttle", 0, "repeat the large write workloads with this percentage of a core for the busiest thread; needs root")
 )
 
 func main() {

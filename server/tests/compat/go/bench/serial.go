@@ -2,6 +2,10 @@ package main
 
 import (
 	"context"
+	"fmt"
+	"os"
+	"os/exec"
+	"path"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -9,6 +13,8 @@ import (
 
 	clientv3 "go.etcd.io/etcd/client/v3"
 )
+
+const serialWriters = 256
 
 // compareAndSwap updates a key that has this revision, as kube-apiserver does, and returns its new revision.
 func compareAndSwap(client *clientv3.Client, key, value string, revision int64) int64 {
@@ -46,9 +52,14 @@ func watchObjects(c *cluster, endpoints ...string) (await func(events int)) {
 	}
 }
 
-// serialTime measures the leader's busiest thread, which bounds the throughput on any number of cores.
-func serialTime(c *cluster, valueBytes int) []figure {
-	const writers = 256
+// writeCost has CPU times per write, in microseconds.
+type writeCost struct {
+	busiestThread             string
+	busiest, total, perSecond float64
+}
+
+// measureWrites updates the objects from first on, each with its own writer.
+func measureWrites(c *cluster, first, valueBytes int) (cost writeCost) {
 	each, value := 1_000_000/(4000+valueBytes), strings.Repeat("v", valueBytes)
 	var clients []*clientv3.Client
 	for _, endpoint := range c.endpoints {
@@ -56,26 +67,49 @@ func serialTime(c *cluster, valueBytes int) []figure {
 	}
 	await, started := watchObjects(c, c.endpoints...), time.Now()
 	var leader threadTimes
-	total := c.cpuMicrosPer(writers*each, func() {
+	cost.total = c.cpuMicrosPer(serialWriters*each, func() {
 		leader = c.threadMicros(memberAt(c.endpoints[0]), func() {
-			parallel(writers, writers, func(n int) {
+			parallel(serialWriters, serialWriters, func(n int) {
 				var revision int64
 				for range each {
-					revision = compareAndSwap(clients[n%len(clients)], objectKey(n), value, revision)
+					revision = compareAndSwap(clients[n%len(clients)], objectKey(first+n), value, revision)
 				}
 			})
-			await(writers * each)
+			await(serialWriters * each)
 		})
 	})
-	writes := float64(writers * each)
+	writes := float64(serialWriters * each)
 	for name, micros := range leader.byThread {
 		if micros > leader.total/20 {
 			progress("  thread %s: %.1f µs", name, micros/writes)
 		}
+		if micros == leader.busiest {
+			cost.busiestThread = path.Base(name)
+		}
 	}
-	return []figure{
-		{"CPU time per write in the leader's busiest thread, µs", leader.busiest / writes},
-		{"CPU time per write on all members, µs", total},
-		{"thousands of writes per second", writes / time.Since(started).Seconds() / 1000},
+	cost.busiest, cost.perSecond = leader.busiest/writes, writes/time.Since(started).Seconds()
+	return cost
+}
+
+// serialTime measures the leader's busiest thread, which bounds the throughput on any number of cores.
+func serialTime(c *cluster, valueBytes int) []figure {
+	cost := measureWrites(c, 0, valueBytes)
+	figures := []figure{
+		{"CPU time per write in the leader's busiest thread, µs", cost.busiest},
+		{"CPU time per write on all members, µs", cost.total},
+		{"thousands of writes per second", cost.perSecond / 1000},
 	}
+	if *throttlePercent == 0 {
+		return figures
+	}
+	// SCHED_DEADLINE caps one thread. Its period is short, so that the leader still sends its heartbeats.
+	const periodNanos = 10_000_000
+	throttle := exec.Command("chrt", "--deadline", "--reset-on-fork", fmt.Sprint("--sched-period=", periodNanos),
+		fmt.Sprint("--sched-runtime=", *throttlePercent*periodNanos/100), "--pid", "0", cost.busiestThread)
+	throttle.Stderr = os.Stderr
+	check(throttle.Run())
+	throttled := measureWrites(c, serialWriters, valueBytes)
+	return append(figures,
+		figure{"the same with that thread throttled: projected", float64(*throttlePercent) * 10 / cost.busiest},
+		figure{"the same with that thread throttled: measured", throttled.perSecond / 1000})
 }
