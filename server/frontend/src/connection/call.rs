@@ -13,6 +13,7 @@ use crate::http::Site;
 use crate::services::{Handler, Services, StreamHandler, UnaryHandler};
 use bytes::Bytes;
 use detcd_telemetry::metrics::Call;
+use futures_util::future::BoxFuture;
 use futures_util::{StreamExt, stream};
 use h2::RecvStream;
 use h2::server::SendResponse;
@@ -26,13 +27,13 @@ use tokio::time::{Instant, Sleep};
 use tonic::body::Body;
 use tonic::{Code, Status};
 
-/// Serves a call that was accepted.
-pub(super) async fn serve(
+/// Serves a call that was accepted. Each kind of call gets a future of its own size, because copying one is a visible cost.
+pub(super) fn serve(
     Answers { services, http, certificate_name, remote, .. }: Answers,
     request: http::Request<RecvStream>,
     mut respond: SendResponse<Bytes>,
     unread: Unread,
-) {
+) -> BoxFuture<'static, ()> {
     let (mut parts, frames) = request.into_parts();
     http2_debug::tell(&parts);
     let services = match (services, http) {
@@ -40,7 +41,7 @@ pub(super) async fn serve(
         (Some(services), Some(_)) if head::may_be_grpc(&parts.headers) => services,
         (_, Some(http)) => {
             parts.extensions.insert(remote);
-            return Box::pin(plain(http, parts, frames, respond)).await;
+            return Box::pin(plain(http, parts, frames, respond));
         }
         (None, None) => unreachable!("a connection is served where somebody answers"),
     };
@@ -52,7 +53,7 @@ pub(super) async fn serve(
     });
     let (head, method, call, encoding) = match found {
         Ok(found) => found,
-        Err(refusal) => return answer::refuse(&mut respond, &refusal),
+        Err(refusal) => return Box::pin(async move { answer::refuse(&mut respond, &refusal) }),
     };
     let rules =
         Rules { encoding, message_bytes_max: services.message_bytes_max(), is_unary: method.is_unary() };
@@ -61,14 +62,12 @@ pub(super) async fn serve(
     let routed = Routed { services, call, encoding };
     match handler {
         Some(Handler::Unary(handler)) => {
-            answer_unary(routed, handler, head, messages, deadline, respond).await
+            Box::pin(answer_unary(routed, handler, head, messages, deadline, respond))
         }
         Some(Handler::Stream(handler)) => {
-            Box::pin(open_stream(routed, handler, head, messages, deadline, respond)).await;
+            Box::pin(open_stream(routed, handler, head, messages, deadline, respond))
         }
-        None => {
-            Box::pin(route(routed, head, parts, messages, deadline, respond)).await;
-        }
+        None => Box::pin(route(routed, head, parts, messages, deadline, respond)),
     }
 }
 

@@ -108,8 +108,7 @@ async fn drive(
             let Some(Ok((request, respond))) = accepted else { return Poll::Ready(()) };
             malformed.stop();
             let method = answers.audited.as_ref().map_or(String::new(), |_| request.uri().path().to_owned());
-            // Boxed first, because each wrapper would copy its kilobytes.
-            let call = Box::pin(call::serve(answers.clone(), request, respond, unread.clone()));
+            let call = call::serve(answers.clone(), request, respond, unread.clone());
             let call = audit_log::audited(answers.audited.as_ref(), &method, call);
             calls.push(Either::Right(call.map(|()| Ended::Call)));
             calls_open += 1;
