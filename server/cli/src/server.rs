@@ -8,6 +8,9 @@ use detcd_net::resources;
 use detcd_telemetry::logging::{self, LeastLevel};
 use std::io;
 use std::process::ExitCode;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use tokio::sync::Notify;
 use tracing::{error, info};
 
 pub(crate) fn run(arguments: impl Iterator<Item = String>) -> ExitCode {
@@ -58,7 +61,9 @@ fn serve(settings: Settings, level: LeastLevel) -> Result<(), Box<dyn std::error
         .enable_all()
         .build()?;
     let _level = runtime.spawn(level.follow_signals());
-    match runtime.block_on(Box::pin(launch.run(&Process))) {
+    let process = Arc::new(Process::default());
+    let _signals = runtime.spawn(Arc::clone(&process).handle_signals());
+    match runtime.block_on(Box::pin(launch.run(&*process))) {
         Ok(()) => Ok(()),
         Err(RunError::Serve(error)) => Err(error),
         Err(RunError::Fatal(failure)) => {
@@ -70,9 +75,35 @@ fn serve(settings: Settings, level: LeastLevel) -> Result<(), Box<dyn std::error
     }
 }
 
-struct Process;
+#[derive(Default)]
+struct Process {
+    has_started: AtomicBool,
+    stop: Notify,
+}
+
+impl Process {
+    /// Runs from the beginning, because the kernel discards the signals that PID 1 does not handle.
+    async fn handle_signals(self: Arc<Self>) {
+        match signals::asked_to_stop().await {
+            Ok(signal) => info!(signal, "received signal; shutting down"),
+            Err(error) => {
+                return error!(%error, "failed to install the signal handlers; the member cannot stop gracefully");
+            }
+        }
+        if !self.has_started.load(Ordering::Relaxed) {
+            // Every step of a start is safe to interrupt.
+            logging::finish();
+            std::process::exit(0);
+        }
+        self.stop.notify_one();
+    }
+}
 
 impl Host for Process {
+    fn started(&self) {
+        self.has_started.store(true, Ordering::Relaxed);
+    }
+
     fn ready(&self, member: &MemberHandle) {
         systemd::ready();
         tokio::spawn(systemd::keep_alive(member.clone()));
@@ -83,8 +114,7 @@ impl Host for Process {
     }
 
     async fn stop_requested(&self) -> io::Result<()> {
-        let signal = signals::asked_to_stop().await?;
-        info!(signal, "received signal; shutting down");
+        self.stop.notified().await;
         Ok(())
     }
 }
