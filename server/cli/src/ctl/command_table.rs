@@ -3,8 +3,8 @@
 use super::command::{Command, Does, PLAIN};
 use super::commands::{
     alarm, auth, check, compaction, del, downgrade, du, elect, endpoint, gateway, get, grpc_proxy, history,
-    lease, lock, maintenance, make_mirror, member, offline, put, revert, role, salvage, snapshot, top, txn,
-    user, version, watch,
+    lease, lock, maintenance, make_mirror, member, offline, put, revert, role, rollout, salvage, snapshot,
+    top, txn, user, version, watch,
 };
 use super::flag::{Flag, Kind};
 use super::{completion, global_flags, help};
@@ -61,6 +61,7 @@ pub(super) static UTIL: Command = Command {
         &help::HELP,
         &offline::MIGRATE,
         &help::OPTIONS,
+        &rollout::COMMAND,
         &salvage::COMMAND,
         &offline::SNAPSHOT,
         &version::UTIL,

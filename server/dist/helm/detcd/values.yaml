@@ -18,6 +18,12 @@ replicaCount: 3
 # this value.
 initialClusterState: new
 
+# A member that has lost its volume rejoins the cluster under a new ID (--auto-rejoin).
+autoRejoin: true
+
+# After an upgrade or a rollback, a Job restarts the outdated members in a safe order. Without it, delete the pods yourself.
+automaticRollout: true
+
 # Additional flags for each member (see `detcd --help`), such as ["--auto-compaction-retention=1h"]. Do not put secrets
 # here: anyone who can list pods can read them.
 extraArgs: []
@@ -103,6 +109,8 @@ backup:
     archive: ""
     # A Secret with AWS_ACCESS_KEY_ID, AWS_SECRET_ACCESS_KEY and AWS_REGION, and AWS_ENDPOINT_URL for a service other than AWS.
     s3SecretName: ""
+    # An existing ServiceAccount for the archiver's pod, for example one that is bound to an IAM role.
+    serviceAccountName: ""
     # How far back the archive can be restored. Lowering it needs --shorten-retention in extraArgs.
     retention: 24h
     snapshotInterval: 1h

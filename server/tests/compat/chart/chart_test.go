@@ -20,6 +20,7 @@ import (
 	core "k8s.io/api/core/v1"
 	networking "k8s.io/api/networking/v1"
 	policy "k8s.io/api/policy/v1"
+	rbac "k8s.io/api/rbac/v1"
 	"sigs.k8s.io/yaml"
 )
 
@@ -49,6 +50,7 @@ type release struct {
 	backups  []batch.CronJob
 	monitors []serviceMonitor
 	archiver apps.Deployment
+	rollout  batch.Job
 }
 
 func values(t *testing.T, text string) map[string]any {
@@ -116,6 +118,14 @@ func install(t *testing.T, text string) release {
 				all.network = read[networking.NetworkPolicy](t, manifest)
 			case "PersistentVolumeClaim":
 				all.claims = append(all.claims, read[core.PersistentVolumeClaim](t, manifest))
+			case "Job":
+				all.rollout = read[batch.Job](t, manifest)
+			case "ServiceAccount":
+				read[core.ServiceAccount](t, manifest)
+			case "Role":
+				read[rbac.Role](t, manifest)
+			case "RoleBinding":
+				read[rbac.RoleBinding](t, manifest)
 			case "CronJob":
 				all.backups = append(all.backups, read[batch.CronJob](t, manifest))
 			case "ServiceMonitor":
@@ -240,7 +250,7 @@ func check(t *testing.T, all release, count int, clients, peers string) {
 		}
 	}
 
-	pods := []core.PodSpec{pod}
+	pods := []core.PodSpec{pod, all.rollout.Spec.Template.Spec}
 	for _, backup := range all.backups {
 		pods = append(pods, backup.Spec.JobTemplate.Spec.Template.Spec)
 	}

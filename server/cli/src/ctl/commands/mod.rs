@@ -25,6 +25,7 @@ pub(super) mod offline;
 pub(super) mod put;
 pub(super) mod revert;
 pub(super) mod role;
+pub(super) mod rollout;
 pub(super) mod salvage;
 pub(super) mod snapshot;
 pub(super) mod top;

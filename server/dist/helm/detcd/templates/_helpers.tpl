@@ -10,13 +10,13 @@
 {{/* Selects the member pods. Do not change it: a StatefulSet's selector is immutable. */}}
 {{- define "detcd.selector" -}}
 app.kubernetes.io/name: {{ .Chart.Name }}
-app.kubernetes.io/instance: {{ .Release.Name }}
+app.kubernetes.io/instance: {{ .Release.Name | quote }}
 app.kubernetes.io/component: member
 {{- end -}}
 
 {{- define "detcd.labels" -}}
 app.kubernetes.io/name: {{ .Chart.Name }}
-app.kubernetes.io/instance: {{ .Release.Name }}
+app.kubernetes.io/instance: {{ .Release.Name | quote }}
 app.kubernetes.io/version: {{ .Chart.AppVersion | quote }}
 app.kubernetes.io/managed-by: {{ .Release.Service }}
 helm.sh/chart: {{ printf "%s-%s" .Chart.Name .Chart.Version }}
@@ -58,4 +58,13 @@ helm.sh/chart: {{ printf "%s-%s" .Chart.Name .Chart.Version }}
   value: /etc/detcd/clients/tls.crt
 - name: ETCDCTL_KEY
   value: /etc/detcd/clients/tls.key
+{{- end -}}
+
+{{/* Both default to true when absent, because `helm upgrade --reuse-values` does not add new values. */}}
+{{- define "detcd.hasRollout" -}}
+{{- if ne (toString .Values.automaticRollout) "false" }}true{{ end -}}
+{{- end -}}
+
+{{- define "detcd.autoRejoin" -}}
+{{- and (ne (toString .Values.autoRejoin) "false") (gt (int .Values.replicaCount) 1) -}}
 {{- end -}}

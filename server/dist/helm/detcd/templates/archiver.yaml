@@ -23,6 +23,9 @@ spec:
         {{- include "detcd.labels" . | nindent 8 }}
         app.kubernetes.io/component: archiver
     spec:
+      {{- with $settings.serviceAccountName }}
+      serviceAccountName: {{ quote . }}
+      {{- end }}
       automountServiceAccountToken: false
       enableServiceLinks: false
       {{- with pick .Values "imagePullSecrets" "nodeSelector" "tolerations" }}

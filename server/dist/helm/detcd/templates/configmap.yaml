@@ -9,3 +9,4 @@ metadata:
 data:
   initial-cluster: {{ include "detcd.initialCluster" . | quote }}
   initial-cluster-state: {{ .Values.initialClusterState }}
+  auto-rejoin: {{ include "detcd.autoRejoin" . | quote }}

@@ -10,8 +10,12 @@ metadata:
 spec:
   replicas: {{ .Values.replicaCount }}
   serviceName: {{ $name }}-peers
-  # The initial members wait for each other, so they must start together. Updates still roll one pod at a time.
+  # The initial members wait for each other, so they must start together.
   podManagementPolicy: Parallel
+  # A rolling update would restart a needed member while another is broken. rollout.yaml restarts the pods instead.
+  updateStrategy:
+    type: OnDelete
+    rollingUpdate: null
   selector:
     matchLabels:
       {{- include "detcd.selector" . | nindent 6 }}
@@ -103,6 +107,12 @@ spec:
                 configMapKeyRef:
                   name: {{ $name }}-first-start
                   key: initial-cluster-state
+            # A variable, because an image without the flag ignores it.
+            - name: ETCD_AUTO_REJOIN
+              valueFrom:
+                configMapKeyRef:
+                  name: {{ $name }}-first-start
+                  key: auto-rejoin
             {{- if $clientTls }}
             # For `kubectl exec {{ $name }}-0 -- etcdctl`.
             - name: ETCDCTL_ENDPOINTS

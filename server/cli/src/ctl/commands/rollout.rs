@@ -1,0 +1,244 @@
+//! `rollout`: restarts the outdated pods of a StatefulSet in an order that keeps the quorum. It is the Helm chart's upgrade hook.
+//!
+//! Kubernetes always goes from the highest ordinal down. With a lower pod broken, that order either loses the quorum or never
+//! reaches the broken pod.
+
+use crate::ctl::command::{Call, Command, Does, PLAIN};
+use crate::ctl::failure::Failure;
+use crate::ctl::flag::Flag;
+use crate::ctl::output;
+use reqwest::{Certificate, Client, Method, StatusCode};
+use serde_json::{Value, json};
+use std::collections::BTreeSet;
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
+
+pub(in crate::ctl) const COMMAND: Command = Command {
+    name: "rollout",
+    takes: "[flags] STATEFULSET",
+    about: "Restart the outdated pods of a Kubernetes StatefulSet without losing the quorum",
+    details: "The Helm chart runs this after each upgrade. The StatefulSet must have the OnDelete update strategy.",
+    flags: &[
+        Flag::switch("prepare", "Only set the OnDelete update strategy"),
+        Flag::text("api-server", "https://kubernetes.default.svc", "URL of the Kubernetes API"),
+        Flag::text(
+            "service-account-dir",
+            "/var/run/secrets/kubernetes.io/serviceaccount",
+            "Directory with the files ca.crt, namespace and token",
+        ),
+    ],
+    is_extension: true,
+    does: Does::Work(|call| Box::pin(rollout(call))),
+    ..PLAIN
+};
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Health {
+    /// Missing, terminating, or without a started container.
+    Down,
+    /// It may still vote.
+    Unready,
+    Ready,
+}
+
+#[derive(Clone, Copy, Debug)]
+struct Pod {
+    health: Health,
+    is_outdated: bool,
+}
+
+impl Pod {
+    /// `object` is null for a missing pod.
+    fn of(object: &Value, revision: &Value) -> Pod {
+        let (metadata, status) = (&object["metadata"], &object["status"]);
+        let items = |list: &str| status[list].as_array().into_iter().flatten();
+        let exists = !object.is_null() && metadata["deletionTimestamp"].is_null();
+        let is_ready = items("conditions")
+            .any(|condition| condition["type"] == "Ready" && condition["status"] == "True");
+        let has_started = items("containerStatuses").any(|container| container["started"] == true);
+        let health = match (exists, is_ready, has_started) {
+            (true, true, _) => Health::Ready,
+            (true, false, true) => Health::Unready,
+            _ => Health::Down,
+        };
+        Pod { health, is_outdated: exists && metadata["labels"]["controller-revision-hash"] != *revision }
+    }
+}
+
+/// The ordinal of an outdated pod that the cluster does not need now.
+fn next_restart(pods: &[Pod]) -> Option<usize> {
+    let ready = pods.iter().filter(|pod| pod.health == Health::Ready).count();
+    pods.iter().rposition(|pod| {
+        pod.is_outdated
+            && match pod.health {
+                Health::Down => true,
+                // A ready minority shows that an unready member completes its quorum.
+                Health::Unready => ready == 0 || ready > pods.len() / 2,
+                // Stopping at the first unready pod also confines a bad upgrade to one member.
+                Health::Ready => ready == pods.len(),
+            }
+    })
+}
+
+struct Api {
+    client: Client,
+    server: String,
+    account: PathBuf,
+    namespace: String,
+}
+
+fn read(dir: &Path, name: &str) -> Result<String, Failure> {
+    let path = dir.join(name);
+    let text = std::fs::read_to_string(&path).map(|text| text.trim().to_owned());
+    text.map_err(|error| {
+        Failure::error(format!("{}: {error}", path.display()))
+            .hint("run this in a pod, or set --service-account-dir")
+    })
+}
+
+fn failed(error: reqwest::Error) -> Failure {
+    let causes = std::iter::successors(Some(&error as &dyn std::error::Error), |error| error.source());
+    Failure::error(causes.map(ToString::to_string).collect::<Vec<_>>().join(": "))
+}
+
+impl Api {
+    fn new(server: String, account: PathBuf) -> Result<Api, Failure> {
+        let roots = Certificate::from_pem_bundle(read(&account, "ca.crt")?.as_bytes()).map_err(failed)?;
+        let client =
+            Client::builder().tls_certs_only(roots).https_only(true).no_proxy().timeout(REQUEST_TIMEOUT);
+        Ok(Api {
+            client: client.build().map_err(failed)?,
+            server,
+            namespace: read(&account, "namespace")?,
+            account,
+        })
+    }
+
+    /// Returns null if the object is missing or has changed, or if a disruption budget forbids an eviction.
+    async fn call(&self, method: Method, path: &str, body: Option<Value>) -> Result<Value, Failure> {
+        let group = if path.starts_with("statefulsets") { "apis/apps/v1" } else { "api/v1" };
+        let url = format!("{}/{group}/namespaces/{}/{path}", self.server, self.namespace);
+        let is_write = body.is_some();
+        let content_type =
+            if method == Method::PATCH { "application/merge-patch+json" } else { "application/json" };
+        // The token is rotated.
+        let request = self.client.request(method, &url).bearer_auth(read(&self.account, "token")?);
+        let request = request
+            .header("content-type", content_type)
+            .body(body.map(|body| body.to_string()).unwrap_or_default());
+        let response = request.send().await.map_err(failed)?;
+        let (status, text) = (response.status(), response.text().await.map_err(failed)?);
+        match (status, serde_json::from_str(&text)) {
+            (StatusCode::NOT_FOUND, _) => Ok(Value::Null),
+            (StatusCode::CONFLICT | StatusCode::TOO_MANY_REQUESTS, _) if is_write => Ok(Value::Null),
+            (_, Ok(object)) if status.is_success() => Ok(object),
+            _ => Err(Failure::error(format!("{url}: {status}: {}", text.trim()))),
+        }
+    }
+
+    /// Returns whether the pod is terminating. A ready one is evicted, so that the disruption budget orders this with node drains.
+    async fn restart(&self, name: &str, object: &Value, health: Health) -> Result<bool, Failure> {
+        let options =
+            json!({ "preconditions": { "resourceVersion": object["metadata"]["resourceVersion"] } });
+        let response = if health == Health::Ready {
+            let eviction = json!({ "apiVersion": "policy/v1", "kind": "Eviction", "metadata": { "name": name }, "deleteOptions": options });
+            self.call(Method::POST, &format!("pods/{name}/eviction"), Some(eviction)).await
+        } else {
+            self.call(Method::DELETE, &format!("pods/{name}"), Some(options)).await
+        };
+        Ok(!response?.is_null())
+    }
+
+    /// Restarts at most one pod. Returns a line of progress, or `None` when the rollout is complete.
+    async fn step(&self, name: &str, restarted: &mut BTreeSet<usize>) -> Result<Option<String>, Failure> {
+        let set = self.call(Method::GET, &format!("statefulsets/{name}"), None).await?;
+        if set["spec"]["updateStrategy"]["type"] != "OnDelete" {
+            return Err(Failure::error(format!(
+                "namespace {} has no StatefulSet {name} with the OnDelete update strategy",
+                self.namespace
+            )));
+        }
+        if set["status"]["observedGeneration"] != set["metadata"]["generation"] {
+            return Ok(Some("Waiting for the StatefulSet controller".to_owned()));
+        }
+        let mut objects = Vec::new();
+        for ordinal in 0..set["spec"]["replicas"].as_u64().unwrap_or(0) {
+            objects.push(self.call(Method::GET, &format!("pods/{name}-{ordinal}"), None).await?);
+        }
+        let pods: Vec<Pod> =
+            objects.iter().map(|object| Pod::of(object, &set["status"]["updateRevision"])).collect();
+        if let Some(ordinal) = next_restart(&pods) {
+            let pod = format!("{name}-{ordinal}");
+            if !self.restart(&pod, &objects[ordinal], pods[ordinal].health).await? {
+                return Ok(Some(format!("Waiting for the disruption budget to allow a restart of {pod}")));
+            }
+            restarted.insert(ordinal);
+            return Ok(Some(format!("Restarting {pod}")));
+        }
+        let has_outdated = pods.iter().any(|pod| pod.is_outdated);
+        let is_awaited = |ordinal: &usize| {
+            pods[*ordinal].health != Health::Ready && (has_outdated || restarted.contains(ordinal))
+        };
+        let awaited: Vec<String> =
+            (0..pods.len()).filter(is_awaited).map(|ordinal| format!("{name}-{ordinal}")).collect();
+        Ok((!awaited.is_empty()).then(|| format!("Waiting for {} to become ready", awaited.join(", "))))
+    }
+}
+
+async fn rollout(call: Call) -> Result<(), Failure> {
+    let is_name = |word: &[u8]| word.iter().all(|byte| byte.is_ascii_alphanumeric() || b"-.".contains(byte));
+    let name = match call.given.plain.as_slice() {
+        [name] if is_name(name) => String::from_utf8_lossy(name),
+        _ => return Err(Failure::bad_arguments("rollout takes the name of one StatefulSet")),
+    };
+    let api = Api::new(call.given.text("api-server"), call.given.text("service-account-dir").into())?;
+    if call.given.is_on("prepare") {
+        let patch = json!({ "spec": { "updateStrategy": { "type": "OnDelete", "rollingUpdate": null } } });
+        return match api.call(Method::PATCH, &format!("statefulsets/{name}"), Some(patch)).await? {
+            Value::Null => {
+                Err(Failure::error(format!("StatefulSet {name} is missing, or the API server is busy")))
+            }
+            _ => output::line("The update strategy is OnDelete"),
+        };
+    }
+    let (mut restarted, mut last_line) = (BTreeSet::new(), String::new());
+    while let Some(line) = api.step(&name, &mut restarted).await? {
+        if line != last_line {
+            output::line(&line)?;
+        }
+        last_line = line;
+        tokio::time::sleep(POLL_INTERVAL).await;
+    }
+    output::line("All pods are up to date")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn no_restart_can_cost_the_quorum_and_a_broken_pod_goes_first() {
+        let states = [Health::Down, Health::Unready, Health::Ready];
+        for (size, number) in
+            [3, 4, 5].into_iter().flat_map(|size| (0..6_usize.pow(size)).map(move |number| (size, number)))
+        {
+            let digits = (0..size).map(|place| number / 6_usize.pow(place) % 6);
+            let pods: Vec<Pod> =
+                digits.map(|digit| Pod { health: states[digit / 2], is_outdated: digit % 2 == 1 }).collect();
+            let (ready, broken): (Vec<usize>, Vec<usize>) =
+                (0..pods.len()).partition(|at| pods[*at].health == Health::Ready);
+            let next = next_restart(&pods);
+            if let Some(next) = next.filter(|next| !ready.is_empty() && pods[*next].health != Health::Down) {
+                assert!(ready.iter().filter(|at| **at != next).count() > pods.len() / 2, "{pods:?}");
+            }
+            match broken[..] {
+                [] => assert_eq!(next, pods.iter().rposition(|pod| pod.is_outdated), "{pods:?}"),
+                [only] => assert_eq!(next, pods[only].is_outdated.then_some(only), "{pods:?}"),
+                _ => {}
+            }
+        }
+    }
+}
