@@ -32,6 +32,7 @@ mod proposals;
 mod raft_output;
 mod reads;
 mod releases;
+mod replacement;
 mod requests;
 mod retention;
 mod standby;
@@ -41,6 +42,7 @@ mod storage;
 #[cfg(test)]
 mod tests;
 mod timers;
+mod witness;
 
 use crate::config::Config;
 use crate::effects::Effects;
@@ -71,6 +73,7 @@ use reads::Reads;
 use retention::CatchUpLimit;
 use standby::Standby;
 use std::collections::BTreeMap;
+use witness::Roster;
 
 pub use measurements::{Counters, LEASE_TTL_CLASSES, LeaseTtls, Measurements};
 #[doc(hidden)]
@@ -138,6 +141,7 @@ pub struct Engine {
     /// When the last message from each peer arrived.
     heard_at: BTreeMap<MemberId, Time>,
     departure: Departure,
+    roster: Roster,
     backoff: Backoff,
     counters: Counters,
 
@@ -160,6 +164,8 @@ struct Backoff {
     forwards: Time,
     /// Proposing the NOSPACE alarm.
     quota: Time,
+    /// Proposing a step of a member's replacement.
+    replacement: Time,
 }
 
 /// The server's interface (`crate::interface`).
@@ -167,7 +173,7 @@ struct Backoff {
 impl Engine {
     /// Starts a member from what its disk holds. `replayed` is present if a `StateReplay` produced `recovered`.
     pub fn start(
-        config: Config,
+        mut config: Config,
         recovered: Recovered,
         replayed: Option<Replayed>,
         setup: Setup,
@@ -176,6 +182,7 @@ impl Engine {
     ) -> Engine {
         let Recovered { state, meta, log } = recovered;
         assert_eq!(meta_of(&state), meta, "the recovered state is at the recovered position");
+        witness::configure(&mut config);
         let mut random = Random::new(seed);
         let mut raft = Driver::recover(&config, &meta, log, random.next_u64(), now);
         let (mut checkpoints, wal_terms) = match replayed {
@@ -214,11 +221,12 @@ impl Engine {
             log_lost_since: None,
             told_hashes: ToldHashes::default(),
             leadership: Leadership::default(),
-            health: Health::default(),
+            health: Health::new(setup.leader_priority),
             catch_up_limit: setup.catch_up_commands_max.map(CatchUpLimit::new),
             retention: Retention::default(),
             heard_at: BTreeMap::new(),
             departure: Departure::default(),
+            roster: Roster::default(),
             backoff: Backoff::default(),
             counters: Counters::default(),
             effects: Effects::default(),
@@ -264,8 +272,11 @@ impl Engine {
         self.note_leadership();
         self.propose_or_forward();
         self.ask_for_read_index();
+        self.note_own_removal();
         self.take_raft_output();
         self.note_leadership();
+        self.send_roster();
+        self.announce_degraded_mode();
         self.serve_confirmed_reads();
         self.serve_independent_keepalives();
         let is_compacting = self.compact_a_slice();
@@ -290,6 +301,8 @@ impl Engine {
             is_index_full: self.is_index_full(),
             has_more_work: is_compacting || has_watch_work,
             is_on_standby: self.standby.is_some(),
+            is_degraded: self.health.is_degraded,
+            is_stale: std::mem::take(&mut self.health.is_stale),
         }
     }
 }
@@ -335,7 +348,7 @@ impl Engine {
 
     /// Adds the hash of the current state to `Effects::applied`.
     fn report_hash(&mut self) {
-        if self.config.reports_hashes && !self.state.is_joining() {
+        if self.config.reports_hashes && !self.state.is_joining() && !self.is_witness() {
             self.effects.applied.push((self.state.applied().0, self.state.hash()));
         }
     }

@@ -57,7 +57,9 @@ pub enum FrameError {
         found: u32,
     },
     /// A member of another cluster: a wrong `--initial-cluster` or `--initial-cluster-token` at one of the two.
-    #[error("member {from} belongs to cluster {found}, but this member belongs to cluster {expected}")]
+    #[error(
+        "member {from} belongs to cluster {found}, but this member belongs to cluster {expected}; see docs/clustering.md#different-cluster-ids"
+    )]
     Cluster {
         /// This member's.
         expected: ClusterId,

@@ -9,6 +9,22 @@ use std::fmt;
 #[derive(Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct MemberId(pub u64);
 
+/// A witness is recognized by the first 40 bits of its ID. The role therefore never changes, and is known wherever the ID is.
+#[doc(hidden)]
+impl MemberId {
+    const WITNESS_PREFIX: u64 = 0xeeee_eeee_ee00_0000;
+    const WITNESS_SUFFIX_MASK: u64 = 0xff_ffff;
+
+    pub fn is_witness(self) -> bool {
+        self == self.to_witness()
+    }
+
+    #[must_use]
+    pub fn to_witness(self) -> MemberId {
+        MemberId(MemberId::WITNESS_PREFIX | self.0 & MemberId::WITNESS_SUFFIX_MASK)
+    }
+}
+
 /// A cluster: the hash of its first members and its token (etcd's SHA-1 rule, see `membership`).
 #[derive(Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct ClusterId(pub u64);

@@ -24,6 +24,8 @@ pub struct Setup {
     pub is_on_standby: bool,
     /// Checkpoints that are due at once, for example to replace files of an older format.
     pub checkpoints_wanted: u8,
+    /// `--leader-priority`.
+    pub leader_priority: u64,
 }
 
 /// Something that happened to a member.
@@ -111,6 +113,10 @@ pub struct Output {
     pub has_more_work: bool,
     /// Whether the member still holds the leases of a restored cluster.
     pub is_on_standby: bool,
+    /// Whether commits depend on the witness, as the leader last said.
+    pub is_degraded: bool,
+    /// The witness has just refused its vote, because this member lacks entries.
+    pub is_stale: bool,
 }
 
 /// Storage work that the engine requests.
@@ -180,11 +186,13 @@ pub enum HandoverCause {
     SlowWal,
     /// The links to a quorum are slow or lossy.
     BadLinks,
+    /// A healthy member has a higher `--leader-priority`.
+    Priority,
 }
 
 impl HandoverCause {
     /// In order of urgency.
-    pub const ALL: [HandoverCause; 8] = [
+    pub const ALL: [HandoverCause; 9] = [
         HandoverCause::Stalled(DiskWork::Wal),
         HandoverCause::Damaged,
         HandoverCause::Stalled(DiskWork::Checkpoint),
@@ -193,6 +201,7 @@ impl HandoverCause {
         HandoverCause::DiskFull,
         HandoverCause::SlowWal,
         HandoverCause::BadLinks,
+        HandoverCause::Priority,
     ];
 
     /// For logs and metrics.
@@ -206,6 +215,7 @@ impl HandoverCause {
             HandoverCause::Damaged => "damaged",
             HandoverCause::SlowWal => "wal_slow",
             HandoverCause::BadLinks => "network_slow",
+            HandoverCause::Priority => "priority",
         }
     }
 }

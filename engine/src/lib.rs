@@ -40,6 +40,8 @@ pub mod raft;
 pub mod random;
 pub mod release;
 mod released;
+#[doc(hidden)]
+pub mod replacement;
 pub mod request;
 pub mod snapshot;
 pub mod state;

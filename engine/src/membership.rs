@@ -128,6 +128,15 @@ impl InitialCluster {
         let id = cluster_id(members.keys().copied());
         InitialCluster { members, id }
     }
+
+    /// Makes one member the witness. That changes the cluster's ID, so founders that disagree about it reject each other.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn with_witness(mut self, id: MemberId) -> InitialCluster {
+        let member = self.members.remove(&id).expect("the witness is a founder");
+        self.members.insert(id.to_witness(), Member { id: id.to_witness(), ..member });
+        InitialCluster { id: cluster_id(self.members.keys().copied()), ..self }
+    }
 }
 
 /// The id of a first member: SHA-1 over its sorted peer URLs, then the token.

@@ -7,6 +7,7 @@ mod membership;
 mod memory_damage;
 mod release;
 mod values;
+mod witness;
 
 use crate::auth::Auth;
 use crate::codec::Encode;
@@ -17,6 +18,7 @@ use crate::lease::{LeaseView, Lessor};
 use crate::membership::{InitialCluster, Member};
 use crate::mvcc::{Store, Total, View};
 use crate::release::{Release, put_release};
+use crate::replacement::Replacements;
 use crate::request::Alarm;
 use std::collections::{BTreeMap, BTreeSet};
 use twox_hash::XxHash3_128;
@@ -91,6 +93,11 @@ impl StateView {
         &self.members
     }
 
+    #[doc(hidden)]
+    pub fn replacements(&self) -> Replacements<'_> {
+        Replacements { members: &self.members, removed: &self.removed }
+    }
+
     /// As `State::is_joining`.
     pub fn is_joining(&self) -> bool {
         self.applied.0 == 0
@@ -152,6 +159,10 @@ impl State {
     /// Members that are gone for ever.
     pub fn removed(&self) -> &BTreeSet<MemberId> {
         &self.removed
+    }
+
+    pub(crate) fn replacements(&self) -> Replacements<'_> {
+        Replacements { members: &self.members, removed: &self.removed }
     }
 
     /// Users, roles and permissions.

@@ -31,8 +31,10 @@ pub const SKIPPED: u32 = 1_000_000_000;
 /// Why a member cannot be all that is left of its cluster.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Unfit {
-    /// It was added, and heard of nothing yet.
-    #[error("the member is still joining a cluster and has no data yet")]
+    /// It has no data.
+    #[error(
+        "the member is still joining a cluster and has no data yet, or it is a witness and never has any"
+    )]
     Joining,
     /// By an entry that is committed.
     #[error("the member was removed from its cluster and may lack later writes")]
@@ -60,7 +62,7 @@ pub enum Unfit {
 /// The member has no state that a cluster could go on from.
 pub fn alone(me: MemberId, this: Release, recovered: &Recovered) -> Result<Option<State>, Unfit> {
     let Recovered { state, log, .. } = recovered;
-    if state.is_joining() {
+    if state.is_joining() || me.is_witness() {
         return Err(Unfit::Joining);
     }
     let mut state = state.clone();
@@ -94,7 +96,7 @@ pub fn alone(me: MemberId, this: Release, recovered: &Recovered) -> Result<Optio
 /// The member has no state that a cluster could continue from.
 #[doc(hidden)]
 pub fn salvaged(me: MemberId, mut state: State, term: u64, lost_keys: &[Bytes]) -> Result<State, Unfit> {
-    if state.is_joining() {
+    if state.is_joining() || me.is_witness() {
         return Err(Unfit::Joining);
     }
     let mine = state.members().get(&me).cloned().ok_or(Unfit::Removed)?;

@@ -30,6 +30,9 @@ const REST_MS: u64 = 10_000;
 /// the least that a snapshot can free.
 const LOG_BYTES_MIN: u64 = 64 * 1024 * 1024;
 
+/// A witness's entries are empty, so it counts those.
+const WITNESS_ENTRIES_MAX: u64 = 4096;
+
 /// The log since the last snapshot.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) struct Checkpoints {
@@ -157,6 +160,8 @@ impl Engine {
         let has_packed =
             history_bytes(&self.state) + buffer_bytes <= due.history_bytes && !self.state.mvcc.is_sweeping();
         let is_outweighed = is_outweighed
+            || self.is_witness()
+                && index >= due.written.index + WITNESS_ENTRIES_MAX.min(self.config.snapshot_commands_min)
             || values.is_paged()
                 && (values.active.size_bytes >= buffer_bytes || has_enough_bytes || has_shrunk || has_packed);
         let is_due = match due.again_at {

@@ -95,7 +95,8 @@ impl Engine {
 
     fn is_compared(&self, member: MemberId) -> bool {
         let member = self.state.members().get(&member);
-        member.is_some_and(|member| member.release == Some(self.config.release))
+        member.is_some_and(|member| member.release == Some(self.config.release) && !member.id.is_witness())
+            && !self.is_witness()
     }
 
     /// Another member tells its own.
@@ -125,7 +126,8 @@ impl Engine {
         let own = told[&self.config.member];
         let Some((other, hash)) = told.iter().find(|(_, hash)| **hash != own) else { return };
         let (other, hash) = (*other, *hash);
-        let voters = meta_of(&self.state).voters;
+        let mut voters = meta_of(&self.state).voters;
+        voters.retain(|voter| !voter.is_witness());
         let have = |hash: u128| voters.iter().filter(|voter| told.get(voter) == Some(&hash)).count();
         let is_majority = |hash: &u128| have(*hash) > voters.len() / 2;
         if let Some(majority) = told.values().copied().find(is_majority) {

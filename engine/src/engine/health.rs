@@ -8,6 +8,8 @@ mod handover;
 mod latency;
 mod link;
 mod message;
+mod priority;
+mod support;
 
 use super::Engine;
 use crate::ids::{MemberId, PersistId};
@@ -16,8 +18,10 @@ use crate::time::Time;
 use handover::Handovers;
 use latency::Latency;
 use link::Link;
-use message::{Message, Probe, Report};
+use message::{Message, Probe, Report, WitnessStatus};
+use priority::Priority;
 use std::collections::{BTreeMap, VecDeque};
+use support::Support;
 
 /// The least time between checks, and so the least round trip that counts as late. Scheduling alone causes shorter delays.
 const CHECK_MS_MIN: u64 = 100;
@@ -53,9 +57,21 @@ pub(super) struct Health {
     /// The leader that was told that this member's disk is full.
     told_of_full_disk: Option<MemberId>,
     pub(super) is_damaged: bool,
+    /// Commits depend on the witness. A leader keeps its predecessor's verdict until it has its own.
+    pub(super) is_degraded: bool,
+    /// `Output::is_stale`.
+    pub(super) is_stale: bool,
+    priority: Priority,
+    support: Support,
 }
 
 impl Health {
+    pub(super) fn new(priority: u64) -> Health {
+        let mut health = Health::default();
+        health.priority.own = priority;
+        health
+    }
+
     pub(super) fn of(&mut self, work: DiskWork) -> &mut Latency {
         &mut self.latency[work as usize]
     }
@@ -84,6 +100,8 @@ impl Health {
         self.measures_links_until = Time::ZERO;
         self.is_quorum_full = false;
         self.handovers.leader_changed();
+        self.priority.healthy_since.clear();
+        self.support = Support::default();
     }
 }
 
@@ -134,7 +152,9 @@ impl Engine {
         let own = self.report(self.now);
         self.raft.set_reluctant(own.is_resting || own.is_full || own.is_stalled || own.is_damaged);
         let is_leader = self.raft.is_leader();
-        let wants_links = is_leader && !self.has_quorum_of_links(|link| !link.is_suspect());
+        let wants_links = is_leader
+            && (!self.has_quorum_of_links(|link| !link.is_suspect())
+                || self.preferred_voters().next().is_some());
         let is_due = match is_leader {
             true => {
                 self.now >= self.health.probe_at
@@ -149,6 +169,7 @@ impl Engine {
         }
         if is_leader {
             self.check_leadership();
+            self.consider_priority();
         }
     }
 
@@ -169,6 +190,16 @@ impl Engine {
         }
     }
 
+    /// Tells the followers at once when degraded mode begins or ends.
+    pub(super) fn announce_degraded_mode(&mut self) {
+        let is_degraded = self.raft.is_degraded().unwrap_or(self.health.is_degraded) && self.has_witness();
+        if std::mem::replace(&mut self.health.is_degraded, is_degraded) != is_degraded
+            && self.raft.is_leader()
+        {
+            self.send_probes(false, false);
+        }
+    }
+
     fn send_probes(&mut self, wants_links: bool, is_punctual: bool) {
         self.health.probe_at = self.now.plus_ms(self.config.election_timeout_ms);
         let (needed_after, is_quorum_full) = (self.raft.needed_after(), self.is_quorum_full());
@@ -176,7 +207,12 @@ impl Engine {
             self.health.is_quorum_full = is_quorum_full;
         }
         let leader_term = if self.raft.is_leader() { self.raft.term() } else { 0 };
-        let probe = Probe { sent_at: self.now, needed_after, wants_links, is_quorum_full, leader_term };
+        let witness = Some(WitnessStatus {
+            is_supported: self.all_support_witness(),
+            is_degraded: self.health.is_degraded,
+        });
+        let probe =
+            Probe { sent_at: self.now, needed_after, wants_links, is_quorum_full, leader_term, witness };
         for &member in self.state.members().keys().filter(|member| **member != self.config.member) {
             if is_punctual {
                 self.health.links.entry(member).or_default().probed(self.now);
@@ -199,6 +235,8 @@ impl Engine {
         if self.raft.leader() == Some(from) {
             self.raft.set_needed_after(probe.needed_after);
             self.health.is_quorum_full = probe.is_quorum_full;
+            self.health.support.by_all = probe.witness.map(|witness| witness.is_supported);
+            self.health.is_degraded = probe.witness.is_some_and(|witness| witness.is_degraded);
             if probe.wants_links {
                 if self.now >= self.health.measures_links_until {
                     self.health.links.clear();
@@ -235,6 +273,8 @@ impl Engine {
             latency_ms: self.health.latency.each_ref().map(|latency| latency.worst_ms(self.now)),
             is_full: self.is_disk_full(),
             is_damaged: self.health.is_damaged,
+            priority: self.health.priority.own,
+            supports_witness: true,
             is_stalled: DiskWork::ALL
                 .into_iter()
                 .any(|work| self.disk_wait_ms(work) >= self.overdue_ms(work)),

@@ -149,7 +149,13 @@ impl Engine {
         let refusal = match self.state.authorize_administrator(caller) {
             Err(refusal) => refusal,
             Ok(()) if !self.raft.is_leader() => RequestError::NotLeader,
-            Ok(()) if self.state.members().get(&to).is_none_or(|member| member.is_learner) => {
+            Ok(())
+                if self
+                    .state
+                    .members()
+                    .get(&to)
+                    .is_none_or(|member| member.is_learner || to.is_witness()) =>
+            {
                 RequestError::BadLeaderTransferee
             }
             Ok(()) => {

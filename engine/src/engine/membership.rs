@@ -74,6 +74,7 @@ impl Engine {
                 Verdict::Refuse(refusal) => {
                     self.proposals.take_change();
                     probe!("change_refused_by_leader");
+                    self.leadership.was_handed_over &= !self.has_witness();
                     let command = Command::MembershipRefused(refusal);
                     self.propose_instead(&Proposal { command, ..proposal });
                 }
@@ -99,11 +100,25 @@ impl Engine {
         let Command::Membership(change, rules) = command else {
             unreachable!("{command:?} waits among changes of members")
         };
-        if let MembershipChange::Promote(learner) = change
-            && let Some((has, all)) = self.raft.has_of_log(*learner)
-            && has * 100 < all * LEARNER_READY_PERCENT
-        {
+        if let Some(old) = self.replaced_by(change) {
+            return if self.is_silent(old) {
+                Verdict::Propose
+            } else {
+                Verdict::Refuse(LeaderRefusal::Unhealthy)
+            };
+        }
+        if !self.admits_witness(change) {
+            return Verdict::Refuse(LeaderRefusal::Unhealthy);
+        }
+        if matches!(change, MembershipChange::Promote(learner) if !self.is_ready_to_vote(*learner)) {
             return Verdict::Refuse(LeaderRefusal::LearnerNotReady);
+        }
+        // With a witness, the leader may have the only copy of the newest writes. Only a successor can remove it.
+        let is_own_removal = *change == MembershipChange::Remove(self.config.member);
+        if is_own_removal && self.has_witness() {
+            let successor =
+                self.successor().filter(|to| self.is_heard(*to) && !self.leadership.was_handed_over);
+            return successor.map_or(Verdict::Refuse(LeaderRefusal::Unhealthy), Verdict::HandOver);
         }
         if self.state.keeps_quorum(change, *rules).is_err() {
             // Refused where it is applied, by all members alike.
@@ -114,14 +129,13 @@ impl Engine {
             return if knows_all { Verdict::Refuse(LeaderRefusal::Unhealthy) } else { Verdict::Later };
         }
         match self.successor() {
-            Some(to)
-                if *change == MembershipChange::Remove(self.config.member)
-                    && !self.leadership.was_handed_over =>
-            {
-                Verdict::HandOver(to)
-            }
+            Some(to) if is_own_removal && !self.leadership.was_handed_over => Verdict::HandOver(to),
             _ => Verdict::Propose,
         }
+    }
+
+    pub(super) fn is_ready_to_vote(&self, learner: MemberId) -> bool {
+        self.raft.has_of_log(learner).is_none_or(|(has, all)| has * 100 >= all * LEARNER_READY_PERCENT)
     }
 
     /// Whether this leader hears a quorum of those that would vote; a new member has yet to start. One that is not heard
@@ -158,6 +172,8 @@ impl Engine {
             Some(_) => Standing::Voter,
         };
         self.raft.member_is(id, standing);
+        // `detcd convert` finds a witness in the newest manifest.
+        self.checkpoints.wanted(u8::from(id.is_witness()));
         self.heard_at.retain(|heard, _| self.state.members().contains_key(heard));
         self.tell_members();
         self.note_departure();
@@ -168,8 +184,7 @@ impl Engine {
         self.effects.members = Some(self.state.members().values().cloned().collect());
     }
 
-    /// A voter that hears no leader asks for votes, and is told where it was removed. One without a vote would never
-    /// speak: it asks.
+    /// A member learns of its removal when it campaigns. Learners and witnesses never do, so they ask.
     pub(super) fn ask_whether_removed(&mut self) {
         if self.now < self.backoff.membership {
             return;
@@ -178,7 +193,8 @@ impl Engine {
         let me = self.config.member;
         let has_vote =
             self.state.members().get(&me).is_some_and(|me| !me.is_learner) && !self.state.is_joining();
-        if has_vote || self.raft.leader_heard().is_some() || self.departure.others_know {
+        if has_vote && !self.is_witness() || self.raft.leader_heard().is_some() || self.departure.others_know
+        {
             return;
         }
         let others: Vec<MemberId> = self.state.members().keys().copied().filter(|id| *id != me).collect();

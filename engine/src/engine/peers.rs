@@ -21,7 +21,10 @@ impl Engine {
     pub(super) fn on_peer(&mut self, message: PeerMessage) {
         let from = message.from;
         // A member that is behind does not know all members yet.
-        if message.body.is_health() && !self.state.members().contains_key(&from) {
+        if message.body.is_health()
+            && !self.state.members().contains_key(&from)
+            && self.raft.leader_heard() != Some(from)
+        {
             return;
         }
         if let Err(reason) = self.check_sender(&message) {
@@ -42,6 +45,11 @@ impl Engine {
             PeerBody::CancelForward { numbers, .. } if is_health => {
                 if !self.on_standby_message(from, &numbers) {
                     self.on_health_message(from, &numbers);
+                }
+            }
+            PeerBody::Forward(pieces) if self.is_witness() => {
+                if let Err(reason) = self.on_roster(from, &pieces) {
+                    self.refuse(from, reason);
                 }
             }
             PeerBody::Forward(commands) => self.on_forward(from, commands),
@@ -74,6 +82,9 @@ impl Engine {
             }
             // Raft rejects an append beyond the log. A member that joins during a downgrade gets its snapshot that way.
             message.entries.clear();
+        }
+        if from.is_witness() {
+            self.note_witness_vote(&message);
         }
         let is_of_the_leader = message.kind == RaftMessageKind::Heartbeat && message.term >= self.raft.term();
         match self.raft.step(from, message) {
@@ -133,8 +144,8 @@ impl Engine {
         }
     }
 
-    /// One that joined while this member was behind is not known here, and may lead (thesis §4.1). It is believed while
-    /// nobody else leads, and of raft's messages alone. One that was removed never is.
+    /// A member that joined while this one was behind is unknown here, but may lead (thesis §4.1). Its Raft messages are accepted
+    /// while nobody else leads, and its probes and rosters once it does.
     fn check_unknown(&self, message: &PeerMessage) -> Result<(), String> {
         let from = message.from;
         if self.state.removed().contains(&from) {
@@ -147,6 +158,7 @@ impl Engine {
             {
                 Ok(())
             }
+            _ if leader == Some(from) && (message.body.is_health() || self.is_witness()) => Ok(()),
             _ => Err(format!("member {from} is not in this cluster")),
         }
     }

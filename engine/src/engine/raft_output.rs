@@ -43,8 +43,12 @@ impl Engine {
         let meta = message.snapshot.clone().expect("raft announces the snapshot that it was given");
         probe!("snapshot_sent");
         assert_eq!(meta.index, self.state.applied().0, "raft announces the state as it is applied now");
+        if self.has_witness() && !self.check_witness_support(to) {
+            return self.raft.report_snapshot(to, false);
+        }
         let message = self.address(to, PeerBody::Raft(message));
-        self.effects.send_snapshots.push(OutgoingSnapshot { message, meta, state: self.state.view() });
+        let state = if to.is_witness() { self.state.view().for_witness() } else { self.state.view() };
+        self.effects.send_snapshots.push(OutgoingSnapshot { message, meta, state });
     }
 
     /// Raft took the snapshot that was received, or it did not and the state here is newer.

@@ -78,9 +78,10 @@ impl Engine {
             }
             Request::LeaseLeases => self.read(id, caller, WaitingRead::Leases(id)),
             Request::MemberList { linearizable: _ } => self.read(id, caller, WaitingRead::Members(id)),
-            Request::Membership(change) => {
-                self.propose_request(id, caller, Command::Membership(change, self.config.change_rules));
-            }
+            Request::Membership(change) => match self.admit_change(&change) {
+                Ok(rules) => self.propose_request(id, caller, Command::Membership(change, rules)),
+                Err(refusal) => self.push_reply(id, Err(refusal)),
+            },
             Request::MoveLeader(to) => self.move_leader(id, &caller, to),
             Request::Alarm(AlarmRequest::List(kind)) => self.read(id, caller, WaitingRead::Alarms(id, kind)),
             Request::Alarm(AlarmRequest::Activate(alarm)) => {

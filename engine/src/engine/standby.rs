@@ -154,7 +154,7 @@ impl Engine {
     }
 
     fn tell_others(&mut self, numbers: &[u64]) {
-        let others = self.state.members().keys().filter(|id| **id != self.config.member);
+        let others = self.state.members().keys().filter(|id| **id != self.config.member && !id.is_witness());
         let messages: Vec<_> =
             others.map(|id| self.address(*id, PeerBody::health(numbers.to_vec()))).collect();
         self.effects.send.extend(messages);

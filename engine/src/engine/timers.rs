@@ -34,6 +34,7 @@ impl Engine {
         self.publish_attributes();
         self.enforce_quota();
         self.lower_version();
+        self.continue_replacements();
         self.ask_whether_removed();
         self.note_quiet();
         self.tell_own_hash();

@@ -156,7 +156,7 @@ fn errors_name_both_sides() {
     let text = |bytes: &Bytes, cluster, me| decode(bytes.clone(), cluster, me).unwrap_err().to_string();
     assert_eq!(
         text(&bytes, ClusterId(0xc2), ME),
-        "member 1 belongs to cluster c1, but this member belongs to cluster c2"
+        "member 1 belongs to cluster c1, but this member belongs to cluster c2; see docs/clustering.md#different-cluster-ids"
     );
     assert_eq!(text(&bytes, CLUSTER, MemberId(3)), "member 1 addressed member 2, but this is member 3");
     let mut newer = bytes.to_vec();

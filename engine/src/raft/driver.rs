@@ -30,6 +30,7 @@ mod output;
 mod pinned;
 mod queries;
 mod recover;
+mod witness;
 
 #[doc(hidden)]
 pub use catch_up::LogRead;
@@ -40,6 +41,7 @@ use self::catch_up::CatchUp;
 use self::failover::Failover;
 use self::output::InFlight;
 use self::pinned::Pinned;
+use self::witness::Witnesses;
 use super::log::LogStore;
 use super::validate::{StepRefused, check_here, check_shape, check_snapshot};
 use super::{HardState, LogEntry, RaftMessage, RaftMessageKind, SnapshotMeta};
@@ -98,6 +100,7 @@ pub struct Driver {
     /// The first term since the last one with a leader.
     leaderless_term: Option<u64>,
     pinned: Pinned,
+    witnesses: Witnesses,
     next_tick_at: Time,
     /// In order of id.
     in_flight: VecDeque<InFlight>,
@@ -157,6 +160,10 @@ impl Driver {
             true => now.plus_ms(interval),
             false => self.next_tick_at.plus_ms(interval),
         };
+        if self.me.is_witness() {
+            return self.tick_as_witness();
+        }
+        self.tick_data_members();
         if self.waits_for_slow_votes() || !self.can_campaign() {
             return;
         }
@@ -235,6 +242,18 @@ impl Driver {
         let kind = message.kind;
         check_shape(self.me, from, &message)?;
         check_here(&self.raw.raft, from, &mut message)?;
+        // A member that campaigns does not hear the leader, so it still counts as missing.
+        if !matches!(kind, RaftMessageKind::PreVote | RaftMessageKind::Vote) {
+            self.witnesses.heard(from);
+        }
+        if from.is_witness()
+            && kind == RaftMessageKind::AppendResponse
+            && message.reject
+            && message.term == self.term()
+        {
+            self.on_witness_rejection(from, &message);
+            return Ok(());
+        }
         let could_win = match kind {
             // A vote can be answered before the engine hears that the write it waited for is persisted; raft-rs
             // asserts that a new leader's log is.
@@ -322,7 +341,9 @@ impl Driver {
 
     /// A snapshot sent to a member has arrived whole, or will not. Raft sends that member nothing until it hears.
     pub fn report_snapshot(&mut self, to: MemberId, delivered: bool) {
-        if self.is_leader() {
+        if to.is_witness() {
+            self.witnesses.snapshot_ended(to);
+        } else if self.is_leader() {
             let status = if delivered { SnapshotStatus::Finish } else { SnapshotStatus::Failure };
             self.raw.report_snapshot(to.0, status);
             if !delivered {
@@ -363,7 +384,7 @@ impl Driver {
 
     /// A reluctant member waits one more election timeout before it campaigns.
     pub(crate) fn set_reluctant(&mut self, is_reluctant: bool) {
-        self.is_reluctant = is_reluctant;
+        self.is_reluctant = is_reluctant && !self.is_only_successor();
     }
 
     /// Stops the election timer while a new term is being synced, and for twice as long afterwards, because the other
@@ -380,7 +401,9 @@ impl Driver {
         let is_syncing = self.persisted_term < self.last_hard_state.term;
         probe!("vote_wait_extended", self.vote_ticks > VOTE_TIMEOUTS_MAX * self.election_ticks);
         self.has_slow_votes |= self.vote_ticks > self.election_ticks;
-        let waits = is_syncing || self.vote_ticks > 0;
+        // The other of two voters cannot win without this member's vote, so there is no election to wait for.
+        let is_needed = self.raw.raft.vote == raft::INVALID_ID && self.voters().count() == 2;
+        let waits = is_syncing || self.vote_ticks > 0 && !is_needed;
         self.vote_ticks = match is_syncing {
             true => (self.vote_ticks + 2).min(ticks_max),
             false => self.vote_ticks.saturating_sub(1),
@@ -397,6 +420,9 @@ impl Driver {
     /// no entries between `applied` and the log, which `hup` reads. A lone voter wins at once and must have its log
     /// persisted: docs/raft-rs-hazards.md#elections-with-an-unpersisted-log.
     fn can_campaign(&self) -> bool {
+        if self.me.is_witness() {
+            return false;
+        }
         let raft = &self.raw.raft;
         let is_contiguous = raft.raft_log.applied >= self.raw.store().first() - 1;
         self.is_leader() || (is_contiguous && (!raft.prs().is_singleton() || self.is_log_persisted()))
@@ -409,6 +435,7 @@ impl Driver {
         if under != self.reads_under {
             self.reads_under = under;
             self.catch_up.role_changed();
+            self.witnesses.role_changed();
             self.reads_dropped.extend(std::mem::take(&mut self.reads));
         }
     }

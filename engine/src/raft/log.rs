@@ -159,6 +159,10 @@ impl LogStore {
         self.snapshot = meta;
     }
 
+    pub(super) fn snapshot_meta(&self) -> &SnapshotMeta {
+        &self.snapshot
+    }
+
     /// The latest applied state moved on.
     pub(super) fn set_snapshot(&mut self, meta: SnapshotMeta) {
         assert!(

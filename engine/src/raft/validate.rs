@@ -129,6 +129,9 @@ pub(super) fn check_shape(me: MemberId, from: MemberId, message: &RaftMessage) -
     if message.kind != RaftMessageKind::Append && !message.entries.is_empty() {
         return malformed(format!("{} unexpected entries", message.entries.len()));
     }
+    if me.is_witness() && message.entries.iter().any(|entry| !entry.data.is_empty()) {
+        return malformed("this member is a witness, and accepts no data; upgrade the sender".to_owned());
+    }
     check_entries(message).or_else(malformed)
 }
 

@@ -2,13 +2,14 @@
 
 use detcd_engine::config::Config;
 use detcd_engine::ids::{ClusterId, MemberId};
-use detcd_engine::membership::InitialCluster;
+use detcd_engine::membership::{self, InitialCluster, member_id};
+use detcd_engine::random::Random;
 use detcd_flags::{FirstMembers, Settings};
 use detcd_frontend::peers;
 use detcd_member::clock::RealClock;
-use detcd_member::config::{InitialClusterState, JoinError, ServerConfig, has_started};
+use detcd_member::config::{InitialClusterState, JoinError, ServerConfig, has_started, sorted_texts};
 use detcd_member::disk::wal::SEGMENT_BYTES;
-use detcd_member::member::{Deps, Member, MemberConfig, Options};
+use detcd_member::member::{Applicant, Deps, Member, MemberConfig, Options};
 use detcd_member::peer::grpc::Dial;
 use detcd_member::peer::race::first_success;
 use detcd_member::url::Url;
@@ -48,17 +49,51 @@ pub(crate) async fn first_start(
         wal_segment_bytes: SEGMENT_BYTES,
     };
     if config.initial_cluster_state == InitialClusterState::New {
-        let (cluster, me) = config.first_cluster()?;
+        let (cluster, me) = first_cluster(config, settings.initial_witness.as_deref())?;
         let is_founder = tokio::select! {
             biased;
-            is_founder = is_founder(config, (cluster.id, me), settings.is_strict_bootstrap, dialer) => is_founder?,
+            is_founder = is_founder(config, (cluster.id, me), settings.is_strict_bootstrap, dialer) => is_founder,
             () = peers::serve_bootstrap(listeners, dialer.tls()) => unreachable!("it serves until it is dropped"),
         };
-        if is_founder {
+        if is_founder.or_else(|lost| if settings.rejoins { Ok(false) } else { Err(lost) })? {
             return Ok(options.start(begin((cluster, me)), deps, seed).await?);
         }
     }
-    Ok(options.join(begin(running_cluster(config, dialer).await?), deps, seed).await?)
+    let (cluster, me) = match settings.rejoins {
+        true => rejoined_cluster(config, &deps, Random::new(seed).next_u64()).await,
+        false => running_cluster(config, dialer).await?,
+    };
+    if settings.initial_witness.as_ref() == Some(&config.name) && !me.is_witness() {
+        return Err(format!(
+            "--initial-cluster-witness names this member, but the cluster has it as data member {me}; remove that, and run \
+             `detcd ctl member add --witness`"
+        ).into());
+    }
+    Ok(options.join(begin((cluster, me)), deps, seed).await?)
+}
+
+fn first_cluster(
+    config: &ServerConfig,
+    witness: Option<&str>,
+) -> Result<(InitialCluster, MemberId), Box<dyn Error>> {
+    let (cluster, me) = config.first_cluster()?;
+    let Some(name) = witness else { return Ok((cluster, me)) };
+    let witness = member_id(&sorted_texts(&config.initial_cluster[name]), &config.initial_cluster_token);
+    Ok((cluster.with_witness(witness), if me == witness { me.to_witness() } else { me }))
+}
+
+async fn rejoined_cluster(config: &ServerConfig, deps: &Deps, nonce: u64) -> (InitialCluster, MemberId) {
+    info!(
+        "the data directory is empty; asking the other members for a place in their cluster (--auto-rejoin)"
+    );
+    let others = config.initial_cluster.iter().filter(|(name, _)| **name != config.name);
+    let peers: Vec<_> =
+        others.map(|(_, urls)| membership::Member::new(MemberId(0), sorted_texts(urls), false)).collect();
+    let peer_urls = sorted_texts(&config.initial_cluster[&config.name]);
+    let applicant = Applicant { peer_urls, nonce, request_timeout_ms: config.engine().request_timeout_ms };
+    let (cluster, me) = applicant.apply(&peers, &*deps.transport, &*deps.clock).await;
+    info!(member = %me, cluster = %cluster.id, "joining a running cluster");
+    (cluster, me)
 }
 
 /// The peer URLs of the others.
@@ -70,7 +105,7 @@ fn others(config: &ServerConfig) -> Vec<Url> {
 }
 
 /// Asks the other founders whether the cluster exists. Without this check, a majority that lost its data would bootstrap an
-/// empty cluster. With `is_strict`, every founder must respond, and `false` means that this member has to join their cluster.
+/// empty cluster. With `is_strict`, every founder must respond. `false` means that this member has to join their cluster.
 ///
 /// # Errors
 /// The cluster knows this member, so it has lost its data directory.
@@ -88,7 +123,9 @@ async fn is_founder(
         if cluster.members.get(&me).is_some_and(has_started) {
             return Err(JoinError::HasStarted { id: me });
         }
-        if is_strict && (cluster.id != cluster_id || !cluster.members.contains_key(&me)) {
+        // If this cluster has removed the ID, the old flags are being used for its replacement.
+        let must_join = if cluster.id == cluster_id { !cluster.members.contains_key(&me) } else { is_strict };
+        if must_join {
             return Ok(false);
         }
     }

@@ -89,6 +89,13 @@ pub(crate) fn start<'a>(
         for ignored in initial_flags::ignored(config, &settings.flags_given, ids, member.membership()) {
             ignored.warn();
         }
+        if ids.1.is_witness() {
+            info!("this member is a witness: it votes, but stores no data and serves no clients");
+        } else if settings.initial_witness.as_ref() == Some(&config.name) {
+            warn!(
+                "--initial-cluster-witness is ignored: this is a data member; remove it, and add a witness instead"
+            );
+        }
         let wal_dir = config.wal_dir.as_deref();
         if let Some(found) = wal_dir.and_then(|wal_dir| log_dir::found_elsewhere(&config.data_dir, wal_dir)) {
             warn!(wal_dir = %found.display(), "--wal-dir is ignored: this member's WAL is already in another directory");
@@ -109,6 +116,7 @@ fn member_options(settings: &Settings) -> Options {
     options.memory_budget_bytes = budget_bytes.or(available_bytes);
     options.catch_up_entries =
         settings.flags_given.contains("snapshot-catchup-entries").then_some(settings.catchup_entries);
+    options.leader_priority = settings.leader_priority;
     options.is_on_standby = detcd_frontend::standby::is_marked(&settings.server.data_dir);
     info!(budget_bytes = options.memory_budget_bytes, "set the memory budget");
     options

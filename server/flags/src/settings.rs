@@ -75,6 +75,12 @@ pub struct Settings {
     pub memory_budget_bytes: Option<u64>,
     /// `--strict-bootstrap`.
     pub is_strict_bootstrap: bool,
+    /// `--auto-rejoin`.
+    pub rejoins: bool,
+    /// `--initial-cluster-witness`.
+    pub initial_witness: Option<String>,
+    /// `--leader-priority`.
+    pub leader_priority: u64,
     /// All gates of `--feature-gates`.
     pub gates: Vec<GateState>,
     /// `--snapshot-catchup-entries`. It applies only if it is in `flags_given`.
@@ -112,13 +118,8 @@ pub(super) fn settings(values: &Values) -> Result<Settings, Refusal> {
     reading.unavailable();
     rules::check(&mut reading, &server);
     let mut notices = reading.notices();
-    for (side, tls, urls) in
-        [("client", &client_tls, &for_clients), ("peer", &peer_tls, &server.listen_peer_urls)]
-    {
-        if tls.settings.certificate.is_some() && !urls.iter().any(|url| url.is_tls) {
-            notices.push(Notice::UnusedCertificate(side));
-        }
-    }
+    notices.extend(unused_certificate("client", &client_tls, &for_clients));
+    notices.extend(unused_certificate("peer", &peer_tls, &server.listen_peer_urls));
     let gates = values.gates();
     let interval_ms = |flag| duration::parse_ms(values.text(flag)).unwrap_or(0);
     let (local_address, without) = local_address(&gates, &server.initial_advertise_peer_urls);
@@ -153,7 +154,11 @@ pub(super) fn settings(values: &Values) -> Result<Settings, Refusal> {
         memory_budget_bytes: u64::try_from(values.number("memory-budget-bytes"))
             .ok()
             .filter(|bytes| *bytes > 0),
-        is_strict_bootstrap: values.boolean("strict-bootstrap"),
+        is_strict_bootstrap: values.boolean("strict-bootstrap") || values.boolean("auto-rejoin"),
+        rejoins: values.boolean("auto-rejoin"),
+        initial_witness: Some(values.text("initial-cluster-witness").to_owned())
+            .filter(|name| !name.is_empty()),
+        leader_priority: u64::try_from(values.number("leader-priority")).unwrap_or(0),
         is_survivor: values.boolean("force-new-cluster"),
         gates,
         catchup_entries: u64::try_from(values.number("snapshot-catchup-entries")).unwrap_or(0),
@@ -163,6 +168,11 @@ pub(super) fn settings(values: &Values) -> Result<Settings, Refusal> {
         log,
         notices,
     })
+}
+
+fn unused_certificate(side: &'static str, tls: &SideTls, urls: &[Url]) -> Option<Notice> {
+    (tls.settings.certificate.is_some() && !urls.iter().any(|url| url.is_tls))
+        .then_some(Notice::UnusedCertificate(side))
 }
 
 impl Reading<'_> {

@@ -83,6 +83,8 @@ const CLIENT_METHODS: Methods = &[
             ("History", Unary),
             ("List", Unary),
             ("Sample", Streaming),
+            ("AddWitness", Unary),
+            ("ReplaceMember", Unary),
         ],
     ),
     (

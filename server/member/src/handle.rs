@@ -3,7 +3,10 @@
 //! This code runs on the client tasks. For a read, the main loop only takes a view, which `reads` then evaluates.
 
 mod lost_values;
+mod replacement;
 mod watch_stream;
+
+pub(crate) use replacement::ReplaceError;
 
 pub use crate::query::QueueLengths;
 pub use watch_stream::WatchStream;

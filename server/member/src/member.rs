@@ -189,3 +189,6 @@ impl Member {
         self.data_dir.release().await;
     }
 }
+
+#[doc(hidden)]
+pub use crate::repair::Applicant;

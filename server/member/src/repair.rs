@@ -14,8 +14,10 @@ mod donor;
 mod entries;
 mod members;
 mod peers;
+mod rejoin;
 
 pub(crate) use peers::Peers;
+pub use rejoin::Applicant;
 
 use crate::disk::DiskError;
 use crate::handle::MemberHandle;
@@ -148,7 +150,10 @@ impl Repairer {
         let wanted: Vec<usize> = (0..stubs.len()).filter(is_wanted).collect();
         let values = wanted.iter().map(|at| wanted_value(stubs[*at])).collect();
         let request = Wanted::Values(WantedValues { values });
-        let others = state.members().values().filter(|peer| peer.id != self.member.me && !wanted.is_empty());
+        let others = state
+            .members()
+            .values()
+            .filter(|peer| peer.id != self.member.me && !peer.id.is_witness() && !wanted.is_empty());
         let mut responses: FuturesUnordered<_> =
             others.map(|peer| self.peers.ask(peer, request.clone())).collect();
         while wanted.iter().any(|at| !stubs[*at].is_loaded())

@@ -8,7 +8,9 @@ mod joining;
 mod learner;
 mod leaving;
 mod network_faults;
+mod replacement;
 mod survivor;
+mod witness;
 
 use detcd::pb;
 use detcd::pb::cluster_client::ClusterClient;

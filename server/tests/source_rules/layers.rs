@@ -19,6 +19,7 @@ const ENGINE: &[Layer] = &[
     ("key_range", ""),
     ("release", "simulation codec"),
     ("membership", "ids release"),
+    ("replacement", "ids membership"),
     ("config", "ids release membership"),
     ("cow_tree", ""),
     ("mvcc", "ids key_range cow_tree"),
@@ -28,7 +29,10 @@ const ENGINE: &[Layer] = &[
     ("command", "ids codec key_range release membership request auth"),
     ("dedup_window", "ids codec"),
     ("txn", "ids key_range mvcc request lease command"),
-    ("state", "ids codec key_range release membership mvcc request lease auth command dedup_window txn"),
+    (
+        "state",
+        "ids codec key_range release membership replacement mvcc request lease auth command dedup_window txn",
+    ),
     ("raft", "time random ids codec config"),
     ("peer_message", "ids request raft"),
     (
@@ -47,7 +51,7 @@ const ENGINE: &[Layer] = &[
     ("interface", "ids state raft storage input effects"),
     (
         "engine",
-        "simulation time random ids codec key_range release membership config mvcc request lease command txn state raft peer_message snapshot storage wal watch input effects interface",
+        "simulation time random ids codec key_range release membership replacement config mvcc request lease command txn state raft peer_message snapshot storage wal watch input effects interface",
     ),
     ("survivor", "ids codec key_range release membership state engine"),
     (

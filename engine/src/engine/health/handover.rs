@@ -33,7 +33,7 @@ pub(super) struct Handovers {
     is_for_links: bool,
     rest_ms: u64,
     rests_until: Time,
-    unlogged: Option<Handover>,
+    pub(super) unlogged: Option<Handover>,
 }
 
 impl Handovers {
@@ -59,7 +59,7 @@ impl Engine {
 
     /// The successor of a leader that has to go in any case, for example because it stops.
     pub(in crate::engine) fn successor(&self) -> Option<MemberId> {
-        self.raft.best_transferee_by(|member| Some(self.fitness(member)))
+        self.raft.best_transferee_by(|member| Some((self.fitness(member), self.priority_of(member))))
     }
 
     /// Does not wait for the next reports, because writes would use up the rest of the WAL.
@@ -71,7 +71,7 @@ impl Engine {
     }
 
     /// Greater is better.
-    fn fitness(&self, member: MemberId) -> [bool; 4] {
+    pub(super) fn fitness(&self, member: MemberId) -> [bool; 4] {
         let report = self.health.reports.get(&member);
         report.map_or([true; 4], |report| {
             [!report.is_stalled, !report.is_damaged, !report.is_full, !report.is_resting]
@@ -124,12 +124,12 @@ impl Engine {
                     && (work != DiskWork::Checkpoint || self.are_buffers_full())
             }
             HandoverCause::DiskFull | HandoverCause::Damaged => true,
-            HandoverCause::SlowWal | HandoverCause::BadLinks => false,
+            HandoverCause::SlowWal | HandoverCause::BadLinks | HandoverCause::Priority => false,
         };
         self.raft.best_transferee_by(|member| {
             let fitness = self.fitness(member);
             let is_able = better.contains(&member) && !self.raft.is_far_behind(member);
-            (is_able && (is_emergency || fitness == [true; 4])).then_some(fitness)
+            (is_able && (is_emergency || fitness == [true; 4])).then_some((fitness, self.priority_of(member)))
         })
     }
 
@@ -175,12 +175,16 @@ impl Engine {
                         && beats(DiskWork::Wal, own(DiskWork::Wal).best_ms())
                 }
                 HandoverCause::BadLinks => {
-                    has_lasted(handovers.bad_links_since, BAD_LINKS_TIMEOUTS) && report.has_good_links
+                    has_lasted(handovers.bad_links_since, BAD_LINKS_TIMEOUTS)
+                        && report.has_good_links
+                        && self.health.links.get(&member).is_some_and(|link| link.was_just_late())
                 }
+                // This leader has no problem, so `priority` decides.
+                HandoverCause::Priority => false,
             }
     }
 
-    fn has_lasted(&self, since: Time, timeouts: u64) -> bool {
+    pub(super) fn has_lasted(&self, since: Time, timeouts: u64) -> bool {
         self.now.ms_since(since) >= self.timeouts_ms(timeouts)
     }
 

@@ -44,6 +44,11 @@ impl Link {
         incidents.max((self.late as u16).count_ones())
     }
 
+    /// Fewer samples than `is_good` needs, so an outage has left them by the time the member that returned has measured its links.
+    pub(super) fn was_just_late(self) -> bool {
+        self.late.trailing_zeros() < SAMPLES_WHEN_GOOD - 2
+    }
+
     pub(super) fn is_bad(self) -> bool {
         self.faults() >= LATE_WHEN_BAD
     }

@@ -107,7 +107,12 @@ impl Driver {
     pub(crate) fn needed_after(&mut self) -> u64 {
         let base = self.raw.store().first_readable() - 1;
         if self.is_leader() {
-            let others = self.raw.raft.prs().iter().filter(|(id, _)| **id != self.me.0);
+            let others = self
+                .raw
+                .raft
+                .prs()
+                .iter()
+                .filter(|(id, _)| **id != self.me.0 && !MemberId(**id).is_witness());
             let positions = others.map(|(id, _)| match self.has(MemberId(*id)) {
                 0 => self.catch_up.inherited,
                 has => has,

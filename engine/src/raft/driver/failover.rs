@@ -30,15 +30,19 @@ pub(super) struct Failover {
 impl Driver {
     /// A connection to this member was reset, and the next one was refused.
     pub(crate) fn member_gone(&mut self, now: Time, member: MemberId) {
-        if self.leader() != Some(member) || self.is_leader() || !self.raw.raft.promotable() {
+        self.witnesses.gone(member);
+        // raft-rs does not learn of a witness's promotion.
+        let votes = self.raw.raft.promotable() || self.me.is_witness();
+        if self.leader() != Some(member) || self.is_leader() || !votes {
             return;
         }
         probe!("failover_began");
         let voters = self.raw.raft.prs().conf().voters().ids();
         let others = || voters.iter().filter(|voter| *voter != member.0);
         let turn_ms = self.heartbeat_interval_ms.div_ceil(TURNS);
-        let round_ms = turn_ms * others().count() as u64;
-        let wait_ms = turn_ms * others().filter(|voter| *voter < self.me.0).count() as u64;
+        let round_ms = turn_ms * others().count().max(1) as u64;
+        let wait_ms = turn_ms
+            * others().filter(|voter| *voter < self.me.0 && !MemberId(*voter).is_witness()).count() as u64;
         self.failover = Some(Failover {
             term: self.term(),
             in_flight_until: now.plus_ms(round_ms),

@@ -84,6 +84,7 @@ impl Driver {
             // Nothing to wait for: let raft forget the number.
             self.raw.on_persist_ready(last_ready);
         }
+        self.feed_witnesses(&mut output);
         self.check_committed(&output);
         probe!("persists_overlapped", self.in_flight.len() >= 3);
         output
@@ -110,14 +111,18 @@ impl Driver {
         output.committed.extend(ready.take_committed_entries().iter().map(entry_from_raft));
         self.raw.advance_append_async(ready);
 
-        // A candidate that needs no other's vote leads before its term is persisted; if it spoke and crashed it
-        // would lead the same term again with other entries.
         let must_wait = match self.is_leader() {
-            true => self.persisted_term < self.term() || self.has_unpersisted_change(),
+            true => self.must_leader_wait(),
             false => !self.in_flight.is_empty() || !write.records.is_empty(),
         };
         for message in &messages {
             let mut message = message_from_raft(message);
+            // I26: `feed_witnesses` sends these without their data.
+            if message.0.is_witness()
+                && matches!(message.1.kind, RaftMessageKind::Append | RaftMessageKind::Snapshot)
+            {
+                continue;
+            }
             probe!("leader_waited_for_its_term", must_wait && self.is_leader());
             if message.1.kind == RaftMessageKind::Snapshot {
                 if let (to, RaftMessage { snapshot: Some(meta), .. }) = &message {
@@ -172,6 +177,12 @@ impl Driver {
             self.check_changes(&entries);
             write.records.push(LogRecord::Append { hard_state, entries });
         }
+    }
+
+    /// Whether a leader's messages must wait for its disk. A lone voter leads before its term is persisted; if it sent entries
+    /// and crashed, it would lead the same term again with different ones.
+    pub(super) fn must_leader_wait(&self) -> bool {
+        self.persisted_term < self.term() || self.has_unpersisted_change()
     }
 
     /// A change of members is committed, and this member would not know it after a crash.

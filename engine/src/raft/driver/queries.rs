@@ -106,6 +106,7 @@ impl Driver {
             .prs()
             .iter()
             .filter(|(id, progress)| **id != self.me.0 && voters.contains(**id) && progress.matched > 0)
+            .filter(|(id, _)| !MemberId(**id).is_witness())
             .filter_map(|(id, progress)| {
                 Some((progress.recent_active, rank(MemberId(*id))?, progress.matched, Reverse(*id)))
             })

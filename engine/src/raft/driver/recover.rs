@@ -2,6 +2,7 @@
 
 use super::catch_up::CatchUp;
 use super::pinned::Pinned;
+use super::witness::Witnesses;
 use super::{Driver, ReadTicket, Role};
 use crate::config::Config;
 use crate::ids::{MemberId, PersistId};
@@ -54,6 +55,7 @@ impl Driver {
             has_slow_votes: false,
             leaderless_term: None,
             pinned: Pinned::default(),
+            witnesses: Witnesses::default(),
             next_tick_at: now.plus_ms(config.heartbeat_interval_ms),
             in_flight: VecDeque::new(),
             last_persist: PersistId(0),
@@ -71,7 +73,7 @@ impl Driver {
             reads_under: (0, Role::Follower),
         };
         driver.reads_under = (driver.term(), driver.role());
-        if meta.voters == [config.member] {
+        if meta.voters == [config.member] && !config.member.is_witness() {
             // Nobody to wait for.
             driver.raw.campaign().expect("a voter with a settled log can campaign");
         }

@@ -112,6 +112,10 @@ const HINTS: &[(&str, &str)] = &[
         "service detcdpb.Operations",
         "this command needs a member of a current detcd release, not etcd or a proxy",
     ),
+    ("supports witnesses", "start or upgrade the other members, and try again"),
+    ("method AddWitness", "upgrade every member to a release that supports witnesses"),
+    ("method ReplaceMember", "upgrade the members, or use `member remove` and `member add`"),
+    ("not supported for learner", "that endpoint is a learner or a witness; use a voting data member"),
     ("root user does not exist", "create it with `user add root`"),
     ("requested lease not found", "`lease list` shows the active leases"),
     (

@@ -92,6 +92,24 @@ pub(super) const FLAGS: &[Flag] = &[
     ),
     works("discovery-srv-name", Form::Text, "", "Suffix of the service name in the SRV records"),
     works(
+        "initial-cluster-witness",
+        Form::Text,
+        "",
+        "Name of the member of --initial-cluster that votes but stores no data",
+    ),
+    works(
+        "auto-rejoin",
+        Form::Boolean,
+        "false",
+        "With an empty data directory, replace this member's former self in a running cluster",
+    ),
+    works(
+        "leader-priority",
+        Form::Number { of: "points", min: 0, max: 1000 },
+        "0",
+        "Leadership moves to the healthy member with the highest priority",
+    ),
+    works(
         "strict-bootstrap",
         Form::Boolean,
         "false",

@@ -57,8 +57,11 @@ fn the_names_are_etcds_and_our_own() {
         [
             &"auth-audit",
             &"auth-lockout",
+            &"auto-rejoin",
             &"check-config",
             &"console",
+            &"initial-cluster-witness",
+            &"leader-priority",
             &"learner-serves-reads",
             &"memory-budget-bytes",
             &"print-config",

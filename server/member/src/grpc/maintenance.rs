@@ -18,6 +18,8 @@ use std::sync::Arc;
 use tokio_stream::Stream;
 use tonic::{Request, Response, Status};
 
+const DEGRADED: &str = "degraded: writes depend on the witness";
+
 impl Service {
     async fn hash_of(&self, view: View, revision: i64) -> Result<KvHash, RequestError> {
         let (began, _held) = (Stopwatch::start(), self.member.metrics().views.hold());
@@ -55,11 +57,13 @@ impl pb::maintenance_server::Maintenance for Service {
         &self,
         request: Request<pb::StatusRequest>,
     ) -> Result<Response<pb::StatusResponse>, Status> {
-        let metadata = self.call_metadata_at_any(request.metadata())?;
+        let metadata = self.call_metadata_without_data(request.metadata())?;
         self.somebody(metadata).await?;
         let now = self.member.status();
         let header = self.header(now.revision, now.term);
-        Ok(Response::new(maintenance::status_response(header, now)))
+        let mut response = maintenance::status_response(header, now);
+        response.errors.extend(self.member.metrics().tasks.is_degraded().then(|| DEGRADED.to_owned()));
+        Ok(Response::new(response))
     }
 
     async fn hash_kv(

@@ -116,15 +116,22 @@ impl Service {
     }
 
     fn refuse_at_learner(&self) -> Result<(), Status> {
-        if self.member.is_learner() {
+        if self.member.is_learner() || self.member.me.is_witness() {
             return Err(wire::error::status(RequestError::NotSupportedForLearner));
         }
         Ok(())
     }
 
-    /// Likewise, of a call that learners answer too. `hasleader: true` refuses the call at once where this member knows no
-    /// leader.
+    /// For a call that learners serve too. A witness returns a learner's error, after which etcd's client tries another endpoint.
     fn call_metadata_at_any(&self, metadata: &MetadataMap) -> Result<CallMetadata, Status> {
+        if self.member.me.is_witness() {
+            return Err(wire::error::status(RequestError::NotSupportedForLearner));
+        }
+        self.call_metadata_without_data(metadata)
+    }
+
+    /// For a call that a witness serves too. With `hasleader: true`, it fails at once if this member knows no leader.
+    fn call_metadata_without_data(&self, metadata: &MetadataMap) -> Result<CallMetadata, Status> {
         let metadata = call_metadata::read(metadata).map_err(wire::error::status)?;
         if metadata.require_leader && self.member.status().leader.is_none() {
             return Err(wire::error::status(RequestError::NoLeader));

@@ -1,5 +1,7 @@
 //! The Operations service, which is detcd's own.
 
+mod members;
+
 use super::{CallMetadata, Service};
 use crate::activity::{RECORDINGS_MAX, ROWS_MAX};
 use crate::clock::unix_ms;
@@ -7,8 +9,9 @@ use crate::key_scan::history::HistoryScan;
 use crate::key_scan::usage::UsageScan;
 use crate::pb::detcdpb::operations_server::Operations;
 use crate::pb::detcdpb::{
-    BucketEntry, HistoryRequest, HistoryResponse, KeyVersion, LaggingWatcher, ListRequest, ListResponse,
-    SampleRequest, SampleResponse, TopRequest, TopResponse, UsageRequest, UsageResponse,
+    AddWitnessRequest, AddWitnessResponse, BucketEntry, HistoryRequest, HistoryResponse, KeyVersion,
+    LaggingWatcher, ListRequest, ListResponse, ReplaceMemberRequest, ReplaceMemberResponse, SampleRequest,
+    SampleResponse, TopRequest, TopResponse, UsageRequest, UsageResponse,
 };
 use crate::reads::{Purpose, Source};
 use crate::wire::error::status;
@@ -137,6 +140,22 @@ impl Service {
 impl Operations for Service {
     type TopStream = BoxStream<'static, Result<TopResponse, Status>>;
     type SampleStream = BoxStream<'static, Result<SampleResponse, Status>>;
+
+    async fn add_witness(
+        &self,
+        request: Request<AddWitnessRequest>,
+    ) -> Result<Response<AddWitnessResponse>, Status> {
+        let (metadata, _, request) = request.into_parts();
+        self.add_witness_at(&metadata, request).await.map(Response::new)
+    }
+
+    async fn replace_member(
+        &self,
+        request: Request<ReplaceMemberRequest>,
+    ) -> Result<Response<ReplaceMemberResponse>, Status> {
+        let (metadata, _, request) = request.into_parts();
+        self.replace(&metadata, request).await.map(Response::new)
+    }
 
     async fn usage(&self, request: Request<UsageRequest>) -> Result<Response<UsageResponse>, Status> {
         self.administrator(self.call_metadata_at_any(request.metadata())?).await?;

@@ -7,7 +7,7 @@ use detcd_engine::interface::{DiskWork, Handover, HandoverCause, Output};
 use detcd_engine::time::Time;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
-use tracing::warn;
+use tracing::{info, warn};
 
 /// How often a lasting wait is logged.
 const REPEAT_MS: u64 = 5000;
@@ -19,11 +19,16 @@ pub(crate) struct HealthLog {
     /// The directory that contains `wal`, `snap` and `values`.
     dir: PathBuf,
     lines: [LineLimit; 4],
+    stale_lines: LineLimit,
 }
 
 impl HealthLog {
     pub(crate) fn new(wal_dir: &Path) -> HealthLog {
-        HealthLog { dir: wal_dir.parent().unwrap_or(wal_dir).to_owned(), lines: Default::default() }
+        HealthLog {
+            dir: wal_dir.parent().unwrap_or(wal_dir).to_owned(),
+            lines: Default::default(),
+            stale_lines: LineLimit::new(),
+        }
     }
 
     pub(crate) fn note(&self, output: &Output, now: Time, metrics: &TaskMetrics) {
@@ -41,16 +46,34 @@ impl HealthLog {
             }
         }
         metrics.set_wal_hung(output.disk.is_wal_hung);
+        match (metrics.is_degraded(), output.is_degraded) {
+            (false, true) => warn!(
+                remedy = "bring the missing data member back, or run `detcd ctl member replace`",
+                "the cluster is degraded: writes depend on the witness, and have one copy fewer"
+            ),
+            (true, false) => info!("the cluster is no longer degraded"),
+            _ => {}
+        }
+        metrics.set_degraded(output.is_degraded);
+        if output.is_stale && self.stale_lines.due_every(now, REPEAT_MS).is_some() {
+            warn!(
+                remedy = "start the data member that led last; --force-new-cluster on this member would lose those writes",
+                "this member cannot lead, because it lacks writes that the witness has recorded"
+            );
+        }
         if let Some(Handover { to, cause }) = output.handover {
+            metrics.handed_over(cause.name());
             let remedy = match cause {
                 HandoverCause::Stalled(DiskWork::Wal) | HandoverCause::SlowWal => "check the disk of the WAL",
                 HandoverCause::Stalled(_) => "check the disk of the data directory",
                 HandoverCause::Damaged => "see docs/storage.md#corruption",
                 HandoverCause::DiskFull => "free disk space",
                 HandoverCause::BadLinks => "check this member's network",
+                HandoverCause::Priority => {
+                    return info!(transferee_member_id = %to, "handing leadership over to a member with a higher priority");
+                }
             };
             let cause = cause.name();
-            metrics.handed_over(cause);
             warn!(transferee_member_id = %to, cause, remedy, "handing leadership over to a healthier member");
         }
     }

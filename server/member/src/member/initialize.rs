@@ -20,6 +20,8 @@ use detcd_engine::storage::Limits;
 use std::path::PathBuf;
 use std::sync::Arc;
 
+const WITNESS_SEGMENT_BYTES: u64 = 1024 * 1024;
+
 /// What is opened, and what an empty directory becomes.
 pub(super) struct Opening {
     /// Incarnation and boot are taken from the data directory; so are member and cluster, once it is begun.
@@ -69,6 +71,8 @@ pub(super) async fn lock(
 
 pub(super) fn wal_config(segment_bytes: u64, dir: PathBuf, meta: &Meta) -> WalConfig {
     let Meta { cluster, member, incarnation, .. } = *meta;
+    let segment_bytes =
+        if member.is_witness() { segment_bytes.min(WITNESS_SEGMENT_BYTES) } else { segment_bytes };
     WalConfig { dir, cluster, member, incarnation, segment_bytes }
 }
 

@@ -22,6 +22,9 @@ pub struct Options {
     /// The member was restored, and holds its leases until applications use them.
     #[doc(hidden)]
     pub is_on_standby: bool,
+    /// `--leader-priority`.
+    #[doc(hidden)]
+    pub leader_priority: u64,
 }
 
 impl Options {
@@ -35,6 +38,7 @@ impl Options {
         setup.reads_wal = true;
         setup.catch_up_commands_max = self.catch_up_entries;
         setup.is_on_standby = self.is_on_standby;
+        setup.leader_priority = self.leader_priority;
         setup
     }
 

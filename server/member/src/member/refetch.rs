@@ -126,12 +126,11 @@ impl Refetch<'_> {
                 if failures.is_empty() { String::new() } else { format!(" ({})", failures.join("; ")) };
             RefetchError::Peers(format!("{problem}{causes}"))
         };
-        let newest = statuses.iter().max_by_key(|status| status.applied_index);
+        let with_data = statuses.iter().filter(|status| !MemberId(status.member).is_witness());
+        let newest = with_data.max_by_key(|status| status.applied_index);
         let newest = newest.ok_or_else(|| refusal("no other member is running"))?;
         let others = newest.members.iter().filter(|member| member.id != me.0);
-        let current: Vec<Member> = others
-            .map(|member| Member::new(MemberId(member.id), member.urls.clone(), member.is_learner))
-            .collect();
+        let current: Vec<Member> = others.map(Member::from).collect();
         // That member may lag, so the next attempt asks the others too.
         members.retain(|known| known.id != MemberId(0) && current.iter().all(|member| member.id != known.id));
         members.extend(current.iter().cloned());

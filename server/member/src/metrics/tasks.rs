@@ -3,7 +3,7 @@
 use super::{Bounds, MILLISECONDS, Names};
 use crate::clock::Stopwatch;
 use detcd_engine::interface::{DiskWork, HandoverCause};
-use prometheus::{Gauge, Histogram, IntCounter, IntCounterVec};
+use prometheus::{Gauge, Histogram, IntCounter, IntCounterVec, IntGauge};
 use std::panic::AssertUnwindSafe;
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -26,6 +26,7 @@ pub struct TaskMetrics {
     /// Indexed by `DiskWork`.
     disk_waits: [Gauge; 4],
     is_wal_hung: AtomicBool,
+    degraded: IntGauge,
     /// The wrapper keeps the auto traits of this released type.
     handovers: AssertUnwindSafe<IntCounterVec>,
     /// In milliseconds, as etcd has it.
@@ -50,7 +51,7 @@ impl TaskMetrics {
         ));
         let handovers = names.counters(
             "detcd_leader_handovers_total",
-            "Total attempts to hand leadership over because of this member's disk or network.",
+            "Total attempts to hand leadership over because of this member's disk, network or priority.",
             &["cause"],
         );
         for cause in HandoverCause::ALL {
@@ -59,6 +60,7 @@ impl TaskMetrics {
         TaskMetrics {
             disk_waits: ["wal", "snapshot", "value_read", "catch_up_read"].map(|name| disk_waits.with_label_values(&[name])),
             is_wal_hung: AtomicBool::new(false),
+            degraded: names.gauge("detcd_cluster_degraded", "Whether writes depend on the witness, because a data member is missing or behind."),
             handovers: AssertUnwindSafe(handovers),
             turn: turn.with_label_values(&["v3", "Turn", "true"]),
             turn_inputs: names.histogram(
@@ -101,6 +103,16 @@ impl TaskMetrics {
 
     pub(crate) fn disk_waits(&self, work: DiskWork, took: Duration) {
         self.disk_waits[work as usize].set(took.as_secs_f64());
+    }
+
+    pub(crate) fn set_degraded(&self, is_degraded: bool) {
+        self.degraded.set(is_degraded.into());
+    }
+
+    /// Whether commits depend on the witness.
+    #[doc(hidden)]
+    pub fn is_degraded(&self) -> bool {
+        self.degraded.get() != 0
     }
 
     pub(crate) fn set_wal_hung(&self, is_hung: bool) {

@@ -13,6 +13,7 @@ mod sending;
 pub use repair::StartingService;
 
 use super::addresses::STRANGERS_MAX;
+use super::pb::fetch_request::Wanted;
 use super::pb::peer_client::PeerClient;
 use super::pb::peer_server::Peer;
 use super::pb::{Done, FetchRequest, Frame, InspectRequest, InspectResponse, SnapshotAck, SnapshotChunk};
@@ -313,7 +314,9 @@ impl Transport for GrpcTransport {
     }
 
     fn fetch(&self, from: &Member, request: FetchRequest) -> Fetched {
-        match self.peers().others.get(&from.id) {
+        // An applicant is no member, so there is no link to it.
+        let is_to_applicant = matches!(request.wanted, Some(Wanted::ApplicantNonce(_)));
+        match self.peers().others.get(&from.id).filter(|_| !is_to_applicant) {
             Some(peer) => repair::fetch(peer.link.bulk().map_err(io::Error::other), request),
             None => repair::dial_and_fetch(&self.clock, &self.dialer, &from.peer_urls, request),
         }

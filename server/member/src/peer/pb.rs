@@ -1,5 +1,8 @@
 //! The messages of `proto/detcd/peer.proto`.
 
+use detcd_engine::ids::MemberId;
+use detcd_engine::membership::Member;
+
 #[allow(missing_docs, unreachable_pub, clippy::all, clippy::too_many_lines)]
 mod generated {
     tonic::include_proto!("detcd.peer");
@@ -13,3 +16,15 @@ pub use generated::{
 // Later additions are internal.
 #[doc(hidden)]
 pub use generated::*;
+
+impl From<&Member> for PeerMember {
+    fn from(member: &Member) -> PeerMember {
+        PeerMember { id: member.id.0, urls: member.peer_urls.clone(), is_learner: member.is_learner }
+    }
+}
+
+impl From<&PeerMember> for Member {
+    fn from(member: &PeerMember) -> Member {
+        Member::new(MemberId(member.id), member.urls.clone(), member.is_learner)
+    }
+}

@@ -50,14 +50,24 @@ impl Repairer {
     async fn respond(&self, request: FetchRequest, responses: &Responses) -> io::Result<()> {
         let (member, from) = (&self.member, MemberId(request.from));
         let mut state = member.state().await.map_err(io::Error::other)?;
+        let is_applicant = matches!(request.wanted, Some(Wanted::Place(_)));
         let recorded = state.members().get(&from).and_then(|caller| caller.incarnation);
-        if request.cluster != member.cluster.0 || recorded != Some(Incarnation(request.incarnation)) {
+        if !is_applicant
+            && (request.cluster != member.cluster.0 || recorded != Some(Incarnation(request.incarnation)))
+        {
             return Err(io::Error::other(UNKNOWN_CALLER));
         }
         let mut response = FetchResponse::default();
         match request.wanted.ok_or_else(|| io::Error::other("unknown request"))? {
-            Wanted::Values(wanted) => response.values = self.values(&state, &wanted.values).await?,
             Wanted::Status(_) => response.status = Some(self.status(&state)),
+            Wanted::ApplicantNonce(_) => return Err(io::Error::other("a member is running there")),
+            // I26. A witness's empty entries and state must not pass for data either.
+            _ if member.me.is_witness() => return Err(io::Error::other("it is a witness")),
+            Wanted::Values(_) | Wanted::Entries(_) if from.is_witness() => {
+                return Err(io::Error::other("a witness gets no data"));
+            }
+            Wanted::Place(application) => response.placement = Some(self.place(application).await?),
+            Wanted::Values(wanted) => response.values = self.values(&state, &wanted.values).await?,
             Wanted::Entries(wanted) => {
                 drop(state);
                 return self.send_entries(wanted, responses).await;
@@ -67,6 +77,7 @@ impl Repairer {
                     state = self.state_after_whole_log().await?;
                 }
                 tracing::info!(remote_peer_id = %from, "sending the state to a member with corrupt files");
+                let state = if from.is_witness() { state.for_witness() } else { state };
                 return self.send_state(state, responses).await;
             }
         }
@@ -101,11 +112,7 @@ impl Repairer {
     }
 
     fn status(&self, state: &StateView) -> PeerStatus {
-        let members = state.members().values().map(|member| PeerMember {
-            id: member.id.0,
-            urls: member.peer_urls.clone(),
-            is_learner: member.is_learner,
-        });
+        let members = state.members().values().map(PeerMember::from);
         let status = self.member.status();
         PeerStatus {
             member: self.member.me.0,

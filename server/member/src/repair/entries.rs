@@ -64,9 +64,10 @@ pub(super) fn responses(
 }
 
 impl Peers {
-    /// Offers the entries to those of the members whose incarnation is known.
+    /// Offers the entries to those of the members whose incarnation is known. A witness neither gives nor gets any (I26).
     pub(crate) fn offer(&self, members: &[Member], log: &Fragments) -> Arc<Offer> {
-        let callers = members.iter().filter_map(|member| Some((member.id, member.incarnation?))).collect();
+        let members = members.iter().filter(|member| !member.id.is_witness() && !self.me.member.is_witness());
+        let callers = members.filter_map(|member| Some((member.id, member.incarnation?))).collect();
         let entries = log.entries().cloned().collect();
         let offer = Arc::new(Offer { cluster: self.me.cluster, callers, entries });
         self.transport.offer(Arc::<Offer>::downgrade(&offer));

@@ -2,17 +2,13 @@
 
 use super::Peers;
 use crate::disk::Disk;
-use crate::storage::snapshot_file::SnapshotName;
+use crate::storage::snapshot_file::{self, SnapshotName};
 use detcd_engine::command::{Command, decode_entry};
 use detcd_engine::ids::MemberId;
 use detcd_engine::membership::{Member, MembershipChange};
-use detcd_engine::storage::named_members;
 use detcd_engine::wal::repair::Fragments;
 use std::collections::BTreeMap;
 use std::path::Path;
-
-/// A manifest's header is within this.
-const HEADER_BYTES_MAX: usize = 4 * 1024 * 1024;
 
 impl Peers {
     /// The others in the newest manifest whose header is intact and in the log after it, or else in `--initial-cluster`.
@@ -24,8 +20,7 @@ impl Peers {
         log: &Fragments,
     ) -> Vec<Member> {
         for name in names.iter().rev() {
-            let prefix = async { disk.open(&name.path(snap)).await?.read_at(0, HEADER_BYTES_MAX).await };
-            let named = named_members(&prefix.await.unwrap_or_default());
+            let named = snapshot_file::members(disk, &name.path(snap)).await;
             if named.is_empty() {
                 continue;
             }

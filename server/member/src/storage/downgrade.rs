@@ -39,6 +39,9 @@ pub enum DowngradeError {
         /// What is wrong with it.
         cause: SnapshotError,
     },
+    /// An earlier release would send data to the witness, or let it lead.
+    #[error("{} belongs to a cluster with a witness, which earlier releases do not support; start the member, remove the witness, and convert again", .0.display())]
+    Witness(PathBuf),
     /// The disk is too small for the snapshot.
     #[error(
         "converting {} needs {needed_bytes} bytes of free space, but {free_bytes} are available; free some space and \
@@ -103,7 +106,16 @@ async fn convert(
         let meta = data_dir.read_meta().await?.ok_or_else(uninitialized)?;
         let snap = data_dir.snap();
         snapshot_file::sync_names(&**disk, &snap).await?;
-        for name in snapshot_file::list(&**disk, &snap).await? {
+        let names = snapshot_file::list(&**disk, &snap).await?;
+        if let Some(newest) = names.last()
+            && snapshot_file::members(&**disk, &newest.path(&snap))
+                .await
+                .iter()
+                .any(|member| member.id.is_witness())
+        {
+            return Err(DowngradeError::Witness(dir.to_owned()));
+        }
+        for name in names {
             replace_manifest(disk, &snap, name, format, progress).await?;
         }
         data_dir.mark_format(&meta, format as u32).await?;

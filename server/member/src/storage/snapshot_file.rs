@@ -10,10 +10,12 @@
 
 use super::value_store::{StateError, ValueStore};
 use crate::disk::{Context, Disk, DiskError, File, NEXT_STEP_OF_A_LOSS};
+use detcd_engine::membership::Member;
 use detcd_engine::probe;
 use detcd_engine::raft::SnapshotMeta;
 use detcd_engine::snapshot::{Checkpoint, MANIFEST_MAGIC, Reader, SnapshotError, Writer};
 use detcd_engine::state::State;
+use detcd_engine::storage::named_members;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
@@ -194,6 +196,13 @@ impl Named {
     pub async fn keep_two(&self) -> Result<u64, DiskError> {
         keep_two(&*self.disk, &self.dir, self.index).await
     }
+}
+
+/// The members that a snapshot names. Empty unless its header is intact.
+pub(crate) async fn members(disk: &dyn Disk, path: &Path) -> Vec<Member> {
+    const HEADER_BYTES_MAX: usize = 4 * 1024 * 1024;
+    let prefix = async { disk.open(path).await?.read_at(0, HEADER_BYTES_MAX).await };
+    named_members(&prefix.await.unwrap_or_default())
 }
 
 /// The snapshots in a directory, oldest first.

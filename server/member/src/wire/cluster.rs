@@ -21,7 +21,7 @@ pub fn update_request(request: pb::MemberUpdateRequest) -> Result<MembershipChan
 }
 
 /// At least one, and each leads somewhere. Flags may end a URL by a slash; here that is a path, and refused as one.
-fn peer_urls(texts: &[String]) -> Result<Vec<String>, RequestError> {
+pub(crate) fn peer_urls(texts: &[String]) -> Result<Vec<String>, RequestError> {
     let urls = texts.iter().map(|text| match Url::parse(text.trim()) {
         Ok(url) if url.text == text.trim() => Ok(url.text),
         Ok(_) | Err(_) => Err(RequestError::MemberBadUrls),

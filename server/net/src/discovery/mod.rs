@@ -23,6 +23,16 @@ use srv::SrvError;
 /// Why nobody knows who the members are.
 #[derive(Debug, thiserror::Error)]
 pub enum DiscoveryError {
+    /// The witness is not one of enough members.
+    #[error(
+        "--initial-cluster-witness={0}: --initial-cluster must list a member of that name, and at least two others"
+    )]
+    Witness(String),
+    /// The member would bootstrap a second cluster.
+    #[error(
+        "--auto-rejoin needs the other members in --initial-cluster; list them, or omit the flag to bootstrap a single member"
+    )]
+    NobodyToRejoin,
     #[error(
         "discovery URL should not be set when joining existing initial cluster: use --initial-cluster \
          instead of --discovery-endpoints, or bootstrap a new cluster with --initial-cluster-state=new"
@@ -46,20 +56,39 @@ pub fn check(settings: &Settings) -> Result<(), DiscoveryError> {
     if is_registered && settings.server.initial_cluster_state == InitialClusterState::Existing {
         return Err(DiscoveryError::Existing);
     }
-    Ok(settings.server.check_first_start()?)
+    settings.server.check_first_start()?;
+    if matches!(settings.first_members, FirstMembers::Listed) {
+        check_members(settings, &settings.server)
+    } else {
+        Ok(())
+    }
+}
+
+/// Checks the flags that depend on the first members.
+fn check_members(settings: &Settings, config: &ServerConfig) -> Result<(), DiscoveryError> {
+    let members = &config.initial_cluster;
+    match &settings.initial_witness {
+        Some(name) if !members.contains_key(name) || members.len() < 3 => {
+            Err(DiscoveryError::Witness(name.clone()))
+        }
+        _ if settings.rejoins && members.len() < 2 => Err(DiscoveryError::NobodyToRejoin),
+        _ => Ok(()),
+    }
 }
 
 /// The configuration with all first members in it.
 pub async fn listed(settings: &Settings) -> Result<ServerConfig, DiscoveryError> {
     check(settings)?;
     let config = &settings.server;
-    Ok(match &settings.first_members {
+    let config = match &settings.first_members {
         FirstMembers::Listed => config.clone(),
         FirstMembers::InDns { domain, suffix } => {
             srv::listed((domain, suffix), &Dns::of_system()?, config).await?
         }
         FirstMembers::Registered(service) => registered(service, config).await?,
-    })
+    };
+    check_members(settings, &config)?;
+    Ok(config)
 }
 
 /// Where the members of a domain's cluster serve clients, by its records.

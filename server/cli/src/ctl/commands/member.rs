@@ -1,5 +1,7 @@
 //! `member`: lists and changes the cluster membership.
 
+mod replace;
+
 use super::get::is_serializable;
 use crate::ctl::command::{Call, Command, Does, PLAIN};
 use crate::ctl::failure::Failure;
@@ -9,9 +11,11 @@ use crate::ctl::go_format::quoted;
 use crate::ctl::go_parse::count;
 use crate::ctl::output;
 use crate::ctl::session::{Session, Times};
+use detcd_engine::ids::MemberId;
+use detcd_member::pb::detcdpb::AddWitnessRequest;
 use detcd_member::pb::{
-    MemberAddRequest, MemberAddResponse, MemberListRequest, MemberPromoteRequest, MemberRemoveRequest,
-    MemberUpdateRequest,
+    Member, MemberAddRequest, MemberAddResponse, MemberListRequest, MemberPromoteRequest,
+    MemberRemoveRequest, MemberUpdateRequest,
 };
 
 const PEER_URLS: Flag = Flag::text("peer-urls", "", "Comma-separated peer URLs of the member");
@@ -24,7 +28,11 @@ pub(in crate::ctl) const COMMAND: Command = Command {
             name: "add",
             takes: "[flags] NAME",
             about: "Add a member and print the settings to start it with",
-            flags: &[Flag::switch("learner", "Add a non-voting learner; see `member promote`"), PEER_URLS],
+            flags: &[
+                Flag::switch("learner", "Add a non-voting learner; see `member promote`"),
+                PEER_URLS,
+                Flag::switch("witness", "Add a witness, which votes but stores no data"),
+            ],
             does: Does::Work(|call| Box::pin(add(call))),
             ..PLAIN
         },
@@ -56,6 +64,7 @@ pub(in crate::ctl) const COMMAND: Command = Command {
             does: Does::Work(|call| Box::pin(remove(call))),
             ..PLAIN
         },
+        &replace::COMMAND,
         &Command {
             name: "update",
             takes: "[flags] ID",
@@ -122,33 +131,59 @@ async fn add(mut call: Call) -> Result<(), Failure> {
         }
     };
     let request = MemberAddRequest { peer_ur_ls: peer_urls(&call)?, is_learner: call.given.is_on("learner") };
+    let how = match (request.is_learner, call.given.is_on("witness")) {
+        (true, true) => return Err(Failure::bad_arguments("--learner and --witness cannot be combined")),
+        (true, false) => " as learner ",
+        (false, true) => " as witness ",
+        (false, false) => " ",
+    };
     let mut session = Session::open(&mut call).await?;
-    let answer = session
-        .ask(Times::Once, request, async |mut member, request| member.cluster.member_add(request).await);
-    let answer = answer.await?;
+    let answer = if call.given.is_on("witness") {
+        add_witness(&mut session, request.peer_ur_ls).await?
+    } else {
+        session
+            .ask(Times::Once, request, async |mut member, request| member.cluster.member_add(request).await)
+            .await?
+    };
     let (id, cluster) =
         (answer.member.clone().unwrap_or_default().id, answer.header.unwrap_or_default().cluster_id);
-    let how = if call.given.is_on("learner") { " as learner " } else { " " };
     let told = format!("Member {id:16x} added{how}to cluster {cluster:16x}\n");
     session.print(&Answer::told(told, "MemberAddResponse", &answer))?;
     if session.settings.format != Format::Simple {
         return Ok(());
     }
-    output::line(how_to_start(&name, id, &answer, &call.given.text("peer-urls")))
+    output::line(how_to_start(&name, id, &answer.members, &call.given.text("peer-urls")))
+}
+
+async fn add_witness(session: &mut Session, peer_urls: Vec<String>) -> Result<MemberAddResponse, Failure> {
+    let request = AddWitnessRequest { peer_urls };
+    let added = session
+        .ask(Times::Once, request, async |mut member, request| member.operations.add_witness(request).await)
+        .await?;
+    let request = MemberListRequest { linearizable: true };
+    let list = session
+        .ask(Times::Any, request, async |mut member, request| member.cluster.member_list(request).await)
+        .await?;
+    let member = list.members.iter().find(|member| member.id == added.id).cloned();
+    Ok(MemberAddResponse { header: list.header, member, members: list.members })
 }
 
 /// The variables that the new member is started with.
-fn how_to_start(name: &str, id: u64, answer: &MemberAddResponse, peer_urls: &str) -> String {
-    let members = answer.members.iter().flat_map(|member| {
+fn how_to_start(name: &str, id: u64, members: &[Member], peer_urls: &str) -> String {
+    let members = members.iter().flat_map(|member| {
         let name = if member.id == id { name } else { member.name.as_str() };
         member.peer_ur_ls.iter().map(move |url| format!("{name}={url}"))
     });
     let members = members.collect::<Vec<_>>().join(",");
+    let witness = MemberId(id)
+        .is_witness()
+        .then(|| format!("\nETCD_INITIAL_CLUSTER_WITNESS={}", quoted(name.as_bytes())));
     format!(
-        "\nETCD_NAME={}\nETCD_INITIAL_CLUSTER={}\nETCD_INITIAL_ADVERTISE_PEER_URLS={}\nETCD_INITIAL_CLUSTER_STATE=\"existing\"",
+        "\nETCD_NAME={}\nETCD_INITIAL_CLUSTER={}\nETCD_INITIAL_ADVERTISE_PEER_URLS={}\nETCD_INITIAL_CLUSTER_STATE=\"existing\"{}",
         quoted(name.as_bytes()),
         quoted(members.as_bytes()),
-        quoted(peer_urls.as_bytes())
+        quoted(peer_urls.as_bytes()),
+        witness.unwrap_or_default()
     )
 }
 

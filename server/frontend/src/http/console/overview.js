@@ -9,6 +9,7 @@ import { showStatus } from './status.js';
 
 /** Rates and quantiles are of this many readings together: of two alone they jump. */
 const READINGS = 4;
+const WITNESS_ID = /^e{10}.{6}$/;
 
 const perSecond = (value) => (value < 10 && value % 1 !== 0 ? value.toFixed(1) : count(value));
 /** Two digits: buckets tell no more. */
@@ -69,7 +70,8 @@ function showMembers({ members, status, others, health }) {
   const lag = (applied) => Math.max(0, Number(status.raftIndex ?? 0) - Number(applied ?? 0));
   const sorted = members.toSorted((one, other) => (one.name ?? '').localeCompare(other.name ?? ''));
   const rows = sorted.map((member) => {
-    const role = member.isLearner ? 'learner' : member.ID === leader ? 'leader' : leader === '0' ? 'voter' : 'follower';
+    const ofVoter = member.ID === leader ? 'leader' : leader === '0' ? 'voter' : 'follower';
+    const role = WITNESS_ID.test(hexId(member.ID)) ? 'witness' : member.isLearner ? 'learner' : ofVoter;
     const name = element('span', { title: `id ${hexId(member.ID)}` }, member.name || 'not started yet');
     if (member.ID !== self) {
       const other = others.get(member.ID);

@@ -42,6 +42,7 @@ function showMemberIds({ metrics, others }) {
 /** @param {Pulse} pulse */
 export function showStatus(pulse) {
   showQuota(pulse.metrics);
+  find('#degraded').hidden = !(total(pulse.metrics, 'detcd_cluster_degraded') > 0);
   find('#no-quorum').hidden = hasLeader(pulse);
   if (!pulse.members && (!hasLeader(pulse) || !find('#members tbody').hasChildNodes())) showMemberIds(pulse);
 }

@@ -30,13 +30,22 @@ async fn messages(chunks: &[&str]) -> Result<Vec<String>, Status> {
 }
 
 #[test]
-fn every_method_has_a_path_except_two_streams() {
+fn every_method_has_a_path_except_two_streams_and_the_membership_extensions() {
     let described = Described::of_all();
     let bound: Vec<&str> = BINDINGS.iter().map(|binding| binding.method).collect();
     bound.iter().for_each(|name| assert_eq!(described.method(name).name(), name.rsplit('/').next().unwrap()));
     let mut unbound = described.methods();
     unbound.retain(|name| !bound.contains(&name.as_str()));
-    assert_eq!(unbound, ["detcdpb.Operations/Sample", "etcdserverpb.KV/RangeStream"]);
+    unbound.sort();
+    assert_eq!(
+        unbound,
+        [
+            "detcdpb.Operations/AddWitness",
+            "detcdpb.Operations/ReplaceMember",
+            "detcdpb.Operations/Sample",
+            "etcdserverpb.KV/RangeStream"
+        ]
+    );
 }
 
 #[tokio::test]

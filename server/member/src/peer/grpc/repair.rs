@@ -16,7 +16,7 @@ use tokio::sync::Notify;
 use tonic::transport::Channel;
 use tonic::{Code, Request, Response, Status};
 
-const STARTING: &str = "the member is repairing its files";
+const STARTING: &str = "the member is repairing its files, or has none";
 
 type Responses = BoxStream<'static, Result<FetchResponse, Status>>;
 
@@ -30,7 +30,7 @@ impl Repair for PeerService {
     }
 }
 
-/// The Repair and Probe services of a member that has not started, because its files are corrupt.
+/// The Repair and Probe services of a member that has not started, because its files are corrupt or lost.
 #[derive(Clone, Debug, Default)]
 pub struct StartingService(Arc<(OnceLock<Weak<dyn Donor>>, Notify)>);
 

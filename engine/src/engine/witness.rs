@@ -1,0 +1,119 @@
+//! What a witness knows of the cluster, and the membership rules of a cluster that has one. `raft::driver::witness` has the log.
+//!
+//! A witness's entries are empty, so it cannot apply membership changes. Instead, the leader sends it the *roster*: a snapshot
+//! that has only the members. A stale roster is safe, because a witness never counts votes.
+
+use super::Engine;
+use crate::command::{Command, decode_entry};
+use crate::config::Config;
+use crate::ids::MemberId;
+use crate::membership::{Member, MembershipChange};
+use crate::peer_message::PeerBody;
+use crate::raft::{EntryKind, RaftMessage, RaftMessageKind};
+use crate::snapshot::{Reader, Writer, meta_of};
+use crate::time::Time;
+use bytes::Bytes;
+use std::collections::BTreeMap;
+
+/// The log that a witness keeps in memory.
+const LOG_BYTES_MAX: usize = 256 * 1024;
+
+#[derive(Debug, Default)]
+pub(super) struct Roster {
+    /// On a leader: what it last sent, and when it repeats that.
+    sent: (BTreeMap<MemberId, Member>, Time),
+    /// On a witness: the leader's applied index in the newest roster.
+    index: u64,
+}
+
+/// A witness publishes no client URLs, so that clients that sync their endpoints skip it.
+pub(super) fn configure(config: &mut Config) {
+    if config.member.is_witness() {
+        config.client_urls.clear();
+        config.log_bytes_max = config.log_bytes_max.min(LOG_BYTES_MAX);
+    }
+}
+
+impl Engine {
+    pub(super) fn is_witness(&self) -> bool {
+        self.config.member.is_witness()
+    }
+
+    pub(super) fn has_witness(&self) -> bool {
+        self.state.members().keys().any(|member| member.is_witness())
+    }
+
+    pub(super) fn send_roster(&mut self) {
+        let (sent, repeat_at) = &self.roster.sent;
+        let is_due = || self.now >= *repeat_at || sent != self.state.members();
+        if !self.leadership.committed_in_term || !self.has_witness() || !is_due() {
+            return;
+        }
+        self.roster.sent = (self.state.members().clone(), self.now.plus_ms(self.config.election_timeout_ms));
+        let mut writer = Writer::new(meta_of(&self.state), self.state.view().for_witness());
+        let pieces: Vec<Bytes> = std::iter::from_fn(|| writer.next_piece()).map(Bytes::from).collect();
+        for &witness in self.state.members().keys().filter(|member| member.is_witness()) {
+            // `PeerBody` cannot grow, and no commands are ever forwarded to a witness.
+            let message = self.address(witness, PeerBody::Forward(pieces.clone()));
+            self.effects.send.push(message);
+        }
+    }
+
+    pub(super) fn on_roster(&mut self, from: MemberId, pieces: &[Bytes]) -> Result<(), String> {
+        if self.raft.leader() != Some(from) || self.state.is_joining() {
+            return Ok(());
+        }
+        let mut reader = Reader::new();
+        let read = pieces.iter().try_for_each(|piece| reader.push(piece)).and_then(|()| reader.finish());
+        let (meta, roster) = read.map_err(|error| format!("malformed member list: {error}"))?;
+        self.check_readable_state(&roster).map_err(|too_new| too_new.to_string())?;
+        if meta.index < self.roster.index || !roster.members().contains_key(&self.config.member) {
+            return Ok(());
+        }
+        self.roster.index = meta.index;
+        if self.state.adopt_roster(roster) {
+            probe!("witness_adopted_roster");
+            self.checkpoints.version_is(self.state.cluster_version());
+            self.checkpoints.wanted(1);
+            self.tell_members();
+        }
+        Ok(())
+    }
+
+    /// Whether this member may propose or forward the change. A cluster has one witness, and a leader of an earlier release
+    /// would send it everything.
+    pub(super) fn admits_witness(&self, change: &MembershipChange) -> bool {
+        !matches!(change, MembershipChange::Add { id, .. } if id.is_witness())
+            || !self.has_witness() && self.all_support_witness()
+    }
+
+    /// A member that the witness will not vote for has missed writes. Without a leader, nothing else tells it so.
+    pub(super) fn note_witness_vote(&mut self, response: &RaftMessage) {
+        let is_for_the_log = match response.kind {
+            RaftMessageKind::PreVoteResponse => response.term <= self.raft.term(),
+            RaftMessageKind::VoteResponse => response.commit > self.raft.last_index(),
+            _ => false,
+        };
+        if response.reject && is_for_the_log && self.raft.leader().is_none() {
+            probe!("stale_member_rejected_by_witness");
+            self.health.is_stale = true;
+            self.health.is_degraded |= self.raft.is_only_successor();
+        }
+    }
+
+    /// I25: a new leader may find its own removal in the log. If it committed entries with the witness, they would leave with it.
+    pub(super) fn note_own_removal(&mut self) {
+        let removal = MembershipChange::Remove(self.config.member);
+        let is_leaving = || {
+            let unapplied = self.raft.entries_from(self.state.applied().0 + 1).into_iter();
+            let changes = unapplied.filter(|entry| entry.kind == EntryKind::Membership);
+            let mut proposals = changes.flat_map(|entry| decode_entry(entry.data).unwrap_or_default());
+            proposals.any(
+                |proposal| matches!(proposal.command, Command::Membership(change, _) if change == removal),
+            )
+        };
+        // It proposes no such entry itself, so there is none once it has applied an entry of its own term.
+        let is_new_leader = self.raft.is_leader() && !self.leadership.committed_in_term;
+        self.raft.suspend_witness(is_new_leader && self.has_witness() && is_leaving());
+    }
+}

@@ -1,0 +1,233 @@
+//! Replication to a witness, which votes but stores only the terms and indexes of entries.
+//!
+//! To Raft a witness is an ordinary voter that never campaigns, so safety needs no new argument. Availability does: a witness
+//! votes only for a log that is as new as its own. The leader therefore builds the witness's appends itself, and limits them (I25):
+//!
+//! - While the data members are a quorum, the witness gets only committed entries. It adds no latency, and can elect the
+//!   survivors of any one loss.
+//! - Otherwise the cluster is *degraded*. The witness gets the entries that are durable on some data member, and completes
+//!   their quorum. An entry that only the witness had would prevent every election.
+
+use super::{Driver, Output};
+use crate::ids::MemberId;
+use crate::raft::{EntryKind, LogEntry, RaftMessage, RaftMessageKind};
+use bytes::Bytes;
+use std::collections::BTreeMap;
+
+/// The most unacknowledged entries. A witness that is further behind gets a snapshot, which is smaller.
+const WINDOW_ENTRIES: u64 = 4096;
+/// Scheduling alone can delay a heartbeat response by a tick.
+const PATIENCE_TICKS_MIN: usize = 3;
+
+/// Lasts while the term and the role stay the same, except for `silent_ticks`.
+#[derive(Debug, Default)]
+pub(super) struct Witnesses {
+    feeds: BTreeMap<MemberId, Feed>,
+    /// Since each member's last message. A follower counts them only for its leader.
+    silent_ticks: BTreeMap<MemberId, usize>,
+    /// An index that is durable on a data member, and the ticks that a quorum of them has been behind it.
+    mark: (u64, usize),
+    /// They took too long to reach the last mark.
+    are_lagging: bool,
+    is_tick_due: bool,
+    is_suspended: bool,
+    /// `None` until this leader knows.
+    is_degraded: Option<bool>,
+}
+
+/// The leader's view of one witness's log.
+#[derive(Clone, Copy, Debug)]
+struct Feed {
+    /// Where the log is known or assumed to match.
+    base: u64,
+    /// The last entry that was sent.
+    sent: u64,
+    is_snapshot_in_flight: bool,
+}
+
+impl Feed {
+    fn at(base: u64) -> Feed {
+        Feed { base, sent: base, is_snapshot_in_flight: false }
+    }
+}
+
+impl Witnesses {
+    pub(super) fn role_changed(&mut self) {
+        *self = Witnesses { silent_ticks: std::mem::take(&mut self.silent_ticks), ..Witnesses::default() };
+    }
+
+    pub(super) fn heard(&mut self, member: MemberId) {
+        self.silent_ticks.remove(&member);
+    }
+
+    pub(super) fn gone(&mut self, member: MemberId) {
+        self.silent_ticks.insert(member, usize::MAX);
+    }
+
+    pub(super) fn snapshot_ended(&mut self, to: MemberId) {
+        self.feeds.entry(to).and_modify(|feed| feed.is_snapshot_in_flight = false);
+    }
+
+    fn silence(&self, member: MemberId) -> usize {
+        self.silent_ticks.get(&member).copied().unwrap_or(0)
+    }
+}
+
+impl Driver {
+    /// Whether commits depend on the witness. `None` unless this member leads and knows.
+    pub(crate) fn is_degraded(&self) -> Option<bool> {
+        self.witnesses.is_degraded
+    }
+
+    /// While suspended, the witness completes no quorum.
+    pub(crate) fn suspend_witness(&mut self, is_suspended: bool) {
+        self.witnesses.is_suspended = is_suspended;
+    }
+
+    pub(super) fn voters(&self) -> impl Iterator<Item = MemberId> {
+        let progress = self.raw.raft.prs();
+        progress.iter().map(|(id, _)| MemberId(*id)).filter(|id| progress.conf().voters().contains(id.0))
+    }
+
+    fn data_voters(&self) -> impl Iterator<Item = MemberId> {
+        self.voters().filter(|voter| !voter.is_witness())
+    }
+
+    /// Whether no third data member could win an election instead of this one.
+    pub(crate) fn is_only_successor(&self) -> bool {
+        self.voters().any(MemberId::is_witness) && self.data_voters().count() <= 2
+    }
+
+    /// The highest index on any data voter, and the highest on enough of them for a quorum.
+    fn data_indexes(&self) -> (u64, u64) {
+        let matched = self.data_voters().filter_map(|voter| Some(self.has_of_log(voter)?.0));
+        let mut matched: Vec<u64> = matched.collect();
+        matched.sort_unstable_by(|one, other| other.cmp(one));
+        let at = |place: usize| matched.get(place).copied().unwrap_or(0);
+        (at(0), at(self.voters().count() / 2))
+    }
+
+    fn patience_ticks(&self) -> usize {
+        (self.election_ticks / 2).max(PATIENCE_TICKS_MIN)
+    }
+
+    fn lacks_data_quorum(&self) -> bool {
+        let is_present = |voter: &MemberId| self.witnesses.silence(*voter) < self.patience_ticks();
+        self.witnesses.are_lagging
+            || self.data_voters().filter(is_present).count() <= self.voters().count() / 2
+    }
+
+    /// Times the data members.
+    pub(super) fn tick_data_members(&mut self) {
+        if !self.raw.raft.prs().iter().any(|(id, _)| MemberId(*id).is_witness()) {
+            self.witnesses = Witnesses::default();
+            return;
+        }
+        let is_expected = |id: &MemberId| *id != self.me && (self.is_leader() || self.leader() == Some(*id));
+        for member in Vec::from_iter(self.voters().filter(is_expected)) {
+            self.witnesses.silent_ticks.insert(member, self.witnesses.silence(member).saturating_add(1));
+        }
+        if self.is_leader() {
+            let ((on_any, on_quorum), patience) = (self.data_indexes(), self.patience_ticks());
+            let Witnesses { mark: (index, ticks), are_lagging, is_tick_due, .. } = &mut self.witnesses;
+            *is_tick_due = true;
+            if on_quorum >= *index {
+                (*are_lagging, *index, *ticks) = (*ticks >= patience, on_any, 0);
+            } else {
+                *ticks += 1;
+                *are_lagging |= *ticks >= patience;
+            }
+        }
+    }
+
+    /// A witness's election timer only makes it forget a silent leader.
+    pub(super) fn tick_as_witness(&mut self) {
+        self.raw.raft.election_elapsed += 1;
+        if self.raw.raft.election_elapsed >= self.election_ticks && self.leader().is_some() {
+            self.raw.raft.become_follower(self.term(), raft::INVALID_ID);
+        }
+    }
+
+    /// Goes back to where the witness's log may match. raft-rs does not see the rejection.
+    pub(super) fn on_witness_rejection(&mut self, from: MemberId, rejection: &RaftMessage) {
+        let (index, _) = match rejection.log_term {
+            0 => (rejection.reject_hint, None),
+            term => self.raw.raft.raft_log.find_conflict_by_term(rejection.reject_hint, term),
+        };
+        if let Some(feed) = self.witnesses.feeds.get_mut(&from).filter(|feed| !feed.is_snapshot_in_flight) {
+            *feed = Feed::at(index.min(feed.sent));
+        }
+    }
+
+    /// Replaces the appends and snapshots that raft-rs would send.
+    pub(super) fn feed_witnesses(&mut self, output: &mut Output) {
+        let members = self.raw.raft.prs().iter().map(|(id, _)| MemberId(*id));
+        let mut witnesses: Vec<MemberId> = members.filter(|member| member.is_witness()).collect();
+        if witnesses.is_empty() || !self.is_leader() || self.must_leader_wait() {
+            return;
+        }
+        witnesses.sort_unstable();
+        let (on_any, on_quorum) = self.data_indexes();
+        let is_needed = self.lacks_data_quorum() && self.voters().any(MemberId::is_witness);
+        let is_tick = std::mem::take(&mut self.witnesses.is_tick_due);
+        let mut is_ahead = false;
+        for to in witnesses {
+            // A leader that hears nobody would put the witness ahead of its successor.
+            let is_heard = self.witnesses.silence(to) < PATIENCE_TICKS_MIN - 1;
+            let completes_quorum = is_needed && is_heard && !self.witnesses.is_suspended;
+            let last = if completes_quorum { on_any } else { self.committed() };
+            let mut feed = self.take_feed(to);
+            if !feed.is_snapshot_in_flight && (is_tick || completes_quorum && feed.sent < last) {
+                self.feed(to, &mut feed, (last, is_tick), output);
+            }
+            is_ahead |= feed.sent > on_quorum;
+            self.witnesses.feeds.insert(to, feed);
+        }
+        if is_needed || !is_ahead && self.can_read() {
+            probe!("degraded_mode_ended", !is_needed && self.witnesses.is_degraded == Some(true));
+            self.witnesses.is_degraded = Some(is_needed);
+        }
+    }
+
+    fn take_feed(&mut self, to: MemberId) -> Feed {
+        let feed = self.witnesses.feeds.remove(&to).unwrap_or(Feed::at(self.committed()));
+        let progress = self.raw.raft.mut_prs().get_mut(to.0).expect("the witness is a member");
+        // In this state raft-rs counts acknowledgements, but sends only heartbeats.
+        progress.become_snapshot(u64::MAX);
+        Feed { base: feed.base.max(progress.matched), sent: feed.sent.max(progress.matched), ..feed }
+    }
+
+    /// Sends the entries up to `last`. At a tick, it also sends what detects or repairs a loss.
+    fn feed(&self, to: MemberId, feed: &mut Feed, (last, is_tick): (u64, bool), output: &mut Output) {
+        let (log, term) = (self.raw.store(), self.term());
+        let progress = self.raw.raft.prs().get(to.0).expect("the witness is a member");
+        let is_in_window = log.snapshot_meta().index < feed.base + WINDOW_ENTRIES;
+        let Some(log_term) = log.term_at(feed.sent).filter(|term| *term > 0 && is_in_window) else {
+            if is_tick && progress.recent_active {
+                probe!("snapshot_sent_to_witness");
+                let meta = log.snapshot_meta().clone();
+                *feed = Feed { is_snapshot_in_flight: true, ..Feed::at(meta.index) };
+                let (kind, snapshot) = (RaftMessageKind::Snapshot, Some(meta));
+                output
+                    .snapshots_to_send
+                    .push((to, RaftMessage { kind, term, snapshot, ..RaftMessage::default() }));
+            }
+            return;
+        };
+        let blank = |index| {
+            let term = log.term_at(index).expect("the log is contiguous");
+            LogEntry { term, index, kind: EntryKind::Commands, data: Bytes::new() }
+        };
+        let entries: Vec<LogEntry> =
+            (feed.sent + 1..=last.min(feed.base + WINDOW_ENTRIES)).map(blank).collect();
+        if !entries.is_empty() || is_tick && progress.matched < feed.sent {
+            let (kind, index, commit) = (RaftMessageKind::Append, feed.sent, self.committed());
+            feed.sent += entries.len() as u64;
+            probe!("witness_completes_quorum", feed.sent > commit);
+            output.send.push((
+                to,
+                RaftMessage { kind, term, log_term, index, entries, commit, ..RaftMessage::default() },
+            ));
+        }
+    }
+}

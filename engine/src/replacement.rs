@@ -1,0 +1,137 @@
+//! The replacement of a member that has lost its data, as a sequence of ordinary membership changes.
+//!
+//! 1. A learner is added whose ID is derived from the old member's. This records the intent in the log.
+//! 2. The old member is removed.
+//! 3. The learner gets the old member's peer URLs. Two members cannot share a URL, so until then its own end in a slash.
+//! 4. The learner is promoted once it has caught up, unless it replaces a learner.
+//!
+//! Each step follows from the membership alone, so any leader continues after the first, and earlier releases can apply all of them.
+
+use crate::ids::MemberId;
+use crate::membership::{Member, MembershipChange};
+use std::collections::{BTreeMap, BTreeSet};
+use twox_hash::XxHash3_128;
+
+/// The bits of a new ID that count cancelled attempts, because no ID is used twice.
+const ATTEMPT_BITS: u64 = 0xff;
+/// No URL that an operator registers ends in it.
+const RESERVED_SUFFIX: char = '/';
+
+/// A cluster's present and former members.
+#[derive(Clone, Copy, Debug)]
+pub struct Replacements<'a> {
+    pub(crate) members: &'a BTreeMap<MemberId, Member>,
+    pub(crate) removed: &'a BTreeSet<MemberId>,
+}
+
+/// One member's replacement by another.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Replacement {
+    pub old: MemberId,
+    pub new: MemberId,
+    /// Whether the new member is to vote.
+    pub is_promoted: bool,
+}
+
+fn first_id(old: MemberId, is_promoted: bool) -> MemberId {
+    let hash = XxHash3_128::oneshot_with_seed(is_promoted.into(), &old.0.to_le_bytes());
+    let id = MemberId(hash as u64 & !ATTEMPT_BITS);
+    if old.is_witness() { id.to_witness() } else { id }
+}
+
+/// A member's peer URLs as they are after step 3.
+pub fn final_urls(member: &Member) -> Vec<String> {
+    member.peer_urls.iter().map(|url| url.trim_end_matches(RESERVED_SUFFIX).to_owned()).collect()
+}
+
+impl Replacements<'_> {
+    /// The replacement that this ID was derived for.
+    pub fn of_new(&self, new: MemberId) -> Option<Replacement> {
+        let others = self.members.keys().chain(self.removed).filter(|old| **old != new);
+        let mut candidates =
+            others.flat_map(|&old| [true, false].map(|is_promoted| Replacement { old, new, is_promoted }));
+        candidates.find(|candidate| first_id(candidate.old, candidate.is_promoted).0 == new.0 & !ATTEMPT_BITS)
+    }
+
+    /// The replacement of this member by a present one, finished or not.
+    pub fn of_old(&self, old: MemberId) -> Option<Replacement> {
+        self.members.keys().filter_map(|new| self.of_new(*new)).find(|found| found.old == old)
+    }
+
+    /// Those whose new member has yet to start or to be promoted.
+    pub fn unfinished(&self) -> Vec<Replacement> {
+        let learners = self.members.values().filter(|member| member.is_learner);
+        let unfinished =
+            |new: &Member| self.of_new(new.id).filter(|found| found.is_promoted || new.incarnation.is_none());
+        learners.filter_map(unfinished).collect()
+    }
+
+    /// Step 1, for a new member at these URLs.
+    pub fn begin(&self, old: &Member, mut peer_urls: Vec<String>) -> MembershipChange {
+        let is_promoted = !old.is_learner || self.of_new(old.id).is_some_and(|earlier| earlier.is_promoted);
+        let first = first_id(old.id, is_promoted);
+        let mut ids = (0..=ATTEMPT_BITS).map(|attempt| MemberId(first.0 | attempt));
+        let id = ids.find(|id| !self.removed.contains(id)).unwrap_or(first);
+        peer_urls
+            .iter_mut()
+            .filter(|url| old.peer_urls.contains(url))
+            .for_each(|url| url.push(RESERVED_SUFFIX));
+        peer_urls.sort();
+        MembershipChange::Add { id, peer_urls, is_learner: true }
+    }
+
+    /// Step 2 or 3, which must precede the new member's start.
+    pub fn next_preparation(&self, Replacement { old, new, .. }: Replacement) -> Option<MembershipChange> {
+        if self.members.contains_key(&old) {
+            return Some(MembershipChange::Remove(old));
+        }
+        let new = self.members.get(&new)?;
+        let peer_urls = final_urls(new);
+        let mut others = self.members.values().filter(|other| other.id != new.id);
+        let is_taken = others.any(|other| other.peer_urls.iter().any(|url| peer_urls.contains(url)));
+        (peer_urls != new.peer_urls && !is_taken)
+            .then_some(MembershipChange::Update { id: new.id, peer_urls })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn member(id: MemberId, is_learner: bool) -> Member {
+        Member::new(id, vec!["http://a:1".to_owned()], is_learner)
+    }
+
+    /// Returns the new member as of step 1.
+    fn begin(old: &Member, removed: &[MemberId]) -> Replacement {
+        let (members, removed) = ([(old.id, old.clone())].into(), removed.iter().copied().collect());
+        let all = Replacements { members: &members, removed: &removed };
+        all.of_new(all.begin(old, old.peer_urls.clone()).member()).expect("the ID is derived")
+    }
+
+    #[test]
+    fn the_new_member_inherits_the_role() {
+        for (id, is_learner) in [(MemberId(7), false), (MemberId(7), true), (MemberId(7).to_witness(), false)]
+        {
+            let first = begin(&member(id, is_learner), &[]);
+            assert_eq!(
+                (first.old, first.is_promoted, first.new.is_witness()),
+                (id, !is_learner, id.is_witness())
+            );
+            let second = begin(&member(first.new, true), &[id]);
+            assert_eq!(
+                (second.old, second.is_promoted),
+                (first.new, !is_learner),
+                "it lost its data as a learner"
+            );
+        }
+    }
+
+    #[test]
+    fn a_cancelled_replacement_can_be_repeated() {
+        let old = member(MemberId(7), false);
+        let first = begin(&old, &[]);
+        assert_eq!(begin(&old, &[first.new]), Replacement { new: MemberId(first.new.0 + 1), ..first });
+    }
+}

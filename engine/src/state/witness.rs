@@ -1,0 +1,36 @@
+//! The part of the state that a witness may hold.
+
+use super::{State, StateView};
+use crate::membership::InitialCluster;
+
+impl StateView {
+    /// I26: the members and their versions, at the same position of the log. Everything else is as in a new cluster.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn for_witness(self) -> StateView {
+        let StateView { cluster, members, removed, version, downgrade, applied, .. } = self;
+        State {
+            removed,
+            version,
+            downgrade,
+            applied,
+            ..State::first(&InitialCluster { members, id: cluster })
+        }
+        .view()
+    }
+}
+
+impl State {
+    /// Takes a witness's members and versions from the leader. Returns whether any has changed.
+    pub(crate) fn adopt_roster(&mut self, roster: State) -> bool {
+        let before = self.hash();
+        State {
+            members: self.members,
+            removed: self.removed,
+            version: self.version,
+            downgrade: self.downgrade,
+            ..
+        } = roster;
+        self.hash() != before
+    }
+}

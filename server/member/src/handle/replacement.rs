@@ -1,0 +1,43 @@
+//! Begins the [replacement](detcd_engine::replacement) of a member. The leader does the rest.
+
+use super::MemberHandle;
+use detcd_engine::ids::MemberId;
+use detcd_engine::membership::Member;
+use detcd_engine::request::{Request, RequestError};
+use detcd_engine::state::StateView;
+
+/// Why a replacement has not begun.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum ReplaceError {
+    #[error(
+        "member {0} may still be running: the leader has not confirmed two election timeouts of silence; a leader of an \
+         earlier release never does, so upgrade it or run `move-leader`"
+    )]
+    NotSilent(MemberId),
+    #[error(transparent)]
+    Request(#[from] RequestError),
+}
+
+impl MemberHandle {
+    /// The state after every change that was committed before the call. It needs a quorum.
+    pub(crate) async fn current_state(&self) -> Result<StateView, RequestError> {
+        self.request(Request::MemberList { linearizable: true }, true).await?;
+        self.state().await
+    }
+
+    /// Returns the new member's ID.
+    pub(crate) async fn begin_replacement(
+        &self,
+        state: &StateView,
+        old: &Member,
+        peer_urls: Vec<String>,
+    ) -> Result<MemberId, ReplaceError> {
+        let change = state.replacements().begin(old, peer_urls);
+        let new = change.member();
+        match self.request(Request::Membership(change), true).await {
+            Ok(_) | Err(RequestError::MemberExists) => Ok(new),
+            Err(RequestError::Unhealthy) => Err(ReplaceError::NotSilent(old.id)),
+            Err(error) => Err(error.into()),
+        }
+    }
+}
