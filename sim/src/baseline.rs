@@ -33,6 +33,8 @@ impl Case {
             busy_turn_us: 0,
             scrub_interval_ms: 0,
             skips_pre_votes: false,
+            witness: false,
+            rejoins: false,
             small_sizes: Vec::new(),
             network: baseline_network(),
             disk: baseline_disk(),

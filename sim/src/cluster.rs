@@ -8,6 +8,7 @@ mod boot;
 mod imposter;
 mod intruder;
 mod memory_damage;
+mod rejoin;
 mod releases;
 mod replace;
 mod salvage;
@@ -29,6 +30,7 @@ use detcd_engine::membership::InitialCluster;
 use detcd_engine::release::Release;
 pub use intruder::Intruder;
 use madsim::runtime::{Handle, NodeHandle};
+use rejoin::Application;
 use releases::Releases;
 use replace::Replacement;
 use server_sim::handle::MemberHandle;
@@ -59,6 +61,8 @@ struct Inner {
     /// Between two looks at memory and files; 0 for never.
     scrub_interval_ms: u64,
     skips_pre_votes: bool,
+    has_witness: bool,
+    rejoins: bool,
     limits_catch_up: bool,
     memory_budget_bytes: Option<u64>,
     /// Replace the drawn ones.
@@ -100,6 +104,8 @@ struct Slot {
     /// Its memory may be damaged: no client calls it for now.
     is_secluded: bool,
     replacement: Replacement,
+    application: Option<Application>,
+    priority: u64,
     /// How many members were here before.
     generation: u32,
     /// How often an operator has said that the member is reached elsewhere.
@@ -141,7 +147,12 @@ impl Cluster {
     ) -> Cluster {
         SizeGroup::activate(&swarm.small_sizes);
         let url = |place: usize| vec![format!("http://10.0.0.{}:2380", place + 1)];
-        let initial = InitialCluster::new(token, (0..swarm.members).map(url));
+        let mut initial = InitialCluster::new(token, (0..swarm.members).map(url));
+        let mut ids: Vec<MemberId> = initial.members.keys().copied().collect();
+        if let Some(last) = ids.last_mut().filter(|_| swarm.has_witness()) {
+            initial = initial.with_witness(*last);
+            *last = last.to_witness();
+        }
         let seed = swarm.seed;
         let slot = |(place, id): (usize, &MemberId)| {
             let name = format!("{letter}{place}");
@@ -159,13 +170,15 @@ impl Cluster {
                 is_held: false,
                 is_secluded: false,
                 replacement: Replacement::None,
+                application: None,
+                priority: 0,
                 generation: 0,
                 moves: 0,
                 joins: None,
                 up: None,
             }
         };
-        let slots: Vec<Slot> = initial.members.keys().enumerate().map(slot).collect();
+        let slots: Vec<Slot> = ids.iter().enumerate().map(slot).collect();
         let names = slots.iter().map(|slot| (slot.id, slot.name.clone()));
         let network =
             Network::new(initial.id, names, swarm.network.clone(), seed.stream("network"), trace.clone());
@@ -187,6 +200,8 @@ impl Cluster {
             busy_turn: Duration::from_micros(swarm.busy_turn_us),
             scrub_interval_ms: swarm.scrub_interval_ms,
             skips_pre_votes: swarm.skips_pre_votes,
+            has_witness: swarm.has_witness(),
+            rejoins: swarm.rejoins,
             limits_catch_up: swarm.limits_catch_up(),
             memory_budget_bytes: swarm.memory_budget_bytes(),
             sizes: OnceLock::new(),
@@ -205,6 +220,16 @@ impl Cluster {
     /// How many members there are, up or down.
     pub fn size(&self) -> usize {
         self.0.members.len()
+    }
+
+    /// How many of them store data. They have the first places.
+    pub(crate) fn data_members(&self) -> usize {
+        self.size() - usize::from(self.0.has_witness)
+    }
+
+    /// `--leader-priority`, from the member's next start on.
+    pub(crate) fn set_priority(&self, place: usize, priority: u64) {
+        self.slot(place).priority = priority;
     }
 
     /// The links between them.
@@ -229,7 +254,7 @@ impl Cluster {
 
     /// As `handle`, for clients.
     pub fn handle_for_clients(&self, place: usize) -> Option<MemberHandle> {
-        if self.is_secluded(place) { None } else { self.handle(place) }
+        if self.is_secluded(place) || place >= self.data_members() { None } else { self.handle(place) }
     }
 
     /// The member that leads in the newest term, and this term; `None` while none does.
@@ -341,9 +366,9 @@ impl Cluster {
         self.slot(place).is_lost
     }
 
-    /// The members that are not lost.
+    /// The data members that are not lost.
     pub fn living(&self) -> Vec<usize> {
-        (0..self.size()).filter(|place| !self.is_lost(*place)).collect()
+        (0..self.data_members()).filter(|place| !self.is_lost(*place)).collect()
     }
 
     /// How often the member was started.

@@ -57,6 +57,8 @@ struct State {
     counts: FrameCounts,
     /// Members in whose place an imposter was started.
     imposters: BTreeSet<MemberId>,
+    /// The former ID of the machine that last applied to rejoin. Its URLs may be registered under an ID that has never started.
+    applicant: MemberId,
 }
 
 /// Sender, addressee and kind of a frame.
@@ -170,6 +172,7 @@ impl Network {
             sent: 0,
             counts: FrameCounts::default(),
             imposters: BTreeSet::new(),
+            applicant: MemberId(0),
         })))
     }
 
@@ -202,6 +205,10 @@ impl Network {
         state
             .members
             .insert(new, Attached { name: name.to_owned(), boot: 0, node: None, inbox: None, donor: None });
+    }
+
+    pub(crate) fn set_applicant(&self, member: MemberId) {
+        self.lock().applicant = member;
     }
 
     /// A member is down: what arrives for it is lost. What it sent before is still in flight.

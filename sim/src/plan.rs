@@ -46,8 +46,14 @@ pub struct Plan {
 impl Plan {
     /// A plan for so many members.
     pub fn draw(seed: Seed, members: usize, rates: &Rates) -> Plan {
+        Plan::draw_for(seed, members, false, rates)
+    }
+
+    /// A witness is always among the fragile members, because during the faults the others may have one copy fewer.
+    pub(crate) fn draw_for(seed: Seed, members: usize, has_witness: bool, rates: &Rates) -> Plan {
         let mut places: Vec<usize> = (0..members).collect();
         seed.stream("plan/fragile").shuffle(&mut places);
+        places.sort_by_key(|place| has_witness && *place != members - 1);
         places.truncate((members - 1) / 2);
         let ends_ms = seed.stream("plan/ends").pick(&FAULTS_MS);
         let targets = Targets { members, fragile: places };

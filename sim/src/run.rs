@@ -5,13 +5,17 @@ mod catch_up;
 mod corrupt_files;
 mod corruption;
 mod exhaustion;
+mod follower_reads;
 mod given_back;
 mod lasting_fault;
 mod leader_churn;
+mod live_member;
 mod loss;
+mod priority;
 mod restoration;
 mod settle;
 mod verdict;
+mod witness_loss;
 
 use crate::case::Case;
 use crate::check::event_log::{self, EventLog};
@@ -117,7 +121,7 @@ pub(crate) async fn execute(case: Case, trace: Trace, handles: RunHandles) -> Re
     }
     let (event_log, phase) = (EventLog::default(), Phase::default());
     let run = Run { swarm, cluster, history, event_log, phase, trace };
-    for member in 0..run.cluster.size() {
+    for member in 0..run.cluster.data_members() {
         let (transport, event_log, phase) =
             (run.client_transport("reader", None), run.event_log.clone(), run.phase.clone());
         let home = run.cluster.links().map(Links::readers);
@@ -194,10 +198,21 @@ impl Run {
         self.leases_survive_busy_apply().await?;
         self.absent_member_needs_no_snapshot().await?;
         let is_over = self.majority_outlasts_a_fault().await?
+            || self.witness_covers_a_loss().await?
             || self.remedy_frees_space().await?
             || self.loss_is_remedied().await?
-            || self.values_are_repaired().await?;
-        if is_over { Ok(()) } else { self.files_are_repaired().await }
+            || self.values_are_repaired().await?
+            || self.files_are_repaired().await?;
+        if is_over || !self.can_lose_a_member() {
+            return Ok(());
+        }
+        let mut stream = self.swarm.seed.stream("last phase");
+        match stream.index(6) {
+            0 => self.live_member_stays().await,
+            1 => self.priority_does_not_flap(&mut stream).await,
+            2 | 3 => self.follower_reads_are_current().await,
+            _ => Ok(()),
+        }
     }
 
     /// The transport of one client, by its place, or of a reader of the event log.

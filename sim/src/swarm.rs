@@ -41,6 +41,12 @@ pub struct Swarm {
     /// `--pre-vote=false`.
     #[serde(default)]
     pub skips_pre_votes: bool,
+    /// The last of at least three members is a witness.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub witness: bool,
+    /// `--auto-rejoin`: a `Replace` fault only wipes the member's disk.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub rejoins: bool,
     /// The engine's constants that are small in this run. All others have their shipped values.
     #[serde(default = "SizeGroup::original")]
     pub small_sizes: Vec<SizeGroup>,
@@ -71,7 +77,8 @@ impl Swarm {
         let members = stream.pick(&[1, 3, 3, 3, 3, 5]);
         let rates = Rates::draw(seed);
         let mut knobs = Knobs::draw(&mut seed.stream("swarm/knobs"));
-        let (mut load, plan) = (Load::draw(seed), Plan::draw(seed, members, &rates));
+        let witness = members >= 3 && seed.stream("swarm/witness").happens(180_000);
+        let (mut load, plan) = (Load::draw(seed), Plan::draw_for(seed, members, witness, &rates));
         let mut uneven = uneven(seed, members, &knobs);
         if let Some(quota_bytes) = scarce_space(seed) {
             knobs.quota_bytes = quota_bytes;
@@ -97,6 +104,8 @@ impl Swarm {
             busy_turn_us: busy_turn_us(seed),
             skips_pre_votes: seed.stream("swarm/pre-votes").happens(125_000),
             scrub_interval_ms: seed.stream("swarm/scrub").pick(&[0, 0, 700, 4000]),
+            witness,
+            rejoins: seed.stream("swarm/rejoins").happens(400_000),
             small_sizes,
             network: NetworkProfile::draw(seed, members),
             disk: DiskProfile::draw(seed),
@@ -105,6 +114,10 @@ impl Swarm {
             plan,
             rates,
         }
+    }
+
+    pub(crate) fn has_witness(&self) -> bool {
+        self.witness && self.members >= 3
     }
 
     /// A member's knobs.

@@ -23,5 +23,6 @@ pub mod replicas_agree;
 pub mod serialization;
 pub(crate) mod services;
 pub mod watches;
+mod witness;
 
 pub use promise::Promise;

@@ -74,6 +74,9 @@ promises! {
     SnapshotReadable "snapshot_readable" "a snapshot is readable when it gets its name";
     LockHolder "lock_holder" "the Lock service grants a lock only to its oldest waiter";
     ElectionLeader "election_leader" "the Election service elects and reports only the oldest candidate";
+    WitnessHasNoData "witness_has_no_data" "no user data reaches a witness";
+    WitnessNeverLeads "witness_never_leads" "a witness never campaigns";
+    LiveMemberStays "live_member_stays" "a running member is not replaced";
 }
 
 impl Promise {

@@ -5,6 +5,7 @@
 //! member restarts after a crash: it must know its term, and have the entry.
 
 use super::promise::Promise;
+use super::witness;
 use crate::disk::Machine;
 use detcd_engine::effects::Effects;
 use detcd_engine::engine::Status;
@@ -255,17 +256,22 @@ impl<T: Transport> Transport for CheckedTransport<T> {
     }
 
     fn send(&self, message: PeerMessage) {
+        witness::check_frame(&message);
         self.raft.sends(&message);
         self.inner.send(message);
     }
 
     fn send_chunk(&self, to: MemberId, chunk: SnapshotChunk) -> BoxFuture<'static, Option<SnapshotAck>> {
+        if to.is_witness() {
+            witness::check_piece(&chunk.piece);
+        }
         self.inner.send_chunk(to, chunk)
     }
 
     fn fetch(&self, from: &Member, request: FetchRequest) -> Fetched {
         let is_explained = self.disk.as_ref().is_none_or(|disk| disk.is_damaged() || disk.has_failed())
-            || memory::is_damaged(request.from);
+            || memory::is_damaged(request.from)
+            || matches!(request.wanted, Some(Wanted::ApplicantNonce(_)));
         let promise = if matches!(request.wanted, Some(Wanted::Values(_))) {
             Promise::StaysUp
         } else {
@@ -274,7 +280,10 @@ impl<T: Transport> Transport for CheckedTransport<T> {
         let how =
             || format!("member {} needs a repair, although its disk had no fault", MemberId(request.from));
         assert!(is_explained, "{}", promise.broken(how()));
-        self.inner.fetch(from, request)
+        let (is_witness, is_state) =
+            (MemberId(request.from).is_witness(), matches!(request.wanted, Some(Wanted::State(_))));
+        let responses = self.inner.fetch(from, request);
+        if is_witness { witness::check_fetched(responses, is_state) } else { responses }
     }
 
     fn offer(&self, donor: std::sync::Weak<dyn server_sim::peer::Donor>) {

@@ -7,6 +7,7 @@ use super::auth_history::AuthHistory;
 use super::leases::Clocks;
 use super::promise::Promise;
 use super::raft::Raft;
+use super::witness;
 use crate::trace::Trace;
 use detcd_engine::effects::Effects;
 use detcd_engine::engine::Status;
@@ -164,7 +165,8 @@ impl Observer for MemberObserver {
             self.trace.event(&self.member, format_args!("has applied {index}: {hash:032x}"), &[]);
             self.agreement.report_state(&self.member, *index, *hash);
         }
-        self.agreement.lock().snapshots_sent += effects.send_snapshots.len();
+        self.agreement.lock().snapshots_sent +=
+            effects.send_snapshots.iter().filter(|snapshot| !snapshot.message.to.is_witness()).count();
         if status.is_leader {
             self.agreement.leads(&self.member, status.term);
         }
@@ -173,8 +175,11 @@ impl Observer for MemberObserver {
             // Before its turn is looked at: one that votes alone may lead in it already, and take commands.
             self.agreement.raft().recovers(self.id, &self.member, status);
         }
-        self.agreement.raft().turn(&self.member, effects, status);
-        self.agreement.auth().turn(self.place, effects, status);
+        witness::check_turn(self.id, effects, status);
+        if !self.id.is_witness() {
+            self.agreement.raft().turn(&self.member, effects, status);
+            self.agreement.auth().turn(self.place, effects, status);
+        }
         let Status { term, committed, applied, is_leader, .. } = *status;
         let clock_offset_ms = self.update_clock_offset(now, last.map(|last| last.clock_offset_ms));
         let is = Last { term, committed, applied, is_leader, clock_offset_ms };

@@ -107,7 +107,7 @@ impl Grpc {
 
 impl ClientTransport for Grpc {
     fn members(&self) -> usize {
-        self.0.cluster.size()
+        self.0.cluster.data_members()
     }
 
     fn ask(

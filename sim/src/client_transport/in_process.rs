@@ -44,7 +44,7 @@ impl InProcess {
 
 impl ClientTransport for InProcess {
     fn members(&self) -> usize {
-        self.cluster.size()
+        self.cluster.data_members()
     }
 
     fn ask(

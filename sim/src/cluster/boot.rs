@@ -53,6 +53,12 @@ impl Cluster {
         let node = self.machine_for(place, &name, boot);
         let clock = SimClock::start(slot.micros_per_second).with_busy_turn(self.0.busy_turn);
         let transport = self.0.network.boot(id, Arc::clone(&node));
+        if slot.application.is_some() {
+            slot.machine.boot();
+            node.spawn(self.clone().apply(place, transport, clock.clone()));
+            slot.up = Some(Up { node, clock, handle: None, serving: None, stop: None });
+            return;
+        }
         let (transport, observer): (Arc<dyn Transport>, Option<Arc<dyn Observer>>) = if slot.is_lost {
             (Arc::new(transport), Some(Arc::new(ImposterObserver::new(name.clone()))))
         } else if slot.is_salvaged {
@@ -124,6 +130,7 @@ impl Cluster {
         options.memory_budget_bytes =
             self.0.sizes.get().map(|sizes| sizes.memory_budget_bytes).or(self.0.memory_budget_bytes);
         options.is_on_standby = self.0.is_on_standby.load(Ordering::Relaxed);
+        options.leader_priority = self.slot(place).priority;
         let started = match joins {
             true => options.join(config, deps, seed).await,
             false => options.start(config, deps, seed).await,

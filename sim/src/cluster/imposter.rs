@@ -30,10 +30,11 @@ impl Cluster {
     pub(crate) async fn imposter_starts(self, place: usize, after: Duration) {
         sleep(after).await;
         for _ in 0..CHECKS_MAX {
-            let living = self.living();
+            let not_lost = || Vec::from_iter((0..self.size()).filter(|place| !self.is_lost(*place)));
+            let living = not_lost();
             let boots: Vec<u32> = living.iter().map(|other| self.boots(*other)).collect();
             let all_know = self.all_know(place, &living).await;
-            let are_same = living == self.living()
+            let are_same = living == not_lost()
                 && living.iter().zip(boots).all(|(other, boots)| self.boots(*other) == boots)
                 && living.iter().all(|other| self.handle(*other).is_some());
             if all_know && are_same {

@@ -65,7 +65,7 @@ impl Cluster {
     async fn go_back(&self) {
         let enable = Request::Downgrade(DowngradeRequest::Enable(Release::THIS));
         let mut enabled_at = 0;
-        for place in (0..self.size()).cycle() {
+        for place in (0..self.data_members()).cycle() {
             let Some(member) = self.handle(place) else {
                 sleep(RETRY).await;
                 continue;

@@ -35,6 +35,9 @@ pub(super) enum Replacement {
 impl Cluster {
     /// Replaces the member at this place, unless that is being done.
     pub(crate) async fn replace(self, place: usize, as_learner: bool, lingers: Duration) {
+        if self.0.rejoins {
+            return self.wipe_and_rejoin(place, as_learner.then_some(lingers)).await;
+        }
         {
             let mut slot = self.slot(place);
             if slot.replacement != Replacement::None {
@@ -61,13 +64,19 @@ impl Cluster {
     pub(crate) async fn move_member(self, place: usize) {
         let (id, peer_urls) = {
             let mut slot = self.slot(place);
-            if slot.replacement != Replacement::None {
+            // A member that rejoins is found by its URLs.
+            if slot.replacement != Replacement::None || self.0.rejoins {
                 return;
             }
             slot.moves += 1;
             (slot.id, vec![format!("http://10.0.{}.{}:2380", slot.moves, place + 1)])
         };
         self.change(MembershipChange::Update { id, peer_urls }).await;
+    }
+
+    /// Allows the member to exit because it was removed.
+    pub(crate) fn may_leave(&self, place: usize) {
+        self.slot(place).replacement = Replacement::Leaves;
     }
 
     /// The places whose members are being replaced.
@@ -80,7 +89,7 @@ impl Cluster {
     async fn change(&self, change: MembershipChange) -> Vec<Member> {
         let list = Request::MemberList { linearizable: true };
         let asks = [list, Request::Membership(change.clone())];
-        let twice_each = (0..self.size()).flat_map(|place| [place, place]);
+        let twice_each = (0..self.data_members()).flat_map(|place| [place, place]);
         for (place, request) in twice_each.cycle().zip(asks.iter().cycle()) {
             // The Cluster service rejects calls to a learner.
             let Some(member) = self.handle(place).filter(|member| !member.status().is_learner) else {
@@ -130,11 +139,12 @@ impl Cluster {
         let mut slot = self.slot(place);
         slot.generation += 1;
         let id = self.0.seed.stream(&format!("member/{place}/{}", slot.generation)).any();
-        (MemberId(id), vec![format!("http://10.{}.0.{}:2380", slot.generation, place + 1)])
+        let id = if slot.id.is_witness() { MemberId(id).to_witness() } else { MemberId(id) };
+        (id, vec![format!("http://10.{}.0.{}:2380", slot.generation, place + 1)])
     }
 
     /// The new member's machine starts, with the members as it was told of them.
-    fn join(&self, place: usize, id: MemberId, members: Vec<Member>) {
+    pub(super) fn join(&self, place: usize, id: MemberId, members: Vec<Member>) {
         let unstarted = |member: Member| (member.id, Member { incarnation: None, ..member });
         let members = members.into_iter().map(unstarted).collect();
         let mut slot = self.slot(place);

@@ -60,7 +60,8 @@ impl Transport for SimTransport {
     }
 
     fn fetch(&self, from: &Member, request: FetchRequest) -> Fetched {
-        let (network, me, peer) = (self.network.clone(), self.member, from.id);
+        let (network, me, state) = (self.network.clone(), self.member, self.network.lock());
+        let peer = if state.members.contains_key(&from.id) { from.id } else { state.applicant };
         let call = async move {
             transmit(&network, me, peer, 64).await?;
             let responses = serve(&network, peer, request).await?;

@@ -20,8 +20,8 @@ impl Run {
         }
         retune(Tunable::RetainedWalBytes, None);
         let (cluster, (leader, _)) = (&self.cluster, self.make_steady().await?);
-        let (sent, absent) = (cluster.agreement().snapshots_sent(), stream.index(cluster.size()));
-        let writer = (absent + 1) % cluster.size();
+        let (sent, absent) = (cluster.agreement().snapshots_sent(), stream.index(cluster.data_members()));
+        let writer = (absent + 1) % cluster.data_members();
         cluster.hold(absent);
         self.outage(writer, simulated_now(), simulated_now() + WRITES_FOR).await;
         if stream.happens(500_000) {
@@ -29,8 +29,11 @@ impl Run {
             cluster.start(leader);
         }
         self.outage(writer, simulated_now(), simulated_now() + WRITES_FOR).await;
-        let hung =
-            cluster.leader().filter(|_| stream.happens(300_000)).map(|(place, _)| cluster.machine(place));
+        // Another member must have the entries too.
+        let hung = cluster
+            .leader()
+            .filter(|_| stream.happens(300_000) && cluster.data_members() > 2)
+            .map(|(place, _)| cluster.machine(place));
         hung.iter().for_each(|machine| machine.delay("wal", OperationKind::Read, HUNG));
         cluster.release(absent);
         cluster.start(absent);

@@ -37,13 +37,16 @@ impl Scenario {
 }
 
 impl Run {
-    pub(super) async fn files_are_repaired(&self) -> Result<(), String> {
+    /// Returns whether this run has the phase.
+    pub(super) async fn files_are_repaired(&self) -> Result<bool, String> {
         let (mut stream, size) = (self.swarm.seed.stream("corrupt files"), self.cluster.size());
         if !stream.happens(RUNS_PER_MILLION) || !self.can_lose_a_member() {
-            return Ok(());
+            return Ok(false);
         }
         self.write_marked_values().await?;
-        let (scenario, chosen) = (stream.pick(&Scenario::ALL), stream.index(size));
+        let scenario = stream.pick(&Scenario::ALL);
+        let chosen =
+            stream.index(if scenario == Scenario::MostStates { self.cluster.data_members() } else { size });
         if scenario == Scenario::OneWal && self.swarm.scrub_interval_ms > 0 {
             self.scrubs_replace_files(&mut stream).await?;
         }
@@ -72,12 +75,12 @@ impl Run {
         }
         self.start_with_a_power_loss(&mut stream).await?;
         self.make_steady().await?;
-        for place in 0..size {
+        for place in 0..self.cluster.data_members() {
             for number in 0..KEYS {
                 self.must_read(place, number).await?;
             }
         }
-        Ok(())
+        Ok(true)
     }
 
     fn corrupt(&self, place: usize, files: &[DamagedFile], stream: &mut Stream) -> Option<PathBuf> {

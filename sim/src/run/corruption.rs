@@ -75,7 +75,7 @@ impl Run {
 
     /// Returns whether this run has the phase.
     pub(super) async fn values_are_repaired(&self) -> Result<bool, String> {
-        let (mut stream, size) = (self.swarm.seed.stream("corruption"), self.cluster.size());
+        let (mut stream, size) = (self.swarm.seed.stream("corruption"), self.cluster.data_members());
         if !stream.happens(RUNS_PER_MILLION) || !self.can_lose_a_member() {
             return Ok(false);
         }

@@ -31,7 +31,7 @@ const RETRY_AFTER: Duration = Duration::from_millis(500);
 impl Run {
     /// Returns whether this run has the phase.
     pub(super) async fn remedy_frees_space(&self) -> Result<bool, String> {
-        let (mut stream, size) = (self.swarm.seed.stream("exhaustion"), self.cluster.size());
+        let (mut stream, size) = (self.swarm.seed.stream("exhaustion"), self.cluster.data_members());
         if !stream.happens(RUNS_PER_MILLION) || !self.is_intact() {
             return Ok(false);
         }
@@ -90,7 +90,7 @@ impl Run {
     /// A member whose WAL filled up while a quorum had room cannot receive the deletes. Its documented remedy is more space.
     async fn rescue_stuck_members(&self) -> Result<(), String> {
         sleep(CATCH_UP_TIME).await;
-        let (size, newest) = (self.cluster.size(), self.cluster.agreement().newest());
+        let (size, newest) = (self.cluster.data_members(), self.cluster.agreement().newest());
         let is_stuck = |place: &usize| {
             self.cluster.handle(*place).is_some_and(|member| member.status().applied < newest)
         };

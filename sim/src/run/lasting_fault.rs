@@ -121,13 +121,25 @@ impl Run {
         self.inject_lasting(fault, &broken, &mut stream);
 
         let measured = (self.swarm.knobs.election_timeout() * 5).max(Duration::from_secs(6));
-        let (grace, outage_max, elections_max) = self.bounds(fault, broken.len());
+        let (grace, outage_max, elections_max) = match self.swarm.has_witness() {
+            true => self.bounds_with_witness(fault, &broken),
+            false => self.bounds(fault, broken.len()),
+        };
         let from = simulated_now() + grace;
-        let clients = healthy[..2].iter().map(|place| self.outage(*place, from, from + measured));
+        let clients = healthy
+            .iter()
+            .filter(|place| **place < self.cluster.data_members())
+            .take(2)
+            .map(|place| self.outage(*place, from, from + measured));
         let outage = join_all(clients).await.into_iter().max().unwrap_or_default();
         if outage > outage_max {
             let how = format!("{what} requests to the others were slow for {outage:?}, not {outage_max:?}");
             return Err(Promise::Progress.broken(how));
+        }
+        if self.swarm.has_witness() && !matches!(fault, Lasting::EquallySlowDisks | Lasting::EquallySlowLinks)
+        {
+            let writer = healthy.iter().min().expect("a majority is healthy");
+            self.must_succeed(*writer, Request::Put(put(&"lasting".into(), Bytes::new()))).await?;
         }
         let (last_leader, last_term) = self.cluster.leader().unwrap_or((leader, u64::MAX));
         if last_term - term > elections_max {
@@ -143,8 +155,20 @@ impl Run {
         if is_unfit && fault != Lasting::EquallySlowDisks && broken.contains(&last_leader) {
             return Err(Promise::Progress.broken(format!("{what} member {last_leader} leads in the end")));
         }
+        self.equal_faults_allow_progress(fault, leader, &what).await.map(|()| true)
+    }
+
+    async fn equal_faults_allow_progress(
+        &self,
+        fault: Lasting,
+        leader: usize,
+        what: &str,
+    ) -> Result<(), String> {
         if fault == Lasting::EquallySlowLinks {
-            let follower = self.cluster.handle((leader + 1) % size).expect("no member has failed");
+            let follower = self
+                .cluster
+                .handle((leader + 1) % self.cluster.data_members())
+                .expect("no member has failed");
             let read = Request::Range(RangeRequest::of(KeyRange::One("lasting".into())));
             let failed =
                 |error| Promise::Progress.broken(format!("{what} a follower's read failed: {error}"));
@@ -152,11 +176,15 @@ impl Run {
         }
         if fault == Lasting::EquallySlowDisks {
             self.cluster.abort(leader);
+            if self.swarm.has_witness() {
+                // Syncs that end far apart may have left it with the only copy.
+                self.cluster.start(leader);
+            }
             let missing =
                 || self.cluster.leader().is_none().then(|| format!("{what} no successor was elected"));
             self.until(Promise::Progress, missing).await?;
         }
-        Ok(true)
+        Ok(())
     }
 
     /// Whether there are at least three members, and `is_intact`.
@@ -203,6 +231,18 @@ impl Run {
             // Elections by timeout can split the vote.
             _ => (timeout * 10 + Duration::from_secs(10), Duration::ZERO, 6 * u64::from(count)),
         }
+    }
+
+    /// A data member that is slow but keeps up is waited for, because the alternative is one copy fewer.
+    fn bounds_with_witness(&self, fault: Lasting, broken: &[usize]) -> (Duration, Duration, u64) {
+        let (grace, outage_max, elections_max) = self.bounds(fault, broken.len());
+        let broken_data_members = broken.iter().filter(|place| **place < self.cluster.data_members()).count();
+        let outage_max = match fault {
+            _ if broken_data_members < self.cluster.data_members() / 2 => outage_max,
+            Lasting::SlowWal | Lasting::LossyLinks | Lasting::SlowLinks => NEVER,
+            _ => outage_max.saturating_add(self.swarm.knobs.election_timeout()),
+        };
+        (grace, outage_max, elections_max)
     }
 
     /// Returns the leader and its term.

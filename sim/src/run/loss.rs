@@ -35,7 +35,7 @@ fn compare_and_put(expected: Bytes) -> Request {
 impl Run {
     /// Returns whether this run has the phase.
     pub(super) async fn loss_is_remedied(&self) -> Result<bool, String> {
-        let (mut stream, size) = (self.swarm.seed.stream("loss"), self.cluster.size());
+        let (mut stream, size) = (self.swarm.seed.stream("loss"), self.cluster.data_members());
         if !stream.happens(RUNS_PER_MILLION) || !self.is_intact() {
             return Ok(false);
         }

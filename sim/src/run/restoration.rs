@@ -57,6 +57,7 @@ impl Run {
             network: NetworkProfile::draw(seed, members),
             plan: Plan::of_restoration(seed, members),
             tier: Tier::Members,
+            witness: false,
             ..self.swarm.clone()
         };
         self.trace.event("operator", format_args!("restores revision {saved} to {members} members"), &[]);

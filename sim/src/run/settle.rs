@@ -157,7 +157,8 @@ impl Run {
     /// uncommitted may be committed by the next one at any moment.
     pub(super) fn diverging(&self) -> Option<String> {
         let newest = self.cluster.agreement().newest();
-        let living = self.cluster.living();
+        let living: Vec<usize> =
+            (0..self.cluster.size()).filter(|place| !self.cluster.is_lost(*place)).collect();
         let stands = |place: &usize| {
             let status = self.cluster.handle(*place)?.status();
             Some((status.applied, status.last_index))

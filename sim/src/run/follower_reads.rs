@@ -1,0 +1,66 @@
+//! A last phase: a follower reads from a leader that does not know the newest write. It may fail, but must not return old data.
+
+use super::Run;
+use crate::check::Promise;
+use crate::clock::simulated_now;
+use crate::network::{FrameKind, Link};
+use crate::workload::client::put;
+use bytes::Bytes;
+use detcd_engine::key_range::KeyRange;
+use detcd_engine::request::{RangeRequest, Request};
+use futures_util::future::join_all;
+use madsim::time::{sleep, timeout};
+use std::time::Duration;
+
+const NEVER: Duration = Duration::MAX;
+
+impl Run {
+    pub(super) async fn follower_reads_are_current(&self) -> Result<(), String> {
+        let (cluster, network, election) =
+            (&self.cluster, self.cluster.network(), self.swarm.knobs.election_timeout());
+        let (leader, _) = self.make_steady().await?;
+        let (key, after) =
+            (Bytes::from("follower reads"), |places| (leader + places) % cluster.data_members());
+        let write = |place| self.must_succeed(place, Request::Put(put(&key, Bytes::new())));
+        let links = |keeps: &dyn Fn(&Link) -> bool| {
+            Vec::from_iter(
+                Link::all(cluster.size())
+                    .filter(keeps)
+                    .map(|link| (cluster.id(link.from), cluster.id(link.to))),
+            )
+        };
+        let written = if cluster.size() >= 5 {
+            // The leader and one follower are cut off, and their clocks keep them from noticing.
+            let minority = [leader, after(1)];
+            minority
+                .iter()
+                .filter_map(|place| cluster.clock(*place))
+                .for_each(|clock| clock.stall(simulated_now() + self.recovery()));
+            for (from, to) in links(&|link| minority.contains(&link.from) != minority.contains(&link.to)) {
+                network.cut(from, to, NEVER);
+            }
+            write(after(2)).await?.revision
+        } else {
+            // Only the old leader knows that the write is committed, and the new one cannot commit.
+            let written = write(leader).await?.revision;
+            links(&|link| link.from == leader)
+                .into_iter()
+                .for_each(|(from, to)| network.cut(from, to, NEVER));
+            links(&|_| true)
+                .into_iter()
+                .for_each(|(from, to)| network.lose(from, to, FrameKind::AppendResponse, 1_000_000, NEVER));
+            sleep(election * 4).await;
+            written
+        };
+        let read = async |place| {
+            let (member, request) =
+                (cluster.handle(place)?, Request::Range(RangeRequest::of(KeyRange::One(key.clone()))));
+            Some((timeout(election, member.request(request, false)).await.ok()?.ok()?.revision, place))
+        };
+        match join_all((0..cluster.data_members()).map(read)).await.into_iter().flatten().min() {
+            Some((seen, place)) if seen < written => Err(Promise::Linearizable
+                .broken(format!("member {place} read revision {seen} after {written} was acknowledged"))),
+            _ => Ok(()),
+        }
+    }
+}
