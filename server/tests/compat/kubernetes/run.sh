@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
-# Runs Kubernetes' API server and controllers on three detcd members, and kills one member. Objects must be created, watched,
-# reconciled and deleted correctly throughout. The objects include those of detcd's Helm chart.
+# Runs Kubernetes' API server and controllers on two detcd members and a witness, and kills each in turn. Objects must be created,
+# watched, reconciled and deleted correctly throughout. It also installs and upgrades detcd's Helm chart.
 #
 #   run.sh DETCD [PORT]
 #
@@ -32,7 +32,10 @@ until_true() {
 # are COUNT KIND [FLAG..]: so many objects there are.
 are() { [ "$(kubectl get "$2" --no-headers --ignore-not-found "${@:3}" | wc -l)" = "$1" ]; }
 
-start_cluster m "$detcd" 3 "$port"
+# As kubeadm sets it: otherwise an idle watch finds its revision compacted when it moves to another member.
+export ETCD_WATCH_PROGRESS_NOTIFY_INTERVAL=1s
+start_cluster m "$detcd" 3 "$port" --initial-cluster-witness=m2
+endpoints=${endpoints%,*}
 
 openssl genrsa -out accounts.key 2048 2>/dev/null
 echo 'harbour,admin,admin,system:masters' >tokens.csv
@@ -65,12 +68,56 @@ until_true "three hundred are there, a page at a time" are 300 configmaps -n fle
 kubectl create deployment crew -n fleet --image=registry/crew --replicas=20 >/dev/null
 until_true "controllers make the pods of a deployment" are 20 pods -n fleet
 
-helm install harbour "$chart" -n fleet --set image.repository=registry/detcd --set backup.continuous.enabled=true >/dev/null
+# The chart of bfecb36e had the default update strategy.
+cp -r "$chart" old-chart
+rm old-chart/templates/rollout.yaml
+sed -i '/updateStrategy:/,/rollingUpdate:/d' old-chart/templates/statefulset.yaml
+helm install harbour old-chart -n fleet --set image.repository=registry/detcd --set backup.continuous.enabled=true \
+  --set image.tag=old --set backup.continuous.serviceAccountName=default >/dev/null
 until_true "the chart is installed, and three members and the archiver are wanted" are 4 pods -n fleet -l app.kubernetes.io/instance=harbour
 
-stop m1 KILL
-until_true "a member dies, and pods are made" kubectl scale deployment crew -n fleet --replicas=35
-until_true "as many as are wanted" are 35 pods -n fleet -l app=crew
+# There is no kubelet, so this script reports readiness and runs the hooks.
+mark_ready() {
+  kubectl patch pod -n fleet "harbour-detcd-$1" --subresource=status \
+    -p '{"status": {"phase": "Running", "conditions": [{"type": "Ready", "status": "True"}]}}' >/dev/null
+}
+# have_tags "TAG TAG TAG": of the pods 0 to 2.
+have_tags() { [ "$(kubectl get pods -n fleet harbour-detcd-{0,1,2} -o jsonpath='{.items[*].spec.containers[0].image}' | sed 's/[^ ]*://g')" = "$1" ]; }
+# run_hook NAME: runs the Job's command with its service account, and reports its success.
+run_hook() {
+  local command
+  until_true "Helm creates the hook $1" kubectl get job -n fleet "harbour-detcd-$1"
+  kubectl create token -n fleet "harbour-detcd-$1" >account/token
+  read -ra command <<<"$(kubectl get job -n fleet "harbour-detcd-$1" -o jsonpath='{.spec.template.spec.containers[0].command[*]}')"
+  "$detcd" "${command[@]:1}" --api-server="https://127.0.0.1:$((port + 9))" --service-account-dir=account
+  until_true "the hook has a pod" are 1 pods -n fleet -l "job-name=harbour-detcd-$1"
+  kubectl patch -n fleet "$(kubectl get pods -n fleet -l "job-name=harbour-detcd-$1" -o name)" --subresource=status -p '{"status": {"phase": "Succeeded"}}'
+}
+mark_ready 1
+mark_ready 2
+mkdir account
+cp apiserver.crt account/ca.crt
+echo fleet >account/namespace
+launch helm helm upgrade harbour "$chart" -n fleet --reuse-values --set image.tag=new
+run_hook prepare
+launch rollout run_hook rollout
+for step in "0 new old old" "2 new old new" "1 new new new"; do
+  until_true "the upgrade waits for pod ${step%% *}" grep "Waiting for harbour-detcd-${step%% *} " rollout.log
+  until_true "the images are ${step#* }" have_tags "${step#* }"
+  mark_ready "${step%% *}"
+done
+await_exit rollout
+await_exit helm
+
+is_whole() { "$detcd" ctl --endpoints="$endpoints" endpoint status >status && ! grep degraded status; }
+for i in 0 1 2; do
+  until_true "the cluster is not degraded" is_whole
+  stop "m$i" KILL
+  until_true "member $i dies, and the deployment is scaled" kubectl scale deployment crew -n fleet --replicas=$((25 + 5 * i))
+  until_true "its pods are created" are $((25 + 5 * i)) pods -n fleet -l app=crew
+  launch_member "m$i" "$detcd" "m$i" "http://127.0.0.1:$((port + 2 * i))" "http://127.0.0.1:$((port + 2 * i + 1))"
+  await_ready "m$i"
+done
 kubectl label configmaps -n fleet -l ship wind=east >/dev/null
 # Two lines of each: as it was created and as it was labelled.
 seen_twice() { [ "$(awk '{ print $1 }' watched | sort | uniq -c | awk '$1 == 2' | wc -l)" = 300 ]; }

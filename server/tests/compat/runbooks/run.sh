@@ -192,8 +192,34 @@ quorum_loss() {
   eventually serves "$SURVIVOR" 3
 }
 
+witness() {
+  for n in 1 2 3; do stop "m$n" -KILL; done
+  unset ETCDCTL_USER
+  for n in 1 2 3; do member "$n" 3 && background "$NAME" witness-start; done
+  eventually is_ready m3
+  eventually run witness-status
+  etcdctl put greeting hello
+
+  member 2 3 && stop m2 -KILL && rm -r "$DATA_DIR"
+  background replace witness-replace
+  eventually grep -q "Start the member" replace.log
+  ETCDCTL_ENDPOINTS=127.45.3.1:2379 etcdctl endpoint status 2>&1 | grep degraded
+  background m2 witness-start
+  wait "$(cat replace.pid)"
+
+  eventually etcdctl member remove "$(etcdctl member list | grep -o '^eeeeeeeeee[^,]*')"
+  wait "$(cat m3.pid)"
+  member 3 3 && rm -r "$DATA_DIR"
+  eventually run witness-add
+  background m3 witness-start
+  eventually is_ready m3
+  stop m1 -KILL
+  unset ETCDCTL_ENDPOINTS
+  eventually serves 127.45.3.2:2379 3
+}
+
 "$root/server/tests/compat/runbooks/failing.sh" >&3 2>&3
-for runbook in readme there_and_back backups on_call quorum_loss; do
+for runbook in readme there_and_back backups on_call quorum_loss witness; do
   "$runbook"
   echo "ok $runbook" >&3
 done

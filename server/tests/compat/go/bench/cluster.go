@@ -48,6 +48,12 @@ func (s server) start(size int) *cluster { return s.startBehind(size, peerPorts)
 
 // startBehind starts members that listen for peers at the ports from listenPorts on, and advertise the usual ones.
 func (s server) startBehind(size, listenPorts int) *cluster {
+	c := s.launch(size, listenPorts)
+	c.awaitEndpoints(size)
+	return c
+}
+
+func (s server) launch(size, listenPorts int, flags ...string) *cluster {
 	c := &cluster{dir: must(os.MkdirTemp(*dataDir, "bench"))}
 	var peers, tlsFlags []string
 	if *usesTLS {
@@ -61,11 +67,16 @@ func (s server) startBehind(size, listenPorts int) *cluster {
 			Program: s.path, Name: fmt.Sprint("m", i), DataDir: fmt.Sprintf("%s/m%d", c.dir, i),
 			ClientURL: loopback(i), PeerURL: loopback(peerPorts + i), ListenPeerURL: loopback(listenPorts + i),
 			InitialCluster: strings.Join(peers, ","),
-			Flags:          append([]string{"--quota-backend-bytes=137438953472", "--log-level=error"}, tlsFlags...),
+			Flags:          slices.Concat([]string{"--quota-backend-bytes=137438953472", "--log-level=error"}, tlsFlags, flags),
 			Log:            os.Stderr,
 		}
 		c.configs, c.members = append(c.configs, config), append(c.members, must(config.Start()))
 	}
+	return c
+}
+
+// awaitEndpoints waits until the first members serve.
+func (c *cluster) awaitEndpoints(size int) {
 	ctx, cancel := context.WithTimeout(context.Background(), time.Minute)
 	defer cancel()
 	for i := range size {
@@ -77,7 +88,6 @@ func (s server) startBehind(size, listenPorts int) *cluster {
 		}
 		c.endpoints = slices.Insert(c.endpoints, position, loopback(i))
 	}
-	return c
 }
 
 // connect opens a connection that lasts until the cluster stops.

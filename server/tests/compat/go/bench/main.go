@@ -13,7 +13,7 @@ import (
 
 var (
 	detcdPath = flag.String("detcd", "", "release build of detcd (required)")
-	etcdPath  = flag.String("etcd", "", "program built from ../peer; without it, there are no ratios")
+	etcdPath  = flag.String("etcd", "", "program built from ../peer, or from ../etcd with -tls; without it, there are no ratios")
 	loadPath  = flag.String("benchmark", "benchmark", "etcd's load generator, go.etcd.io/etcd/v3/tools/benchmark")
 	dataDir   = flag.String("dir", ".", "parent of the temporary data directories; must be on a disk")
 	rounds    = flag.Int("rounds", 3, "interleaved rounds of the CPU workloads; the table has their medians")
@@ -25,7 +25,7 @@ var (
 	baselinePath    = flag.String("baseline", "", "another build of detcd, for the CPU and large workloads")
 	largeKeys       = flag.Int("keys", 10_000_000, "keys of the large workload")
 	largeMegabytes  = flag.Int("megabytes", 5000, "objects of the large workload, in MB; the disk needs four times as much")
-	throttlePercent = flag.Int("throttle", 0, "repeat the large write workloads with this percentage of a core for the busiest thread; needs root")
+	throttlePercent = flag.Int("throttle", 0, "repeat the large write workloads with this percentage of a core for the main loop; needs root, and four cores or DETCD_CORES")
 )
 
 func main() {
@@ -52,6 +52,7 @@ func main() {
 	compareFairness(servers, filter)
 	compareFaults(servers, filter)
 	compareLogins(servers, filter)
+	measureWitness(servers[0], filter)
 	measureScaling(servers[0], filter)
 	measureOnCall(servers[0], filter)
 }

@@ -54,8 +54,9 @@ func watchObjects(c *cluster, endpoints ...string) (await func(events int)) {
 
 // writeCost has CPU times per write, in microseconds.
 type writeCost struct {
-	busiestThread             string
-	busiest, total, perSecond float64
+	// mainLoopThread is empty unless the main loop has its own thread.
+	mainLoopThread                      string
+	busiest, mainLoop, total, perSecond float64
 }
 
 // measureWrites updates the objects from first on, each with its own writer.
@@ -83,8 +84,8 @@ func measureWrites(c *cluster, first, valueBytes int) (cost writeCost) {
 		if micros > leader.total/20 {
 			progress("  thread %s: %.1f µs", name, micros/writes)
 		}
-		if micros == leader.busiest {
-			cost.busiestThread = path.Base(name)
+		if path.Dir(name) == "main-loop" {
+			cost.mainLoopThread, cost.mainLoop = path.Base(name), micros/writes
 		}
 	}
 	cost.busiest, cost.perSecond = leader.busiest/writes, writes/time.Since(started).Seconds()
@@ -99,17 +100,17 @@ func serialTime(c *cluster, valueBytes int) []figure {
 		{"CPU time per write on all members, µs", cost.total},
 		{"thousands of writes per second", cost.perSecond / 1000},
 	}
-	if *throttlePercent == 0 {
+	if *throttlePercent == 0 || cost.mainLoopThread == "" {
 		return figures
 	}
 	// SCHED_DEADLINE caps one thread. Its period is short, so that the leader still sends its heartbeats.
 	const periodNanos = 10_000_000
 	throttle := exec.Command("chrt", "--deadline", "--reset-on-fork", fmt.Sprint("--sched-period=", periodNanos),
-		fmt.Sprint("--sched-runtime=", *throttlePercent*periodNanos/100), "--pid", "0", cost.busiestThread)
+		fmt.Sprint("--sched-runtime=", *throttlePercent*periodNanos/100), "--pid", "0", cost.mainLoopThread)
 	throttle.Stderr = os.Stderr
 	check(throttle.Run())
 	throttled := measureWrites(c, serialWriters, valueBytes)
 	return append(figures,
-		figure{"the same with that thread throttled: projected", float64(*throttlePercent) * 10 / cost.busiest},
-		figure{"the same with that thread throttled: measured", throttled.perSecond / 1000})
+		figure{"the same with the main loop throttled: projected", float64(*throttlePercent) * 10 / cost.mainLoop},
+		figure{"the same with the main loop throttled: measured", throttled.perSecond / 1000})
 }

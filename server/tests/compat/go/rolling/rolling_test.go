@@ -58,6 +58,19 @@ func connect(t *testing.T, urls ...string) *clientv3.Client {
 	return client
 }
 
+// expectNoWitness runs while member 0 has an earlier release, and the others have the new one.
+func expectNoWitness(t *testing.T) {
+	// Members refuse every addition during their first 5 s.
+	time.Sleep(6 * time.Second)
+	for i := range size {
+		output, err := exec.Command(*to, "ctl", "--user=root:root", "--endpoints="+clientURL(i),
+			"member", "add", "w", "--witness", "--peer-urls=unix://"+t.TempDir()+"/witness").CombinedOutput()
+		if err == nil || !strings.Contains(string(output), "release") {
+			t.Errorf("adding a witness through member %d: %v: %s", i, err, output)
+		}
+	}
+}
+
 func TestRollingUpgrade(t *testing.T) {
 	ctx, cancel := context.WithTimeout(t.Context(), 3*time.Minute)
 	defer cancel()
@@ -105,6 +118,9 @@ func TestRollingUpgrade(t *testing.T) {
 			}
 			members[i] = start(t, program, dir, i)
 			connect(t, clientURL(i))
+			if converts && i == 0 && *from != *to {
+				expectNoWitness(t)
+			}
 		}
 		t.Logf("%d writes acknowledged so far, %d failed in this round", count.Load(), failed.Swap(0))
 	}
