@@ -134,8 +134,10 @@ impl Checkpoints {
         self.wanted = self.wanted.max(count);
     }
 
-    /// A snapshot of the leader's took the state's place: its file is durable already.
-    pub(super) fn installed(&mut self, index: u64, state: &State) {
+    /// The leader's snapshot has replaced the state. Until the WAL records that, a restart needs the entries that it skipped,
+    /// which may be of any release up to `this`.
+    pub(super) fn installed(&mut self, index: u64, state: &State, this: Release) {
+        self.vouched_for.reader = self.vouched_for.reader.max(this);
         self.written = Place::of(index, state);
         self.has_failed = false;
         (self.state_bytes, self.history_bytes) = (state.mvcc.state_bytes(), history_bytes(state));

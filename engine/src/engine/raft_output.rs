@@ -76,7 +76,7 @@ impl Engine {
         self.garbage.extend(self.backlog.clear());
         self.replace_state(*received.state);
         self.tell_members();
-        self.checkpoints.installed(meta.index, &self.state);
+        self.checkpoints.installed(meta.index, &self.state, self.config.release);
         self.watches.restored(&self.state.mvcc);
         self.answer_skipped();
         self.forget_hashes(meta.index);
