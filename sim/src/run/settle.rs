@@ -45,7 +45,8 @@ impl Run {
 
     fn slow_service(&self) -> Duration {
         let all = || (0..self.swarm.members).map(|place| self.swarm.knobs_of(place));
-        let is_lone = all().all(|knobs| knobs.entry_bytes_max <= LONE_ENTRY_BYTES);
+        let is_lone =
+            all().all(|knobs| knobs.entry_bytes_max <= LONE_ENTRY_BYTES || knobs.entry_commands_max == 1);
         let sync = Duration::from_micros(self.swarm.disk.sync_us * LONGEST_DELAY);
         let all_count = !self.swarm.plan.liveness.rest.is_empty();
         let is_deposed = all_count && all().any(|knobs| knobs.election_timeout() <= sync);

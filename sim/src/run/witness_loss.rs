@@ -86,7 +86,15 @@ impl Run {
         };
         near.iter().for_each(|place| cluster.hold(*place));
         if matches!(scenario, Scenario::Healthy | Scenario::Deaf) {
+            let lost_at = simulated_now();
             self.must_have(far[0], acknowledged).await?;
+            // One candidate cannot split the vote, so its first campaign must succeed.
+            let outage = simulated_now() - lost_at;
+            if far.len() == 1 && outage > election * 5 / 2 {
+                return Err(
+                    Promise::Progress.broken(format!("writes resumed {outage:?} after the leader's loss"))
+                );
+            }
             return self.require_degraded(far[0], true).await.map(|()| true);
         }
         let acknowledged = acknowledged.max(self.write_for(far[0], election * 5).await);

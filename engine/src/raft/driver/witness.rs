@@ -140,10 +140,11 @@ impl Driver {
         }
     }
 
-    /// A witness's election timer only makes it forget a silent leader.
+    /// A witness's election timer only makes it forget a silent leader. It runs out early, because if it ignored the only candidate's
+    /// first request, the outage would last another timeout.
     pub(super) fn tick_as_witness(&mut self) {
         self.raw.raft.election_elapsed += 1;
-        if self.raw.raft.election_elapsed >= self.election_ticks && self.leader().is_some() {
+        if self.raw.raft.election_elapsed + 2 >= self.election_ticks && self.leader().is_some() {
             self.raw.raft.become_follower(self.term(), raft::INVALID_ID);
         }
     }
