@@ -109,7 +109,7 @@ done
 await_exit rollout
 await_exit helm
 
-is_whole() { "$detcd" ctl --endpoints="$endpoints" endpoint status >status && ! grep degraded status; }
+is_whole() { "$detcd" ctl --endpoints="$endpoints" endpoint status >rows && ! grep degraded rows; }
 for i in 0 1 2; do
   until_true "the cluster is not degraded" is_whole
   stop "m$i" KILL
