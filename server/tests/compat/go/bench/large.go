@@ -15,20 +15,21 @@ import (
 type largeWorkload struct {
 	name    string
 	members int
+	rounds  int
 	run     func(c *cluster) []figure
 }
 
 func largeWorkloads() (workloads []largeWorkload) {
-	add := func(name string, size, members int, run func(*cluster, int) []figure) {
-		workloads = append(workloads, largeWorkload{fmt.Sprintf(name, size), members, func(c *cluster) []figure { return run(c, size) }})
+	add := func(name string, size, members, rounds int, run func(*cluster, int) []figure) {
+		workloads = append(workloads, largeWorkload{fmt.Sprintf(name, size), members, rounds, func(c *cluster) []figure { return run(c, size) }})
 	}
 	for _, divisor := range []int{10, 1} {
-		add("%d keys", *largeKeys/divisor, 1, manyKeys)
-		add("%d MB of objects", *largeMegabytes/divisor, 3, replaceMember)
+		add("%d keys", *largeKeys/divisor, 1, 1, manyKeys)
+		add("%d MB of objects", *largeMegabytes/divisor, 3, 1, replaceMember)
 	}
-	add("%d leases", 100_000, 1, checkpointWithLeases)
-	add("writes of %d bytes", 512, 3, serialTime)
-	add("writes of %d bytes", 8<<10, 3, serialTime)
+	add("%d leases", 100_000, 1, 1, checkpointWithLeases)
+	add("writes of %d bytes", 512, 3, *rounds, serialTime)
+	add("writes of %d bytes", 8<<10, 3, *rounds, serialTime)
 	return workloads
 }
 
@@ -38,10 +39,16 @@ func compareLarge(servers []server, filter *regexp.Regexp) {
 			continue
 		}
 		header, rows := []string{w.name}, []string{}
+		results := map[server][][]figure{}
+		for range w.rounds {
+			for _, s := range servers {
+				progress("%s, %s", w.name, s.name)
+				results[s] = append(results[s], w.measure(s))
+			}
+		}
 		for _, s := range servers {
-			progress("%s, %s", w.name, s.name)
 			header = append(header, s.name)
-			for i, f := range w.measure(s) {
+			for i, f := range medianFigures(results[s]) {
 				if i == len(rows) {
 					rows = append(rows, f.name)
 				}
@@ -50,6 +57,17 @@ func compareLarge(servers []server, filter *regexp.Regexp) {
 		}
 		printTable(header, rows)
 	}
+}
+
+func medianFigures(rounds [][]figure) (medians []figure) {
+	for i, first := range rounds[0] {
+		var values []float64
+		for _, round := range rounds {
+			values = append(values, round[i].value)
+		}
+		medians = append(medians, figure{first.name, quantile(values, 0.5)})
+	}
+	return medians
 }
 
 func (w largeWorkload) measure(s server) []figure {

@@ -16,7 +16,7 @@ var (
 	etcdPath  = flag.String("etcd", "", "program built from ../peer, or from ../etcd with -tls; without it, there are no ratios")
 	loadPath  = flag.String("benchmark", "benchmark", "etcd's load generator, go.etcd.io/etcd/v3/tools/benchmark")
 	dataDir   = flag.String("dir", ".", "parent of the temporary data directories; must be on a disk")
-	rounds    = flag.Int("rounds", 3, "interleaved rounds of the CPU workloads; the table has their medians")
+	rounds    = flag.Int("rounds", 3, "interleaved rounds of the CPU and write workloads; the tables have their medians")
 	only      = flag.String("only", "", "regular expression that selects workloads by name")
 	chartPath = flag.String("chart", "", "file for an SVG chart of the CPU ratios")
 	firstPort = flag.Int("port", 23790, "first of nine free loopback ports")
