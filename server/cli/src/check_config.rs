@@ -1,4 +1,4 @@
-//! `--check-config`: reports what would prevent the member from starting or serving, and changes nothing.
+//! `--check-config`: reports what would prevent the member from starting or serving, warns of unsafe settings, and changes nothing.
 
 use detcd_flags::Settings;
 use detcd_net::tls::Tls;
@@ -25,6 +25,7 @@ pub(crate) async fn run(mut settings: Settings) -> ExitCode {
             Err(error) => errors.extend([error.to_string()]),
         }
     }
+    warnings.extend(settings.review().findings.iter().map(|risk| format!("{}; {}", risk.cause, risk.remedy)));
     settings.notices.iter().for_each(|notice| println!("{notice}"));
     warnings.difference(&errors).for_each(|warning| println!("warning: {warning}"));
     errors.iter().for_each(|error| eprintln!("{error}"));

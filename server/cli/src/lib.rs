@@ -6,6 +6,7 @@ mod client;
 mod convert;
 mod ctl;
 mod migrate;
+mod pki;
 mod proxy;
 mod remote;
 mod restore;

@@ -4,6 +4,7 @@
 
 mod bootstrap;
 mod cluster;
+mod description;
 mod initial_flags;
 mod jwt;
 pub mod lifecycle;

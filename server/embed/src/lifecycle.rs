@@ -1,5 +1,6 @@
 //! Runs one member from its settings until it stops. The binary and [`Cluster`](crate::Cluster) both use this path.
 
+use crate::description::Description;
 use crate::serve::{self, Encryption, Listeners, Started};
 use crate::{notices, start_line, startup};
 use detcd_flags::{CONFIG_FILE_BYTES_MAX, Settings};
@@ -8,7 +9,8 @@ use detcd_member::handle::MemberHandle;
 use detcd_member::member::{Member, MemberError};
 use detcd_member::metrics::Metrics;
 use detcd_member::peer::grpc::PeerService;
-use detcd_member::scrub;
+use detcd_member::timekeeper::Timekeeper;
+use detcd_member::{doctor, scrub};
 use futures_util::future::BoxFuture;
 use std::error::Error;
 use std::fs::File;
@@ -23,6 +25,8 @@ pub use startup::seed;
 
 /// How often a member that is not ready logs what it waits for.
 const WAITING_LOG_INTERVAL: Duration = Duration::from_secs(5);
+/// How long saving the times of revisions may delay the transfer of leadership at a stop.
+const SAVE_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// Why a member stopped without being asked to.
 #[derive(Debug, thiserror::Error)]
@@ -81,6 +85,12 @@ impl Launch {
         let (member, dialer) =
             startup::start(&mut settings, disk, metrics, &encryption.peers, &listeners.peers).await?;
         let handle = member.handle();
+        let sides = [&encryption.clients, &encryption.peers].map(Arc::clone);
+        doctor::attach(
+            &handle,
+            Box::new(Description { flags: settings.review(), sides }),
+            member.files_at_rest(),
+        );
         let peer_service = PeerService::new(member.peer_inbox());
         let (stop, stop_requested) = oneshot::channel();
         let (tell_removed, removed) = oneshot::channel();
@@ -143,14 +153,16 @@ fn supervise(
     failed: oneshot::Sender<MemberError>,
 ) -> BoxFuture<'static, ()> {
     Box::pin(async move {
+        let timekeeper = Timekeeper::load(&member.handle(), member.files_at_rest()).await;
         let failure = tokio::select! {
             biased;
             failure = member.failed() => Some(failure),
             failure = corrupt => Some(failure),
             _ = &mut stop_requested => None,
+            () = timekeeper.run() => unreachable!("it runs until it is dropped"),
         };
         match failure {
-            None => {}
+            None => _ = tokio::time::timeout(SAVE_TIMEOUT, timekeeper.save()).await,
             Some(failure @ MemberError::Removed) => {
                 warn!(error = %failure, "server error");
                 warn!("data-dir used by this member must be removed");

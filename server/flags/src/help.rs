@@ -11,6 +11,9 @@ const DEFAULT_WIDTH: usize = 24;
 
 const HEAD: &str = "\
 Usage: detcd [flags]
+       detcd init NAME=HOST...       write certificates and settings for a secure cluster: detcd init --help
+       detcd cert COMMAND            issue, renew and list those certificates: detcd cert --help
+       detcd doctor                  find out why a cluster is slow or unsafe: detcd doctor --help
        detcd restore FILE [flags]    create a member from a snapshot file: detcd restore --help
        detcd backup --archive URL    archive a cluster continuously: detcd backup --help
        detcd convert [flags]         convert a data directory for an earlier release: detcd convert --help

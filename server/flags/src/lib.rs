@@ -22,6 +22,7 @@ mod nearest;
 mod notice;
 mod problem;
 mod reading;
+mod review;
 mod rules;
 mod settings;
 mod show;

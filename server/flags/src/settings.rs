@@ -89,6 +89,8 @@ pub struct Settings {
     pub scrub_interval_ms: u64,
     /// The flags that were given, on the command line, as variables or in a file.
     pub flags_given: BTreeSet<&'static str>,
+    /// Their values, without secrets.
+    pub(crate) masked_flags: Vec<(String, String)>,
     /// Where spans of calls go; `None`: calls are not traced.
     pub traces: Option<TraceSettings>,
     /// What is logged, how and where.
@@ -164,6 +166,7 @@ pub(super) fn settings(values: &Values) -> Result<Settings, Refusal> {
         catchup_entries: u64::try_from(values.number("snapshot-catchup-entries")).unwrap_or(0),
         scrub_interval_ms: interval_ms("corrupt-check-time"),
         flags_given: values.flags.keys().copied().collect(),
+        masked_flags: values.masked(),
         traces,
         log,
         notices,

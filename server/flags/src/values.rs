@@ -110,6 +110,17 @@ impl Given {
 }
 
 impl Values {
+    /// The flags that were given, for a support bundle. Passwords and anything called a token are masked.
+    pub(crate) fn masked(&self) -> Vec<(String, String)> {
+        let is_secret = |name: &str| {
+            name.ends_with("-token")
+                || name == "discovery-user"
+                || table::find(name).is_none_or(|flag| flag.form == Form::Secret)
+        };
+        let shown = |name, given: &Given| if is_secret(name) { "***".to_owned() } else { given.text.clone() };
+        self.flags.iter().map(|(name, given)| ((*name).to_owned(), shown(name, given))).collect()
+    }
+
     /// Adds a value; a later one of the same name wins. One under another name of the same flag must say the same.
     pub(super) fn add(&mut self, meant: Meant, given: Given) -> Result<(), Problem> {
         let (values, key, form, instead) = match meant {

@@ -34,6 +34,7 @@ use http::HeaderMap;
 use prometheus::Registry;
 use prost::Message;
 use std::net::SocketAddr;
+use std::pin::pin;
 use std::sync::{Arc, LazyLock};
 use std::time::Duration;
 use tonic::Status;
@@ -85,6 +86,8 @@ const CLIENT_METHODS: Methods = &[
             ("Sample", Streaming),
             ("AddWitness", Unary),
             ("ReplaceMember", Unary),
+            ("Diagnose", Unary),
+            ("RevisionAt", Unary),
         ],
     ),
     (
@@ -366,7 +369,8 @@ impl Services {
             Others::Here(routes) => {
                 let is_reflection = request.uri().path().starts_with("/grpc.reflection.");
                 let routes = if is_reflection { &*REFLECTION } else { routes };
-                let Ok(response) = tower::Service::call(&mut routes.clone(), request).await;
+                let Ok(response) =
+                    call.metered(pin!(tower::Service::call(&mut routes.clone(), request))).await;
                 response
             }
             Others::Cluster(cluster) => cluster.answer(request).await,

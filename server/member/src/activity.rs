@@ -19,6 +19,7 @@ pub(crate) const ROWS_MAX: usize = 100;
 pub(crate) const RECORDINGS_MAX: usize = 16;
 const NAME_BYTES_MAX: usize = 256;
 const LARGE_CALL_BYTES: usize = 16 * 1024;
+const LARGE_CALL_US: u64 = 500;
 /// The sampling period grows by one after this many calls, up to `PERIOD_MAX`.
 const CALLS_PER_PERIOD: u64 = 256;
 const PERIOD_MAX: u64 = 64;
@@ -72,17 +73,22 @@ fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
 
 impl Activity {
     /// Records the traffic of `bytes` bytes that `describe` returns, if it is sampled.
-    pub fn record<'a>(&self, bytes: usize, describe: impl FnOnce() -> Traffic<'a>) {
+    pub fn record<'a>(&self, bytes: usize, evaluation_us: u64, describe: impl FnOnce() -> Traffic<'a>) {
         if !self.is_recording.load(Ordering::Relaxed) {
             return;
         }
         let number = self.calls.fetch_add(1, Ordering::Relaxed);
-        let period =
-            if bytes >= LARGE_CALL_BYTES { 1 } else { (number / CALLS_PER_PERIOD).clamp(1, PERIOD_MAX) };
+        let period = if bytes >= LARGE_CALL_BYTES || evaluation_us >= LARGE_CALL_US {
+            1
+        } else {
+            (number / CALLS_PER_PERIOD).clamp(1, PERIOD_MAX)
+        };
         // Pseudorandom, because every nth call could always be the same client's.
         if Random::new(number).next_u64().is_multiple_of(period) {
             let traffic = describe();
-            lock(&self.recordings).values_mut().for_each(|tables| tables.add(&traffic, period));
+            lock(&self.recordings)
+                .values_mut()
+                .for_each(|tables| tables.add(&traffic, evaluation_us, period));
         }
     }
 
@@ -109,7 +115,7 @@ impl Activity {
 }
 
 impl Tables {
-    fn add(&mut self, traffic: &Traffic<'_>, weight: u64) {
+    fn add(&mut self, traffic: &Traffic<'_>, evaluation_us: u64, weight: u64) {
         let count = |operation| weight * u64::from(traffic.operation == Some(operation));
         let load = Load {
             ranges: count(Operation::Range),
@@ -119,6 +125,8 @@ impl Tables {
             others: count(Operation::Other),
             received_bytes: weight * traffic.received_bytes as u64,
             sent_bytes: weight * traffic.sent_bytes as u64,
+            evaluation_us: weight * evaluation_us,
+            ..Load::default()
         };
         self.total.add(&load);
         let port = |address: SocketAddr| if self.request.with_ports { address.port() } else { 0 };
@@ -198,23 +206,41 @@ mod tests {
             received_bytes: 0,
             sent_bytes,
         };
-        activity.record(0, || unreachable!("nothing is recording"));
+        activity.record(0, 0, || unreachable!("nothing is recording"));
         let recording = activity.start(TopRequest { depth: 2, ..TopRequest::default() }).unwrap();
         let mut sampled = 0;
         for number in 0..200_000 {
-            activity.record(0, || {
+            activity.record(0, 0, || {
                 sampled += 1;
                 traffic(["even", "odd"][number % 2], 0)
             });
         }
-        activity.record(1 << 30, || traffic("large", 1 << 30));
+        activity.record(1 << 30, 0, || traffic("large", 1 << 30));
         let TopResponse { clients, prefixes, .. } = recording.finish();
         let ranges: Vec<u64> = clients.iter().map(|client| client.load.unwrap().ranges).collect();
         assert!(ranges[1..].iter().all(|ranges| (90_000..110_000).contains(ranges)), "{clients:?}");
         assert_eq!((clients.len(), clients[0].user.as_str(), ranges[0]), (3, "large", 1));
         assert_eq!((prefixes.len(), &prefixes[0].prefix[..]), (1, &b"/a/b/"[..]));
         assert!(sampled < 5000, "{sampled} calls were recorded");
-        activity.record(0, || unreachable!("the recording has ended"));
+        activity.record(0, 0, || unreachable!("the recording has ended"));
+    }
+
+    #[test]
+    fn one_expensive_call_outranks_many_cheap_ones() {
+        let activity = Activity::default();
+        let traffic = |user| Traffic {
+            address: None,
+            user,
+            operation: Some(Operation::Range),
+            key: None,
+            received_bytes: 50,
+            sent_bytes: 50,
+        };
+        let recording = activity.start(TopRequest::default()).unwrap();
+        (0..5000).for_each(|_| activity.record(100, 1, || traffic("busy")));
+        activity.record(100, 500_000, || traffic("sorting"));
+        let first = &recording.finish().clients[0];
+        assert_eq!((first.user.as_str(), first.load.unwrap().cost_us), ("sorting", 500_031));
     }
 
     #[test]

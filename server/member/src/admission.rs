@@ -124,6 +124,10 @@ impl State {
 }
 
 impl Permit<'_> {
+    pub(crate) fn has_waited(&self) -> bool {
+        self.ticket.is_some()
+    }
+
     /// The write went through the log, so its latency is a sample for the window.
     pub(crate) fn applied(mut self) {
         self.is_applied = true;

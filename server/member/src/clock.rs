@@ -34,6 +34,15 @@ pub(crate) fn unix_ms() -> i64 {
     SystemTime::now().duration_since(UNIX_EPOCH).map_or(0, |since| since.as_millis() as i64)
 }
 
+/// Milliseconds since an arbitrary start. Setting the clock does not affect it. On Linux it includes suspensions.
+pub(crate) fn steady_ms() -> i64 {
+    #[cfg(target_os = "linux")]
+    let now = rustix::time::clock_gettime(rustix::time::ClockId::Boottime);
+    #[cfg(not(target_os = "linux"))]
+    let now = rustix::time::clock_gettime(rustix::time::ClockId::Monotonic);
+    Duration::try_from(now).map_or(0, |now| now.as_millis() as i64)
+}
+
 /// How long something took, finer than the clock tells: for metrics alone.
 #[derive(Clone, Copy, Debug)]
 pub struct Stopwatch(Instant);

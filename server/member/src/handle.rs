@@ -17,6 +17,7 @@ use crate::audit::Audited;
 use crate::callers::{Callers, Proof};
 use crate::clock::{Clock, Stopwatch};
 use crate::compaction_hashes::CompactionHashes;
+use crate::diagnostics::Diagnostics;
 use crate::metrics::{Kind, Metrics};
 use crate::query::{Query, ask};
 use crate::readers::{Readers, run_on};
@@ -61,6 +62,7 @@ pub struct MemberHandle {
     pub(crate) metrics: Metrics,
     pub(crate) callers: Arc<Callers>,
     pub(crate) compaction_hashes: CompactionHashes,
+    pub(crate) diagnostics: Arc<Diagnostics>,
     /// The credentials of this handle's requests.
     pub(crate) proof: Proof,
     /// False for a migration or a backup, whose requests release no lease of the standby.
@@ -256,7 +258,12 @@ impl MemberHandle {
         let (kind, began) = (Kind::of(&request), Stopwatch::start());
         let permit = match write_bytes(&request) {
             Some(bytes) => match self.admission.admit(&caller, bytes).await {
-                Ok(permit) => Some(permit),
+                Ok(permit) => {
+                    if permit.has_waited() {
+                        self.metrics.storage.admission_wait.observe(began.elapsed().as_secs_f64());
+                    }
+                    Some(permit)
+                }
                 Err(error) => {
                     self.metrics.requests.decided(kind, false, began.elapsed());
                     return Answer::Done(Err(error));

@@ -12,7 +12,12 @@ pub mod callers;
 pub mod clock;
 mod compaction_hashes;
 pub mod config;
+#[doc(hidden)]
+pub mod cost;
+mod diagnostics;
 pub mod disk;
+#[doc(hidden)]
+pub mod doctor;
 pub mod encoded_events;
 mod failure;
 pub mod grpc;
@@ -36,5 +41,8 @@ mod repair;
 mod replies;
 pub mod scrub;
 mod storage;
+#[doc(hidden)]
+pub mod timekeeper;
+mod timeline;
 pub mod url;
 pub mod wire;

@@ -1,5 +1,7 @@
 //! The reader threads, which evaluate long reads. On a client's thread these would delay all its other clients.
 
+use crate::clock::Stopwatch;
+use crate::cost;
 use detcd_engine::request::RequestError;
 use std::fmt;
 use std::pin::Pin;
@@ -55,9 +57,14 @@ pub(crate) async fn run_on<T: Send + 'static>(
     readers: &dyn Readers,
     work: impl FnOnce() -> T + Send + 'static,
 ) -> Result<T, RequestError> {
-    let (job, done) = answering(work);
+    let (job, done) = answering(|| {
+        let began = Stopwatch::start();
+        (work(), began.elapsed())
+    });
     readers.run(job);
-    done.await.map_err(|_| RequestError::Stopped)
+    let (result, took) = done.await.map_err(|_| RequestError::Stopped)?;
+    cost::charge(took);
+    Ok(result)
 }
 
 /// Runs each job at once on the calling thread. For the simulator, whose members have one thread.

@@ -15,6 +15,7 @@ mod entries;
 mod members;
 mod peers;
 mod rejoin;
+mod reports;
 
 pub(crate) use peers::Peers;
 pub use rejoin::Applicant;

@@ -6,12 +6,16 @@ use std::time::Duration;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
 /// While this file exists, the member's syncs hang.
-fn switch(member: &Process) -> PathBuf {
+pub(crate) fn switch(member: &Process) -> PathBuf {
     member.data_dir.with_extension("hang")
 }
 
-async fn start_with_switches(size: usize) -> Cluster {
-    let mut cluster = Cluster::of(size, &["--heartbeat-interval=50", "--election-timeout=500"]);
+/// While this file exists, each of the member's syncs takes 300 ms longer.
+pub(crate) fn delay_switch(member: &Process) -> PathBuf {
+    member.data_dir.with_extension("delay")
+}
+
+pub(crate) fn preload_switches(cluster: &mut Cluster) {
     let library = cluster.members[0].data_dir.with_file_name("slow_sync.so");
     let source = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/server/slow_sync.c");
     let built =
@@ -20,7 +24,13 @@ async fn start_with_switches(size: usize) -> Cluster {
     for member in &mut cluster.members {
         member.set_variable("LD_PRELOAD", library.display());
         member.set_variable("HANG_WHILE", switch(member).display());
+        member.set_variable("DELAY_WHILE", delay_switch(member).display());
     }
+}
+
+async fn start_with_switches(size: usize) -> Cluster {
+    let mut cluster = Cluster::of(size, &["--heartbeat-interval=50", "--election-timeout=500"]);
+    preload_switches(&mut cluster);
     cluster.start_all();
     for member in &cluster.members {
         member.ready().await;

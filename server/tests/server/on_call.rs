@@ -1,6 +1,7 @@
 //! `ctl du`, `top` and `history`, and the access rules of the Operations service.
 
 mod revert;
+mod times;
 
 use crate::connections::http_requests::{address, say};
 use detcd::pb;
@@ -132,6 +133,35 @@ async fn top_names_the_busy_user_its_prefix_and_the_stalled_watcher() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn top_ranks_rare_expensive_reads_above_frequent_cheap_ones() {
+    let cluster = Cluster::alone(&["--max-txn-ops=30000"]).await;
+    let put = |number| pb::RequestOp {
+        request: Some(pb::request_op::Request::RequestPut(put(format!("sorted/{number}"), ""))),
+    };
+    cluster.members[0]
+        .kv()
+        .txn(pb::TxnRequest { success: (0..30_000).map(put).collect(), ..Default::default() })
+        .await
+        .unwrap();
+    let sorted =
+        pb::RangeRequest { limit: 1, sort_order: 2, sort_target: 3, ..detcd_testkit::local_range("sorted/") };
+    let mut kv = cluster.members[0].kv();
+    let client = tokio::spawn(async move {
+        for range in
+            [vec![sorted], vec![detcd_testkit::local_range("cheap/"); 4]].concat().into_iter().cycle()
+        {
+            drop(kv.range(range).await);
+        }
+    });
+    let prefixes = eventually("several rounds", async || {
+        let prefixes = ctl_json(&cluster, "top --interval 1s")["prefixes"].clone();
+        (prefixes[1]["gets_per_second"].as_f64() > Some(4.0)).then_some(prefixes)
+    });
+    assert_eq!(fields(&prefixes.await, &["prefix"]), ["sorted/", "cheap/"]);
+    client.abort();
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn history_includes_deletions_and_ends_at_the_compaction() {
     let cluster = Cluster::alone(&[]).await;
     for line in
@@ -181,6 +211,8 @@ async fn diagnostics_need_root_and_keys_obey_rbac() {
         ("du", false),
         ("du ann/", false),
         ("top --interval 100ms", false),
+        ("doctor --interval 1s --ignore health,safety", false),
+        ("history ann/key --until 0sago", true),
         ("history ann/key", true),
         ("history ann --prefix", false),
         ("history secret", false),
@@ -198,7 +230,8 @@ async fn diagnostics_need_root_and_keys_obey_rbac() {
     let mut anonymous = OperationsClient::new(cluster.members[0].channel());
     let list = pb::detcdpb::ListRequest { key: "secret".into(), limit: 1, ..Default::default() };
     assert!(anonymous.list(list).await.unwrap_err().message().contains("user name is empty"));
-    let sampled = anonymous.sample(stream::iter([SampleRequest { is_full: true }])).await;
+    let sampled =
+        anonymous.sample(stream::iter([SampleRequest { is_full: true, backup_age_ms: None }])).await;
     assert!(sampled.unwrap_err().message().contains("user name is empty"));
 }
 

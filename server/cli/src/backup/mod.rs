@@ -85,7 +85,10 @@ async fn archive(
         Identities::default(),
         Arc::clone(&host),
     );
-    let archiver = Arc::new(Archiver::new(archive, Arc::new(endpoints), settings));
+    let archiver = Arc::new_cyclic(|archiver| {
+        let progress = source::Progress { archiver: archiver.clone(), clock: Arc::clone(&host) as _ };
+        Archiver::new(archive, Arc::new(source::ClusterSource { endpoints, progress }), settings)
+    });
     if let Some(address) = metrics_address {
         metrics::listen(address, Arc::clone(&archiver), host as Arc<dyn Clock>).await?;
     }
@@ -150,7 +153,7 @@ impl Source {
 }
 
 /// The directory in which a new file will be.
-fn check_new(path: &Path) -> Result<&Path, String> {
+pub(crate) fn check_new(path: &Path) -> Result<&Path, String> {
     if path.exists() {
         return Err(format!("{} already exists; choose another name", path.display()));
     }

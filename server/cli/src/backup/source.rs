@@ -5,11 +5,13 @@ use crate::remote::error::{self as remote, At, SOURCE};
 use crate::remote::feed;
 use async_trait::async_trait;
 use bytes::Bytes;
-use detcd_archive::{Change, Connection, Entry, Error, Feed, Revision, Sample, Snapshot, Source};
+use detcd_archive::{
+    Archiver, Change, Clock, Connection, Entry, Error, Feed, Revision, Sample, Snapshot, Source,
+};
 use detcd_member::pb::SnapshotRequest;
 use detcd_member::pb::detcdpb::{SampleRequest, SampleResponse};
 use futures_util::{StreamExt, TryStreamExt, stream};
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 use tokio::sync::{Mutex, mpsc};
 use tokio_stream::wrappers::UnboundedReceiverStream;
 use tonic::{Code, Status, Streaming};
@@ -33,17 +35,37 @@ fn closed() -> Error {
     convert(remote::Error::stream_closed(SOURCE))
 }
 
+pub(super) struct ClusterSource {
+    pub(super) endpoints: Endpoints,
+    pub(super) progress: Progress,
+}
+
+/// What the members are told for `detcd doctor`.
+#[derive(Clone)]
+pub(super) struct Progress {
+    pub(super) archiver: Weak<Archiver>,
+    pub(super) clock: Arc<dyn Clock>,
+}
+
+impl Progress {
+    fn backup_age_ms(&self) -> Option<u32> {
+        let (_, restorable_at_ms) = self.archiver.upgrade()?.status().restorable?;
+        (self.clock.monotonic_ms() - restorable_at_ms).try_into().ok()
+    }
+}
+
 struct Member {
+    progress: Progress,
     cluster: Cluster,
     requests: mpsc::UnboundedSender<SampleRequest>,
     responses: Mutex<Streaming<SampleResponse>>,
 }
 
 #[async_trait]
-impl Source for Endpoints {
+impl Source for ClusterSource {
     async fn connect(&self) -> Result<Arc<dyn Connection>, Error> {
         let (cluster, (requests, queue)) =
-            (Endpoints::connect(self).await.map_err(convert)?, mpsc::unbounded_channel());
+            (self.endpoints.connect().await.map_err(convert)?, mpsc::unbounded_channel());
         let responses = match cluster.operations().sample(UnboundedReceiverStream::new(queue)).await {
             Err(status) if status.code() == Code::Unimplemented => {
                 return Err(Error::Fatal(format!(
@@ -53,7 +75,12 @@ impl Source for Endpoints {
             }
             responses => responses.at(SOURCE).map_err(convert)?,
         };
-        Ok(Arc::new(Member { cluster, requests, responses: Mutex::new(responses) }))
+        Ok(Arc::new(Member {
+            progress: self.progress.clone(),
+            cluster,
+            requests,
+            responses: Mutex::new(responses),
+        }))
     }
 }
 
@@ -61,7 +88,7 @@ impl Source for Endpoints {
 impl Connection for Member {
     async fn sample(&self, is_full: bool) -> Result<Sample, Error> {
         // If the stream has ended, the response says why.
-        _ = self.requests.send(SampleRequest { is_full });
+        _ = self.requests.send(SampleRequest { is_full, backup_age_ms: self.progress.backup_age_ms() });
         let response = self.responses.lock().await.message().await.map_err(of_status)?.ok_or_else(closed)?;
         let SampleResponse {
             cluster_id,

@@ -1,10 +1,10 @@
-//! The command trees of `ctl`, `util` and the proxies.
+//! The command trees of `ctl`, `util` and `detcd` itself.
 
 use super::command::{Command, Does, PLAIN};
 use super::commands::{
-    alarm, auth, check, compaction, del, downgrade, du, elect, endpoint, gateway, get, grpc_proxy, history,
-    lease, lock, maintenance, make_mirror, member, offline, put, revert, role, rollout, salvage, snapshot,
-    top, txn, user, version, watch,
+    alarm, auth, cert, check, compaction, del, doctor, downgrade, du, elect, endpoint, gateway, get,
+    grpc_proxy, history, init, lease, lock, maintenance, make_mirror, member, offline, put, revert, role,
+    rollout, salvage, snapshot, top, txn, user, version, watch,
 };
 use super::flag::{Flag, Kind};
 use super::{completion, global_flags, help};
@@ -33,6 +33,7 @@ pub(super) static CTL: Command = Command {
         &auth::COMMAND,
         &role::COMMAND,
         &user::COMMAND,
+        &doctor::COMMAND,
         &du::COMMAND,
         &top::COMMAND,
         &history::COMMAND,
@@ -69,9 +70,15 @@ pub(super) static UTIL: Command = Command {
     ..PLAIN
 };
 
-/// Those of `etcd` itself that are not a member.
-pub(super) static PROXIES: Command = Command {
-    about: "Run a proxy in front of a cluster",
-    does: Does::Choose(&[&gateway::COMMAND, &grpc_proxy::COMMAND]),
+/// The subcommands of `detcd` that use this parser.
+pub(super) static TOP_LEVEL: Command = Command {
+    about: "Set up, check or proxy a cluster",
+    does: Does::Choose(&[
+        &cert::COMMAND,
+        &doctor::STANDALONE,
+        &gateway::COMMAND,
+        &grpc_proxy::COMMAND,
+        &init::COMMAND,
+    ]),
     ..PLAIN
 };

@@ -114,6 +114,8 @@ const HINTS: &[(&str, &str)] = &[
     ),
     ("supports witnesses", "start or upgrade the other members, and try again"),
     ("method AddWitness", "upgrade every member to a release that supports witnesses"),
+    ("method Diagnose", "upgrade the members; their release has no doctor"),
+    ("method RevisionAt", "upgrade the members, or use a revision instead of a time"),
     ("method ReplaceMember", "upgrade the members, or use `member remove` and `member add`"),
     ("not supported for learner", "that endpoint is a learner or a witness; use a voting data member"),
     ("root user does not exist", "create it with `user add root`"),

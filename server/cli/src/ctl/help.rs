@@ -101,11 +101,11 @@ fn topic(call: Call) -> Work {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::ctl::command_table::{CTL, PROXIES, UTIL};
+    use crate::ctl::command_table::{CTL, TOP_LEVEL, UTIL};
 
     #[test]
     fn help_lists_every_subcommand_and_flag() {
-        let mut paths = vec![vec![&CTL], vec![&UTIL], vec![&PROXIES]];
+        let mut paths = vec![vec![&CTL], vec![&UTIL], vec![&TOP_LEVEL]];
         while let Some(path) = paths.pop() {
             let path = Path(path);
             describe(path.last()).debug_assert();

@@ -1,5 +1,5 @@
-//! `detcd ctl` and `detcd util`, the replacements for etcdctl and etcdutl, which also run under those names. `detcd gateway` and
-//! `detcd grpc-proxy` share their parser.
+//! `detcd ctl` and `detcd util`, the replacements for etcdctl and etcdutl, which also run under those names. The proxies, `init`,
+//! `cert` and `doctor` share their parser.
 //!
 //! ```text
 //!   arguments ── command lookup ── flag parsing ── handler ── session ── cluster
@@ -32,6 +32,7 @@ mod report;
 mod resumable_watch;
 mod session;
 mod settings;
+mod times;
 mod tls_hints;
 
 use args::{Stop, Word, parse};
@@ -57,7 +58,9 @@ pub(crate) fn run_if_called(
         _ => match words.peek()?.as_slice() {
             b"ctl" => ("detcd ctl", &command_table::CTL, 1),
             b"util" => ("detcd util", &command_table::UTIL, 1),
-            b"gateway" | b"grpc-proxy" => ("detcd", &command_table::PROXIES, 0),
+            b"cert" | b"doctor" | b"gateway" | b"grpc-proxy" | b"init" => {
+                ("detcd", &command_table::TOP_LEVEL, 0)
+            }
             _ => return None,
         },
     };
@@ -81,10 +84,11 @@ pub(crate) fn command_named(word: &str) -> Option<&'static str> {
 fn run(program: &'static str, root: &'static Command, words: Vec<Word>, seed: u64) -> Result<(), Failure> {
     let Found { path, words, unknown } = find(root, words);
     let command = path.last();
-    if path.0.len() == 1
+    // Below the root, etcdctl prints help and succeeds.
+    if (path.0.len() == 1 || command.is_extension)
         && let Some(unknown) = unknown
     {
-        return Err(unknown_command(program, root, &unknown));
+        return Err(unknown_command(format!("{program} {}", path.names()).trim_end(), command, &unknown));
     }
     let given = match parse(words, path.flags()) {
         Ok(given) => given,
@@ -109,7 +113,7 @@ fn unknown_command(program: &str, root: &Command, word: &[u8]) -> Failure {
     let text = format!("unknown command {} for {program:?}", go_format::quoted(word.as_bytes()));
     let close = detcd_flags::nearest(&word, root.commands().map(|command| command.name));
     let hint = close.map_or_else(
-        || format!("run `{program} help` to list the commands"),
+        || format!("run `{program} {}help` to list the commands", if root.is_extension { "--" } else { "" }),
         |name| format!("did you mean {name:?}?"),
     );
     Failure::error(text).hint(hint)

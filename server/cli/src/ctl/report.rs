@@ -1,4 +1,4 @@
-//! The output of `du`, `top`, `history` and `revert`: tables with notes, or one line of JSON.
+//! The output of detcd's own commands: tables with notes, or one line of JSON.
 
 use super::args::Given;
 use super::failure::{BAD_FEATURE, Failure};
@@ -21,10 +21,21 @@ pub(super) struct Report {
 impl Report {
     /// Rejects an unsupported format, so call it before doing any work.
     pub(super) fn new(session: &Session) -> Result<Report, Failure> {
-        match session.settings.format {
-            Format::Fields | Format::Protobuf => Err(Failure::new(BAD_FEATURE, "unsupported output format")
-                .hint("use -w simple, -w table or -w json")),
-            format => Ok(Report { format, text: String::new() }),
+        Report::in_format(Some(session.settings.format))
+    }
+
+    /// As `new`, for a command that connects to no cluster.
+    pub(super) fn without_session(given: &Given) -> Result<Report, Failure> {
+        Report::in_format(Format::named(&given.text("write-out")))
+    }
+
+    fn in_format(format: Option<Format>) -> Result<Report, Failure> {
+        match format {
+            None | Some(Format::Fields | Format::Protobuf) => {
+                Err(Failure::new(BAD_FEATURE, "unsupported output format")
+                    .hint("use -w simple, -w table or -w json"))
+            }
+            Some(format) => Ok(Report { format, text: String::new() }),
         }
     }
 
@@ -69,7 +80,12 @@ fn is_printable_or_escape(character: char) -> bool {
 
 /// `text`, shortened for a table.
 pub(super) fn cell(bytes: &[u8]) -> String {
-    let whole = text(bytes);
+    // Escaping all of a large value would be slow. A character has at most four bytes, of which the later begin with 10.
+    let enough = 4 * (CELL_CHARS_MAX + 1);
+    let end = (enough..enough + 4)
+        .find(|end| bytes.get(*end).is_none_or(|byte| byte >> 6 != 0b10))
+        .unwrap_or(enough);
+    let whole = text(&bytes[..end.min(bytes.len())]);
     match whole.char_indices().nth(CELL_CHARS_MAX) {
         Some((end, _)) => format!("{}...", &whole[..end]),
         None => whole,

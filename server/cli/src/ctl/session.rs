@@ -118,6 +118,11 @@ impl Session {
         }
     }
 
+    /// Makes one attempt, for a command that reports unreachable members instead of waiting for them.
+    pub(super) async fn connect_once(&self) -> Result<Member, ConnectError> {
+        self.dialer.connect(self.first).await
+    }
+
     /// Whether nobody could be reached for what flags say about TLS.
     pub(super) fn has_wrong_tls(&self) -> bool {
         tls_hints::advice(&self.trouble).is_some()

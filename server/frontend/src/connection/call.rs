@@ -115,7 +115,7 @@ async fn answer_unary(
         drop(messages);
         call.received(message.len());
         call.keep_request(|| message.clone());
-        services.answer_unary(handler, &head.metadata, message).await
+        call.metered(pin!(services.answer_unary(handler, &head.metadata, message))).await
     };
     let answered = deadline.bound(&mut respond, pin!(work), |_| None).await;
     match answered {

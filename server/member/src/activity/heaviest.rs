@@ -7,8 +7,9 @@ use std::collections::BTreeMap;
 
 /// When the table is full, its lighter half is evicted.
 const NAMES_MAX: usize = 1024;
-/// What a request weighs besides its bytes.
-const REQUEST_BYTES: u64 = 1024;
+/// About the CPU time of a small request, and the bytes that add a microsecond (docs/performance.md#cpu-time).
+const REQUEST_US: u64 = 30;
+const BYTES_PER_US: u64 = 100;
 
 impl Load {
     /// Requests of all kinds.
@@ -16,9 +17,11 @@ impl Load {
         self.ranges + self.puts + self.deletes + self.txns + self.others
     }
 
-    /// The order of `ctl top`.
+    /// The estimated CPU time in microseconds, which is the order of `ctl top`.
     pub fn weight(&self) -> u64 {
-        self.requests() * REQUEST_BYTES + self.received_bytes + self.sent_bytes
+        self.requests() * REQUEST_US
+            + (self.received_bytes + self.sent_bytes).div_ceil(BYTES_PER_US)
+            + self.evaluation_us
     }
 
     /// Adds `other` to this.
@@ -30,6 +33,8 @@ impl Load {
         self.others += other.others;
         self.received_bytes += other.received_bytes;
         self.sent_bytes += other.sent_bytes;
+        self.evaluation_us += other.evaluation_us;
+        self.cost_us = self.weight();
     }
 }
 

@@ -100,17 +100,22 @@ impl pb::maintenance_server::Maintenance for Service {
         request: Request<pb::SnapshotRequest>,
     ) -> Result<Response<Self::SnapshotStream>, Status> {
         let metadata = self.call_metadata_at_any(request.metadata())?;
+        // An archiver reports what it has stored, and a migration makes no backup.
+        let diagnostics = (!metadata.is_migration).then(|| Arc::clone(&self.member.diagnostics));
         self.administrator(metadata).await?;
         let backup = Backup::begin(self.member.clone()).await.map_err(status)?;
         let (began, requests) = (Stopwatch::start(), Arc::clone(&self.member.metrics().requests));
         let messages = stream::unfold(Some(backup), move |backup| {
-            let requests = Arc::clone(&requests);
+            let (requests, diagnostics) = (Arc::clone(&requests), diagnostics.clone());
             async move {
                 let mut backup = backup?;
                 match backup.next_message().await {
                     Ok(Some(message)) => Some((Ok(message), Some(backup))),
                     Ok(None) => {
                         requests.backed_up(began.elapsed());
+                        if let Some(diagnostics) = diagnostics {
+                            diagnostics.backed_up(0);
+                        }
                         None
                     }
                     Err(refusal) => Some((Err(refusal.into()), None)),

@@ -57,14 +57,13 @@ pub struct Service {
     member_for_migration: Arc<MemberHandle>,
     headers: Headers,
     config: ServiceConfig,
-    activity: Arc<Activity>,
 }
 
 /// The services of this member.
 pub fn service(member: MemberHandle, config: impl Into<ServiceConfig>) -> Service {
     let headers = Headers { cluster: member.cluster_id(), member: member.member_id() };
     let member_for_migration = Arc::new(member.for_migration());
-    Service { member, member_for_migration, headers, config: config.into(), activity: Arc::default() }
+    Service { member, member_for_migration, headers, config: config.into() }
 }
 
 /// A recipe's refusal, as etcd sends it: its recipes are a client of its own, whose errors carry no code. Where the
@@ -86,8 +85,8 @@ impl Service {
     }
 
     #[doc(hidden)]
-    pub fn activity(&self) -> &Activity {
-        &self.activity
+    pub fn activity(&self) -> &Arc<Activity> {
+        &self.member.diagnostics.activity
     }
 
     /// The user whose credentials are in a call's metadata, for logs. `None` if auth is off or they are invalid.
@@ -116,7 +115,7 @@ impl Service {
     }
 
     fn refuse_at_learner(&self) -> Result<(), Status> {
-        if self.member.is_learner() || self.member.me.is_witness() {
+        if self.member.is_learner() {
             return Err(wire::error::status(RequestError::NotSupportedForLearner));
         }
         Ok(())

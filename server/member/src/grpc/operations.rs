@@ -1,17 +1,20 @@
 //! The Operations service, which is detcd's own.
 
 mod members;
+mod times;
 
 use super::{CallMetadata, Service};
 use crate::activity::{RECORDINGS_MAX, ROWS_MAX};
 use crate::clock::unix_ms;
+use crate::doctor;
 use crate::key_scan::history::HistoryScan;
 use crate::key_scan::usage::UsageScan;
 use crate::pb::detcdpb::operations_server::Operations;
 use crate::pb::detcdpb::{
-    AddWitnessRequest, AddWitnessResponse, BucketEntry, HistoryRequest, HistoryResponse, KeyVersion,
-    LaggingWatcher, ListRequest, ListResponse, ReplaceMemberRequest, ReplaceMemberResponse, SampleRequest,
-    SampleResponse, TopRequest, TopResponse, UsageRequest, UsageResponse,
+    AddWitnessRequest, AddWitnessResponse, BucketEntry, DiagnoseRequest, DiagnoseResponse, HistoryRequest,
+    HistoryResponse, KeyVersion, LaggingWatcher, ListRequest, ListResponse, ReplaceMemberRequest,
+    ReplaceMemberResponse, RevisionAtRequest, RevisionAtResponse, SampleRequest, SampleResponse, TopRequest,
+    TopResponse, UsageRequest, UsageResponse,
 };
 use crate::reads::{Purpose, Source};
 use crate::wire::error::status;
@@ -64,7 +67,7 @@ impl Service {
         request: TopRequest,
     ) -> Result<TopResponse, Status> {
         self.administrator(metadata).await?;
-        let recording = self.activity.start(request).ok_or_else(|| {
+        let recording = self.activity().start(request).ok_or_else(|| {
             Status::resource_exhausted(format!(
                 "{RECORDINGS_MAX} Top calls are already running; end one of them"
             ))
@@ -79,7 +82,7 @@ impl Service {
         let watchers =
             self.member.lagging_watchers(ROWS_MAX).await.map_err(status)?.into_iter().map(|watcher| {
                 let ((address, user), (key, range_end)) =
-                    (self.activity.watch_client(watcher.stream), watcher.range.into_pair());
+                    (self.activity().watch_client(watcher.stream), watcher.range.into_pair());
                 let (revisions_behind, is_blocked) = (watcher.revisions_behind, watcher.is_blocked);
                 LaggingWatcher {
                     address,
@@ -157,6 +160,29 @@ impl Operations for Service {
         self.replace(&metadata, request).await.map(Response::new)
     }
 
+    async fn diagnose(
+        &self,
+        request: Request<DiagnoseRequest>,
+    ) -> Result<Response<DiagnoseResponse>, Status> {
+        self.administrator(self.call_metadata_at_any(request.metadata())?).await?;
+        check_bounds("interval_ms", request.get_ref().interval_ms, doctor::INTERVALS_MS)?;
+        tokio::select! {
+            biased;
+            () = self.member.stopped() => Err(status(RequestError::Stopped)),
+            response = doctor::diagnose(&self.member, request.into_inner()) => response.map(Response::new).map_err(status),
+        }
+    }
+
+    async fn revision_at(
+        &self,
+        request: Request<RevisionAtRequest>,
+    ) -> Result<Response<RevisionAtResponse>, Status> {
+        // Looked up first, because the age refers to the arrival of the request.
+        let revision = self.revision_of_age(request.get_ref().age_ms);
+        self.somebody(self.call_metadata_at_any(request.metadata())?).await?;
+        Ok(Response::new(RevisionAtResponse { revision: revision? }))
+    }
+
     async fn usage(&self, request: Request<UsageRequest>) -> Result<Response<UsageResponse>, Status> {
         self.administrator(self.call_metadata_at_any(request.metadata())?).await?;
         let request = request.into_inner();
@@ -211,6 +237,7 @@ impl Operations for Service {
             compacted_revision: view.compacted_revision(),
             changes,
             more,
+            ages: self.ages_of(&records),
         }))
     }
 
@@ -239,7 +266,10 @@ impl Operations for Service {
                 () = service.member.stopped() => return Err(status(RequestError::Stopped)),
                 request = requests.message() => request?,
             };
-            let Some(SampleRequest { is_full }) = request else { return Ok(None) };
+            let Some(SampleRequest { is_full, backup_age_ms }) = request else { return Ok(None) };
+            if let Some(age_ms) = backup_age_ms {
+                service.member.diagnostics.backed_up(age_ms);
+            }
             let before = if is_full { Metadata::default() } else { before };
             let (response, after) = service.take_sample(metadata.clone(), before).await?;
             Ok(Some((response, (service, metadata, requests, after))))

@@ -46,7 +46,7 @@ impl Service {
         let client = (address, self.user_name(metadata).unwrap_or_default());
         let open = Box::new(OpenStream {
             service: self.clone(),
-            _registration: self.activity.register_watch(member.id(), client),
+            _registration: self.activity().register_watch(member.id(), client),
             member,
             client: requests,
             client_half_closed: false,

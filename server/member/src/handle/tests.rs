@@ -29,6 +29,7 @@ fn member(status: Status) -> (MemberHandle, MainLoop) {
     let (told, status) = watch::channel(status);
     let (clock, readers) = (Hasty::default(), Arc::new(OnTheSpot));
     let handle = MemberHandle {
+        diagnostics: Arc::default(),
         cluster: ClusterId(0xc),
         me: MemberId(1),
         admission: Arc::new(Admission::new(Arc::new(clock.clone()), 7000, u64::MAX)),

@@ -123,11 +123,13 @@ fn start(recovery: Recovery, mut setup: Setup, deps: Deps, seed: u64) -> Member 
         metrics: metrics.clone(),
         callers: Arc::clone(&callers),
         compaction_hashes: compaction_hashes.clone(),
+        diagnostics: Arc::default(),
         proof: Proof::None,
         is_application: true,
     };
     let repairer = Arc::new(Repairer::new(handle.clone(), peers, wal.reader()));
     store.set_repair(Arc::<Repairer>::downgrade(&repairer));
+    handle.diagnostics.peers.get_or_init(|| Arc::<Repairer>::downgrade(&repairer));
     repairer.damage_changed();
     if store.damage.has_corrupt_run.load(Ordering::Relaxed) {
         metrics.tasks.found_damaged(1);

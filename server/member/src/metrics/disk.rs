@@ -8,7 +8,7 @@ use std::time::Duration;
 /// Of the real disk's files.
 #[derive(Debug)]
 pub struct DiskMetrics {
-    wal_fsync: Histogram,
+    pub(crate) wal_fsync: Histogram,
     wal_fsync_fine: Histogram,
     wal_write: Histogram,
     /// A gauge, as etcd has it.

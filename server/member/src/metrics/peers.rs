@@ -8,9 +8,8 @@ pub(crate) use arriving::Arriving;
 use super::{Bounds, Names};
 use arriving::ArrivingMetrics;
 use detcd_engine::ids::MemberId;
-use prometheus::{HistogramVec, IntCounterVec, IntGaugeVec};
+use prometheus::{Histogram, HistogramVec, IntCounterVec, IntGaugeVec};
 use sending::SendingMetrics;
-use std::time::Duration;
 
 /// Of the way to the other members.
 #[derive(Debug)]
@@ -116,9 +115,9 @@ impl PeerMetrics {
         self.disconnected.with_label_values(&labels).inc();
     }
 
-    /// Records the response time of a ping.
-    pub(crate) fn round_trip(&self, to: MemberId, time: Duration) {
-        self.round_trip.with_label_values(&[to.to_string()]).observe(time.as_secs_f64());
+    /// The response times of pings.
+    pub(crate) fn round_trips(&self, to: MemberId) -> Histogram {
+        self.round_trip.with_label_values(&[to.to_string()])
     }
 
     /// Counts a message from another member.

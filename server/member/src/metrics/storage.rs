@@ -1,7 +1,7 @@
 //! Metrics of the memory budget, the value store and repairs.
 
-use super::Names;
-use prometheus::{IntCounter, IntGauge};
+use super::{MILLISECONDS, Names};
+use prometheus::{Histogram, IntCounter, IntGauge};
 
 #[derive(Debug)]
 pub(crate) struct StorageMetrics {
@@ -10,6 +10,7 @@ pub(crate) struct StorageMetrics {
     pub(crate) read_memory_bytes: IntGauge,
     pub(crate) read_memory_waits: IntCounter,
     pub(crate) waiting_writes: IntGauge,
+    pub(crate) admission_wait: Histogram,
     pub(crate) cache_bytes: IntGauge,
     pub(crate) pinned_bytes: IntGauge,
     pub(crate) revoked_files: IntCounter,
@@ -60,6 +61,11 @@ impl StorageMetrics {
             waiting_writes: names.gauge(
                 "detcd_admission_waiting_writes",
                 "Number of writes that wait for admission to the log.",
+            ),
+            admission_wait: names.histogram(
+                "detcd_admission_wait_seconds",
+                "Time that queued writes waited for admission to the log.",
+                MILLISECONDS,
             ),
             cache_bytes: names.gauge("detcd_value_cache_bytes", "Size of the value cache."),
             pinned_bytes: names.gauge(

@@ -15,7 +15,7 @@ const SLOW_TURN_MS: u64 = 100;
 /// Of the member's own tasks.
 #[derive(Debug)]
 pub struct TaskMetrics {
-    turn: Histogram,
+    pub(crate) turn: Histogram,
     turn_inputs: Histogram,
     slow_turns: IntCounter,
     slow_turn_ms: AtomicU64,
@@ -130,6 +130,11 @@ impl TaskMetrics {
     #[doc(hidden)]
     pub fn value_wait(&self) -> Duration {
         Duration::from_secs_f64(self.disk_waits[DiskWork::Load as usize].get())
+    }
+
+    /// How long writes have been waiting for the disk.
+    pub(crate) fn blocking_disk_wait(&self) -> Duration {
+        Duration::from_secs_f64(self.disk_waits[DiskWork::Wal as usize].get()).max(self.value_wait())
     }
 
     pub(crate) fn handed_over(&self, cause: &str) {

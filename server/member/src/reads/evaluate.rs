@@ -3,6 +3,7 @@
 use super::error::ReadError;
 use super::load::{MaybeLoaded, Source};
 use crate::clock::Stopwatch;
+use crate::cost;
 use crate::metrics::{HeldView, Metrics};
 use crate::pb;
 use crate::readers::{KEYS_HERE_MAX, Readers, run_on};
@@ -81,7 +82,9 @@ impl Evaluator<'_> {
             // The engine has already evaluated the small ranges.
             ReadQuery::Rest(_) => return None,
         };
-        self.metrics.requests.evaluated(response.is_ok(), began.elapsed());
+        let took = began.elapsed();
+        cost::charge(took);
+        self.metrics.requests.evaluated(response.is_ok(), took);
         Some(response.map(|response| Reply { revision: view.revision(), term: *term, response }))
     }
 

@@ -3,6 +3,7 @@
 use super::peers::UNKNOWN_CALLER;
 use super::{Repairer, VALUES_MAX, entries};
 use crate::callers::Proof;
+use crate::doctor;
 use crate::peer::pb::fetch_request::Wanted;
 use crate::peer::pb::fetched_value::Outcome;
 use crate::peer::pb::{
@@ -18,6 +19,7 @@ use detcd_engine::snapshot::Writer;
 use detcd_engine::state::StateView;
 use detcd_engine::storage::{kept_put, snapshot_meta};
 use futures_util::StreamExt;
+use prost::Message;
 use std::io;
 use std::sync::Arc;
 use tokio::sync::mpsc;
@@ -30,7 +32,8 @@ type Responses = mpsc::Sender<io::Result<FetchResponse>>;
 impl Donor for Repairer {
     fn serve(self: Arc<Self>, request: FetchRequest) -> Fetched {
         let ((responses, queue), readers) = (mpsc::channel(1), Arc::clone(&self.member.readers));
-        drop(readers.spawn(Box::pin(async move {
+        let is_report = matches!(request.wanted, Some(Wanted::ReportIntervalMs(_)));
+        let task = Box::pin(async move {
             let served = tokio::select! {
                 biased;
                 () = responses.closed() => Ok(()),
@@ -41,7 +44,9 @@ impl Donor for Repairer {
                 // The caller may have left.
                 _ = responses.send(Err(error)).await;
             }
-        })));
+        });
+        // A report measures how long its own task waits, so it must not run behind background work.
+        drop(if is_report { tokio::spawn(task) } else { readers.spawn(task) });
         ReceiverStream::new(queue).boxed()
     }
 }
@@ -61,6 +66,11 @@ impl Repairer {
         match request.wanted.ok_or_else(|| io::Error::other("unknown request"))? {
             Wanted::Status(_) => response.status = Some(self.status(&state)),
             Wanted::ApplicantNonce(_) => return Err(io::Error::other("a member is running there")),
+            Wanted::ReportIntervalMs(interval_ms) => {
+                drop(state);
+                let report = doctor::report(member, interval_ms.min(*doctor::INTERVALS_MS.end())).await;
+                response.piece = report.encode_to_vec().into();
+            }
             // I26. A witness's empty entries and state must not pass for data either.
             _ if member.me.is_witness() => return Err(io::Error::other("it is a witness")),
             Wanted::Values(_) | Wanted::Entries(_) if from.is_witness() => {

@@ -14,7 +14,8 @@ use http::HeaderMap;
 use prometheus::{Histogram, HistogramOpts, HistogramVec, IntCounter, IntCounterVec, Registry};
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
-use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
+use std::pin::Pin;
+use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, OnceLock, RwLock};
 use std::time::{Duration, Instant};
 use tonic::Code;
@@ -92,6 +93,8 @@ pub struct Call {
     began: Instant,
     received_bytes: AtomicUsize,
     sent_bytes: AtomicUsize,
+    /// Not yet recorded for `ctl top`.
+    evaluation_us: AtomicU64,
     has_ended: AtomicBool,
     span: Option<Span>,
     details: Details,
@@ -227,6 +230,7 @@ impl MethodMetrics {
             began: Instant::now(),
             received_bytes: AtomicUsize::new(0),
             sent_bytes: AtomicUsize::new(0),
+            evaluation_us: AtomicU64::new(0),
             has_ended: AtomicBool::new(false),
             details,
             span: traces.and_then(|traces| traces.begin(&self.path[1..], told("traceparent"))),
@@ -238,6 +242,11 @@ impl Call {
     /// `None` on a Unix socket.
     pub fn remote(&self) -> Option<SocketAddr> {
         self.details.remote
+    }
+
+    /// Runs the call's handler, and notes how long its reads take to evaluate.
+    pub fn metered<F: Future>(&self, handler: Pin<&mut F>) -> impl Future<Output = F::Output> {
+        detcd_member::cost::metered(handler, &self.evaluation_us)
     }
 
     /// Keeps the request of a KV call, whose key is needed if the call is slow or sampled.
@@ -270,7 +279,8 @@ impl Call {
     /// For `ctl top`.
     fn record(&self, operation: Option<Operation>, received_bytes: usize, sent_bytes: usize) {
         let Some(service) = self.method.all.users.get() else { return };
-        service.activity().record(received_bytes + sent_bytes, || Traffic {
+        let evaluation_us = self.evaluation_us.swap(0, Ordering::Relaxed);
+        service.activity().record(received_bytes + sent_bytes, evaluation_us, || Traffic {
             address: self.details.remote,
             user: self.details.user(service).unwrap_or_default(),
             operation,

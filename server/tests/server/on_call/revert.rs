@@ -139,3 +139,20 @@ async fn a_revert_equals_the_model() {
         );
     }
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_preview_shows_values_and_live_leases_and_only_deleted_spares_existing_keys() {
+    let cluster = Cluster::alone(&[]).await;
+    let lease = format!("{:016x}", ctl_json(&cluster, "lease grant 9000")["ID"].as_i64().unwrap());
+    for line in ["put p/a 1", "put p/b 2", "del p/a", "put p/b 3", &format!("put p/lock 4 --lease {lease}")] {
+        ctl(&cluster, line).unwrap();
+    }
+    let line = "revert --prefix p/ --to-rev 3";
+    assert_eq!(
+        fields(&ctl_json(&cluster, line)["keys"], &["key", "current_value", "value", "current_lease"]),
+        ["p/a null 1 ", "p/b 3 2 ", &format!("p/lock 4 null {lease}")]
+    );
+    assert!(ctl(&cluster, line).unwrap().contains("p/lock  deletes a key that its client still holds"));
+    paste(ctl(&cluster, &format!("{line} --only-deleted")).unwrap().lines().last().unwrap()).unwrap();
+    assert_eq!(ctl(&cluster, "get p/ --prefix --print-value-only").unwrap(), "1\n3\n4\n");
+}

@@ -2,10 +2,12 @@
 
 pub(super) mod alarm;
 pub(super) mod auth;
+pub(super) mod cert;
 pub(super) mod check;
 pub(super) mod compaction;
 pub(super) mod datascale;
 pub(super) mod del;
+pub(super) mod doctor;
 pub(super) mod downgrade;
 pub(super) mod du;
 pub(super) mod elect;
@@ -14,6 +16,7 @@ pub(super) mod gateway;
 pub(super) mod get;
 pub(super) mod grpc_proxy;
 pub(super) mod history;
+pub(super) mod init;
 pub(super) mod keep_alive;
 pub(super) mod lease;
 pub(super) mod load;

@@ -19,13 +19,14 @@ use std::time::Duration;
 use tokio::time::timeout;
 use tonic::{Response, Status};
 
-const LOAD_COLUMNS: [&str; 7] = ["get/s", "put/s", "del/s", "txn/s", "other/s", "in/s", "out/s"];
+const LOAD_COLUMNS: [&str; 8] = ["get/s", "put/s", "del/s", "txn/s", "other/s", "in/s", "out/s", "cost"];
 
 pub(in crate::ctl) const COMMAND: Command = Command {
     name: "top",
     takes: "[flags]",
     about: "Show the busiest clients and prefixes, and the watchers that lag",
-    details: "Each member sees only its own clients, so list all members in --endpoints or pass --cluster. Under load, \
+    details: "Rows are ranked by cost, which estimates the share of one core. \
+              Each member sees only its own clients, so list all members in --endpoints or pass --cluster. Under load, \
               the rates are estimated from a sample. Requires the root role.",
     flags: &[
         CLUSTER,
@@ -125,6 +126,7 @@ fn print(
         let shown = |rate: f64| if rate < 10.0 { rate.to_string() } else { format!("{rate:.0}") };
         names.extend([load.ranges, load.puts, load.deletes, load.txns, load.others].map(rate).map(shown));
         names.extend([load.received_bytes, load.sent_bytes].map(|bytes| size(rate(bytes) as u64)));
+        names.push(format!("{:.1}%", rate(load.weight()) / 10_000.0));
         names
     };
     let rows = clients.iter().map(|((host, user), load)| cells(vec![address(host), cell(user)], load));
@@ -143,12 +145,14 @@ fn print(
     ));
 
     let rates = |mut object: Value, load: &Load| {
-        let Load { ranges, puts, deletes, txns, others, received_bytes, sent_bytes } = *load;
+        let Load { ranges, puts, deletes, txns, others, received_bytes, sent_bytes, .. } = *load;
         let counts =
             [("gets", ranges), ("puts", puts), ("deletes", deletes), ("txns", txns), ("others", others)];
-        for (name, count) in
-            counts.into_iter().chain([("received_bytes", received_bytes), ("sent_bytes", sent_bytes)])
-        {
+        for (name, count) in counts.into_iter().chain([
+            ("received_bytes", received_bytes),
+            ("sent_bytes", sent_bytes),
+            ("cost_us", load.weight()),
+        ]) {
             object[format!("{name}_per_second")] = rate(count).into();
         }
         object

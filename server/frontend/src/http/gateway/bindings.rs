@@ -70,6 +70,7 @@ pub(super) const BINDINGS: &[Binding] = &[
     of("/console/api/top", "detcdpb.Operations/Top"),
     of("/console/api/history", "detcdpb.Operations/History"),
     of("/console/api/list", "detcdpb.Operations/List"),
+    of("/console/api/diagnose", "detcdpb.Operations/Diagnose"),
 ];
 
 pub(super) fn find(path: &str) -> Option<&'static Binding> {

@@ -162,8 +162,9 @@ impl Gateway {
         call.received(request.len());
         call.keep_request(|| request.clone());
         let answered = async {
+            let metadata = MetadataMap::from_headers(metadata);
             let framed =
-                self.services.answer_unary(handler, &MetadataMap::from_headers(metadata), request).await?;
+                call.metered(std::pin::pin!(self.services.answer_unary(handler, &metadata, request))).await?;
             if let Some(rest) = &framed.rest {
                 rest.check_values().await?;
             }

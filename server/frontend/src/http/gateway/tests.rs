@@ -30,7 +30,7 @@ async fn messages(chunks: &[&str]) -> Result<Vec<String>, Status> {
 }
 
 #[test]
-fn every_method_has_a_path_except_two_streams_and_the_membership_extensions() {
+fn every_method_has_a_path_except_range_stream_and_the_extensions_that_only_ctl_uses() {
     let described = Described::of_all();
     let bound: Vec<&str> = BINDINGS.iter().map(|binding| binding.method).collect();
     bound.iter().for_each(|name| assert_eq!(described.method(name).name(), name.rsplit('/').next().unwrap()));
@@ -42,6 +42,7 @@ fn every_method_has_a_path_except_two_streams_and_the_membership_extensions() {
         [
             "detcdpb.Operations/AddWitness",
             "detcdpb.Operations/ReplaceMember",
+            "detcdpb.Operations/RevisionAt",
             "detcdpb.Operations/Sample",
             "etcdserverpb.KV/RangeStream"
         ]

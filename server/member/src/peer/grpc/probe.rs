@@ -106,7 +106,7 @@ impl Prober {
             let padding = if count % PADDED_EVERY == 0 { PADDING } else { &[] };
             let sent = Stopwatch::start();
             match self.ping(channel, padding, self.dialer.response_timeout()).await {
-                Ok(()) => self.inbox.metrics.round_trip(self.peer, sent.elapsed()),
+                Ok(()) => self.inbox.metrics.round_trips(self.peer).observe(sent.elapsed().as_secs_f64()),
                 Err(error) => return error,
             }
             clock.sleep_until(clock.now().plus_ms(PING_INTERVAL_MS)).await;

@@ -1,7 +1,7 @@
 //! Applies a batch of steps as one transaction, in which each key has its own compare-and-swap.
 
 use super::diff::{Step, content};
-use super::{Outcome, Row};
+use super::rows::{Outcome, Row};
 use crate::ctl::failure::Failure;
 use crate::ctl::session::{Session, Times};
 use bytes::Bytes;
@@ -88,7 +88,7 @@ fn operation(request: Request) -> RequestOp {
 
 /// Writes the key if it is unchanged, and reads it otherwise.
 fn swap(step: &Step, changed: &BTreeSet<Bytes>) -> TxnRequest {
-    let Step { key, value, lease, mod_revision } = step;
+    let Step { key, value, lease, mod_revision, .. } = step;
     let expected = if changed.contains(key) { -1 } else { *mod_revision };
     let compare = Compare {
         result: CompareResult::Equal.into(),

@@ -6,7 +6,7 @@ use crate::ctl::report::shell_word;
 use aws_lc_rs::digest::{Context, SHA256};
 
 /// Repeated if they were given. Passwords and tokens are not.
-const REPEATED_FLAGS: [&str; 15] = [
+const REPEATED_FLAGS: [&str; 16] = [
     "cacert",
     "cert",
     "key",
@@ -21,6 +21,7 @@ const REPEATED_FLAGS: [&str; 15] = [
     "max-recv-bytes",
     "archive",
     "identity",
+    "only-deleted",
     "without-expired-leases",
 ];
 
@@ -58,7 +59,7 @@ impl PlanDigest {
         digest
     }
 
-    pub(super) fn add(&mut self, Step { key, value, lease, mod_revision }: &Step) {
+    pub(super) fn add(&mut self, Step { key, value, lease, mod_revision, .. }: &Step) {
         self.add_bytes(key);
         self.add_bytes(value.as_deref().unwrap_or_default());
         self.add_numbers([value.is_some().into(), *lease, *mod_revision]);

@@ -19,6 +19,8 @@ pub(super) struct Step {
     pub(super) lease: i64,
     /// At the preview; 0 if the key did not exist.
     pub(super) mod_revision: i64,
+    /// The key at the preview.
+    pub(super) current: Option<KeyValue>,
 }
 
 impl Step {
@@ -72,6 +74,7 @@ pub(super) enum Target {
 pub(super) struct Diff {
     target: Keys,
     preview: Keys,
+    only_deleted: bool,
 }
 
 impl Diff {
@@ -80,6 +83,7 @@ impl Diff {
         range: &RangeRequest,
         target: &Target,
         preview: i64,
+        only_deleted: bool,
     ) -> Result<Diff, Failure> {
         let target = match target {
             Target::Revision(revision) => Keys::open(session, range, *revision).await?,
@@ -87,7 +91,7 @@ impl Diff {
                 Keys { chunks: None, received: keys.clone().into(), timeout: Duration::ZERO }
             }
         };
-        Ok(Diff { target, preview: Keys::open(session, range, preview).await? })
+        Ok(Diff { target, preview: Keys::open(session, range, preview).await?, only_deleted })
     }
 
     /// In key order.
@@ -101,14 +105,16 @@ impl Diff {
             };
             let target = self.target.received.pop_front_if(|_| order.is_le());
             let preview = self.preview.received.pop_front_if(|_| order.is_ge());
-            if target.as_ref().map(content) != preview.as_ref().map(content) {
+            let is_wanted = !self.only_deleted || preview.is_none();
+            if is_wanted && target.as_ref().map(content) != preview.as_ref().map(content) {
                 return Ok(Some(Step {
                     key: Bytes::copy_from_slice(
                         target.as_ref().or(preview.as_ref()).expect("they differ").key(),
                     ),
                     value: target.as_ref().map(|kv| Bytes::copy_from_slice(kv.value())),
                     lease: target.map_or(0, |kv| kv.lease()),
-                    mod_revision: preview.map_or(0, |kv| kv.mod_revision()),
+                    mod_revision: preview.as_ref().map_or(0, KeyValue::mod_revision),
+                    current: preview,
                 }));
             }
         }

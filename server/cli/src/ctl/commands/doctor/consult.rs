@@ -1,0 +1,133 @@
+//! Gets the most complete diagnosis that the endpoints can give.
+
+use crate::client::ConnectError;
+use crate::ctl::failure::Failure;
+use crate::ctl::session::{Session, is_passing};
+use crate::ctl::tls_hints;
+use detcd_engine::request::RequestError;
+use detcd_member::doctor::merge;
+use detcd_member::pb::detcdpb::{DiagnoseRequest, DiagnoseResponse, Finding};
+use detcd_net::client::reason;
+use futures_util::future::join_all;
+use std::time::Duration;
+use tokio::time::timeout;
+use tonic::Status;
+
+/// How long a member waits for late reports.
+const GRACE: Duration = Duration::from_secs(3);
+const METRICS_BYTES_MAX: usize = 16 << 20;
+const HUNG_SECS: f64 = 1.0;
+
+enum Trouble {
+    Unreachable(String),
+    /// A login needs a working quorum.
+    NoLogin,
+    Refused(Failure),
+}
+
+async fn ask(session: &Session, request: DiagnoseRequest) -> Result<DiagnoseResponse, Trouble> {
+    let settings = &session.settings;
+    let mut member = match timeout(settings.connect_max + settings.answer_max, session.connect_once()).await {
+        Ok(Ok(member)) => member,
+        Ok(Err(ConnectError::Unreachable(cause))) => return Err(Trouble::Unreachable(cause)),
+        Ok(Err(ConnectError::LogIn(status))) if !is_passing(&status) || is_witness(&status) => {
+            return Err(Trouble::Refused(status.into()));
+        }
+        Ok(Err(ConnectError::LogIn(_))) | Err(_) => return Err(Trouble::NoLogin),
+    };
+    let limit = Duration::from_millis(request.interval_ms.into()) + GRACE + settings.answer_max;
+    match timeout(limit, member.operations.diagnose(request)).await {
+        Ok(Ok(response)) => Ok(response.into_inner()),
+        Ok(Err(status)) if !is_passing(&status) || is_witness(&status) => {
+            Err(Trouble::Refused(status.into()))
+        }
+        Ok(Err(status)) => Err(Trouble::Unreachable(format!("{}: {}", member.url, reason(&status)))),
+        Err(_) => Err(Trouble::Unreachable(format!("{}: no response within {limit:?}", member.url))),
+    }
+}
+
+fn is_witness(status: &Status) -> bool {
+    status.message() == RequestError::NotSupportedForLearner.to_string()
+}
+
+/// Asks all endpoints, because a member that is cut off sees only itself.
+pub(super) async fn diagnose(
+    session: &Session,
+    request: DiagnoseRequest,
+) -> Result<DiagnoseResponse, Failure> {
+    let sessions = session
+        .settings
+        .endpoints
+        .iter()
+        .map(|endpoint| session.at(endpoint))
+        .collect::<Result<Vec<_>, _>>()?;
+    let (mut responses, mut unreachable, mut without_login, mut refusal) =
+        (Vec::new(), Vec::new(), Vec::new(), None);
+    for (session, result) in
+        sessions.iter().zip(join_all(sessions.iter().map(|session| ask(session, request))).await)
+    {
+        match result {
+            Ok(response) => responses.push(response),
+            Err(Trouble::Unreachable(cause)) => {
+                unreachable.push((session.settings.urls()?.remove(0).text, cause))
+            }
+            Err(Trouble::NoLogin) => without_login.push(session),
+            Err(Trouble::Refused(failure)) => _ = refusal.get_or_insert(failure),
+        }
+    }
+    if responses.windows(2).any(|pair| pair[0].cluster_id != pair[1].cluster_id) {
+        return Err(Failure::error("the endpoints belong to different clusters")
+            .hint("check --endpoints and each member's --initial-cluster"));
+    }
+    let completeness = |response: &DiagnoseResponse| {
+        response.members.iter().filter(|member| member.report.is_some()).count()
+    };
+    let mut best = match (responses.into_iter().max_by_key(completeness), refusal) {
+        (Some(best), _) => best,
+        (None, Some(failure)) if without_login.is_empty() => return Err(failure),
+        (None, _) => DiagnoseResponse { findings: from_metrics(&without_login).await, ..Default::default() },
+    };
+    for (url, cause) in unreachable {
+        let member = best.members.iter().find(|member| member.client_urls.contains(&url));
+        if member.is_none_or(|member| member.report.is_some()) {
+            let remedy = tls_hints::advice(&cause).unwrap_or(
+                "check --endpoints, the firewall and the member's log; after a start, a member serves clients only \
+                 once it has found a quorum",
+            );
+            let finding =
+                Finding::warning("endpoint_down", &cause, remedy).critical_if(best.members.is_empty());
+            best.findings.push(finding.on(member.map_or(&url, |member| &member.name)));
+        }
+    }
+    best.findings = merge(best.findings);
+    Ok(best)
+}
+
+pub(super) async fn metrics(session: &Session) -> Result<String, Failure> {
+    Ok(String::from_utf8_lossy(&session.fetch("/metrics", METRICS_BYTES_MAX).await?).into_owned())
+}
+
+/// Explains why no login succeeds, from what needs none.
+async fn from_metrics(sessions: &[&Session]) -> Vec<Finding> {
+    const LIMITED: &str = "a login is impossible, so only /metrics was checked";
+    let explain = async |session: &&Session| {
+        let text = metrics(session).await.unwrap_or_default();
+        let value =
+            |series| text.lines().find_map(|line| line.strip_prefix(series)?.trim().parse::<f64>().ok());
+        let finding = if value("detcd_disk_wait_seconds{operation=\"wal\"}") >= Some(HUNG_SECS) {
+            Finding::critical(
+                "hung_disk",
+                &format!("a WAL write does not finish; {LIMITED}"),
+                "check the device and the kernel log",
+            )
+        } else if value("etcd_server_has_leader") == Some(0.0) {
+            Finding::no_quorum(&format!("it has no leader; {LIMITED}"))
+        } else {
+            let remedy =
+                "raise --command-timeout, or authenticate with a client certificate, which needs no login";
+            Finding::critical("slow_writes", &format!("writes time out; {LIMITED}"), remedy)
+        };
+        finding.on(&session.settings.endpoints[0])
+    };
+    join_all(sessions.iter().map(explain)).await
+}

@@ -1,0 +1,42 @@
+//! The state behind `top`, `history` and `doctor`, which a member's handles share. No other request depends on it.
+
+use crate::activity::Activity;
+use crate::clock::{BoxFuture, steady_ms};
+use crate::pb::detcdpb::{Configuration, MemberReport};
+use crate::storage::at_rest::FilesAtRest;
+use crate::timeline::Timeline;
+use detcd_engine::membership::Member;
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock, Weak};
+use std::{fmt, io};
+
+/// The program that runs the member.
+pub trait Describe: Send + Sync + fmt::Debug {
+    /// Its flags and its current certificates.
+    fn configuration(&self) -> Configuration;
+}
+
+/// Requests a report from another member.
+pub(crate) trait Consult: Send + Sync {
+    fn report_of<'a>(&'a self, peer: &'a Member, interval_ms: u32)
+    -> BoxFuture<'a, io::Result<MemberReport>>;
+}
+
+#[derive(Debug, Default)]
+pub(crate) struct Diagnostics {
+    pub(crate) activity: Arc<Activity>,
+    pub(crate) peers: OnceLock<Weak<dyn Consult>>,
+    pub(crate) host: OnceLock<(Box<dyn Describe>, FilesAtRest)>,
+    timeline: Mutex<Timeline>,
+}
+
+impl Diagnostics {
+    pub(crate) fn timeline(&self) -> MutexGuard<'_, Timeline> {
+        self.timeline.lock().expect("no panic while it is held")
+    }
+
+    /// Records that a backup of this age exists.
+    pub(crate) fn backed_up(&self, age_ms: u32) {
+        let mut timeline = self.timeline();
+        timeline.backup_ms = timeline.backup_ms.max(Some(steady_ms() - i64::from(age_ms)));
+    }
+}

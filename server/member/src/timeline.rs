@@ -1,0 +1,98 @@
+//! A bounded map between times and revisions, for `history` and `revert`, and the time of the last backup.
+//!
+//! It holds observations of the cluster's revision. Every answer is an interval between two of them, so a missing
+//! observation makes an answer less precise, but never wrong. Times are on a steady clock, and clients exchange ages,
+//! so the wall clock matters only for the file that carries the map across a restart.
+
+mod file;
+#[cfg(test)]
+mod tests;
+
+pub(crate) use file::{BYTES_MAX, NAME};
+
+/// No observation of the last hour is dropped.
+const EXACT_MS: i64 = 3_600_000;
+/// Dropping older ones may leave a gap of this fraction of its age.
+const AGE_PER_GAP: i64 = 100;
+/// Enough for ten years. Beyond it, the oldest are dropped.
+const MARKS_MAX: usize = 8192;
+/// Observations are a second apart, and each takes a round trip.
+const GAP_MS_MAX: i64 = 3000;
+
+/// Consecutive observations of one revision.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+struct Mark {
+    revision: i64,
+    /// The revision existed by then.
+    first_ms: i64,
+    /// No later revision had been acknowledged by then.
+    last_ms: i64,
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(crate) struct Timeline {
+    /// Ascending in every field.
+    marks: Vec<Mark>,
+    pub(crate) backup_ms: Option<i64>,
+}
+
+/// Why the revision at a time is unknown.
+#[derive(Debug, PartialEq, Eq, thiserror::Error)]
+pub(crate) enum Unknown {
+    #[error("this member's record of times does not reach back that far")]
+    TooEarly,
+    #[error("this member was down or cut off at that time; the last revision that it saw before is {0}")]
+    Gap(i64),
+}
+
+/// Whether a gap between observations that ended this long ago is within the documented precision.
+pub(crate) fn is_precise(gap_ms: i64, age_ms: i64) -> bool {
+    gap_ms <= if age_ms > EXACT_MS { age_ms / AGE_PER_GAP } else { GAP_MS_MAX }
+}
+
+impl Timeline {
+    /// Records the result of a linearizable read.
+    pub(crate) fn observe(&mut self, revision: i64, began_ms: i64, ended_ms: i64) {
+        // A salvage can lower the revision.
+        self.marks.truncate(self.marks.partition_point(|mark| mark.revision <= revision));
+        if let Some(last) = self.marks.last_mut().filter(|last| last.revision == revision) {
+            last.last_ms = began_ms;
+            return;
+        }
+        self.marks.push(Mark { revision, first_ms: ended_ms, last_ms: began_ms });
+        self.thin(ended_ms);
+    }
+
+    fn thin(&mut self, now_ms: i64) {
+        let (marks, mut kept) = (&mut self.marks, 1);
+        for index in 1..marks.len() {
+            let is_redundant = marks.get(index + 1).is_some_and(|next| {
+                let age_ms = now_ms - next.first_ms;
+                age_ms > EXACT_MS && is_precise(next.first_ms - marks[kept - 1].last_ms, age_ms)
+            });
+            if !is_redundant {
+                marks[kept] = marks[index];
+                kept += 1;
+            }
+        }
+        marks.truncate(kept);
+        marks.drain(..kept.saturating_sub(MARKS_MAX));
+    }
+
+    /// A revision that includes no change made after `time_ms`.
+    pub(crate) fn revision_at(&self, time_ms: i64, now_ms: i64) -> Result<i64, Unknown> {
+        let earlier = &self.marks[..self.marks.partition_point(|mark| mark.first_ms <= time_ms)];
+        let mark = earlier.last().ok_or(Unknown::TooEarly)?;
+        match is_precise(time_ms - mark.last_ms, now_ms - time_ms) {
+            true => Ok(mark.revision),
+            false => Err(Unknown::Gap(mark.revision)),
+        }
+    }
+
+    /// The earliest and the latest time at which a revision that exists at `now_ms` can have been written.
+    pub(crate) fn written_between(&self, revision: i64, now_ms: i64) -> (Option<i64>, i64) {
+        let (earlier, later) =
+            self.marks.split_at(self.marks.partition_point(|mark| mark.revision < revision));
+        (earlier.last().map(|mark| mark.last_ms), later.first().map_or(now_ms, |mark| mark.first_ms))
+    }
+}

@@ -1,0 +1,50 @@
+//! The encoding of a timeline (docs/data-format.md#timeline).
+
+use super::{MARKS_MAX, Mark, Timeline};
+
+/// In the `member` directory.
+pub(crate) const NAME: &str = "timeline";
+pub(crate) const BYTES_MAX: usize = MAGIC.len() + 8 * (2 + 3 * MARKS_MAX) + 4;
+/// The last byte is the version.
+const MAGIC: &[u8] = b"DTCTIME1";
+/// Keeps all arithmetic on times far from overflow.
+const TIME_MS_MAX: i64 = 1 << 53;
+
+impl Timeline {
+    /// `now_ms` and `wall_ms` are the same moment on the steady clock and the wall clock.
+    pub(crate) fn encode(&self, now_ms: i64, wall_ms: i64) -> Vec<u8> {
+        let head = [wall_ms, self.backup_ms.map_or(-1, |backup_ms| now_ms - backup_ms)];
+        let marks =
+            self.marks.iter().flat_map(|mark| [mark.revision, now_ms - mark.first_ms, now_ms - mark.last_ms]);
+        let mut bytes = MAGIC.to_vec();
+        bytes.extend(head.into_iter().chain(marks).flat_map(i64::to_le_bytes));
+        bytes.extend(crc32c::crc32c(&bytes).to_le_bytes());
+        bytes
+    }
+
+    /// The error is the reason to ignore the file.
+    pub(crate) fn decode(bytes: &[u8], now_ms: i64, wall_ms: i64) -> Result<Timeline, &'static str> {
+        const CORRUPT: &str = "it is corrupt, or has an unknown version";
+        let (body, checksum) = bytes.split_last_chunk().ok_or(CORRUPT)?;
+        let fields = body.strip_prefix(MAGIC).filter(|_| crc32c::crc32c(body).to_le_bytes() == *checksum);
+        let (fields, []) = fields.ok_or(CORRUPT)?.as_chunks() else { return Err(CORRUPT) };
+        let numbers: Vec<i64> = fields.iter().copied().map(i64::from_le_bytes).collect();
+        let [saved_ms @ 0..TIME_MS_MAX, backup_age_ms, ref marks @ ..] = numbers[..] else {
+            return Err(CORRUPT);
+        };
+        let (marks, []) = marks.as_chunks() else { return Err(CORRUPT) };
+        if saved_ms > wall_ms {
+            return Err("the clock was set back since it was written");
+        }
+        let time_ms =
+            |age_ms| (0..TIME_MS_MAX).contains(&age_ms).then(|| now_ms - (wall_ms - saved_ms) - age_ms);
+        let mark = |&[revision, first, last]: &[i64; 3]| {
+            Some(Mark { revision, first_ms: time_ms(first)?, last_ms: time_ms(last)? })
+        };
+        let marks: Vec<Mark> = marks.iter().map(mark).collect::<Option<_>>().ok_or(CORRUPT)?;
+        if !marks.is_sorted_by(|one, next| one.revision < next.revision && one.first_ms <= next.first_ms) {
+            return Err(CORRUPT);
+        }
+        Ok(Timeline { marks, backup_ms: time_ms(backup_age_ms) })
+    }
+}
