@@ -26,6 +26,7 @@ const FILES: &[(&str, &str, &str)] = &[
     ("bytes.js", SCRIPT, include_str!("console/bytes.js")),
     ("chart.js", SCRIPT, include_str!("console/chart.js")),
     ("diff.js", SCRIPT, include_str!("console/diff.js")),
+    ("doctor.js", SCRIPT, include_str!("console/doctor.js")),
     ("edit.js", SCRIPT, include_str!("console/edit.js")),
     ("element.js", SCRIPT, include_str!("console/element.js")),
     ("key.js", SCRIPT, include_str!("console/key.js")),

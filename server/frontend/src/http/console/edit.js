@@ -1,5 +1,5 @@
 // @ts-check
-// Edits or deletes a key after a confirmation, and only if it has not changed since it was read.
+// Creates, edits, restores or deletes a key after a confirmation, and only if it has not changed since it was read.
 
 import { ofBase64, ofText, read, shown, toBase64 } from './bytes.js';
 import { shownDiff } from './diff.js';
@@ -7,6 +7,8 @@ import { element } from './element.js';
 import { ask, session } from './member.js';
 
 /** @typedef {{ key: string, value?: string, mod_revision: string, lease?: string }} KeyValue */
+
+const JSON_START = /^\s*[{[]/;
 
 /** @param {string} label */
 const button = (label, kind = '') => element('button', { type: 'button', class: kind }, label);
@@ -17,11 +19,11 @@ const button = (label, kind = '') => element('button', { type: 'button', class: 
  * @param {KeyValue} kv
  * @param {HTMLElement[]} content
  * @param {HTMLButtonElement} confirm
- * @param {() => object | null} submit
+ * @param {() => Record<string, { key: string }> | null} submit
  */
 function open(action, { key, mod_revision }, content, confirm, submit) {
   const [cancel, error] = [button('Cancel'), element('p', { class: 'refusal', role: 'alert' })];
-  const title = element('h2', { id: 'change-title' }, `${action} `, shown(ofBase64(key)));
+  const title = element('h2', { id: 'change-title' }, `${action} `, key && shown(ofBase64(key)));
   const buttons = element('p', { class: 'bar' }, cancel, confirm);
   const dialog = element('dialog', { id: 'change', 'aria-labelledby': 'change-title' }, title, ...content, error, buttons);
   cancel.addEventListener('click', () => dialog.close());
@@ -31,9 +33,10 @@ function open(action, { key, mod_revision }, content, confirm, submit) {
     if (!operation) return;
     confirm.disabled = true;
     try {
-      const compare = [{ key, target: 'MOD', result: 'EQUAL', mod_revision }];
+      const compare = [{ key: Object.values(operation)[0].key, target: 'MOD', result: 'EQUAL', mod_revision }];
       const { succeeded } = await ask('console/api/txn', { compare, success: [operation] });
       if (succeeded) dialog.close();
+      else if (mod_revision === '0') error.textContent = 'Nothing was written: the key already exists.';
       else error.textContent = `Nothing was written: the key has changed since revision ${mod_revision}. Cancel to see it.`;
     } catch (failure) {
       error.textContent = `The request failed: ${/** @type {Error} */ (failure).message}.`;
@@ -45,23 +48,91 @@ function open(action, { key, mod_revision }, content, confirm, submit) {
   dialog.showModal();
 }
 
-/** @param {KeyValue} kv */
-function edit(kv) {
-  const before = ofBase64(kv.value);
+/** @param {string} text */
+function jsonError(text) {
+  try {
+    JSON.parse(text);
+    return null;
+  } catch (error) {
+    return /** @type {Error} */ (error).message;
+  }
+}
+
+/**
+ * A value should be JSON if it was, or if it is new and starts like JSON.
+ * @param {string} before
+ * @param {string} after
+ */
+function jsonWarning(before, after) {
+  const isExpected = JSON_START.test(before) ? !jsonError(before) : JSON_START.test(after);
+  const error = isExpected && jsonError(after);
+  return error ? element('p', { class: 'unwell', role: 'alert' }, `This is not valid JSON: ${error}.`) : null;
+}
+
+/**
+ * The first click on `confirm` shows the changes, and the second saves them.
+ * @param {Uint8Array} before
+ */
+function valueEditor(before) {
   const editor = element('textarea', { rows: '14', spellcheck: 'false', 'aria-label': 'Value' });
   editor.value = read(before).text;
   const [changes, confirm] = [element('div', {}), button('Review', 'first')];
   editor.addEventListener('input', () => {
     changes.replaceChildren();
-    confirm.textContent = 'Review';
+    [confirm.textContent, confirm.className] = ['Review', 'first'];
   });
-  open('Edit', kv, [editor, changes], confirm, () => {
+  const reviewedValue = () => {
     const after = ofText(editor.value);
-    if (changes.hasChildNodes()) return { request_put: { key: kv.key, value: toBase64(after), lease: kv.lease } };
-    changes.append(shownDiff(before, after));
-    confirm.textContent = 'Save';
+    if (changes.hasChildNodes()) return toBase64(after);
+    const warning = jsonWarning(read(before).text, editor.value);
+    changes.append(shownDiff(before, after), warning ?? '');
+    [confirm.textContent, confirm.className] = warning ? ['Save anyway', 'danger'] : ['Save', 'first'];
     return null;
+  };
+  return { content: [editor, changes], confirm, reviewedValue };
+}
+
+/** @param {KeyValue} kv */
+function edit(kv) {
+  const { content, confirm, reviewedValue } = valueEditor(ofBase64(kv.value));
+  open('Edit', kv, content, confirm, () => {
+    const value = reviewedValue();
+    return value === null ? null : { request_put: { key: kv.key, value, lease: kv.lease } };
   });
+}
+
+/** @param {string} prefix */
+export function create(prefix) {
+  const name = element('input', { required: '', autocomplete: 'off', autocapitalize: 'off', spellcheck: 'false', value: prefix });
+  const { content, confirm, reviewedValue } = valueEditor(new Uint8Array());
+  open('New key', { key: '', mod_revision: '0' }, [element('label', {}, 'Key', name), ...content], confirm, () => {
+    const value = name.reportValidity() ? reviewedValue() : null;
+    return value === null ? null : { request_put: { key: toBase64(ofText(name.value)), value } };
+  });
+  name.setSelectionRange(prefix.length, prefix.length);
+}
+
+/**
+ * A button that writes an earlier value again. An existing key keeps its lease, and a deleted one gets its old lease.
+ * @param {KeyValue} old
+ * @returns {HTMLElement}
+ */
+export function restoreButton({ key, value, mod_revision, lease }) {
+  const [restore, error] = [button('Restore', 'plain'), element('span', { class: 'unwell', role: 'alert' })];
+  restore.addEventListener('click', async () => {
+    try {
+      const { kvs: [current = { key, mod_revision: '0', lease }] = [] } = await ask('kv/range', { key });
+      const isLeaseGone = current.lease && !(await ask('lease/timetolive', { ID: current.lease })).grantedTTL;
+      const text = `This writes the value of revision ${mod_revision} again.${isLeaseGone ? ' Its lease is gone, so the key will be permanent.' : ''}`;
+      const content = [element('p', {}, text), shownDiff(ofBase64(current.value), ofBase64(value))];
+      const request_put = { key, value, lease: isLeaseGone ? undefined : current.lease };
+      open('Restore', current, content, button('Restore', 'first'), () => ({ request_put }));
+      error.textContent = '';
+    } catch (failure) {
+      error.textContent = ` Read failed: ${/** @type {Error} */ (failure).message}.`;
+    }
+  });
+  return element('span', {}, restore, error);
 }
 
 /** @param {KeyValue} kv */

@@ -1,12 +1,27 @@
 // Parts of the page. What a member holds is put in as text and never read as HTML: a value may say anything.
 
+const DIRECTION_CONTROL = /(\p{Bidi_Control})/u;
+
+/**
+ * Spells out the invisible characters that reorder text, with which one key could pass for another.
+ * @param {unknown} child
+ */
+function escaped(child) {
+  if (typeof child !== 'string' || !DIRECTION_CONTROL.test(child)) return child;
+  const parts = document.createDocumentFragment();
+  child.split(DIRECTION_CONTROL).forEach((part, at) => {
+    parts.append(at % 2 === 0 ? part : element('span', { class: 'escape' }, `\\u${part.charCodeAt(0).toString(16).padStart(4, '0')}`));
+  });
+  return parts;
+}
+
 /** An element with these attributes (those that are null are left out) and children: elements, or texts. */
 export function element(name, attributes = {}, ...children) {
   const made = document.createElement(name);
   for (const [attribute, value] of Object.entries(attributes)) {
     if (value !== null) made.setAttribute(attribute, value);
   }
-  made.append(...children);
+  made.append(...children.map(escaped));
   return made;
 }
 

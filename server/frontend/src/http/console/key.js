@@ -4,7 +4,7 @@
 
 import { ofBase64, shown } from './bytes.js';
 import { shownDiff } from './diff.js';
-import { editButtons } from './edit.js';
+import { editButtons, restoreButton } from './edit.js';
 import { element, find, hexId } from './element.js';
 import { MAY_BE_OLD, Refusal, ask, range } from './member.js';
 import { shownValue } from './value.js';
@@ -91,7 +91,7 @@ function all(key, found, at) {
   });
   if (version !== '1') more.click();
   return [
-    ...(at ? [element('p', { class: 'note' }, `Value at revision ${at}.`)] : []),
+    ...(at ? [element('p', { class: 'note' }, `Value at revision ${at}. `, restoreButton(found))] : []),
     shownValue(ofBase64(value)),
     ...(at ? [] : [editButtons(found)]),
     element(
@@ -123,8 +123,9 @@ async function before(key, newer) {
   }
 }
 
-function listed({ mod_revision, value }, newer) {
-  const when = element('span', { class: 'note' }, `Revision ${mod_revision}`);
+function listed(old, newer) {
+  const { mod_revision, value } = old;
+  const when = element('span', { class: 'note' }, `Revision ${mod_revision} `, restoreButton(old));
   const diff = element('details', {}, element('summary', { class: 'note' }, `Changes in revision ${newer.mod_revision}`));
   diff.addEventListener('toggle', () => diff.append(shownDiff(ofBase64(value), ofBase64(newer.value))), { once: true });
   return element('li', {}, diff, when, shownValue(ofBase64(value)));

@@ -1,6 +1,7 @@
 // Keys in their order, a page at a time, all or those with a prefix. A link opens one of them beside the list.
 
 import { ofBase64, ofText, prefixRange, shown, successor, toBase64 } from './bytes.js';
+import { create } from './edit.js';
 import { count, element, find, hexId, row } from './element.js';
 import { reloadKey, showKey } from './key.js';
 import { MAY_BE_OLD, range, session } from './member.js';
@@ -118,6 +119,7 @@ form.addEventListener('submit', (event) => {
   else location.hash = addressWith(wanted.contains === '' ? wanted : { ...wanted, view: '' });
 });
 session.addEventListener('keys-changed', () => (isTree || starts.length === 0 ? first() : list(starts.pop())));
+find('#create').addEventListener('click', () => create(prefix));
 after.addEventListener('click', () => next && list(next));
 before.addEventListener('click', () => {
   if (starts.length < 2) return;

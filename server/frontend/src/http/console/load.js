@@ -38,7 +38,7 @@ function draw({ elapsed_ms, clients = [], prefixes = [], watchers = [] }) {
     const rate = (field) => (Number(load[field] ?? 0) * 1000) / Number(elapsed_ms);
     const requests = ['ranges', 'puts', 'deletes', 'txns', 'others'].map((field) => count(Math.ceil(rate(field))));
     const made = row(...names);
-    const texts = [...requests, size(rate('received_bytes')), size(rate('sent_bytes'))];
+    const texts = [...requests, size(rate('received_bytes')), size(rate('sent_bytes')), `${(rate('cost_us') / 10_000).toFixed(1)}%`];
     made.append(...texts.map((text) => element('td', { class: 'number' }, text)));
     return made;
   };
@@ -67,7 +67,7 @@ export async function show() {
     try {
       for await (const report of follow('console/api/top', REQUEST, signal)) {
         draw(report);
-        say('Rates per second on this member, over the last two seconds. Under load they are estimates.');
+        say('Rates per second on this member, over the last two seconds. Under load they are estimates. The cost is the estimated share of one core.');
       }
     } catch (failure) {
       if (signal.aborted) return;

@@ -2,6 +2,7 @@
 //
 // The address after the # says what is seen, so links, the browser's history and reloads all work.
 
+import * as doctor from './doctor.js';
 import { find } from './element.js';
 import * as keys from './keys.js';
 import * as leases from './leases.js';
@@ -14,7 +15,7 @@ import './watch.js';
 
 const sections = Array.from(document.querySelectorAll('[data-page]'));
 /** What a page does when it is opened or left, if it does anything. */
-const OPENED = { keys: keys.show, leases: leases.show, load: load.show };
+const OPENED = { doctor: doctor.show, keys: keys.show, leases: leases.show, load: load.show };
 const LEFT = { leases: leases.hide, load: load.hide };
 
 let page = null;
@@ -78,6 +79,7 @@ session.addEventListener('logged-in', () => {
   button.textContent = 'Log out';
   keys.refresh();
   if (page === 'leases') leases.refresh();
+  if (page === 'doctor') doctor.show();
 });
 // What was seen with the token is not to stay on the screen.
 session.addEventListener('logged-out', () => location.reload());

@@ -81,7 +81,13 @@ func TestOnCallViews(t *testing.T) {
 	checkTreeAndValues(p)
 	checkSearch(p)
 	checkEditing(p, m, lease)
+	checkCreatingAndRestoring(p)
+	checkNames(p, m)
 	checkWatchCounterAndLoad(p, m)
+	p.navigate("#doctor")
+	p.says("#findings", "the cluster has one voter")
+	p.says("#timings tbody", "leader")
+	p.screenshot("doctor")
 }
 
 func checkTreeAndValues(p *page) {
@@ -144,6 +150,49 @@ func checkEditing(p *page, m *member, lease clientv3.LeaseID) {
 	p.says("#page", "No keys")
 	p.click("#key a", "Show its last value")
 	p.says("#key .value", "newer")
+}
+
+// It starts at the last value of the deleted /app/config.
+func checkCreatingAndRestoring(p *page) {
+	p.click("#key button", "Restore")
+	p.click("#change button", "Restore")
+	p.click("#key-list a", "/app/config")
+	p.says("#key", "No earlier versions")
+	p.says("#key .value", "newer")
+
+	p.click("#browse button", "New key")
+	p.do("type", chromedp.SetValue("#change input", "/app/config"), chromedp.SetValue("#change textarea", `{"a": 1,}`))
+	p.click("#change button", "Review")
+	p.says("#change", "not valid JSON")
+	p.click("#change button", "Save anyway")
+	p.says("#change .refusal", "already exists")
+	p.screenshot("create")
+	p.do("type", chromedp.SetValue("#change input", "/app/created"))
+	p.click("#change button", "Save anyway")
+	p.click("#key-list a", "/app/created")
+	p.says("#key .value", `{"a": 1,}`)
+
+	p.navigate("#keys?prefix=/registry/pods/")
+	p.click("#key-list a", "web-0")
+	p.click("#key .versions button", "Restore")
+	p.says("#change .diff ins", "image: nginx:1")
+	p.screenshot("restore")
+	p.click("#change button", "Restore")
+	p.says("#key .value", "image: nginx:1")
+}
+
+func checkNames(p *page, m *member) {
+	m.put("/names/invoice\u202efdp.exe", "{\"a\": \"\u2067\"}")
+	m.put("/names/"+strings.Repeat("long-name-", 6), "")
+	p.do("widen", chromedp.EmulateViewport(1920, 900))
+	for _, view := range []string{"list", "tree"} {
+		p.navigate("#keys?prefix=/names/&view=" + view)
+		p.click("#key-"+view+" a", `invoice\u202efdp.exe`)
+		p.says("#key .value", `\u2067`)
+		p.until(`!/\p{Bidi_Control}/u.test(document.body.innerText)`)
+		p.until("document.querySelectorAll('#key-" + view + " tbody tr').values().every((row) => row.offsetHeight < 45)")
+	}
+	p.screenshot("names")
 }
 
 func checkWatchCounterAndLoad(p *page, m *member) {
