@@ -162,6 +162,7 @@ thread_local! {
     static IN_RUN: Cell<bool> = const { Cell::new(false) };
     /// Where the last panic of this thread was.
     static PANICKED_AT: RefCell<String> = const { RefCell::new(String::new()) };
+    static FIRST_PANIC: RefCell<Option<String>> = const { RefCell::new(None) };
 }
 
 /// A panic of a run is a verdict and is reported once, with all that belongs to it; others are reported as usual.
@@ -172,11 +173,19 @@ fn capture_panics() {
         std::panic::set_hook(Box::new(move |info| {
             if IN_RUN.get() {
                 PANICKED_AT.set(info.location().map(ToString::to_string).unwrap_or_default());
+                FIRST_PANIC
+                    .with_borrow_mut(|first| _ = first.get_or_insert_with(|| panic_text(info.payload())));
             } else {
                 usual(info);
             }
         }));
     });
+}
+
+/// The first panic of this run's thread since the last call, even if it was caught.
+#[doc(hidden)]
+pub fn take_panic() -> Option<String> {
+    FIRST_PANIC.take()
 }
 
 /// The message of this thread's last panic, with its location.
@@ -190,7 +199,7 @@ pub fn panic_text(panic: &(dyn Any + Send)) -> String {
     if text.starts_with(BROKEN) {
         return text.to_owned();
     }
-    format!("{text}{PANICKED}{}", PANICKED_AT.take())
+    format!("{text}{PANICKED}{}", PANICKED_AT.with_borrow(Clone::clone))
 }
 
 /// A case that failed, and what happened in it.

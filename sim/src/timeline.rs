@@ -8,6 +8,7 @@ pub mod words;
 use crate::trace::{Event, Shape};
 use serde::Serialize;
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 /// Events in one file at most, the last ones: a browser still draws them at once.
 const EVENTS_MAX: usize = 40_000;
@@ -54,12 +55,23 @@ type Message<'a> = (u64, usize, Option<u64>, usize, &'static str, &'a str, &'sta
 
 /// The page of a run whose events were kept.
 pub fn page(heading: &Heading, events: &[Event]) -> String {
-    let left_out = events.len().saturating_sub(EVENTS_MAX);
+    page_from(heading, events, None)
+}
+
+/// As [`page`], but the first view begins at `start` instead of ending with the run.
+#[doc(hidden)]
+pub fn page_from(heading: &Heading, events: &[Event], start: Option<Duration>) -> String {
+    let first_in_view = start.map(|start| events.partition_point(|event| event.at < start));
+    let view_ends = first_in_view.and_then(|first| events.get(first + IN_VIEW)).map(micros);
+    let left_out = events.len().saturating_sub(EVENTS_MAX).min(first_in_view.unwrap_or(usize::MAX));
     let lanes = lanes(events);
     let events = &events[left_out..];
     let ends = events.last().map_or(1, micros);
     let begins = events.first().map_or(0, micros);
     let view_begins = events.iter().nth_back(IN_VIEW).map_or(begins, micros);
+    let (view_begins, view_ends) =
+        (start.map_or(view_begins, |start| start.as_micros() as u64), view_ends.unwrap_or(ends));
+    let margin = view_ends.saturating_sub(view_begins) / 20 + 1;
     let (spans, messages) = (spans(events, &lanes), messages(events, &lanes));
     let run = Run {
         title: &heading.title,
@@ -69,7 +81,7 @@ pub fn page(heading: &Heading, events: &[Event]) -> String {
         lanes,
         begins,
         ends,
-        view: (view_begins, ends + (ends - view_begins) / 20 + 1),
+        view: (view_begins, view_ends + margin),
         left_out,
         spans,
         messages,
@@ -129,8 +141,12 @@ fn spans<'a>(events: &'a [Event], lanes: &[&str]) -> Vec<Span<'a>> {
         match event.shape {
             Shape::Begins(kind) => {
                 if kind == "down" {
-                    // Spans of the member end with it.
-                    let on_lane: Vec<_> = open.keys().filter(|(other, _)| *other == lane).copied().collect();
+                    // The spans of a process end with it, but its network stays cut.
+                    let on_lane: Vec<_> = open
+                        .keys()
+                        .filter(|(other, kind)| *other == lane && *kind != "cut")
+                        .copied()
+                        .collect();
                     for key in on_lane {
                         let (begins, what) = open.remove(&key).expect("it was just seen");
                         spans.push((begins, Some(micros(event)), lane, known(key.1), what.to_owned()));

@@ -20,13 +20,18 @@ pub struct Failure {
     /// The command that runs this seed again.
     pub replay: String,
     pub(crate) planned_faults: usize,
-    pub(crate) last_events: Vec<String>,
+    pub(crate) events_title: &'static str,
+    pub(crate) events: Vec<String>,
+    /// Each node's requests and restarts.
+    pub(crate) nodes: Vec<String>,
 }
 
 impl fmt::Display for Failure {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        writeln!(f, "seed {} failed: {}\n\nlast events:", self.seed, self.message)?;
-        self.last_events.iter().try_for_each(|event| writeln!(f, "{event}"))?;
+        writeln!(f, "seed {} failed: {}\n\n{}:", self.seed, self.message, self.events_title)?;
+        self.events.iter().try_for_each(|event| writeln!(f, "{event}"))?;
+        writeln!(f, "\nnodes:")?;
+        self.nodes.iter().try_for_each(|node| writeln!(f, "    {node}"))?;
         writeln!(f, "\nfaults, shrunk from {} to {}:", self.planned_faults, self.faults.len())?;
         for (at, fault) in &self.faults {
             writeln!(f, "    (Duration::from_millis({}), {fault}),", at.as_millis())?;

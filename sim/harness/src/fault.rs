@@ -19,10 +19,31 @@ pub enum FaultKind {
     ClockSkew,
     /// [`Fault::compact`].
     Compact,
+    /// [`Fault::restart`].
+    Restart,
+    /// [`Fault::lose_response`].
+    LoseResponse,
+    /// [`Fault::delay_write`].
+    DelayWrite,
+    /// [`Fault::reset_stream`].
+    ResetStream,
+    /// [`Fault::revoke_lease`].
+    RevokeLease,
+    /// [`Fault::compact_before_resume`].
+    CompactBeforeResume,
 }
 
 impl FaultKind {
-    pub(crate) const ALL: [FaultKind; 6] = [
+    pub(crate) const OF_NODES: [FaultKind; 5] = [
+        FaultKind::LoseResponse,
+        FaultKind::DelayWrite,
+        FaultKind::ResetStream,
+        FaultKind::RevokeLease,
+        FaultKind::CompactBeforeResume,
+    ];
+
+    /// It does not grow, so that a test keeps its faults after an upgrade.
+    pub(crate) const DEFAULT: [FaultKind; 6] = [
         FaultKind::Crash,
         FaultKind::Pause,
         FaultKind::Isolate,
@@ -52,6 +73,18 @@ pub(crate) enum Action {
     ClockRate(u32),
     ClockJump(Duration),
     Compact,
+    Restart,
+    RevokeLease,
+    Call(CallFault),
+}
+
+/// It waits for a call or a message of its node, until the fault period ends.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum CallFault {
+    LoseResponse,
+    DelayWrite(Duration),
+    ResetStream(u32),
+    CompactBeforeResume,
 }
 
 impl Fault {
@@ -93,21 +126,57 @@ impl Fault {
     pub fn compact() -> Fault {
         Fault { target: String::new(), action: Action::Compact }
     }
+
+    /// A member stops gracefully, as in a rolling upgrade, and starts again.
+    pub fn restart(member: &str) -> Fault {
+        Fault { target: member.to_owned(), action: Action::Restart }
+    }
+
+    /// The node's next write is applied, but the call fails with a connection error.
+    pub fn lose_response(node: &str) -> Fault {
+        Fault { target: node.to_owned(), action: Action::Call(CallFault::LoseResponse) }
+    }
+
+    /// The node's next write fails at once with a connection error, and is applied this much later.
+    pub fn delay_write(node: &str, by: Duration) -> Fault {
+        Fault { target: node.to_owned(), action: Action::Call(CallFault::DelayWrite(by)) }
+    }
+
+    /// The node receives this many more messages on its streams, and then the stream of the last one breaks.
+    pub fn reset_stream(node: &str, after_messages: u32) -> Fault {
+        assert!(after_messages > 0, "a stream is reset after at least one message");
+        Fault { target: node.to_owned(), action: Action::Call(CallFault::ResetStream(after_messages)) }
+    }
+
+    /// The lease that the node was granted last is revoked.
+    pub fn revoke_lease(node: &str) -> Fault {
+        Fault { target: node.to_owned(), action: Action::RevokeLease }
+    }
+
+    /// The node's watch streams break. Its next one opens a second late, just after the history was compacted.
+    pub fn compact_before_resume(node: &str) -> Fault {
+        Fault { target: node.to_owned(), action: Action::Call(CallFault::CompactBeforeResume) }
+    }
 }
 
 impl fmt::Display for Fault {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let (name, duration) = match self.action {
-            Action::Crash(duration) => ("crash", duration),
-            Action::Pause(duration) => ("pause", duration),
-            Action::Isolate(duration) => ("isolate", duration),
-            Action::Partition(duration) => ("partition", duration),
-            Action::ClockJump(duration) => ("clock_jump", duration),
-            Action::ClockRate(percent) => {
-                return write!(f, "Fault::clock_rate({:?}, {percent})", self.target);
-            }
+        let ms = |duration: Duration| format!(", Duration::from_millis({})", duration.as_millis());
+        let (name, argument) = match self.action {
+            Action::Crash(duration) => ("crash", ms(duration)),
+            Action::Pause(duration) => ("pause", ms(duration)),
+            Action::Isolate(duration) => ("isolate", ms(duration)),
+            Action::Partition(duration) => ("partition", ms(duration)),
+            Action::ClockJump(duration) => ("clock_jump", ms(duration)),
+            Action::ClockRate(percent) => ("clock_rate", format!(", {percent}")),
             Action::Compact => return f.write_str("Fault::compact()"),
+            Action::Restart => ("restart", String::new()),
+            Action::RevokeLease => ("revoke_lease", String::new()),
+            Action::Call(CallFault::LoseResponse) => ("lose_response", String::new()),
+            Action::Call(CallFault::DelayWrite(by)) => ("delay_write", ms(by)),
+            Action::Call(CallFault::ResetStream(messages)) => ("reset_stream", format!(", {messages}")),
+            Action::Call(CallFault::CompactBeforeResume) => ("compact_before_resume", String::new()),
         };
-        write!(f, "Fault::{name}({:?}, Duration::from_millis({}))", self.target, duration.as_millis())
+        write!(f, "Fault::{name}({:?}{argument})", self.target)
     }
 }

@@ -42,6 +42,32 @@ impl Node {
         self.endpoints.clone()
     }
 
+    /// A client of all members with the default options, for this node's tasks.
+    #[cfg(feature = "etcd-client")]
+    pub async fn client(&self) -> etcd_client::Client {
+        self.client_with(&self.endpoints, crate::ConnectOptions::new()).await
+    }
+
+    /// A client of some of the [`endpoints`](Node::endpoints). Like any other, it connects when it is used.
+    ///
+    /// # Panics
+    /// If there is no endpoint, or one is not a member's.
+    #[cfg(feature = "etcd-client")]
+    #[cfg_attr(not(madsim), expect(unused_variables))]
+    pub async fn client_with(
+        &self,
+        endpoints: &[String],
+        options: crate::ConnectOptions,
+    ) -> etcd_client::Client {
+        #[cfg(madsim)]
+        return crate::client::Client::connect(endpoints, Some(options))
+            .await
+            .unwrap_or_else(|error| panic!("{error}"))
+            .into();
+        #[cfg(not(madsim))]
+        unreachable!("nodes exist only in a simulation")
+    }
+
     /// Whether the recovery period has begun. A load generator can stop then, so that final checks see a settled state.
     pub fn faults_ended(&self) -> bool {
         self.faults_ended.load(Ordering::Relaxed)
@@ -93,6 +119,7 @@ where
 
 impl Scenario {
     /// Adds a process of the application. `main` is called again after a crash, and one second after it returns an error.
+    /// The run fails if it always returns an error and never gets a response.
     pub fn node<F>(&mut self, name: &str, main: impl Fn(Node) -> F + Send + Sync + 'static)
     where
         F: Future<Output: Exit> + Send + 'static,

@@ -20,6 +20,7 @@ pub struct Simulation {
     pub(crate) kinds: Vec<FaultKind>,
     pub(crate) script: Option<Vec<(Duration, Fault)>>,
     pub(crate) repeats_every: u64,
+    pub(crate) watchdog: Duration,
 }
 
 /// A summary of runs that all passed.
@@ -30,6 +31,10 @@ pub struct Report {
     pub seeds: u64,
     /// Their total simulated time, without the repeated runs.
     pub simulated: Duration,
+    /// The messages that the nodes sent to the members.
+    pub requests: u64,
+    /// How often a node started again, after a crash or an error.
+    pub restarts: u64,
 }
 
 impl Default for Simulation {
@@ -39,16 +44,18 @@ impl Default for Simulation {
 }
 
 impl Simulation {
-    /// Three members and 100 seeds, each with 20 s of random faults of all kinds and 15 s of recovery.
+    /// Three members and 100 seeds, each with 20 s of crashes, pauses, isolation, partitions, clock skew and compactions, and
+    /// 15 s of recovery.
     pub fn new() -> Simulation {
         Simulation {
             members: 3,
             seeds: 0..100,
             fault_period: Duration::from_secs(20),
             recovery_period: Duration::from_secs(15),
-            kinds: FaultKind::ALL.to_vec(),
+            kinds: FaultKind::DEFAULT.to_vec(),
             script: None,
             repeats_every: 10,
+            watchdog: Duration::from_secs(15),
         }
     }
 
@@ -78,6 +85,16 @@ impl Simulation {
         Simulation { kinds: kinds.into_iter().collect(), script: None, ..self }
     }
 
+    /// Draws random faults of every kind, including those that later releases add.
+    pub fn all_faults(self) -> Simulation {
+        self.faults(FaultKind::DEFAULT.into_iter().chain([FaultKind::Restart]).chain(FaultKind::OF_NODES))
+    }
+
+    /// Fails a run whose simulated time stands still for this much real time, 15 s by default.
+    pub fn watchdog(self, watchdog: Duration) -> Simulation {
+        Simulation { watchdog, ..self }
+    }
+
     /// Injects exactly these faults, each at its time after the nodes start. The seed still decides delays and scheduling.
     pub fn script(self, faults: impl IntoIterator<Item = (Duration, Fault)>) -> Simulation {
         Simulation { script: Some(faults.into_iter().collect()), ..self }
@@ -94,8 +111,11 @@ impl Simulation {
     /// With the [`Failure`], or as [`try_run`](Simulation::try_run).
     #[track_caller]
     pub fn run(self, setup: impl Fn(&mut Scenario) + Send + Sync + 'static) {
-        if let Err(failure) = self.try_run(setup) {
-            panic!("{failure}");
+        match self.try_run(setup) {
+            Ok(Report { seeds, requests, restarts, .. }) => {
+                println!("{seeds} seeds passed, with {requests} requests and {restarts} restarts")
+            }
+            Err(failure) => panic!("{failure}"),
         }
     }
 

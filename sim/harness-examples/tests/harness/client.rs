@@ -1,19 +1,20 @@
-//! The simulated client, without faults and under each kind of fault.
+//! The simulated client, without faults and under each kind of fault. These nodes use madsim-tokio and
+//! detcd-etcd-client, as tests for release bfecb36e do.
 
 use detcd_harness::{Fault, Node, Scenario, Simulation};
 use etcd_client::{
     Client, Compare, CompareOp, ConnectOptions, Error, EventType, GetOptions, LockOptions, ProclaimOptions,
     ResignOptions, Txn, TxnOp, WatchOptions,
 };
+use madsim_tokio::time::{Instant, sleep, timeout};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
 use std::time::Duration;
-use tokio::time::{Instant, sleep, timeout};
 
-const SECOND: Duration = Duration::from_secs(1);
+pub(crate) const SECOND: Duration = Duration::from_secs(1);
 
 /// Runs `main` as the node `app`, which must finish without an error. The faults begin after one second.
-fn run<F>(faults: &[Fault], main: impl Fn(Node) -> F + Copy + Send + Sync + 'static)
+pub(crate) fn run<F>(faults: &[Fault], main: impl Fn(Node) -> F + Copy + Send + Sync + 'static)
 where
     F: Future<Output = Result<(), Error>> + Send + 'static,
 {

@@ -1,13 +1,13 @@
 //! What the harness reports.
 
 use detcd_harness::{Fault, Simulation};
-use std::sync::atomic::{AtomicU64, Ordering};
+use madsim_tokio::time::{Instant, sleep};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
-use tokio::time::{Instant, sleep};
 
 const SECOND: Duration = Duration::from_secs(1);
 
-fn brief() -> Simulation {
+pub(crate) fn brief() -> Simulation {
     Simulation::new().members(1).seeds(7..8).fault_period(5 * SECOND).recovery_period(SECOND)
 }
 
@@ -33,6 +33,8 @@ fn a_report_has_the_seed_the_needed_fault_the_replay_and_the_timeline() {
     for part in [
         "seed 7 failed: the node overslept\nasserted at ",
         "app     woke up",
+        "2.0000 nemesis Fault::pause",
+        "app: 0 requests, 0 responses, 0 restarts",
         "shrunk from 3 to 1:\n    (Duration::from_millis(2000), Fault::pause(\"app\", Duration::from_millis(2000))),",
         "replay: DETCD_SEED=7 RUSTFLAGS=\"--cfg madsim",
         "cargo test -- --exact failures::a_report_has",
@@ -62,7 +64,7 @@ fn a_final_check_that_hangs_and_a_panic_in_a_spawned_task_fail_the_run() {
         .try_run(|scenario| scenario.final_check("it ends", |_| std::future::pending::<()>()));
     assert!(hung.unwrap_err().message.contains("it ends, but the check did not finish"));
     let panicked = brief().faults([]).try_run(|scenario| {
-        scenario.node("app", async |_| tokio::spawn(async { assert_eq!("spawned", "task") }).await);
+        scenario.node("app", async |_| madsim_tokio::spawn(async { assert_eq!("spawned", "task") }).await);
     });
     assert!(panicked.unwrap_err().message.contains("spawned"));
 }
@@ -81,4 +83,83 @@ fn hash_order_and_time_repeat() {
             node.note(format_args!("{numbers:?} at {:?}", std::time::SystemTime::now()));
         });
     });
+}
+
+#[test]
+fn a_node_that_never_works_fails_the_run() {
+    let failure = brief().faults([]).try_run(|scenario| scenario.node("app", async |_| Err("no config")));
+    let text = failure.unwrap_err().to_string();
+    assert!(
+        text.contains("app failed at every start") && text.contains("0 requests, 0 responses, 5 restarts"),
+        "{text}"
+    );
+    let failure = brief().faults([]).try_run(|scenario| {
+        scenario.node("app", async |_| {
+            while etcd_client::Client::connect(["localhost:2379"], None).await.is_err() {
+                sleep(SECOND).await;
+            }
+        });
+    });
+    assert!(failure.unwrap_err().message.contains("app never connected"));
+    let report = brief().faults([]).try_run(|scenario| {
+        scenario.node("app", async |node| node.client().await.get("key", None).await.map(drop));
+    });
+    assert_eq!(report.map(|report| (report.requests, report.restarts)).unwrap(), (1, 0));
+}
+
+#[test]
+fn a_loop_that_spins_is_reported_with_its_last_events() {
+    static IS_OVER: AtomicBool = AtomicBool::new(false);
+    let failure =
+        brief().script([(SECOND, Fault::crash("m0", SECOND))]).watchdog(3 * SECOND).try_run(|scenario| {
+            scenario.node("app", async |node| {
+                let mut watch = node.client().await.watch("key", None).await.unwrap();
+                while !IS_OVER.load(Ordering::Relaxed) {
+                    _ = watch.message().await;
+                }
+            });
+        });
+    IS_OVER.store(true, Ordering::Relaxed);
+    let text = failure.unwrap_err().to_string();
+    assert!(
+        text.contains("seed 7 failed: simulated time has stopped") && text.contains("loses its Watch call"),
+        "{text}"
+    );
+    let failure = brief().faults([]).try_run(|scenario| {
+        scenario.node("app", async |node| {
+            while !node.faults_ended() {
+                tokio::task::yield_now().await;
+            }
+        });
+    });
+    assert!(failure.unwrap_err().message.contains("node app spins"));
+}
+
+#[test]
+fn the_report_of_a_final_check_begins_at_the_fault() {
+    let failure = brief().script([(SECOND, Fault::isolate("app", 2 * SECOND))]).try_run(|scenario| {
+        scenario.node("app", async |node| {
+            let mut client = node.client().await;
+            while tokio::time::timeout(SECOND, client.put("key", "value", None)).await.is_ok() {
+                sleep(SECOND / 3).await;
+            }
+        });
+        scenario.final_check("it keeps writing", async |node| {
+            assert!(node.client().await.get("key", None).await.unwrap().kvs()[0].version() > 10);
+        });
+    });
+    let failure = failure.unwrap_err();
+    let text = failure.to_string();
+    for part in [
+        "events from the first fault:\n    1.0000 nemesis Fault::isolate",
+        r#"to m0: Put key: "key" value: "value""#,
+    ] {
+        assert!(text.contains(part), "{part:?} is not in:\n{text}");
+    }
+    // The node exits while it is isolated.
+    assert!(
+        std::fs::read_to_string(failure.timeline.unwrap())
+            .unwrap()
+            .contains(r"is isolated\nis no longer isolated")
+    );
 }

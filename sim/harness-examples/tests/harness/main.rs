@@ -2,8 +2,11 @@
 
 #![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 
+mod call_faults;
 mod client;
 mod failures;
+mod fidelity;
+mod plain_tokio;
 mod released_api;
 
 use detcd_harness::Simulation;
@@ -20,7 +23,7 @@ fn check(example: Example, invariant: &str) {
         failure.message,
         "the printed faults reproduce it"
     );
-    Simulation::new().seeds(0..20).run(move |scenario| example(scenario, Version::Fixed));
+    Simulation::new().seeds(0..20).all_faults().run(move |scenario| example(scenario, Version::Fixed));
 }
 
 #[test]

@@ -1,14 +1,15 @@
 //! Stands in for tonic's balanced channel, with its behavior: each call goes to a random endpoint, and is never retried.
 
 use super::ConnectOptions;
-use crate::driver::lock;
-use crate::driver::network::{Call, Frame, Route};
+use crate::driver::call::{Call, Lost, Responses};
+use crate::driver::network::{Frame, Route};
 use crate::driver::world::World;
+use crate::driver::{lock, methods};
 use bytes::{Buf, BufMut, Bytes};
 use futures_util::{Stream, StreamExt, stream};
-use http::{HeaderMap, HeaderValue, Request, Response};
+use http::{HeaderMap, Request, Response};
 use http_body_util::{BodyExt, StreamBody};
-use std::future::{pending, ready};
+use std::future::ready;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 use tonic::Status;
@@ -17,6 +18,8 @@ use tower::BoxError;
 
 /// A compression flag and a length.
 const PREFIX_BYTES: usize = 5;
+const RESET: &str = "transport error: connection reset";
+const KEEP_ALIVE: &str = "http2 error: keep-alive timed out";
 
 pub(super) struct Balancer {
     world: Arc<World>,
@@ -49,47 +52,44 @@ impl Balancer {
             *lock(connected) =
                 Some(answered.and(route.process()).ok_or_else(|| Status::unavailable("tcp connect error"))?);
         }
-        let (head, body) = request.into_parts();
-        let mut call = route.call(head.uri.path(), self.options.requires_leader, messages(body))?;
+        let ((head, body), options) = (request.into_parts(), &self.options);
+        let (method, requires_leader) = (methods::find(head.uri.path()), options.requires_leader);
+        let call = Call { route: route.clone(), method, requires_leader, keep_alive: options.keep_alive };
+        let mut responses = call.start(messages(body).boxed());
         // The timeout covers the response headers, and so not the rest of a stream.
-        let first = within(self.options.timeout, self.receive(index, &mut call)).await;
-        if let Frame::End(Err(status)) = first.ok_or_else(|| Status::cancelled("Timeout expired"))? {
-            return Err(status.into());
+        let first = within(options.timeout, self.receive(index, &mut responses)).await;
+        match first.ok_or_else(|| Status::cancelled("Timeout expired"))? {
+            Ok(Frame::End(Err(status))) => return Ok(status.into_http()),
+            Ok(_) => {}
+            Err(Lost::Reset) => return Err(Status::unknown(RESET).into()),
+            Err(Lost::KeepAlive) => return Err(Status::unavailable(KEEP_ALIVE).into()),
         }
-        let frames = stream::unfold(Some((self, call)), move |open| async move {
-            let (balancer, mut call) = open?;
-            Some(match balancer.receive(index, &mut call).await {
-                Frame::Message(message) => {
-                    (Ok(http_body::Frame::data(prefixed(&message))), Some((balancer, call)))
+        let frames = stream::unfold(Some((self, responses)), move |open| async move {
+            let (balancer, mut responses) = open?;
+            Some(match balancer.receive(index, &mut responses).await {
+                Ok(Frame::Message(message)) => {
+                    (Ok(http_body::Frame::data(prefixed(&message))), Some((balancer, responses)))
                 }
-                Frame::End(Err(status)) => (Err(status), None),
-                Frame::End(Ok(())) | Frame::Headers => {
-                    let trailers =
-                        HeaderMap::from_iter([(Status::GRPC_STATUS, HeaderValue::from_static("0"))]);
-                    (Ok(http_body::Frame::trailers(trailers)), None)
+                Ok(Frame::End(ended)) => {
+                    let mut trailers = HeaderMap::new();
+                    let added = ended.err().unwrap_or_else(|| Status::ok("")).add_header(&mut trailers);
+                    (added.map(|()| http_body::Frame::trailers(trailers)), None)
                 }
+                Ok(Frame::Headers) => unreachable!("the headers come first"),
+                Err(Lost::Reset) => (Err(Status::unknown(RESET)), None),
+                Err(Lost::KeepAlive) => (Err(Status::unknown(KEEP_ALIVE)), None),
             })
         });
-        Ok(Response::new(Body::new(StreamBody::new(frames))))
+        // tonic polls the body again after an error.
+        Ok(Response::new(Body::new(StreamBody::new(frames.fuse()))))
     }
 
-    /// A lost connection ends the call with an error.
-    async fn receive(&self, index: usize, call: &mut Call) -> Frame {
-        let (route, connected) = &self.routes[index];
-        let keepalive_fails = async {
-            let Some((interval, timeout)) = self.options.keep_alive else { return pending().await };
-            route.keepalive_fails(interval, timeout).await;
-        };
-        let status = tokio::select! {
-            biased;
-            frame = call.responses.receive() => match frame {
-                Some(frame) => return frame,
-                None => Status::unknown("transport error: connection reset"),
-            },
-            () = keepalive_fails => Status::unavailable("http2 error: keep-alive timed out"),
-        };
-        *lock(connected) = None;
-        Frame::End(Err(status))
+    async fn receive(&self, index: usize, responses: &mut Responses) -> Result<Frame, Lost> {
+        responses
+            .recv()
+            .await
+            .unwrap_or(Err(Lost::Reset))
+            .inspect_err(|_| *lock(&self.routes[index].1) = None)
     }
 }
 

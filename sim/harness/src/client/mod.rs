@@ -1,7 +1,9 @@
 //! The `etcd-client` crate over the simulated network. Requests and responses go through the real crate; only connecting is
-//! replaced. Methods for auth, membership and maintenance are absent.
+//! replaced.
 
 mod channel;
+
+pub use crate::options::ConnectOptions;
 
 use crate::driver::network::Route;
 use crate::driver::world::World;
@@ -13,64 +15,31 @@ use etcd_client::{
     ProclaimOptions, ProclaimResponse, PutOptions, PutResponse, ResignOptions, ResignResponse, Txn,
     TxnResponse, UnlockResponse, WatchClient, WatchOptions, WatchStream,
 };
-use std::time::Duration;
+use std::ops::{Deref, DerefMut};
 use tower::util::BoxCloneSyncService;
-
-/// The options that affect a simulated connection. Those for credentials, TLS and TCP are accepted and ignored, because the
-/// simulated cluster has neither auth nor TLS.
-#[derive(Clone, Debug, Default)]
-#[must_use]
-pub struct ConnectOptions {
-    timeout: Option<Duration>,
-    connect_timeout: Option<Duration>,
-    keep_alive: Option<(Duration, Duration)>,
-    requires_leader: bool,
-}
-
-impl ConnectOptions {
-    pub const fn new() -> ConnectOptions {
-        ConnectOptions { timeout: None, connect_timeout: None, keep_alive: None, requires_leader: false }
-    }
-
-    pub fn with_timeout(self, timeout: Duration) -> ConnectOptions {
-        ConnectOptions { timeout: Some(timeout), ..self }
-    }
-
-    pub fn with_connect_timeout(self, timeout: Duration) -> ConnectOptions {
-        ConnectOptions { connect_timeout: Some(timeout), ..self }
-    }
-
-    pub fn with_keep_alive(self, interval: Duration, timeout: Duration) -> ConnectOptions {
-        ConnectOptions { keep_alive: Some((interval, timeout)), ..self }
-    }
-
-    pub fn with_require_leader(self, requires_leader: bool) -> ConnectOptions {
-        ConnectOptions { requires_leader, ..self }
-    }
-
-    pub fn with_user(self, _name: impl Into<String>, _password: impl Into<String>) -> ConnectOptions {
-        self
-    }
-
-    pub fn with_auto_token_refresh(self, _enabled: bool) -> ConnectOptions {
-        self
-    }
-
-    pub fn with_tls<T>(self, _tls: T) -> ConnectOptions {
-        self
-    }
-
-    pub fn with_tcp_keepalive(self, _idle: Duration) -> ConnectOptions {
-        self
-    }
-
-    pub fn with_keep_alive_while_idle(self, _enabled: bool) -> ConnectOptions {
-        self
-    }
-}
 
 #[derive(Clone)]
 pub struct Client(etcd_client::Client);
+
+impl From<Client> for etcd_client::Client {
+    fn from(client: Client) -> etcd_client::Client {
+        client.0
+    }
+}
+
+impl Deref for Client {
+    type Target = etcd_client::Client;
+
+    fn deref(&self) -> &etcd_client::Client {
+        &self.0
+    }
+}
+
+impl DerefMut for Client {
+    fn deref_mut(&mut self) -> &mut etcd_client::Client {
+        &mut self.0
+    }
+}
 
 macro_rules! delegate {
     ($($name:ident($($argument:ident: $type:ty),*) -> $response:ty;)*) => {
@@ -101,7 +70,9 @@ impl Client {
             };
             Ok(Route::new(world.clone(), &node, place.ok_or_else(unknown)?))
         };
-        let routes = endpoints.as_ref().iter().map(route).collect::<Result<Vec<_>, Error>>()?;
+        let routes = endpoints.as_ref().iter().map(route).collect::<Result<Vec<_>, Error>>();
+        let routes = routes
+            .inspect_err(|error| world.tally(&node, |tally| tally.connect_error = Some(error.to_string())))?;
         if routes.is_empty() {
             return Err(Error::InvalidArgs("empty endpoints".to_owned()));
         }

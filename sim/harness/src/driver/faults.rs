@@ -4,7 +4,8 @@ use super::plan::{FAULT_LANE, LEADER, member_name};
 use super::run::Plan;
 use super::world::World;
 use crate::fault::{Action, Fault};
-use detcd_engine::request::{Call, CompactRequest};
+use detcd_engine::ids::LeaseId;
+use detcd_engine::request::Request;
 use detcd_sim::clock::simulated_now;
 use detcd_sim::nemesis;
 use detcd_sim::network::Link;
@@ -22,12 +23,13 @@ pub(super) async fn sleep_until(time: Duration) {
 /// Returns at the end of the period, with everything healed.
 pub(super) async fn inject_all(world: &Arc<World>, faults: Plan, period: Duration) {
     let start = simulated_now();
+    world.begin_faults(period);
     for (at, fault) in faults {
         sleep_until(start + at).await;
         world.trace.event(FAULT_LANE, format_args!("{fault}"), &[]);
         // A member that is ready now keeps listening, even if this fault takes its leader away.
         (0..world.cluster.size()).for_each(|place| _ = world.listening_process(place));
-        inject(world, &fault, period - at);
+        inject(world, &fault);
     }
     sleep_until(start + period).await;
     world.trace.event(FAULT_LANE, format_args!("the faults end"), &[]);
@@ -35,10 +37,9 @@ pub(super) async fn inject_all(world: &Arc<World>, faults: Plan, period: Duratio
     world.end_faults();
 }
 
-/// The fault lasts no longer than `remaining`.
-fn inject(world: &Arc<World>, Fault { target, action }: &Fault, remaining: Duration) {
+fn inject(world: &Arc<World>, Fault { target, action }: &Fault) {
     let cluster = &world.cluster;
-    let until = |duration: Duration| simulated_now() + duration.min(remaining);
+    let until = |duration: Duration| simulated_now() + world.within_faults(duration);
     let member = match target.as_str() {
         LEADER | "" => match cluster.leader() {
             Some((leader, _)) => Some(leader),
@@ -51,10 +52,20 @@ fn inject(world: &Arc<World>, Fault { target, action }: &Fault, remaining: Durat
             Action::Crash(duration) => world.crash_node(target, until(duration)),
             Action::Pause(duration) => world.pause_node(target, until(duration)),
             Action::Isolate(duration) => world.isolate(target, until(duration)),
+            Action::Call(fault) => world.traps(target, |traps| traps.arm(fault)),
+            Action::RevokeLease => {
+                let (Some(id), world) = (world.traps(target, |traps| traps.newest_lease), Arc::clone(world))
+                else {
+                    return;
+                };
+                madsim::task::spawn(
+                    async move { world.operate(|_| Request::LeaseRevoke(LeaseId(id))).await },
+                );
+            }
             _ => unreachable!("the plan was validated"),
         };
     };
-    let ms = |duration: Duration| duration.min(remaining).as_millis() as u64;
+    let ms = |duration: Duration| world.within_faults(duration).as_millis() as u64;
     let cut = |duration| {
         let links = Link::all(cluster.size()).filter(|link| link.from == member || link.to == member);
         MemberFault::Cut { links: links.collect(), for_ms: ms(duration) }
@@ -72,13 +83,12 @@ fn inject(world: &Arc<World>, Fault { target, action }: &Fault, remaining: Durat
         Action::Partition(duration) => cut(duration),
         Action::ClockRate(percent) => MemberFault::ClockRate { member, micros_per_second: percent * 10_000 },
         Action::ClockJump(by) => MemberFault::ClockJump { member, by_ms: by.as_millis() as u64 },
+        Action::Restart => MemberFault::StopInOrder { member },
         Action::Compact => {
-            let Some(leader) = cluster.handle(member) else { return };
-            let compact = CompactRequest { revision: leader.status().revision, physical: false };
-            // It fails if the leader is deposed, or if nothing was written since the last compaction.
-            madsim::task::spawn(async move { _ = leader.request(compact.into_request(), false).await });
-            return;
+            let world = Arc::clone(world);
+            return drop(madsim::task::spawn(async move { world.compact().await }));
         }
+        Action::Call(_) | Action::RevokeLease => unreachable!("the plan was validated"),
     };
     nemesis::inject(cluster, fault);
 }

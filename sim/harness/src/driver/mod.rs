@@ -1,24 +1,33 @@
 //! Runs seeds in parallel, and turns the first failure into a report.
 
+pub(crate) mod call;
+mod call_faults;
+mod describe;
 mod events;
+mod excerpt;
 mod faults;
-mod methods;
+pub(crate) mod methods;
 pub(crate) mod network;
 mod plan;
+mod process;
 mod report;
 mod run;
+mod runtime;
+mod tally;
+mod watchdog;
 pub(crate) mod world;
 
 use crate::failure::Failure;
 use crate::scenario::Scenario;
 use crate::simulation::{Report, Simulation};
 use detcd_sim::trace::Trace;
-use run::Run;
+use run::{FINAL_CHECK_LANE, Run};
 use std::num::NonZero;
 use std::ops::Range;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
+use tally::Tallies;
 
 pub(crate) type Setup = Arc<dyn Fn(&mut Scenario) + Send + Sync>;
 
@@ -39,6 +48,7 @@ fn seeds(simulation: &Simulation) -> Range<u64> {
 }
 
 pub(crate) fn run_seeds(simulation: &Simulation, setup: &Setup) -> Result<Report, Box<Failure>> {
+    describe::prepare();
     let seeds = seeds(simulation);
     let (next, first_failed, report) =
         (AtomicU64::new(seeds.start), AtomicU64::new(seeds.end), Mutex::new(Report::default()));
@@ -50,9 +60,13 @@ pub(crate) fn run_seeds(simulation: &Simulation, setup: &Setup) -> Result<Report
         {
             let run = Run { simulation, setup, seed, faults: simulation.script.clone() };
             match check(&run, (seed - seeds.start).is_multiple_of(simulation.repeats_every)) {
-                Ok(simulated) => {
+                Ok((simulated, tallies)) => {
                     let mut report = lock(&report);
                     (report.seeds, report.simulated) = (report.seeds + 1, report.simulated + simulated);
+                    for (_, tally) in tallies.iter().filter(|(name, _)| *name != FINAL_CHECK_LANE) {
+                        report.requests += tally.requests;
+                        report.restarts += tally.restarts;
+                    }
                 }
                 Err(message) => {
                     first_failed.fetch_min(seed, Ordering::Relaxed);
@@ -70,13 +84,13 @@ pub(crate) fn run_seeds(simulation: &Simulation, setup: &Setup) -> Result<Report
     }
 }
 
-/// Returns the simulated time.
-fn check(run: &Run<'_>, repeats: bool) -> Result<Duration, String> {
+/// Returns the simulated time, and what the nodes did.
+fn check(run: &Run<'_>, repeats: bool) -> Result<(Duration, Tallies), String> {
     let trace = || if repeats { Trace::keeping() } else { Trace::default() };
     let first = run.execute(trace());
     let simulated = first.result.clone()?;
     if repeats && let Some(difference) = report::difference(&first, &run.execute(trace())) {
         return Err(difference);
     }
-    Ok(simulated)
+    Ok((simulated, first.tallies))
 }

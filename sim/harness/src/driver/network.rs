@@ -1,33 +1,29 @@
-//! Carries gRPC calls between application nodes and members.
+//! Ordered pipes between application nodes and members.
 //!
-//! A call is a pair of ordered pipes, and a task on the member's host. As with TCP, nothing is lost while the network is cut:
-//! messages, and the news that the other side is gone, arrive when it heals.
+//! As with TCP, nothing is lost while the network is cut: messages, and the news that the other side is gone, arrive when
+//! it heals.
 
+use super::describe;
 use super::faults::sleep_until;
-use super::methods::{self, Described, Method};
+use super::methods::Method;
 use super::plan::member_name;
 use super::world::World;
 use bytes::Bytes;
 use detcd_sim::clock::simulated_now;
-use futures_util::stream::{self, Stream, StreamExt};
 use madsim::time::sleep;
-use server_sim::callers::Proof;
-use server_sim::grpc::{Service, ServiceConfig, service};
 use std::fmt::{self, Display};
-use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
-use tokio::sync::{mpsc, oneshot};
-use tonic::codegen::http::uri::PathAndQuery;
-use tonic::{Request, Status};
+use tokio::sync::mpsc;
+use tonic::Status;
 
 /// The path between a node and a member.
 #[derive(Clone)]
 pub(crate) struct Route {
-    world: Arc<World>,
-    node: Arc<str>,
-    member: Arc<str>,
-    place: usize,
+    pub(super) world: Arc<World>,
+    pub(super) node: Arc<str>,
+    pub(super) member: Arc<str>,
+    pub(super) place: usize,
 }
 
 /// What a pipe carries. Requests are only messages.
@@ -50,33 +46,30 @@ struct Ends {
     route: Route,
     from: Arc<str>,
     to: Arc<str>,
-    describe: fn(&[u8]) -> String,
+    method: &'static Method,
+    is_request: bool,
 }
 
-struct Sender(Ends, mpsc::UnboundedSender<Packet>);
+pub(super) struct Sender(Ends, mpsc::UnboundedSender<Packet>);
 
-pub(crate) struct Receiver(Ends, mpsc::UnboundedReceiver<Packet>);
-
-/// The client's end of a call. Dropping it cancels the call.
-pub(crate) struct Call {
-    pub(crate) responses: Receiver,
-    _cancel: oneshot::Sender<()>,
-}
+pub(super) struct Receiver(Ends, mpsc::UnboundedReceiver<Packet>);
 
 struct Words<'a>(&'a Ends, &'a Frame);
 
 impl Display for Words<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self.1 {
-            Frame::Message(bytes) => Described(self.0.describe, bytes).fmt(f),
-            Frame::End(Err(status)) => write!(f, "{:?}: {}", status.code(), status.message()),
+            Frame::Message(bytes) => describe::message(self.0.method.path, self.0.is_request, bytes).fmt(f),
+            Frame::End(Err(status)) => {
+                write!(f, "{} fails with {:?}: {}", self.0.method.name(), status.code(), status.message())
+            }
             Frame::Headers | Frame::End(Ok(())) => Ok(()),
         }
     }
 }
 
 impl Sender {
-    fn send(&self, frame: Frame) {
+    pub(super) fn send(&self, frame: Frame) {
         let Sender(ends @ Ends { route, from, to, .. }, packets) = self;
         let mut identity = route.world.trace.events().to_le_bytes().to_vec();
         match &frame {
@@ -94,7 +87,7 @@ impl Sender {
 
 impl Receiver {
     /// `None` once the sender is gone. Not cancel safe.
-    pub(crate) async fn receive(&mut self) -> Option<Frame> {
+    pub(super) async fn receive(&mut self) -> Option<Frame> {
         let Receiver(ends, packets) = self;
         let packet = packets.recv().await;
         ends.route
@@ -117,7 +110,7 @@ impl Route {
         Route { world, node: node.into(), member: member_name(place).into(), place }
     }
 
-    fn delay(&self) -> Duration {
+    pub(super) fn delay(&self) -> Duration {
         self.world.random(|random| random.delay(Duration::from_micros(500)))
     }
 
@@ -155,81 +148,11 @@ impl Route {
         }
     }
 
-    fn pipe(&self, from: &Arc<str>, to: &Arc<str>, describe: fn(&[u8]) -> String) -> (Sender, Receiver) {
-        let ends = Ends { route: self.clone(), from: Arc::clone(from), to: Arc::clone(to), describe };
+    pub(super) fn pipe(&self, method: &'static Method, is_request: bool) -> (Sender, Receiver) {
+        let [from, to] =
+            if is_request { [&self.node, &self.member] } else { [&self.member, &self.node] }.map(Arc::clone);
+        let ends = Ends { route: self.clone(), from, to, method, is_request };
         let (sender, receiver) = mpsc::unbounded_channel();
         (Sender(ends.clone(), sender), Receiver(ends, receiver))
     }
-
-    /// Starts a call from the current task's node.
-    pub(crate) fn call(
-        &self,
-        path: &str,
-        requires_leader: bool,
-        requests: impl Stream<Item = Bytes> + Send + 'static,
-    ) -> Result<Call, Status> {
-        let (method, cluster) = (methods::find(path)?, &self.world.cluster);
-        let (Some(host), Some(member), Some(_)) =
-            (cluster.node(self.place), cluster.handle(self.place), self.process())
-        else {
-            return Err(Status::unavailable("tcp connect error"));
-        };
-        let (request_sender, request_receiver) = self.pipe(&self.node, &self.member, method.describe_request);
-        let (response_sender, responses) = self.pipe(&self.member, &self.node, method.describe_response);
-        let ((_cancel, cancelled), route) = (oneshot::channel(), self.clone());
-        madsim::task::spawn(async move {
-            let mut requests = pin!(requests.take_until(request_sender.1.closed()));
-            while let Some(request) = requests.next().await {
-                request_sender.send(Frame::Message(request));
-            }
-        });
-        let service = service(
-            member.on_behalf_of(Proof::None),
-            ServiceConfig { txn_ops_max: 128, learner_serves_reads: false },
-        );
-        let reset = async move {
-            _ = cancelled.await;
-            // It follows the requests, so a write that timed out at the client can still be applied.
-            route.round_trip().await;
-            sleep(route.delay()).await;
-        };
-        host.spawn(async move {
-            tokio::select! {
-                biased;
-                ended = serve(&service, method, requires_leader, request_receiver, &response_sender) => response_sender.send(Frame::End(ended)),
-                () = reset => {}
-            }
-        });
-        Ok(Call { responses, _cancel })
-    }
-}
-
-async fn serve(
-    service: &Service,
-    method: &'static Method,
-    requires_leader: bool,
-    requests: Receiver,
-    responses: &Sender,
-) -> Result<(), Status> {
-    let requests = stream::unfold(requests, async |mut requests| match requests.receive().await? {
-        Frame::Message(bytes) => Some(((method.decode_request)(bytes), requests)),
-        Frame::Headers | Frame::End(_) => None,
-    });
-    // The headers travel with the first message. The simulated server panics if a unary call has none.
-    let mut requests = requests.boxed().peekable();
-    std::pin::Pin::new(&mut requests)
-        .peek()
-        .await
-        .ok_or_else(|| Status::cancelled("the call has no request"))?;
-    let mut request = Request::new(requests.boxed());
-    if requires_leader {
-        request.metadata_mut().insert("hasleader", "true".parse().expect("it is ASCII"));
-    }
-    let mut messages =
-        detcd_sim::served::call(service, PathAndQuery::from_static(method.path), request).await?.into_inner();
-    responses.send(Frame::Headers);
-    while let Some(message) = messages.next().await {
-        responses.send(Frame::Message((method.encode_response)(message?)));
-    }
-    Ok(())
 }

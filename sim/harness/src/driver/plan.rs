@@ -19,6 +19,7 @@ pub(super) fn member_name(place: usize) -> String {
 pub(super) fn draw(simulation: &Simulation, seed: u64, nodes: &[Process]) -> Plan {
     let (mut random, mut kinds) = (Seed(seed).stream("harness/plan"), simulation.kinds.clone());
     let period_ms = simulation.fault_period.as_millis() as u64;
+    kinds.retain(|kind| !FaultKind::OF_NODES.contains(kind) || nodes.iter().any(|node| !node.is_reliable));
     if kinds.is_empty() || period_ms == 0 {
         return Plan::new();
     }
@@ -48,6 +49,12 @@ fn draw_fault(kind: FaultKind, members: usize, nodes: &[&str], random: &mut Stre
         FaultKind::ClockSkew if random.happens(500_000) => Fault::clock_jump(&member, duration),
         FaultKind::ClockSkew => Fault::clock_rate(&member, random.within(80..121) as u32),
         FaultKind::Compact => Fault::compact(),
+        FaultKind::Restart => Fault::restart(&member),
+        FaultKind::LoseResponse => Fault::lose_response(random.pick(nodes)),
+        FaultKind::DelayWrite => Fault::delay_write(random.pick(nodes), duration),
+        FaultKind::ResetStream => Fault::reset_stream(random.pick(nodes), random.within(1..5) as u32),
+        FaultKind::RevokeLease => Fault::revoke_lease(random.pick(nodes)),
+        FaultKind::CompactBeforeResume => Fault::compact_before_resume(random.pick(nodes)),
     }
 }
 
@@ -62,7 +69,8 @@ pub(super) fn validate(simulation: &Simulation, nodes: &[Process], faults: &Plan
     }
     for (at, fault) in faults {
         let targets = match fault.action {
-            Action::Crash(_) | Action::Pause(_) | Action::Isolate(_) => &names,
+            Action::Crash(_) | Action::Pause(_) | Action::Isolate(_) => &names[..],
+            Action::Call(_) | Action::RevokeLease => &names[members.len()..],
             _ => &members,
         };
         if fault.action != Action::Compact && !targets.contains(&fault.target) {

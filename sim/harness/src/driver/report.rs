@@ -1,19 +1,32 @@
 //! Explains a failure: checks that it repeats, shrinks its faults, and writes the timeline.
 
+use super::excerpt::{self, concerns_application};
 use super::plan::member_name;
 use super::run::{INVALID, Outcome, Run};
+use super::watchdog::STUCK;
 use crate::failure::Failure;
 use detcd_sim::case::save_new;
 use detcd_sim::runner::Broken;
 use detcd_sim::shrink::minimize;
-use detcd_sim::timeline::{Heading, page};
-use detcd_sim::trace::{Event, Shape, Trace};
+use detcd_sim::timeline::{Heading, page_from};
+use detcd_sim::trace::Trace;
 
 const NONDETERMINISTIC: &str = "the application is not deterministic";
 const SHRINK_RUNS_MAX: usize = 200;
-const LAST_EVENTS: usize = 20;
 const RUSTFLAGS: &str =
     if cfg!(tokio_unstable) { "--cfg madsim --cfg tokio_unstable" } else { "--cfg madsim" };
+/// Parts of tokio's and the standard library's panic messages, whose own advice does not apply here.
+const UNSUPPORTED: [(&[&str], &str); 3] = [
+    (
+        &["IO is disabled", "no signal driver"],
+        "The harness has no sockets, signals or child processes. Get the etcd client from `Node::client`.",
+    ),
+    (
+        &["pthread_attr_init", "sys/thread", "spawn thread", "spawn worker thread"],
+        "The harness has no threads, which `spawn_blocking`, `tokio::fs` and DNS lookups need too. Get the etcd client from `Node::client`.",
+    ),
+    (&["timers are disabled"], "tokio's timers work only in a node or a final check."),
+];
 
 /// Describes the first difference between two runs whose events were kept.
 pub(super) fn difference(first: &Outcome, second: &Outcome) -> Option<String> {
@@ -34,7 +47,7 @@ pub(super) fn difference(first: &Outcome, second: &Outcome) -> Option<String> {
     };
     Some(format!(
         "{NONDETERMINISTIC}. Two runs first differ at:\n{one}\n{other}\n\
-         Look for statics, threads, files, real sockets, and state that is created outside the setup function.{select}"
+         Look for statics, threads, files, real sockets, `rand` 0.8, and state that is created outside the setup function.{select}"
     ))
 }
 
@@ -42,7 +55,8 @@ pub(super) fn explain(run: &Run<'_>, mut message: String) -> Failure {
     assert!(!message.starts_with(INVALID), "{message}");
     let mut outcome = run.execute(Trace::keeping());
     let planned_faults = outcome.faults.len();
-    if !message.starts_with(NONDETERMINISTIC) {
+    // Each stuck run would leave a thread behind.
+    if !message.starts_with(NONDETERMINISTIC) && !message.starts_with(STUCK) {
         match difference(&outcome, &run.execute(Trace::keeping())) {
             Some(difference) => message = format!("{difference}\nOne run failed with: {message}"),
             None if outcome.result.is_ok() => {
@@ -54,6 +68,11 @@ pub(super) fn explain(run: &Run<'_>, mut message: String) -> Failure {
             }
         }
     }
+    if let Some((_, cause)) =
+        UNSUPPORTED.iter().find(|(parts, _)| parts.iter().any(|part| message.contains(part)))
+    {
+        message = format!("{message}\n{cause}");
+    }
     let members: Vec<String> = (0..run.simulation.members).map(member_name).collect();
     outcome.events.retain(|event| concerns_application(event, &members));
     let (seed, test) =
@@ -64,16 +83,19 @@ pub(super) fn explain(run: &Run<'_>, mut message: String) -> Failure {
     let heading =
         Heading { title: format!("{name}, seed {seed}"), promise: message.clone(), replay: replay.clone() };
     let dir = detcd_sim::cli::target_directory().join("simulation");
-    let timeline = save_new(&dir, &format!("{name}-{seed}"), "html", &page(&heading, &outcome.events));
-    // Requests and responses would crowd out the rest. They are in the timeline.
-    let notable: Vec<&Event> = outcome
-        .events
-        .iter()
-        .filter(|event| !matches!(event.shape, Shape::Sent(_) | Shape::Received(_)))
-        .collect();
-    let last_events =
-        notable[notable.len().saturating_sub(LAST_EVENTS)..].iter().map(ToString::to_string).collect();
-    Failure { seed, message, faults: outcome.faults, timeline, replay, planned_faults, last_events }
+    let Outcome { events, faults, tallies, has_failed_final_check, .. } = outcome;
+    let first_fault = faults.first().map(|(at, _)| *at).filter(|_| has_failed_final_check);
+    let timeline =
+        save_new(&dir, &format!("{name}-{seed}"), "html", &page_from(&heading, &events, first_fault));
+    let (events_title, events) = match first_fault {
+        Some(_) => (
+            "events from the first fault",
+            excerpt::from_first_fault(&events, &members, &faults, &Vec::from_iter(tallies.keys())),
+        ),
+        None => ("last events", excerpt::last(&events, &members)),
+    };
+    let nodes = tallies.iter().map(|(name, tally)| format!("{name}: {tally}")).collect();
+    Failure { seed, message, faults, timeline, replay, planned_faults, events_title, events, nodes }
 }
 
 /// The run with the fewest faults that was found to fail in the same way.
@@ -91,14 +113,4 @@ fn shrink<'a>(run: &Run<'a>, outcome: &Outcome, message: &str) -> Run<'a> {
         fails
     });
     Run { faults: Some(smallest), ..*run }
-}
-
-/// Leaves out the members' disks and their messages to each other.
-fn concerns_application(event: &Event, members: &[String]) -> bool {
-    !members.contains(&event.place)
-        || match &event.shape {
-            Shape::Sent(other) | Shape::Received(other) => !members.contains(other),
-            Shape::Begins(_) | Shape::Ends(_) => true,
-            Shape::Point => false,
-        }
 }

@@ -1,7 +1,9 @@
 //! One run: start the cluster and the nodes, inject the faults, heal, and check.
 
+use super::tally::Tallies;
+use super::watchdog::Progress;
 use super::world::World;
-use super::{Setup, events, faults, plan};
+use super::{Setup, events, faults, lock, plan, process, runtime};
 use crate::fault::Fault;
 use crate::scenario::{Invariant, Process, Scenario};
 use crate::simulation::Simulation;
@@ -9,7 +11,8 @@ use detcd_sim::clock::simulated_now;
 use detcd_sim::runner::{Simulator, on_new_thread};
 use detcd_sim::trace::{Event, Trace};
 use madsim::time::{sleep, timeout};
-use std::sync::{Arc, OnceLock};
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Mutex, OnceLock};
 use std::time::Duration;
 
 const INVARIANT_INTERVAL: Duration = Duration::from_millis(50);
@@ -18,6 +21,9 @@ const FINAL_CHECK_TIMEOUT: Duration = Duration::from_secs(60);
 const OVERTIME_MAX: Duration = Duration::from_secs(24 * 3600);
 /// Begins an error in the test itself, which no seed can avoid.
 pub(super) const INVALID: &str = "invalid simulation: ";
+const STRAY_TASK: &str =
+    "a tokio task was spawned outside a node, where nothing runs it; spawn it from a node or a final check";
+pub(super) const FINAL_CHECK_LANE: &str = "final check";
 
 pub(super) type Plan = Vec<(Duration, Fault)>;
 
@@ -33,45 +39,60 @@ pub(super) struct Outcome {
     /// The simulated time, or the failure.
     pub(super) result: Result<Duration, String>,
     pub(super) faults: Plan,
-    /// Empty unless the trace keeps them.
+    /// Empty unless the trace keeps them. Like those of the faults, their times are since the nodes started.
     pub(super) events: Vec<Event>,
+    pub(super) tallies: Tallies,
+    pub(super) has_failed_final_check: bool,
+}
+
+/// What can be read of a run even if it is stuck.
+#[derive(Default)]
+struct Record {
+    faults: OnceLock<Plan>,
+    nodes_started_at: OnceLock<Duration>,
+    events: OnceLock<Vec<Event>>,
+    tallies: Arc<Mutex<Tallies>>,
+    is_in_final_check: AtomicBool,
+    progress: Progress,
 }
 
 impl Run<'_> {
     pub(super) fn execute(&self, trace: Trace) -> Outcome {
-        let Run { simulation, setup, seed, faults } = self;
-        let run = |simulator: Simulator| {
-            let planned = Arc::new(OnceLock::new());
-            let main = main(
-                (*simulation).clone(),
-                Arc::clone(setup),
-                (*seed, faults.clone()),
-                trace.clone(),
-                Arc::clone(&planned),
-            );
-            let result = events::capture(|| simulator.run(main));
-            let (events, world) = (trace.kept(), World::take_current());
-            simulator.clear(|| world.iter().for_each(|world| world.clear()));
-            Outcome { result, faults: planned.get().cloned().unwrap_or_default(), events }
-        };
-        on_new_thread(*seed, || {
+        let (&Run { simulation, setup, seed, .. }, record) = (self, Arc::<Record>::default());
+        let main = main(
+            simulation.clone(),
+            Arc::clone(setup),
+            (seed, self.faults.clone()),
+            trace.clone(),
+            Arc::clone(&record),
+        );
+        let limit = simulation.fault_period + simulation.recovery_period + OVERTIME_MAX;
+        let (recorded, traced) = (Arc::clone(&record), trace.clone());
+        let run = move || {
             // It comes first, because it can seed `HashMap` only on a thread that has not created one, as tokio does.
-            let simulator =
-                Simulator::new(*seed, simulation.fault_period + simulation.recovery_period + OVERTIME_MAX);
-            with_seeded_tokio(*seed, || run(simulator))
-        })
+            let simulator = Simulator::new(seed, limit);
+            runtime::with_seeded_thread(seed, |count_stray_tasks| {
+                let result = events::capture(|| simulator.run(main));
+                let result =
+                    if count_stray_tasks() > 0 { Err(format!("{INVALID}{STRAY_TASK}")) } else { result };
+                recorded.events.get_or_init(|| traced.kept());
+                let world = World::take_current();
+                simulator.clear(|| world.iter().for_each(|world| world.clear()));
+                result
+            })
+        };
+        let result = record.progress.watch(simulation.watchdog, move || on_new_thread(seed, run)).flatten();
+        let origin = record.nodes_started_at.get().copied().unwrap_or_default();
+        let mut events = record.events.get().cloned().unwrap_or_else(|| trace.kept());
+        events.iter_mut().for_each(|event| event.at = event.at.saturating_sub(origin));
+        Outcome {
+            result,
+            faults: record.faults.get().cloned().unwrap_or_default(),
+            events,
+            tallies: lock(&record.tallies).clone(),
+            has_failed_final_check: record.is_in_final_check.load(Ordering::Relaxed),
+        }
     }
-}
-
-/// `tokio::select!` and `watch` channels use a thread-local generator, which only entering a runtime can seed.
-fn with_seeded_tokio<T>(_seed: u64, work: impl FnOnce() -> T) -> T {
-    let builder = &mut tokio::runtime::Builder::new_current_thread();
-    #[cfg(tokio_unstable)]
-    builder.rng_seed(tokio::runtime::RngSeed::from_bytes(&_seed.to_le_bytes()));
-    let runtime = builder.build().expect("it has no drivers");
-    // All tasks run within this one poll, so they must not share its budget. `Runtime::block_on` would also start tokio's
-    // scheduler, which would hold back the wake-up of `yield_now` until the poll ends.
-    runtime.handle().block_on(tokio::task::unconstrained(async { work() }))
 }
 
 async fn main(
@@ -79,7 +100,7 @@ async fn main(
     setup: Setup,
     (seed, faults): (u64, Option<Plan>),
     trace: Trace,
-    planned: Arc<OnceLock<Plan>>,
+    record: Arc<Record>,
 ) -> Result<Duration, String> {
     let mut scenario = Scenario::default();
     setup(&mut scenario);
@@ -87,16 +108,23 @@ async fn main(
     let mut faults = faults.unwrap_or_else(|| plan::draw(&simulation, seed, &nodes));
     plan::validate(&simulation, &nodes, &faults).map_err(|problem| format!("{INVALID}{problem}"))?;
     faults.sort_by_key(|(at, _)| *at);
-    let faults = planned.get_or_init(|| faults).clone();
+    let faults = record.faults.get_or_init(|| faults).clone();
 
-    let world = World::start(simulation.members, seed, trace).await;
-    nodes.into_iter().for_each(|node| world.supervise(node));
+    let world = World::start(simulation.members, seed, trace, Arc::clone(&record.tallies)).await;
+    record.nodes_started_at.get_or_init(simulated_now);
+    nodes.into_iter().for_each(|node| process::supervise(&world, node));
     let periods = async {
         faults::inject_all(&world, faults, simulation.fault_period).await;
         sleep(simulation.recovery_period).await;
+        let problem = lock(&record.tallies)
+            .iter()
+            .find_map(|(node, tally)| Some(format!("{node} {}", tally.problem()?)));
+        problem.map_or(Ok(()), |problem| Err(violation("every node works at some point", &problem)))?;
+        record.is_in_final_check.store(true, Ordering::Relaxed);
         for check in final_checks {
             run_final_check(&world, check).await?;
         }
+        record.is_in_final_check.store(false, Ordering::Relaxed);
         Ok(())
     };
     let checks = async {
@@ -104,6 +132,7 @@ async fn main(
             if let Err(violation) = check_invariants(&mut invariants) {
                 return violation;
             }
+            record.progress.note();
             sleep(INVARIANT_INTERVAL).await;
         }
     };
@@ -126,7 +155,7 @@ fn check_invariants(invariants: &mut [(String, Invariant)]) -> Result<(), String
 }
 
 async fn run_final_check(world: &Arc<World>, check: Process) -> Result<(), String> {
-    let (_, exit) = world.spawn("final check", &check.main);
+    let (_, exit) = process::spawn(world, FINAL_CHECK_LANE, &check.main);
     match timeout(FINAL_CHECK_TIMEOUT, exit).await {
         Ok(exit) => exit.unwrap_or_else(|error| Err(error.to_string())),
         Err(_) => Err(format!("the check did not finish within {} s", FINAL_CHECK_TIMEOUT.as_secs())),

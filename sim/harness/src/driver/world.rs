@@ -1,28 +1,27 @@
 //! The state of a run: the cluster, the application's processes, and which of them are paused or isolated.
 
+use super::call_faults::Traps;
 use super::faults::sleep_until;
 use super::lock;
 use super::plan::member_name;
-use crate::scenario::{Main, Node, Process};
+use super::tally::{Tallies, Tally};
+use super::watchdog::Steps;
+use crate::scenario::Node;
+use detcd_engine::request::{Call, CompactRequest, Request};
 use detcd_sim::case::Case;
 use detcd_sim::clock::simulated_now;
 use detcd_sim::cluster::Cluster;
 use detcd_sim::random::{Seed, Stream};
-use detcd_sim::runner::panic_text;
 use detcd_sim::trace::Trace;
-use futures_util::FutureExt;
-use madsim::runtime::Handle;
-use madsim::task::{JoinHandle, NodeId};
+use madsim::runtime::{Handle, NodeHandle};
+use madsim::task::NodeId;
 use madsim::time::sleep;
 use std::cell::RefCell;
 use std::collections::BTreeMap;
-use std::panic::AssertUnwindSafe;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, OnceLock};
 use std::time::Duration;
 use tokio::sync::{Notify, mpsc};
-
-const RESTART_DELAY: Duration = Duration::from_secs(1);
 
 thread_local! {
     static CURRENT: RefCell<Option<Arc<World>>> = const { RefCell::new(None) };
@@ -31,6 +30,8 @@ thread_local! {
 pub(crate) struct World {
     pub(super) cluster: Cluster,
     pub(super) trace: Trace,
+    pub(super) steps: Steps,
+    tallies: Arc<Mutex<Tallies>>,
     random: Mutex<Stream>,
     state: Mutex<State>,
     faults_ended: Arc<AtomicBool>,
@@ -45,6 +46,8 @@ struct State {
     hosts: BTreeMap<NodeId, String>,
     /// Takes the time at which the node starts again.
     crashes: BTreeMap<String, mpsc::UnboundedSender<Duration>>,
+    traps: BTreeMap<String, Traps>,
+    faults_end: Duration,
     isolated_until: BTreeMap<String, Duration>,
     paused_until: BTreeMap<String, Duration>,
     /// The last boot in which the member at each place was seen to be ready.
@@ -62,15 +65,30 @@ fn time_of(times: &BTreeMap<String, Duration>, name: &str) -> Duration {
 
 impl World {
     /// Returns when every member serves.
-    pub(super) async fn start(members: usize, seed: u64, trace: Trace) -> Arc<World> {
+    pub(super) async fn start(
+        members: usize,
+        seed: u64,
+        trace: Trace,
+        tallies: Arc<Mutex<Tallies>>,
+    ) -> Arc<World> {
         let mut swarm = Case::standard(seed, 0).swarm;
         swarm.members = members;
         let cluster = Cluster::new(&swarm, &trace);
         madsim::task::spawn(cluster.network().clone().deliver_all());
         (0..members).for_each(|place| cluster.start(place));
-        let (random, (state, faults_ended, panic, has_panicked)) =
+        let (random, (steps, state, faults_ended, panic, has_panicked)) =
             (Mutex::new(Seed(seed).stream("harness/network")), Default::default());
-        let world = Arc::new(World { cluster, trace, random, state, faults_ended, panic, has_panicked });
+        let world = Arc::new(World {
+            cluster,
+            trace,
+            steps,
+            tallies,
+            random,
+            state,
+            faults_ended,
+            panic,
+            has_panicked,
+        });
         CURRENT.set(Some(Arc::clone(&world)));
         while (0..members).any(|place| world.listening_process(place).is_none()) {
             sleep(Duration::from_millis(10)).await;
@@ -107,31 +125,47 @@ impl World {
         draw(&mut lock(&self.random))
     }
 
-    /// Starts a process on a new host.
-    pub(super) fn spawn(
-        self: &Arc<World>,
-        name: &str,
-        main: &Main,
-    ) -> (NodeId, JoinHandle<Result<(), String>>) {
-        let (host, world, main) =
-            (Handle::current().create_node().name(name).build(), Arc::clone(self), Arc::clone(main));
+    pub(crate) fn tally<T>(&self, node: &str, update: impl FnOnce(&mut Tally) -> T) -> T {
+        update(lock(&self.tallies).entry(node.to_owned()).or_default())
+    }
+
+    pub(super) fn traps<T>(&self, node: &str, update: impl FnOnce(&mut Traps) -> T) -> T {
+        update(lock(&self.state).traps.entry(node.to_owned()).or_default())
+    }
+
+    /// Shortens the duration of a fault, so that it ends with the fault period.
+    pub(super) fn within_faults(&self, duration: Duration) -> Duration {
+        duration.min(lock(&self.state).faults_end.saturating_sub(simulated_now()))
+    }
+
+    /// Sends a request to the leader as an operator would. Without a leader, it has no effect.
+    pub(super) async fn operate(&self, request: impl FnOnce(i64) -> Request) {
+        if let Some(leader) = self.cluster.leader().and_then(|(leader, _)| self.cluster.handle(leader)) {
+            _ = leader.request(request(leader.status().revision), false).await;
+        }
+    }
+
+    pub(super) async fn compact(&self) {
+        self.operate(|revision| CompactRequest { revision, physical: false }.into_request()).await;
+    }
+
+    pub(super) fn add_host(&self, name: &str) -> (NodeHandle, Node) {
+        let host = Handle::current().create_node().name(name).build();
         lock(&self.state).hosts.insert(host.id(), name.to_owned());
-        let node = Node {
-            name: name.to_owned(),
-            endpoints: self.endpoints(),
-            faults_ended: Arc::clone(&self.faults_ended),
-        };
-        let run = async move {
-            // The runtime would catch it too, but prints a line for each of the runs that shrinking takes.
-            let panic = match AssertUnwindSafe(async { main(node).await }).catch_unwind().await {
-                Ok(exit) => return exit,
-                Err(panic) => panic_text(panic.as_ref()),
-            };
-            world.panic.get_or_init(|| panic);
-            world.has_panicked.notify_one();
-            std::future::pending().await
-        };
-        (host.id(), host.spawn(run))
+        (
+            host,
+            Node {
+                name: name.to_owned(),
+                endpoints: self.endpoints(),
+                faults_ended: Arc::clone(&self.faults_ended),
+            },
+        )
+    }
+
+    /// Ends the run because the application has panicked.
+    pub(super) fn fail(&self, panic: String) {
+        self.panic.get_or_init(|| panic);
+        self.has_panicked.notify_one();
     }
 
     pub(super) async fn panicked(&self) -> String {
@@ -139,37 +173,16 @@ impl World {
         self.panic.get().expect("it is set before the notification").clone()
     }
 
-    /// Runs a node, and starts it again after a crash or an error.
-    pub(super) fn supervise(self: &Arc<World>, Process { name, main, .. }: Process) {
-        let (world, (crash, mut crashes)) = (Arc::clone(self), mpsc::unbounded_channel());
-        lock(&self.state).crashes.insert(name.clone(), crash);
-        madsim::task::spawn(async move {
-            loop {
-                let (host, exit) = world.spawn(&name, &main);
-                let (event, restart_at) = tokio::select! {
-                    biased;
-                    Some(until) = crashes.recv() => ("crashes".to_owned(), Some(until)),
-                    exit = exit => match exit.expect("only this task kills the host") {
-                        Ok(()) => ("exits".to_owned(), None),
-                        Err(error) => (format!("exits with an error: {error}"), Some(simulated_now() + RESTART_DELAY)),
-                    },
-                };
-                lock(&world.state).paused_until.remove(&name);
-                world.kill(host);
-                world.trace.begins(&name, "down", format_args!("{event}"));
-                let Some(mut restart_at) = restart_at else { return };
-                loop {
-                    sleep_until(restart_at).await;
-                    let Ok(until) = crashes.try_recv() else { break };
-                    restart_at = until;
-                }
-                world.trace.ends(&name, "down", format_args!("starts"));
-            }
-        });
+    /// For each crash of the node, the time at which it starts again.
+    pub(super) fn crashes_of(&self, name: &str) -> mpsc::UnboundedReceiver<Duration> {
+        let (crash, crashes) = mpsc::unbounded_channel();
+        lock(&self.state).crashes.insert(name.to_owned(), crash);
+        crashes
     }
 
-    fn kill(&self, host: NodeId) {
-        lock(&self.state).hosts.remove(&host);
+    pub(super) fn kill(&self, host: NodeId) {
+        let name = lock(&self.state).hosts.remove(&host).unwrap_or_default();
+        lock(&self.state).paused_until.remove(&name);
         // The runtime drops the tasks of a paused host while it holds a lock that their destructors may need.
         Handle::current().resume(host);
         Handle::current().kill(host);
@@ -235,7 +248,12 @@ impl World {
         time_of(&lock(&self.state).paused_until, name) > simulated_now()
     }
 
+    pub(super) fn begin_faults(&self, period: Duration) {
+        lock(&self.state).faults_end = simulated_now() + period;
+    }
+
     pub(super) fn end_faults(&self) {
+        lock(&self.state).traps.values_mut().for_each(Traps::disarm);
         self.faults_ended.store(true, Ordering::Relaxed);
     }
 
