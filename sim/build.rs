@@ -1,4 +1,4 @@
-//! Lists the probes in the sources, so that `many` can name those that no seed reached.
+//! Lists the probes in the sources, so that `many` can name those that no seed reached, and passes on the profile.
 
 use std::collections::BTreeSet;
 use std::io;
@@ -10,6 +10,7 @@ fn main() -> io::Result<()> {
         println!("cargo:rerun-if-changed={directory}");
         collect(Path::new(directory), &mut names)?;
     }
+    println!("cargo:rustc-env=PROFILE={}", std::env::var("PROFILE").expect("cargo sets it"));
     let out_dir = std::env::var_os("OUT_DIR").expect("cargo sets it");
     std::fs::write(Path::new(&out_dir).join("probes.rs"), format!("&{:?}", Vec::from_iter(names)))
 }

@@ -1,5 +1,9 @@
 //! `detcd-sim`: runs seeds.
 
+#[cfg(feature = "mimalloc")]
+#[global_allocator]
+static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
+
 #[cfg(any(madsim, doc))]
 fn main() -> std::process::ExitCode {
     detcd_sim::cli::main()

@@ -98,8 +98,8 @@ impl ReplicasAgree {
     /// Another one led in that term.
     pub fn leads(&self, member: &str, term: u64) {
         let leader = self.lock().leaders.entry(term).or_insert_with(|| member.to_owned()).clone();
-        let how = format!("in term {term} there are {leader} and {member}");
-        assert!(leader == member, "{}", Promise::OneLeader.broken(how));
+        let how = || format!("in term {term} there are {leader} and {member}");
+        assert!(leader == member, "{}", Promise::OneLeader.broken(how()));
     }
 
     fn lock(&self) -> MutexGuard<'_, Inner> {

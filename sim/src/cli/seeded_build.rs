@@ -27,8 +27,8 @@ fn build() -> Result<PathBuf, String> {
     patch(root, &sources)?;
     // Select packages as the ordinary build of this profile does, or cargo resolves other features and rebuilds the
     // dependencies: debug builds come from `cargo test`, release builds from `cargo run -p detcd-sim`.
-    let (profile, selection): (_, &[&str]) = match cfg!(debug_assertions) {
-        true => ("debug", &["--workspace"]),
+    let (profile, selection): (_, &[&str]) = match env!("PROFILE") == "debug" {
+        true => ("debug", &["--workspace", "--profile", "test"]),
         false => ("release", &["--release", "--package", "detcd-sim"]),
     };
     eprintln!("building the simulator with seeded bugs");

@@ -184,9 +184,9 @@ impl State {
 }
 
 pub(super) fn is_log(path: &Path) -> bool {
-    path.components().any(|part| part.as_os_str() == "wal")
+    super::filesystem::names(path).any(|name| name == "wal")
 }
 
 pub(super) fn is_snapshot(path: &Path) -> bool {
-    path.components().any(|part| part.as_os_str() == "snap")
+    super::filesystem::names(path).any(|name| name == "snap")
 }

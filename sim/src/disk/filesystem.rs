@@ -7,7 +7,7 @@ use super::image::{Image, Survival, SyncPoint};
 use crate::random::Stream;
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
-use std::path::{Component, Path, PathBuf};
+use std::path::{Path, PathBuf};
 use std::sync::{Arc, Weak};
 
 /// A file or a directory, whatever its name.
@@ -73,9 +73,9 @@ impl SimFilesystem {
     pub(super) fn create_dir(&mut self, path: &Path) -> io::Result<()> {
         let mut dir = ROOT;
         for name in names(path) {
-            dir = match self.dir(dir)?.live.get(&name) {
+            dir = match self.dir(dir)?.live.get(name) {
                 Some(inode) => *inode,
-                None => self.add(dir, name, Node::Dir(Directory::default()))?,
+                None => self.add(dir, name.to_owned(), Node::Dir(Directory::default()))?,
             };
         }
         self.dir(dir).map(|_| ())
@@ -130,7 +130,9 @@ impl SimFilesystem {
         let dir = self.find(path)?;
         let dir = self.dir(dir)?;
         dir.pending.clear();
-        dir.durable.clone_from(&dir.live);
+        if dir.durable != dir.live {
+            dir.durable.clone_from(&dir.live);
+        }
         self.forget_nameless();
         Ok(())
     }
@@ -213,7 +215,7 @@ impl SimFilesystem {
     /// Drops what no directory names, nor would after a crash, unless it is open.
     fn forget_nameless(&mut self) {
         let open = self.open_files.iter().filter(|(_, open)| open.strong_count() > 0);
-        let mut named: BTreeSet<Inode> = open.map(|(inode, _)| *inode).chain([ROOT]).collect();
+        let mut named: Vec<Inode> = open.map(|(inode, _)| *inode).chain([ROOT]).collect();
         for node in self.nodes.values() {
             let Node::Dir(dir) = node else { continue };
             named.extend(dir.live.values().chain(dir.durable.values()));
@@ -222,7 +224,8 @@ impl SimFilesystem {
                 Change::Unset(_) => None,
             }));
         }
-        self.nodes.retain(|inode, _| named.contains(inode));
+        named.sort();
+        self.nodes.retain(|inode, _| named.binary_search(inode).is_ok());
     }
 
     fn add(&mut self, dir: Inode, name: String, node: Node) -> io::Result<Inode> {
@@ -244,21 +247,24 @@ impl SimFilesystem {
     fn find(&mut self, path: &Path) -> io::Result<Inode> {
         let mut inode = ROOT;
         for name in names(path) {
-            inode = *self.dir(inode)?.live.get(&name).ok_or(io::ErrorKind::NotFound)?;
+            inode = *self.dir(inode)?.live.get(name).ok_or(io::ErrorKind::NotFound)?;
         }
         Ok(inode)
     }
 
     fn parent(&mut self, path: &Path) -> io::Result<(Inode, String)> {
-        let name = names(path).pop().ok_or(io::ErrorKind::InvalidInput)?;
+        let name = names(path).next_back().ok_or(io::ErrorKind::InvalidInput)?.to_owned();
         let dir = self.find(path.parent().unwrap_or(Path::new("")))?;
         self.dir(dir).map(|_| (dir, name))
     }
 }
 
-fn names(path: &Path) -> Vec<String> {
-    let normal = path.components().filter(|part| matches!(part, Component::Normal(_)));
-    normal.map(|part| part.as_os_str().to_string_lossy().into_owned()).collect()
+/// `Path::components` would take several percent of a run.
+pub(super) fn names(path: &Path) -> impl DoubleEndedIterator<Item = &str> {
+    path.to_str()
+        .expect("simulated paths are UTF-8")
+        .split('/')
+        .filter(|name| !matches!(*name, "" | "." | ".."))
 }
 
 #[cfg(test)]

@@ -209,11 +209,9 @@ impl Client {
     /// A value that no client has written before.
     pub fn value(&mut self) -> Bytes {
         self.values += 1;
-        let mut value = format!("{}.{}", self.place, self.values);
+        let mut value = format!("{}.{}", self.place, self.values).into_bytes();
         let length = self.stream.index(self.load.value_bytes_max);
-        while value.len() < length {
-            value.push('.');
-        }
+        value.resize(length.max(value.len()), b'.');
         Bytes::from(value)
     }
 }
