@@ -3,6 +3,7 @@
 mod failure;
 mod many;
 mod mutants;
+mod probes;
 mod progress;
 mod seeded_build;
 mod speed;
@@ -128,6 +129,8 @@ fn many_command() -> Command {
         number("jobs", "J", "0").help("Parallel runs; 0 for one per core"),
         flag("twice", "Run each seed twice and compare the runs event by event"),
         flag("hashes", "Print every seed's trace hash"),
+        flag("all-probes", "Fail unless every probe is reached by a seed, or else by its saved case"),
+        flag("save-rare", "Save a case in sim/corpus/probes for each probe that few seeds reach"),
         flag("no-shrink", "Do not minimize a failing case"),
         tier(),
     ])
@@ -200,6 +203,8 @@ fn done(matches: &ArgMatches) -> Result<(), String> {
             jobs: jobs(number(matches, "jobs")),
             twice: matches.get_flag("twice"),
             hashes: matches.get_flag("hashes"),
+            needs_all_probes: matches.get_flag("all-probes"),
+            saves_rare: matches.get_flag("save-rare"),
             shrinks: !matches.get_flag("no-shrink"),
             tier: named_tier(matches),
         }),

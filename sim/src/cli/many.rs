@@ -26,6 +26,8 @@ pub(super) struct Many {
     pub(super) jobs: usize,
     pub(super) twice: bool,
     pub(super) hashes: bool,
+    pub(super) needs_all_probes: bool,
+    pub(super) saves_rare: bool,
     /// Whether a failing case is made small.
     pub(super) shrinks: bool,
     /// Only in this tier.
@@ -59,7 +61,7 @@ pub(super) fn run(asked: &Many) -> Result<(), String> {
         loop {
             match outcomes.recv_timeout(LOOKS_EVERY) {
                 Ok((seed, Ok(report))) => {
-                    sum.add(&report, if asked.twice { 2 } else { 1 });
+                    sum.add(seed, &report, if asked.twice { 2 } else { 1 });
                     hashes.insert(seed, report.trace);
                 }
                 Ok((seed, Err(broken))) => {
@@ -79,19 +81,17 @@ pub(super) fn run(asked: &Many) -> Result<(), String> {
         hashes.iter().for_each(|(seed, hash)| println!("seed {seed} trace {hash:032x}"));
     }
     let twice = if asked.twice { ", each twice" } else { "" };
-    let mut done = format!(
-        "{} seeds{twice}, {}\n{}\n{}",
-        sum.seeds,
-        sum.pace(progress.wall()),
-        sum.work(),
-        sum.reached()
-    );
-    if !sum.never_reached().is_empty() {
-        write!(done, "; never: {}", sum.never_reached().join(", ")).expect("a string takes all");
+    let mut done =
+        format!("{} seeds{twice}, {}\n{}\n{}", sum.seeds, sum.pace(progress.wall()), sum.work(), sum.reached);
+    if !sum.reached.missing().is_empty() {
+        write!(done, "; never: {}", sum.reached.missing().join(", ")).expect("a string takes all");
     }
     let Some((seed, broken)) = broken else {
         println!("all invariants held: {done}");
-        return Ok(());
+        if asked.saves_rare {
+            sum.reached.save_rare(|seed| super::drawn(seed, asked.tier.as_deref()))?;
+        }
+        return if asked.needs_all_probes { sum.reached.reach_missing() } else { Ok(()) };
     };
     println!("before the failure: {done}");
     let shrinks = if asked.shrinks { Shrinks::Yes } else { Shrinks::No };

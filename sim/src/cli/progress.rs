@@ -1,9 +1,8 @@
 //! Progress of many runs: a bar on a terminal, elsewhere a line now and then.
 
-use crate::probes::PROBES;
+use super::probes::Reached;
 use crate::run::Report;
 use indicatif::{ProgressBar, ProgressDrawTarget, ProgressStyle};
-use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
 /// Between two lines where the output is not a terminal.
@@ -21,13 +20,12 @@ pub(super) struct Sum {
     faults: usize,
     compared: u64,
     events: u64,
-    /// Rare states, and how often each was reached.
-    reached: BTreeMap<&'static str, u64>,
+    pub(super) reached: Reached,
 }
 
 impl Sum {
-    /// One seed more, run so many times.
-    pub(super) fn add(&mut self, report: &Report, times: u32) {
+    /// Adds a seed that ran `times` times.
+    pub(super) fn add(&mut self, seed: u64, report: &Report, times: u32) {
         self.seeds += 1;
         self.runs += u64::from(times);
         self.simulated += report.simulated * times;
@@ -36,9 +34,7 @@ impl Sum {
         self.faults += report.faults;
         self.compared += report.compared;
         self.events += report.events;
-        for (probe, count) in &report.probes {
-            *self.reached.entry(probe).or_default() += count;
-        }
+        self.reached.add(seed, report.probes.keys().copied());
     }
 
     /// Runs a second, and simulated to wall time.
@@ -50,16 +46,6 @@ impl Sum {
             per_second(self.runs),
             self.simulated.as_secs_f64() / wall
         )
-    }
-
-    /// How many of the rare states that are looked for were reached.
-    pub(super) fn reached(&self) -> String {
-        format!("{} of {} probes reached", self.reached.len(), PROBES.len())
-    }
-
-    /// Those that were not, by name.
-    pub(super) fn never_reached(&self) -> Vec<&'static str> {
-        PROBES.iter().copied().filter(|name| !self.reached.contains_key(name)).collect()
     }
 
     /// What was done.
@@ -96,7 +82,7 @@ impl Progress {
     pub(super) fn print(&mut self, sum: &Sum, suffix: impl FnOnce() -> String) {
         let (total, wall) = (self.total, self.wall());
         let text =
-            || format!("{} of {total} seeds, {}, {}{}", sum.seeds, sum.pace(wall), sum.reached(), suffix());
+            || format!("{} of {total} seeds, {}, {}{}", sum.seeds, sum.pace(wall), sum.reached, suffix());
         if !self.bar.is_hidden() {
             self.bar.set_position(sum.seeds);
             self.bar.set_message(text());

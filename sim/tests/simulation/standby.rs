@@ -205,6 +205,10 @@ fn leases_are_held_until_an_authorized_application_uses_them() {
                 scenario.stays_on_standby().await;
                 scenario.releases_one_lease().await;
                 scenario.ends_with_a_write().await;
+                let reached = detcd_engine::simulation::take_probes();
+                for probe in detcd_sim::probes::PROBES.iter().filter(|probe| probe.starts_with("standby_")) {
+                    assert!(reached.contains_key(probe), "the probe {probe} was not reached");
+                }
                 scenario.cluster.clear();
                 Ok(())
             })
