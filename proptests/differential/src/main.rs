@@ -13,6 +13,7 @@
 
 mod catalog;
 mod client;
+mod export_log;
 mod generate;
 mod migration;
 mod normalize;
@@ -55,8 +56,10 @@ struct Work {
 }
 
 fn main() -> ExitCode {
-    if std::env::args_os().nth(1).is_some_and(|first| first == "migrate") {
-        return migration::main();
+    match std::env::args_os().nth(1).unwrap_or_default().to_str() {
+        Some("migrate") => return migration::main(),
+        Some("export-log") => return export_log::main(),
+        _ => {}
     }
     let options = Options::parse();
     match compare(options) {
