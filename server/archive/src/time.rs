@@ -53,7 +53,7 @@ pub fn format_span(span_ms: i64) -> String {
 
 /// A time without a zone is in that of `now`, and one without a date is on that day in its zone.
 pub fn parse<Z: TimeZone>(text: &str, now: &DateTime<Z>) -> Result<i64, String> {
-    let text = text.trim();
+    let text = if text.trim() == "now" { "0s ago" } else { text.trim() };
     if let Ok(time) = DateTime::parse_from_rfc3339(text) {
         return Ok(time.timestamp_millis());
     }
@@ -179,6 +179,7 @@ mod tests {
         ] {
             assert_eq!(parse(text, &now()).map(format).as_deref(), Ok("2026-03-01T12:05:00.000Z"), "{text}");
         }
+        assert_eq!(parse("now", &now()), Ok(now().timestamp_millis()));
     }
 
     #[test]

@@ -25,7 +25,8 @@ pub(crate) async fn run(mut settings: Settings) -> ExitCode {
             Err(error) => errors.extend([error.to_string()]),
         }
     }
-    warnings.extend(settings.review().findings.iter().map(|risk| format!("{}; {}", risk.cause, risk.remedy)));
+    let risks = settings.review().findings;
+    warnings.extend(risks.iter().map(|risk| format!("{}; {}", risk.cause, risk.remedy)));
     settings.notices.iter().for_each(|notice| println!("{notice}"));
     warnings.difference(&errors).for_each(|warning| println!("warning: {warning}"));
     errors.iter().for_each(|error| eprintln!("{error}"));
@@ -33,5 +34,8 @@ pub(crate) async fn run(mut settings: Settings) -> ExitCode {
         return ExitCode::FAILURE;
     }
     println!("the configuration is valid");
+    if !risks.is_empty() {
+        eprintln!("but it is not safe for production; see the warnings above");
+    }
     ExitCode::SUCCESS
 }

@@ -1,8 +1,7 @@
 //! The flags and the certificates in a member's reports to `detcd doctor`.
 
-use detcd_member::clock::unix_secs;
 use detcd_member::doctor::Describe;
-use detcd_member::pb::detcdpb::{CertificateExpiry, Configuration};
+use detcd_member::pb::detcdpb::{CertificateExpiry, Configuration, Finding};
 use detcd_net::tls::Tls;
 use std::sync::Arc;
 
@@ -14,13 +13,17 @@ pub(crate) struct Description {
 
 impl Describe for Description {
     fn configuration(&self) -> Configuration {
-        let certificates =
-            self.sides.iter().flat_map(|side| side.expiries()).map(|expiry| CertificateExpiry {
-                file: expiry.file.display().to_string(),
-                subject: expiry.subject,
-                remaining_secs: expiry.not_after_secs - unix_secs().cast_signed(),
-                is_required: expiry.is_required,
-            });
-        Configuration { certificates: certificates.collect(), ..self.flags.clone() }
+        let certificates = self.sides.iter().flat_map(|side| side.expiries()).map(CertificateExpiry::from);
+        let mut configuration = Configuration { certificates: certificates.collect(), ..self.flags.clone() };
+        for error in self.sides.iter().flat_map(|side| side.reload_errors()) {
+            let cause =
+                format!("it cannot load its changed TLS files, and would not start with them: {error}");
+            configuration.findings.push(Finding::critical(
+                "tls_files",
+                &cause,
+                "put this member's own files in place, readable by it",
+            ));
+        }
+        configuration
     }
 }

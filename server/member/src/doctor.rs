@@ -13,7 +13,9 @@ mod tests;
 pub use crate::diagnostics::Describe;
 pub use finding::{HEALTH_CHECKS, SAFETY_CHECKS, merge};
 pub(crate) use measure::{INTERVALS_MS, report};
+pub use safety::expiry;
 
+use crate::clock::unix_ms;
 use crate::handle::MemberHandle;
 use crate::pb::detcdpb::{DiagnoseRequest, DiagnoseResponse, ExaminedMember, Finding};
 use crate::storage::at_rest::FilesAtRest;
@@ -35,6 +37,10 @@ pub(crate) async fn diagnose(
     let membership = member.state().await?.members().clone();
     let mut members =
         join_all(membership.values().map(|other| examine(member, other, request.interval_ms))).await;
+    let own_name = membership.get(&member.me).map_or("", |own| &own.name);
+    for failed in members.iter_mut().filter(|other| other.report.is_none()) {
+        failed.error += &format!(" (seen from {own_name})");
+    }
     members.sort_by(|one, other| one.name.cmp(&other.name));
     let findings = check(&members, request.backup_age_max_ms);
     Ok(DiagnoseResponse { cluster_id: member.cluster.0, members, findings })
@@ -65,6 +71,7 @@ async fn examine(local: &MemberHandle, member: &Member, interval_ms: u32) -> Exa
         client_urls: member.client_urls.clone(),
         error: report.as_ref().err().map(ToString::to_string).unwrap_or_default(),
         is_earlier_release: report.as_ref().is_err_and(|error| error.kind() == io::ErrorKind::Unsupported),
+        clock_offset_ms: report.as_ref().map_or(0, |report| report.unix_ms.saturating_sub(unix_ms())),
         report: report.ok(),
     }
 }

@@ -61,6 +61,11 @@ impl<T: Send + Sync + 'static, E: fmt::Display + 'static> FromFiles<T, E> {
         }
     }
 
+    /// Why the files, as they are now, cannot be used.
+    pub(crate) fn failure(&self) -> Option<String> {
+        self.lock().failure.clone()
+    }
+
     pub fn files(&self) -> &[PathBuf] {
         &self.files
     }

@@ -75,6 +75,12 @@ async fn slow_and_hung_disks_a_lagging_member_and_a_lost_quorum_are_named() {
     cluster.members[1].kill();
     let (status, report) = doctor(&cluster, &["--ignore=health"]);
     assert!(status == 2 && summary(&report).starts_with("endpoint_down"), "{report}");
+    cluster.members[1].start();
+    let waits_for_quorum = async || {
+        summary(&doctor(&cluster, &["--command-timeout=1s"]).1).starts_with("no_quorum").then_some(())
+    };
+    eventually("the restarted member to be diagnosed", waits_for_quorum).await;
+    assert_eq!(doctor(&cluster, &["--intervl=1s"]).0, 3);
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -27,6 +27,8 @@ async fn keys_are_private_and_survive_every_command_and_mistake() {
         "init",
         "init a=h a=i",
         "init a=h b=h:2380",
+        "init a=127.0.0.1 b=localhost",
+        "init a=127.0.0.1 b=10.0.0.2",
         "init a=h --days 0",
         "init a=h --config-dir etc",
         "cert list",
@@ -58,17 +60,26 @@ async fn keys_are_private_and_survive_every_command_and_mistake() {
     let bundle = dir.path().join("detcd-cluster/members/c/peer-ca.crt");
     fs::write(&bundle, &certificates[&bundle]).unwrap();
     assert!(run("cert renew").unwrap_err().contains("repeat `detcd cert add-ca`"));
-    for line in ["cert add-ca", "cert renew --days 10", "cert retire-ca", "cert retire-ca"] {
+    // Each rotation gets new CAs, although the one before was not finished.
+    for line in [
+        "cert add-ca",
+        "cert renew --days 10",
+        "cert add-ca",
+        "cert renew",
+        "cert retire-ca",
+        "cert retire-ca",
+    ] {
         run(line).unwrap();
     }
     let listed: serde_json::Value = serde_json::from_str(&run("cert list -w json").unwrap()).unwrap();
     let peer = &listed["certificates"][5];
     assert_eq!(peer["hosts"], serde_json::json!(["fd00::2", "lb.example", "localhost", "127.0.0.1", "::1"]));
     assert!(
-        peer["issuer"].as_str().unwrap().starts_with("detcd peer-ca 2 ")
+        peer["issuer"].as_str().unwrap().starts_with("detcd peer-ca 4 ")
             && peer["days_left"].as_i64() <= Some(10),
         "{peer}"
     );
+    assert_eq!(fs::read_to_string(&bundle).unwrap().matches("BEGIN").count(), 1);
     assert!(!fs::read_to_string(&bundle).unwrap().contains(&certificates[&bundle]));
     assert!(keys.iter().all(|(path, key)| fs::read_to_string(path).unwrap() == *key));
     let checked = run("--check-config --config-file detcd-cluster/members/no/detcd.yaml").unwrap();

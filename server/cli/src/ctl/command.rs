@@ -21,6 +21,8 @@ pub(super) struct Command {
     pub(super) shared_flags: &'static [Flag],
     /// Only its full name selects it, so that it does not make etcdctl's abbreviations ambiguous.
     pub(super) is_extension: bool,
+    /// The exit status for a flag that cannot be parsed.
+    pub(super) usage_code: u8,
     pub(super) does: Does,
 }
 
@@ -53,6 +55,7 @@ pub(super) const PLAIN: Command = Command {
     flags: &[],
     shared_flags: &[],
     is_extension: false,
+    usage_code: super::failure::ERROR,
     does: Does::Choose(&[]),
 };
 

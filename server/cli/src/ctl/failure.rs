@@ -107,7 +107,10 @@ const HINTS: &[(&str, &str)] = &[
     ("user name is empty", "authentication is enabled; pass --user NAME or set ETCDCTL_USER"),
     ("invalid user ID or password", "check the credentials; `user passwd NAME` changes a password"),
     ("invalid auth token", "obtain a new token, or authenticate with --user NAME"),
-    ("permission denied", "`user get NAME --detail` lists a user's permissions"),
+    (
+        "permission denied",
+        "`user get NAME --detail` lists a user's permissions; administrative commands need the root role",
+    ),
     (
         "service detcdpb.Operations",
         "this command needs a member of a current detcd release, not etcd or a proxy",

@@ -122,5 +122,5 @@ fn unknown_command(program: &str, root: &Command, word: &[u8]) -> Failure {
 /// The usage goes where the error goes.
 fn wrong_use(program: &str, path: &Path, text: String) -> Failure {
     eprintln!("Error: {text}\n{}", help::usage(program, path));
-    Failure::silent(failure::ERROR)
+    Failure::silent(path.last().usage_code)
 }

@@ -13,6 +13,7 @@ use std::time::{Duration, UNIX_EPOCH};
 use x509_parser::prelude::{GeneralName, X509Name, parse_x509_pem};
 
 const DAY_SECS: u64 = 86_400;
+const DAY_MINUTES: u64 = DAY_SECS / 60;
 /// A certificate is valid this long before it is issued, in case another host's clock is behind.
 const BACKDATE_SECS: u64 = 3600;
 
@@ -37,6 +38,8 @@ pub(crate) struct Certificate {
     pub(crate) issuer: String,
     pub(crate) hosts: Vec<String>,
     pub(crate) not_after_secs: i64,
+    /// `None` if the end of the CA shortened it.
+    pub(crate) lifetime_days: Option<u32>,
     public_key: Vec<u8>,
 }
 
@@ -57,12 +60,20 @@ impl Certificate {
             _ => None,
         };
         let names = parsed.subject_alternative_name().at(path)?;
+        let not_after_secs = parsed.validity().not_after.timestamp();
+        let minutes = not_after_secs
+            .abs_diff(parsed.validity().not_before.timestamp())
+            .saturating_sub(BACKDATE_SECS)
+            .div_ceil(60);
         let certificate = Certificate {
             path: path.to_owned(),
             name: common_name(parsed.subject()).ok_or(INVALID).at(path)?,
             issuer: common_name(parsed.issuer()).ok_or(INVALID).at(path)?,
             hosts: names.iter().flat_map(|names| &names.value.general_names).filter_map(host).collect(),
-            not_after_secs: parsed.validity().not_after.timestamp(),
+            not_after_secs,
+            lifetime_days: u32::try_from(minutes / DAY_MINUTES)
+                .ok()
+                .filter(|days| *days > 0 && minutes % DAY_MINUTES == 0),
             public_key: parsed.public_key().subject_public_key.data.to_vec(),
         };
         let is_p256 = certificate.subject_public_key_info() == parsed.public_key().raw;

@@ -62,6 +62,16 @@ impl Member {
         Ok(Member { name: check_name(name)?.to_owned(), host: check_host(&host)?, client_port })
     }
 
+    pub(crate) fn is_loopback(&self) -> bool {
+        self.host == "localhost" || self.host.parse().is_ok_and(|address: IpAddr| address.is_loopback())
+    }
+
+    pub(crate) fn has_host_of(&self, other: &Member) -> bool {
+        let mut hosts = [self.host.as_str(), &other.host];
+        hosts.sort_unstable();
+        hosts[0] == hosts[1] || matches!(hosts, ["127.0.0.1" | "::1", "localhost"])
+    }
+
     /// The names in its certificates. Connections between members on one machine come from the loopback address.
     pub(crate) fn hosts(&self, extra: &[String]) -> Vec<String> {
         let mut hosts = vec![self.host.clone()];

@@ -74,7 +74,7 @@ impl Directory {
         })
     }
 
-    /// The trusted generations of CAs, newest first. There are two during a rotation.
+    /// The trusted generations of CAs, newest first. There are several during a rotation.
     fn generations(&self) -> Result<Vec<(u32, PathBuf)>, String> {
         let parent = self.root.join("ca");
         let dirs = files::subdirectories(&parent)?.into_iter().filter(|dir| !dir.join(RETIRED).exists());
@@ -115,8 +115,10 @@ impl Directory {
         let dir = self.root.join(roles[0].parent).join(check_name(name)?);
         if dir.exists() {
             return Err(format!(
-                "{} already exists, and keys are never overwritten; use `detcd cert renew {name}`",
-                dir.display()
+                "{} already exists, and keys are never overwritten; use `detcd cert renew {name}`, or move \
+                 it out of {} for a new key",
+                dir.display(),
+                self.root.display()
             ));
         }
         files::create_dir(&dir, |new| {
@@ -133,7 +135,11 @@ impl Directory {
     }
 
     /// Signs the same keys again with the newest CAs. Without names, it renews all certificates.
-    pub(crate) fn renew(&self, names: &[String], days: u32) -> Result<Vec<PathBuf>, String> {
+    pub(crate) fn renew(
+        &self,
+        names: &[String],
+        days: impl Fn(&Certificate) -> u32,
+    ) -> Result<Vec<PathBuf>, String> {
         let mut issued = self.issued()?;
         if let Some(name) =
             names.iter().find(|name| name.is_empty() || !issued.iter().any(|(dir, _)| dir.ends_with(name)))
@@ -146,7 +152,7 @@ impl Directory {
         for (dir, role) in issued {
             let old = Certificate::load(&crt(&dir, role.stem))?;
             let subject = Subject { name: &old.name, hosts: &old.hosts, usage: role.usage };
-            renewed.push((self.authority(role)?.sign(&subject, &old, days)?, old.path));
+            renewed.push((self.authority(role)?.sign(&subject, &old, days(&old))?, old.path));
         }
         renewed.into_iter().map(|(pem, path)| replace(&path, &pem).map(|()| path)).collect()
     }
@@ -167,11 +173,9 @@ impl Directory {
         self.issued()?.iter().try_for_each(|(dir, role)| replace(&crt(dir, role.ca), &self.bundle(role)?))
     }
 
-    /// Begins a rotation, unless one is in progress.
+    /// Begins a rotation. The CAs of an unfinished one are not reused, because they may have signed a key that has leaked.
     pub(crate) fn add_ca(&self) -> Result<(), String> {
-        if let [(number, _)] = self.generations()?[..] {
-            self.add_generation(number + 1)?;
-        }
+        self.add_generation(self.generations()?[0].0 + 1)?;
         self.write_bundles()
     }
 

@@ -3,8 +3,9 @@
 use crate::pb::detcdpb::{ExaminedMember, Finding, MemberReport};
 
 /// What is wrong now. Scripts depend on these names.
-pub const HEALTH_CHECKS: [&str; 15] = [
+pub const HEALTH_CHECKS: [&str; 16] = [
     "no_quorum",
+    "peer_trust",
     "member_down",
     "endpoint_down",
     "no_report",
@@ -22,7 +23,7 @@ pub const HEALTH_CHECKS: [&str; 15] = [
 ];
 
 /// What puts the cluster at risk.
-pub const SAFETY_CHECKS: [&str; 14] = [
+pub const SAFETY_CHECKS: [&str; 16] = [
     "no_fsync",
     "unsafe_flag",
     "client_tls",
@@ -34,6 +35,8 @@ pub const SAFETY_CHECKS: [&str; 14] = [
     "memory",
     "disk_space",
     "certificate_expiry",
+    "tls_files",
+    "clock_skew",
     "differing_flags",
     "differing_versions",
     "backup",
@@ -81,6 +84,7 @@ pub fn merge(findings: Vec<Finding>) -> Vec<Finding> {
         {
             Some(other) => {
                 other.members.extend(finding.members);
+                other.members.sort();
                 other.members.dedup();
             }
             None => merged.push(finding),

@@ -17,6 +17,8 @@ const EVALUATION_PERCENT: u32 = 50;
 const BULK_BYTES_PER_SECOND: u64 = 10_000_000;
 /// Pings are a second apart, so a shorter interval can miss them on a slow link.
 const PINGS_MS: u64 = 2500;
+/// How rustls reports that this side, or the other, rejected a handshake.
+const TLS_REJECTIONS: [&str; 2] = ["invalid peer certificate", "received fatal alert"];
 
 fn typical_ms(timing: Option<Timing>) -> u64 {
     timing.map_or(0, |timing| timing.typical_us / 1000)
@@ -41,10 +43,9 @@ pub(super) fn check(members: &[ExaminedMember]) -> Vec<Finding> {
         findings.extend(alarms(report));
         findings.extend(reports(members).skip(index + 1).filter_map(|other| link((member, report), other)));
     }
-    if findings.is_empty() {
-        findings
-            .extend(reports(members).filter_map(|(member, report)| Some(writes(report)?.on(&member.name))));
-    }
+    let explained = findings.iter().map(|finding| finding.is_critical).max();
+    let symptoms = reports(members).filter_map(|(member, report)| Some(writes(report)?.on(&member.name)));
+    findings.extend(symptoms.filter(|symptom| Some(symptom.is_critical) > explained));
     findings
 }
 
@@ -61,17 +62,25 @@ fn availability(members: &[ExaminedMember]) -> Vec<Finding> {
         )));
     }
     for member in members.iter().filter(|member| member.report.is_none() && !member.is_earlier_release) {
-        let finding = if is_running(member, members) {
+        let finding = if TLS_REJECTIONS.iter().any(|text| member.error.contains(text)) {
+            let cause = format!("new peer connections to it fail: {}", member.error);
+            let remedy = "restart no member; give each a valid peer certificate, and a peer CA file with the issuers of all; see docs/certificates.md";
+            Finding::critical("peer_trust", &cause, remedy)
+        } else if is_running(member, members) {
             let cause = format!("it answers pings, but sent no report: {}", member.error);
             Finding::warning(
                 "no_report",
                 &cause,
-                "wait if it is still joining; otherwise check its log and its peer URL",
+                "wait if it is still joining; otherwise check its log, its peer URL and the peer certificates",
             )
         } else {
-            let remedy = "start it, or check its log and the network; if its data is lost, run `detcd ctl member replace`";
-            Finding::warning("member_down", &format!("it does not respond: {}", member.error), remedy)
-                .critical_if(member.role != "learner" && running <= quorum)
+            let remedy = "start it, or check its log, the firewall and the peer certificates; if its data is lost, run `detcd ctl member replace`";
+            Finding::warning(
+                "member_down",
+                &format!("its peer URL does not respond: {}", member.error),
+                remedy,
+            )
+            .critical_if(member.role != "learner" && running <= quorum)
         };
         findings.push(finding.on(&member.name));
     }
@@ -186,7 +195,7 @@ fn link(one: (&ExaminedMember, &MemberReport), other: (&ExaminedMember, &MemberR
     Some(finding.on(names[0]).on(names[1]))
 }
 
-/// A symptom, for when no check found a cause.
+/// A symptom, for when no check found a cause that is as severe.
 fn writes(report: &MemberReport) -> Option<Finding> {
     let cause = match typical_ms(report.write) {
         _ if !report.write_error.is_empty() => format!("a test write failed: {}", report.write_error),
@@ -195,6 +204,6 @@ fn writes(report: &MemberReport) -> Option<Finding> {
         }
         _ => return None,
     };
-    let remedy = "repeat with a longer --interval, and look for elections and slow requests in the logs";
+    let remedy = "resolve any other finding; otherwise repeat with a longer --interval, and look for elections and slow requests in the logs";
     Some(Finding::warning("slow_writes", &cause, remedy).critical_if(report.write.is_none()))
 }

@@ -1,7 +1,7 @@
 //! Measures this member for one interval, by sampling its metrics while it sends test writes.
 
 use crate::callers::Proof;
-use crate::clock::{BoxFuture, Stopwatch, steady_ms};
+use crate::clock::{BoxFuture, Stopwatch, steady_ms, unix_ms};
 use crate::handle::MemberHandle;
 use crate::pb::detcdpb::{ClientLoad, HeaviestClient, MemberReport, Timing, TopRequest};
 use bytes::Bytes;
@@ -16,6 +16,7 @@ const SAMPLE_MS: u64 = 20;
 /// Timers have this resolution, so a shorter delay is not a wait for the CPU.
 const TIMER_US: u64 = 2000;
 const WRITE_PAUSE_MS: u64 = 250;
+const STALLED_WRITE_US: u64 = 1_000_000;
 
 /// The means of a histogram's new observations, one for each sample that found any.
 struct Series {
@@ -102,7 +103,11 @@ pub(crate) fn report(member: &MemberHandle, interval_ms: u32) -> BoxFuture<'_, M
         };
         // An unfinished write is a lower bound, which counts only if it is the slowest.
         let pending_us = writes.pending.map(micros).filter(|us| writes.took_us.iter().all(|took| took < us));
-        writes.took_us.extend(pending_us);
+        if writes.took_us.is_empty() && pending_us >= Some(STALLED_WRITE_US) {
+            writes.error = "it did not finish within the interval".to_owned();
+        } else {
+            writes.took_us.extend(pending_us);
+        }
         let heaviest = recording.and_then(|recording| recording.finish().clients.into_iter().next());
         let (status, storage) = (member.status(), &member.metrics.storage);
         let has_alarm = |kind| status.alarms.iter().any(|alarm| alarm.kind == kind);
@@ -129,6 +134,7 @@ pub(crate) fn report(member: &MemberHandle, interval_ms: u32) -> BoxFuture<'_, M
             free_disk_bytes: free_bytes[0],
             free_wal_bytes: free_bytes[1],
             backup_age_ms: backup_ms.map(|backup_ms| steady_ms().abs_diff(backup_ms)),
+            unix_ms: unix_ms(),
             ..sampled
         }
     })

@@ -10,6 +10,8 @@ const WARNING_PERCENT: u64 = 80;
 const CRITICAL_PERCENT: u64 = 95;
 const LOW_DISK_BYTES: u64 = 1_000_000_000;
 const CRITICAL_DISK_BYTES: u64 = 200_000_000;
+/// More than a report can be in transit.
+const CLOCK_SKEW_SECS: u64 = 5;
 const DAY_SECS: i64 = 86_400;
 
 pub(super) fn check(members: &[ExaminedMember], backup_age_max_ms: u64) -> Vec<Finding> {
@@ -27,6 +29,7 @@ pub(super) fn check(members: &[ExaminedMember], backup_age_max_ms: u64) -> Vec<F
         findings.extend(auth(&with_data, newest).into_iter().chain(compaction(&with_data, newest)));
     }
     findings.extend(fault_tolerance(members).into_iter().chain(versions(members)).chain(flags(&with_data)));
+    findings.extend(clock_skew(members));
     findings.extend(backup(
         &with_data,
         if backup_age_max_ms == 0 { BACKUP_AGE_MAX_MS } else { backup_age_max_ms },
@@ -108,7 +111,8 @@ fn disk_space(report: &MemberReport) -> Option<Finding> {
     Some(Finding::warning("disk_space", &cause, remedy).critical_if(least_bytes < CRITICAL_DISK_BYTES))
 }
 
-fn expiry(certificate: &CertificateExpiry) -> Option<Finding> {
+/// A finding if the certificate expires soon.
+pub fn expiry(certificate: &CertificateExpiry) -> Option<Finding> {
     let CertificateExpiry { file, subject, remaining_secs, is_required } = certificate;
     let left = span(remaining_secs.unsigned_abs());
     let when = if *remaining_secs < 0 { format!("expired {left} ago") } else { format!("expires in {left}") };
@@ -118,6 +122,15 @@ fn expiry(certificate: &CertificateExpiry) -> Option<Finding> {
     let is_critical = if *remaining_secs < 0 { *is_required } else { *remaining_secs < 7 * DAY_SECS };
     (*remaining_secs < 30 * DAY_SECS)
         .then(|| Finding::warning("certificate_expiry", &cause, remedy).critical_if(is_critical))
+}
+
+fn clock_skew(members: &[ExaminedMember]) -> Option<Finding> {
+    let clocks = reports(members).map(|(member, _)| (member.clock_offset_ms, &member.name));
+    let ((behind_ms, behind), (ahead_ms, ahead)) = (clocks.clone().min()?, clocks.max()?);
+    let secs = ahead_ms.abs_diff(behind_ms) / 1000;
+    let cause = format!("the clock of {ahead} is {} ahead of the clock of {behind}", span(secs));
+    let remedy = "synchronize the clocks with NTP; certificates and JWT tokens depend on them";
+    (secs >= CLOCK_SKEW_SECS).then(|| Finding::warning("clock_skew", &cause, remedy))
 }
 
 fn fault_tolerance(members: &[ExaminedMember]) -> Option<Finding> {

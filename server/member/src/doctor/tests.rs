@@ -98,6 +98,10 @@ fn each_fault_gets_its_own_finding_and_no_other() {
         ("lagging_member m1", |all| m1(all).applied_index = 9),
         ("slow_writes m1", |all| m1(all).write = ms(200)),
         ("slow_writes! m1", |all| (m1(all).write, m1(all).write_error) = (None, "timeout".into())),
+        ("slow_writes! m1, slow_disk m1", |all| {
+            (m1(all).fsync, m1(all).write, m1(all).write_error) = (ms(2500), None, "timeout".into())
+        }),
+        ("peer_trust! m1", |all| (all[0].report, all[0].error) = (None, "invalid peer certificate".into())),
         ("damaged_data! m1", |all| m1(all).damaged_values = 1),
         ("alarm!", |members| all(members, |report| report.has_nospace_alarm = true)),
         ("no_report m1", |all| all[0].report = None),
@@ -126,6 +130,8 @@ fn each_risk_gets_its_own_finding_and_no_other() {
         ("certificate_expiry m1", |all| configuration(all).certificates[0].remaining_secs -= 1),
         ("certificate_expiry! m1", |all| configuration(all).certificates[0].remaining_secs = 1),
         ("certificate_expiry m1", |all| configuration(all).certificates[0].remaining_secs = -1),
+        ("", |all| all[0].clock_offset_ms = -4999),
+        ("clock_skew", |all| all[0].clock_offset_ms = -5000),
         ("differing_flags", |all| configuration(all).cluster_flags.values_mut().for_each(String::clear)),
         ("differing_versions", |all| configuration(all).version = "2".into()),
         ("differing_versions", |all| (all[0].report, all[0].is_earlier_release) = (None, true)),

@@ -314,9 +314,9 @@ impl Transport for GrpcTransport {
     }
 
     fn fetch(&self, from: &Member, request: FetchRequest) -> Fetched {
-        // An applicant is no member, so there is no link to it.
-        let is_to_applicant = matches!(request.wanted, Some(Wanted::ApplicantNonce(_)));
-        match self.peers().others.get(&from.id).filter(|_| !is_to_applicant) {
+        // An applicant is no member, so there is no link to it. The doctor tests whether a new connection still works.
+        let dials = matches!(request.wanted, Some(Wanted::ApplicantNonce(_) | Wanted::ReportIntervalMs(_)));
+        match self.peers().others.get(&from.id).filter(|_| !dials) {
             Some(peer) => repair::fetch(peer.link.bulk().map_err(io::Error::other), request),
             None => repair::dial_and_fetch(&self.clock, &self.dialer, &from.peer_urls, request),
         }

@@ -1,6 +1,7 @@
 //! The validity of configured certificates, for `--check-config`, the log and metrics.
 
 use super::x509;
+use detcd_member::pb::detcdpb::CertificateExpiry;
 use rustls::pki_types::{CertificateDer, UnixTime};
 use std::path::{Path, PathBuf};
 
@@ -15,6 +16,17 @@ pub struct Expiry {
     pub problem: Option<String>,
     /// Whether handshakes depend on it. An expired CA next to its replacement is harmless.
     pub is_required: bool,
+}
+
+impl From<Expiry> for CertificateExpiry {
+    fn from(expiry: Expiry) -> CertificateExpiry {
+        CertificateExpiry {
+            file: expiry.file.display().to_string(),
+            subject: expiry.subject,
+            remaining_secs: expiry.not_after_secs - detcd_member::clock::unix_secs().cast_signed(),
+            is_required: expiry.is_required,
+        }
+    }
 }
 
 pub(super) fn of_chain(file: &Path, chain: &[CertificateDer<'_>]) -> Vec<Expiry> {

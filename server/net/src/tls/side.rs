@@ -64,6 +64,11 @@ impl Tls {
         self.sources.expiries()
     }
 
+    /// Why changed files are not in use.
+    pub fn reload_errors(&self) -> Vec<String> {
+        self.sources.reload_errors()
+    }
+
     /// Problems that do not prevent a start.
     pub fn warnings(&self) -> Vec<String> {
         let skipped = cipher_suites::unsupported(&self.settings.cipher_suites).join(",");

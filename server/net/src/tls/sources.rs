@@ -52,6 +52,16 @@ impl Sources {
             | self.revoked.as_ref().is_some_and(FromFiles::look)
     }
 
+    pub(super) fn reload_errors(&self) -> Vec<String> {
+        let errors = [
+            self.pair.as_ref().and_then(FromFiles::failure),
+            self.client_pair.as_ref().and_then(FromFiles::failure),
+            self.trusted.as_ref().and_then(FromFiles::failure),
+            self.revoked.as_ref().and_then(FromFiles::failure),
+        ];
+        errors.into_iter().flatten().collect()
+    }
+
     pub(super) fn configs(&self, settings: &TlsSettings) -> Result<Configs, TlsError> {
         let loaded = Loaded {
             settings,

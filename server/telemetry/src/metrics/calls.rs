@@ -314,7 +314,8 @@ impl Call {
     /// Uses etcd's message and field names.
     fn log(&self, took: Duration, received: usize, sent: usize) {
         let MethodMetrics { all, path, operation, .. } = &*self.method;
-        if took <= all.slow_after {
+        // Diagnose takes as long as the client asks it to measure.
+        if took <= all.slow_after || path.ends_with("Operations/Diagnose") {
             debug!("time spent" = ?took, "response type" = path, "request size" = received, "response size" = sent, "request stats");
             return;
         }

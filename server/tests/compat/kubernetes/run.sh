@@ -1,6 +1,7 @@
 #!/usr/bin/env bash
 # Runs Kubernetes' API server and controllers on two detcd members and a witness, and kills each in turn. Objects must be created,
 # watched, reconciled and deleted correctly throughout. It also installs and upgrades detcd's Helm chart.
+# The cluster has auth enabled, and the certificates of `detcd init`.
 #
 #   run.sh DETCD [PORT]
 #
@@ -32,10 +33,22 @@ until_true() {
 # are COUNT KIND [FLAG..]: so many objects there are.
 are() { [ "$(kubectl get "$2" --no-headers --ignore-not-found "${@:3}" | wc -l)" = "$1" ]; }
 
-# As kubeadm sets it: otherwise an idle watch finds its revision compacted when it moves to another member.
-export ETCD_WATCH_PROGRESS_NOTIFY_INTERVAL=1s
-start_cluster m "$detcd" 3 "$port" --initial-cluster-witness=m2
-endpoints=${endpoints%,*}
+"$detcd" init --dir pki m0=127.0.0.1:"$port" m1=127.0.0.1:$((port + 2)) m2=127.0.0.1:$((port + 4)) >/dev/null
+"$detcd" cert issue --dir pki kube-apiserver >/dev/null
+for i in 0 1 2; do
+  # Without progress notifications, which kubeadm enables too, an idle watch finds its revision compacted when it moves to another member.
+  printf 'initial-cluster-witness: m2\nwatch-progress-notify-interval: 1000000000\n' >>"pki/members/m$i/detcd.yaml"
+  launch "m$i" "$detcd" --config-file "pki/members/m$i/detcd.yaml"
+done
+for i in 0 1 2; do await_ready "m$i"; done
+# shellcheck source=/dev/null
+source pki/admin.env
+ETCDCTL_ENDPOINTS=${ETCDCTL_ENDPOINTS%,*} client=pki/clients/kube-apiserver
+for user in root kube-apiserver; do
+  "$detcd" ctl user add $user --no-password
+  "$detcd" ctl user grant-role $user root
+done
+"$detcd" ctl auth enable
 
 openssl genrsa -out accounts.key 2048 2>/dev/null
 echo 'harbour,admin,admin,system:masters' >tokens.csv
@@ -49,7 +62,8 @@ users: [{name: admin, user: {token: harbour}}]
 contexts: [{name: here, context: {cluster: here, user: admin}}]
 EOF
 # It compacts every few seconds, as it does every five minutes elsewhere.
-launch apiserver kube-apiserver --etcd-servers="$endpoints" --etcd-compaction-interval=5s --cert-dir=. \
+launch apiserver kube-apiserver --etcd-servers="$ETCDCTL_ENDPOINTS" --etcd-compaction-interval=5s --cert-dir=. \
+  --etcd-cafile=$client/client-ca.crt --etcd-certfile=$client/client.crt --etcd-keyfile=$client/client.key \
   --bind-address=127.0.0.1 --secure-port=$((port + 9)) --service-cluster-ip-range=10.0.0.0/24 --authorization-mode=RBAC \
   --token-auth-file=tokens.csv --service-account-issuer=https://detcd.test --service-account-key-file=accounts.key \
   --service-account-signing-key-file=accounts.key
@@ -109,20 +123,20 @@ done
 await_exit rollout
 await_exit helm
 
-is_whole() { "$detcd" ctl --endpoints="$endpoints" endpoint status >rows && ! grep degraded rows; }
+is_whole() { "$detcd" ctl endpoint status >rows && ! grep degraded rows; }
 for i in 0 1 2; do
   until_true "the cluster is not degraded" is_whole
   stop "m$i" KILL
   until_true "member $i dies, and the deployment is scaled" kubectl scale deployment crew -n fleet --replicas=$((25 + 5 * i))
   until_true "its pods are created" are $((25 + 5 * i)) pods -n fleet -l app=crew
-  launch_member "m$i" "$detcd" "m$i" "http://127.0.0.1:$((port + 2 * i))" "http://127.0.0.1:$((port + 2 * i + 1))"
+  launch "m$i" "$detcd" --config-file "pki/members/m$i/detcd.yaml"
   await_ready "m$i"
 done
 kubectl label configmaps -n fleet -l ship wind=east >/dev/null
 # Two lines of each: as it was created and as it was labelled.
 seen_twice() { [ "$(awk '{ print $1 }' watched | sort | uniq -c | awk '$1 == 2' | wc -l)" = 300 ]; }
 until_true "who watches has seen every change once" seen_twice
-is_compacted() { [[ $(curl -s "${endpoints%%,*}/metrics") =~ etcd_debugging_mvcc_compact_revision\ [1-9] ]]; }
+is_compacted() { [[ $("$detcd" ctl du -w json) =~ compacted_revision\":[1-9] ]]; }
 until_true "what is old is compacted" is_compacted
 kubectl delete namespace fleet --wait=false >/dev/null
 until_true "a namespace goes with all that is in it" are 0 namespace fleet

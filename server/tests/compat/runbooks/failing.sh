@@ -6,7 +6,8 @@ root=$(realpath "$(dirname "$0")/../../../..") work=$(mktemp -d)
 trap 'rm -rf "$work"' EXIT
 HARMLESS='^(sed -i /\^ETCD_FORCE_NEW_CLUSTER=/d |detcd ctl .* endpoint status)'
 
-mkdir -p "$work"/{bin,target/debug,target/release,data/member}
+mkdir -p "$work"/{bin,target/debug,target/release,data/member,detcd-cluster}
+touch "$work/detcd-cluster/admin.env"
 cat >"$work/mock" <<'MOCK'
 #!/bin/bash
 echo "${0##*/} $*" >>steps
@@ -31,7 +32,7 @@ for name in "${names[@]}"; do
   commands=$(sed -n "/<!-- runbook: $name -->/,/^ *\`\`\`\$/p" manual | sed '1,2d; $d; s#/etc/default/detcd#settings#g')
   paste_block "$commands" 0
   count=$(wc -l <steps)
-  if grep -q ' &$' <<<"$commands"; then count=1; fi
+  if grep -q ' &$' <<<"$commands"; then count=$(grep -c '^cargo ' steps || true); fi
   if grep -Eq '^(detcd|etcdutl snapshot) restore' <(tail -n +2 steps); then
     echo "FAILED: runbook $name runs \`$(head -n 1 steps)\` before its restore"
     exit 1

@@ -89,6 +89,63 @@ readme() {
   wait
 }
 
+# as DIR COMMAND..: runs etcdctl with the client certificate in DIR.
+as() { ETCDCTL_CERT=$1/client.crt ETCDCTL_KEY=$1/client.key etcdctl "${@:2}"; }
+
+# doctor_says STATUS PATTERN
+doctor_says() {
+  local status=0
+  detcd doctor --interval 1s >doctor.log 2>&1 || status=$?
+  [ $status = "$1" ] && grep "$2" doctor.log
+}
+
+# with_wrong_file FILE REPLACEMENT CHECK
+with_wrong_file() {
+  cp "$1" original
+  cp "$2" "$1"
+  eventually doctor_says 2 "CRITICAL $3"
+  cp original "$1"
+}
+
+secure() {
+  local app=detcd-cluster/clients/app
+  run secure-init
+  run secure-start
+  jobs -rp >secure.pid
+  run secure-auth
+  run secure-application
+  as $app put /app/a 1
+  if as $app get /other; then false; fi
+  background archiver secure-backup
+  # Other suites share the machine, so the health checks can have findings for a while.
+  eventually run secure-doctor
+  cp -r $app old-app
+  for step in cert-renew ca-add ca-renew ca-retire; do
+    as old-app get /app/a
+    run $step
+    sleep 2
+    etcdctl endpoint health
+    as $app put /app/a "$step"
+  done
+  if as old-app --command-timeout 1s get /app/a; then false; fi
+  ETCDCTL_CERT=old-app/client.crt ETCDCTL_KEY=old-app/client.key eventually doctor_says 3 'requires a client certificate'
+  with_wrong_file detcd-cluster/members/{m1,m2}/peer.crt tls_files
+  with_wrong_file detcd-cluster/{members/m3,ca/1}/peer-ca.crt peer_trust
+  detcd cert renew root --days 2
+  eventually doctor_says 2 'CRITICAL certificate_expiry'
+  stop archiver
+  # Only new peer connections use the new certificates.
+  xargs kill <secure.pid
+  wait
+  run secure-start
+  jobs -rp >secure.pid
+  eventually as $app put /app/a 2
+  xargs kill <secure.pid
+  wait
+  unset ETCDCTL_{ENDPOINTS,CACERT,CERT,KEY}
+  rm -r archive secure.pid
+}
+
 # migration RESTORE START SUBNET
 migration() {
   run migration-backup
@@ -165,6 +222,7 @@ on_call() {
   TIME=$(date)
   etcdctl del greeting
   etcdctl del /app/config/a
+  run revert-time | grep '1 to create: planned'
   stop archiver
   eval "$(run revert-archive | tail -n 1)" | grep '1 to create: reverted'
   run archive-keygen
@@ -219,7 +277,7 @@ witness() {
 }
 
 "$root/server/tests/compat/runbooks/failing.sh" >&3 2>&3
-for runbook in readme there_and_back backups on_call quorum_loss witness; do
+for runbook in readme secure there_and_back backups on_call quorum_loss witness; do
   "$runbook"
   echo "ok $runbook" >&3
 done

@@ -38,6 +38,7 @@ pub(in crate::ctl) const COMMAND: Command = Command {
             name: "renew",
             takes: "[flags] [NAME...]",
             about: "Sign the existing keys again, of the named members and clients or of all",
+            details: "Without --days, each certificate gets the lifetime that it had.",
             flags: &[DAYS],
             does: Does::Work(|call| Box::pin(ready(run(&call.given, renew)))),
             ..SUBCOMMAND
@@ -96,11 +97,11 @@ fn run(given: &Given, command: fn(&Directory, &Given) -> Done) -> Result<(), Fai
     let mut report = Report::without_session(given)?;
     let (paths, next_step) =
         root(given).and_then(|root| command(&Directory::open(&root)?, given)).map_err(Failure::error)?;
-    let certificates = paths
+    let mut errors = Vec::new();
+    let certificates: Vec<_> = paths
         .iter()
-        .map(|path| Certificate::load(path))
-        .collect::<Result<Vec<_>, _>>()
-        .map_err(Failure::error)?;
+        .filter_map(|path| Certificate::load(path).map_err(|error| errors.push(error)).ok())
+        .collect();
     let days_left = |certificate: &Certificate| {
         (certificate.not_after_secs - unix_secs().cast_signed()).div_euclid(86_400)
     };
@@ -115,7 +116,12 @@ fn run(given: &Given, command: fn(&Directory, &Given) -> Done) -> Result<(), Fai
         report.note(next_step);
     }
     let as_json = |one: &Certificate| json!({"file": shown(&one.path), "name": one.name, "issuer": one.issuer, "hosts": one.hosts, "expires": expires(one), "days_left": days_left(one)});
-    report.print(|| json!({"certificates": Value::from_iter(certificates.iter().map(as_json))}))
+    report.print(|| json!({"certificates": Value::from_iter(certificates.iter().map(as_json))}))?;
+    match errors.is_empty() {
+        true => Ok(()),
+        false => Err(Failure::error(errors.join("\n"))
+            .hint("to issue a certificate again, first move its directory out of --dir")),
+    }
 }
 
 fn issue(directory: &Directory, given: &Given) -> Done {
@@ -125,7 +131,7 @@ fn issue(directory: &Directory, given: &Given) -> Done {
             let paths = directory.issue(&member.name, &member.hosts(&extra_hosts(given)?), days(given)?)?;
             Ok((
                 paths,
-                "To add the member to the cluster, see docs/certificates.md#adding-a-member".to_owned(),
+                "The directory needs a detcd.yaml: copy back an existing member's, or see docs/certificates.md#adding-a-member".to_owned(),
             ))
         }
         [user] if !given.has("san") => {
@@ -140,7 +146,9 @@ fn issue(directory: &Directory, given: &Given) -> Done {
 
 fn renew(directory: &Directory, given: &Given) -> Done {
     let next_step = "Copy these files to their holders. Members load them without a restart.";
-    Ok((directory.renew(&arguments(given), days(given)?)?, next_step.to_owned()))
+    let days = days(given)?;
+    let lifetime = |old: &Certificate| old.lifetime_days.filter(|_| !given.has("days")).unwrap_or(days);
+    Ok((directory.renew(&arguments(given), lifetime)?, next_step.to_owned()))
 }
 
 fn reject_arguments(given: &Given) -> Result<(), String> {

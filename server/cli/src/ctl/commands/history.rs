@@ -98,7 +98,7 @@ fn print(mut report: Report, history: &HistoryResponse, keys_only: bool, now_ms:
         report.note("No changes found.");
     }
     if ages.iter().take(changes.len()).any(|age| !age.is_precise) {
-        report.note("A time with < is only an upper bound: this member did not see the change happen.");
+        report.note("A time with < is only an upper bound: this member did not see the change happen. Another may have.");
     }
     if *more {
         report.note("There are more changes; raise --limit, or pass --rev for older ones.");

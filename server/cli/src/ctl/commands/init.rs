@@ -49,9 +49,13 @@ fn members(given: &Given) -> Result<Vec<Member>, String> {
         let member = Member::parse(text)?;
         for other in &members {
             let (names, is_same_host) =
-                (format!("{} and {}", other.name, member.name), other.host == member.host);
+                (format!("{} and {}", other.name, member.name), other.has_host_of(&member));
             if other.name == member.name {
                 return Err(format!("two members are named {}", member.name));
+            } else if other.is_loopback() != member.is_loopback() {
+                return Err(format!(
+                    "only one of {names} has a loopback address; use addresses that all members can reach"
+                ));
             } else if is_same_host && given.has("config-dir") {
                 return Err(format!("{names} are on one host, so they cannot both use --config-dir"));
             } else if is_same_host && other.client_port.abs_diff(member.client_port) < 2 {

@@ -85,7 +85,7 @@ function valueEditor(before) {
     const after = ofText(editor.value);
     if (changes.hasChildNodes()) return toBase64(after);
     const warning = jsonWarning(read(before).text, editor.value);
-    changes.append(shownDiff(before, after), warning ?? '');
+    changes.append(before.length === 0 ? '' : shownDiff(before, after), warning ?? '');
     [confirm.textContent, confirm.className] = warning ? ['Save anyway', 'danger'] : ['Save', 'first'];
     return null;
   };

@@ -19,8 +19,12 @@ pub(super) struct Bundle {
 }
 
 fn failure(path: &Path, error: &io::Error) -> Failure {
-    Failure::error(format!("cannot write {}: {}", path.display(), error.kind()))
-        .hint("pass another path to --bundle")
+    // The error's own text would name the temporary file.
+    let cause = match error.kind() {
+        io::ErrorKind::NotFound => "its directory does not exist".to_owned(),
+        kind => kind.to_string(),
+    };
+    Failure::error(format!("cannot write {}: {cause}", path.display())).hint("pass another path to --bundle")
 }
 
 impl Bundle {

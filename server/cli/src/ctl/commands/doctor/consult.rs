@@ -5,11 +5,14 @@ use crate::ctl::failure::Failure;
 use crate::ctl::session::{Session, is_passing};
 use crate::ctl::tls_hints;
 use detcd_engine::request::RequestError;
-use detcd_member::doctor::merge;
+use detcd_member::doctor::{expiry, merge};
 use detcd_member::pb::detcdpb::{DiagnoseRequest, DiagnoseResponse, Finding};
+use detcd_member::url::{Place, Url};
 use detcd_net::client::reason;
+use detcd_net::tls::Tls;
 use futures_util::future::join_all;
 use std::time::Duration;
+use tokio::net::TcpStream;
 use tokio::time::timeout;
 use tonic::Status;
 
@@ -17,12 +20,18 @@ use tonic::Status;
 const GRACE: Duration = Duration::from_secs(3);
 const METRICS_BYTES_MAX: usize = 16 << 20;
 const HUNG_SECS: f64 = 1.0;
+const SILENT: &str =
+    "it accepts connections but serves none, so it is still starting, waits for a quorum, or is frozen";
 
 enum Trouble {
     Unreachable(String),
+    /// The port accepts connections, but nothing serves them.
+    Silent,
     /// A login needs a working quorum.
     NoLogin,
     Refused(Failure),
+    /// The member does not accept the client certificate.
+    Rejected(Failure),
 }
 
 async fn ask(session: &Session, request: DiagnoseRequest) -> Result<DiagnoseResponse, Trouble> {
@@ -46,6 +55,35 @@ async fn ask(session: &Session, request: DiagnoseRequest) -> Result<DiagnoseResp
     }
 }
 
+/// Looks for a more useful cause than a closed or silent connection.
+async fn investigate(session: &Session, url: &Url, mut cause: String) -> Trouble {
+    if ["timed out", "no response"].iter().any(|text| cause.contains(text)) {
+        if let Place::Tcp { host, port } = &url.place
+            && let Ok(Ok(_)) =
+                timeout(session.settings.connect_max, TcpStream::connect((host.as_str(), *port))).await
+        {
+            return Trouble::Silent;
+        }
+    } else if url.is_tls
+        && tls_hints::advice(&cause).is_none()
+        // With TLS 1.3, HTTP/2 often fails on a write before it reads the server's alert. HTTP/1 writes only once.
+        && let Err(failure) = metrics(session).await
+        && tls_hints::advice(&failure.text).is_some()
+    {
+        cause = failure.text;
+    }
+    match tls_hints::advice(&cause).filter(|_| cause.contains("alert: ")) {
+        Some(advice) => Trouble::Rejected(Failure::error(cause).hint(advice)),
+        None => Trouble::Unreachable(cause),
+    }
+}
+
+/// No member knows when the certificate of this command expires.
+fn own_certificate(session: &Session) -> Option<Finding> {
+    let expiries = Tls::new(session.settings.tls.clone()).ok()?.expiries();
+    expiry(&expiries.into_iter().find(|expiry| expiry.is_required)?.into())
+}
+
 fn is_witness(status: &Status) -> bool {
     status.message() == RequestError::NotSupportedForLearner.to_string()
 }
@@ -63,13 +101,19 @@ pub(super) async fn diagnose(
         .collect::<Result<Vec<_>, _>>()?;
     let (mut responses, mut unreachable, mut without_login, mut refusal) =
         (Vec::new(), Vec::new(), Vec::new(), None);
-    for (session, result) in
-        sessions.iter().zip(join_all(sessions.iter().map(|session| ask(session, request))).await)
-    {
+    let urls = session.settings.urls()?;
+    let consult = async |(session, url)| match ask(session, request).await {
+        Err(Trouble::Unreachable(cause)) => (session, url, Err(investigate(session, url, cause).await)),
+        result => (session, url, result),
+    };
+    for (session, url, result) in join_all(sessions.iter().zip(&urls).map(consult)).await {
         match result {
             Ok(response) => responses.push(response),
-            Err(Trouble::Unreachable(cause)) => {
-                unreachable.push((session.settings.urls()?.remove(0).text, cause))
+            Err(Trouble::Unreachable(cause)) => unreachable.push((&url.text, cause)),
+            Err(Trouble::Silent) => unreachable.push((&url.text, SILENT.to_owned())),
+            Err(Trouble::Rejected(failure)) => {
+                unreachable.push((&url.text, failure.text.clone()));
+                refusal.get_or_insert(failure);
             }
             Err(Trouble::NoLogin) => without_login.push(session),
             Err(Trouble::Refused(failure)) => _ = refusal.get_or_insert(failure),
@@ -82,21 +126,25 @@ pub(super) async fn diagnose(
     let completeness = |response: &DiagnoseResponse| {
         response.members.iter().filter(|member| member.report.is_some()).count()
     };
+    // A member with a stale CA file has the least complete diagnosis, but knows the cause.
+    let all_findings = responses.iter().flat_map(|response| &response.findings);
+    let distrust: Vec<_> = all_findings.filter(|finding| finding.check == "peer_trust").cloned().collect();
     let mut best = match (responses.into_iter().max_by_key(completeness), refusal) {
         (Some(best), _) => best,
         (None, Some(failure)) if without_login.is_empty() => return Err(failure),
         (None, _) => DiagnoseResponse { findings: from_metrics(&without_login).await, ..Default::default() },
     };
+    best.findings.extend(distrust.into_iter().chain(own_certificate(session)));
     for (url, cause) in unreachable {
-        let member = best.members.iter().find(|member| member.client_urls.contains(&url));
-        if member.is_none_or(|member| member.report.is_some()) {
-            let remedy = tls_hints::advice(&cause).unwrap_or(
-                "check --endpoints, the firewall and the member's log; after a start, a member serves clients only \
-                 once it has found a quorum",
-            );
+        let member = best.members.iter().find(|member| member.client_urls.contains(url));
+        if best.members.is_empty() && cause == SILENT {
+            best.findings.push(Finding::no_quorum(SILENT).on(url));
+        } else if member.is_none_or(|member| member.report.is_some()) {
+            let remedy =
+                tls_hints::advice(&cause).unwrap_or("check the endpoint, the firewall and the member's log");
             let finding =
                 Finding::warning("endpoint_down", &cause, remedy).critical_if(best.members.is_empty());
-            best.findings.push(finding.on(member.map_or(&url, |member| &member.name)));
+            best.findings.push(finding.on(member.map_or(url, |member| &member.name)));
         }
     }
     best.findings = merge(best.findings);

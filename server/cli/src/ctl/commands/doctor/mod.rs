@@ -24,16 +24,17 @@ pub(in crate::ctl) const COMMAND: Command = Command {
     name: "doctor",
     takes: "[flags]",
     about: "Measure all members, and report what is slow, broken or unsafe",
-    details: "One reachable endpoint is enough, and no quorum is needed. The exit status is 0 without findings, 1 with \
+    details: "One serving endpoint is enough, and no quorum is needed. The exit status is 0 without findings, 1 with \
               warnings, 2 with critical findings, and 3 if the checks could not run. Requires the root role.",
     flags: &[
         Flag::text("bundle", "", "Also write a support archive (.tar.gz) without keys, values or secrets"),
         Flag::new(Kind::List, "ignore", "", "Omit these checks, or all `health` or all `safety` checks"),
         Flag::new(Kind::Duration, "interval", "3s", "How long to measure"),
-        Flag::new(Kind::Duration, "max-backup-age", "25h", "Report a backup that is older than this"),
+        Flag::text("max-backup-age", "25h", "Report a backup that is older than this"),
         Flag::switch("quiet", "Print nothing if there is no finding"),
     ],
     is_extension: true,
+    usage_code: UNKNOWN,
     does: Does::Work(|call| {
         Box::pin(async {
             match doctor(call).await.map_err(|failure| failure.code(UNKNOWN))? {
@@ -52,8 +53,10 @@ fn request(given: &Given) -> Result<DiagnoseRequest, Failure> {
     if !given.plain.is_empty() {
         return Err(Failure::error("doctor takes no arguments").hint("name the members with --endpoints"));
     }
-    let [interval_ms, backup_age_max_ms] =
-        ["interval", "max-backup-age"].map(|flag| given.duration(flag).as_millis() as u64);
+    let backup_age_max = humantime::parse_duration(&given.text("max-backup-age"))
+        .map_err(|error| Failure::error(format!("--max-backup-age: {error}")))?;
+    let [interval_ms, backup_age_max_ms] = [given.duration("interval"), backup_age_max]
+        .map(|duration| u64::try_from(duration.as_millis()).unwrap_or(u64::MAX));
     match (interval_ms, backup_age_max_ms) {
         (1000..=60_000, 1..) => Ok(DiagnoseRequest { interval_ms: interval_ms as u32, backup_age_max_ms }),
         (_, 0) => {

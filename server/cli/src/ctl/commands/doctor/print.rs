@@ -49,7 +49,7 @@ pub(super) fn print(mut report: Report, diagnosis: &DiagnoseResponse, ignored: u
     let ignored = if ignored == 0 { String::new() } else { format!(" ({ignored} ignored)") };
     report.note(match findings.len() {
         0 => format!("No findings{ignored}."),
-        count => format!("Findings: {critical} critical, {} warning{ignored}.", count - critical),
+        count => format!("Findings: {count}, of which {critical} critical{ignored}."),
     });
     report.print(|| as_json(diagnosis))
 }

@@ -264,6 +264,9 @@ impl Revert {
         } else if rows.is_empty() {
             let what = if self.is_one_key { "key" } else { "prefix" };
             report.note(format!("The {what} is the same at revisions {to_revision} and {preview_revision}."));
+            if self.is_one_key {
+                report.note("To compare all keys that begin with it, pass it as --prefix.");
+            }
         } else if !is_confirmed {
             let (word, revisions) =
                 (shell_word(prefix), format!("--to-rev {to_revision} --confirm {preview_revision}"));
