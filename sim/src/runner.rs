@@ -172,6 +172,15 @@ fn capture_panics() {
         let usual = std::panic::take_hook();
         std::panic::set_hook(Box::new(move |info| {
             if IN_RUN.get() {
+                // The process is about to abort. Unlike `eprintln!`, this bypasses the test harness's capture.
+                if info.payload().downcast_ref() == Some(&"panic in a destructor during cleanup") {
+                    let (thread, first) = (std::thread::current(), take_panic().unwrap_or_default());
+                    let text = format!(
+                        "{} failed: {first}\nA panic in a destructor aborts the process.\n",
+                        thread.name().unwrap_or_default()
+                    );
+                    _ = std::io::Write::write_all(&mut std::io::stderr(), text.as_bytes());
+                }
                 PANICKED_AT.set(info.location().map(ToString::to_string).unwrap_or_default());
                 FIRST_PANIC
                     .with_borrow_mut(|first| _ = first.get_or_insert_with(|| panic_text(info.payload())));

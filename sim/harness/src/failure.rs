@@ -32,7 +32,9 @@ impl fmt::Display for Failure {
         self.events.iter().try_for_each(|event| writeln!(f, "{event}"))?;
         writeln!(f, "\nnodes:")?;
         self.nodes.iter().try_for_each(|node| writeln!(f, "    {node}"))?;
-        writeln!(f, "\nfaults, shrunk from {} to {}:", self.planned_faults, self.faults.len())?;
+        if self.planned_faults > 0 {
+            writeln!(f, "\nfaults, shrunk from {} to {}:", self.planned_faults, self.faults.len())?;
+        }
         for (at, fault) in &self.faults {
             writeln!(f, "    (Duration::from_millis({}), {fault}),", at.as_millis())?;
         }

@@ -132,17 +132,17 @@ impl Fault {
         Fault { target: member.to_owned(), action: Action::Restart }
     }
 
-    /// The node's next write is applied, but the call fails with a connection error.
+    /// The node's next write is applied, but the call fails with a connection error. Lease and lock calls are writes too.
     pub fn lose_response(node: &str) -> Fault {
         Fault { target: node.to_owned(), action: Action::Call(CallFault::LoseResponse) }
     }
 
-    /// The node's next write fails at once with a connection error, and is applied this much later.
+    /// The node's next write fails at once with a connection error, and is applied this much later, or when the faults end.
     pub fn delay_write(node: &str, by: Duration) -> Fault {
         Fault { target: node.to_owned(), action: Action::Call(CallFault::DelayWrite(by)) }
     }
 
-    /// The node receives this many more messages on its streams, and then the stream of the last one breaks.
+    /// The node receives this many more messages on its streams, at least one, and then the stream of the last one breaks.
     pub fn reset_stream(node: &str, after_messages: u32) -> Fault {
         assert!(after_messages > 0, "a stream is reset after at least one message");
         Fault { target: node.to_owned(), action: Action::Call(CallFault::ResetStream(after_messages)) }

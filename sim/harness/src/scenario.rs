@@ -119,7 +119,8 @@ where
 
 impl Scenario {
     /// Adds a process of the application. `main` is called again after a crash, and one second after it returns an error.
-    /// The run fails if it always returns an error and never gets a response.
+    /// Returning ends its tasks, as in a process. The run fails if it always returns an error, and its requests are rejected or it
+    /// sends none.
     pub fn node<F>(&mut self, name: &str, main: impl Fn(Node) -> F + Send + Sync + 'static)
     where
         F: Future<Output: Exit> + Send + 'static,

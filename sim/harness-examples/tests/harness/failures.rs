@@ -163,3 +163,23 @@ fn the_report_of_a_final_check_begins_at_the_fault() {
             .contains(r"is isolated\nis no longer isolated")
     );
 }
+
+#[test]
+#[should_panic(expected = r#"in no seed did Fault::lose_response("app") find"#)]
+fn a_scripted_fault_without_effect_is_an_error() {
+    brief()
+        .script([(SECOND, Fault::lose_response("app"))])
+        .run(|scenario| scenario.node("app", async |_| ()));
+}
+
+#[test]
+fn a_standby_may_time_out_at_every_start() {
+    let report = brief().faults([]).try_run(|scenario| {
+        for name in ["a", "b"] {
+            scenario.node(name, async |node| {
+                tokio::time::timeout(SECOND, node.client().await.lock("lock", None)).await.map(drop)
+            });
+        }
+    });
+    assert!(report.unwrap().restarts > 0);
+}

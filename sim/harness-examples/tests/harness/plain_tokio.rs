@@ -119,3 +119,41 @@ fn what_is_not_simulated_fails_with_its_cause() {
 fn a_task_that_nothing_would_run_is_an_error() {
     brief().faults([]).run(|_| drop(tokio::spawn(async {})));
 }
+
+#[test]
+fn a_node_that_only_spawns_does_not_pass() {
+    assert!(failure_of(async |_| drop(tokio::spawn(async { panic!("it ran") }))).contains("it ran"));
+    assert!(failure_of(async |_| drop(tokio::spawn(std::future::pending::<()>()))).contains("await them"));
+}
+
+#[test]
+fn a_panic_in_a_destructor_does_not_hide_the_failure() {
+    struct Guard;
+    impl Drop for Guard {
+        fn drop(&mut self) {
+            panic!("poisoned");
+        }
+    }
+    let failure = brief().faults([]).try_run(|scenario| {
+        scenario.node("holder", async |_| {
+            let _guard = Guard;
+            std::future::pending::<()>().await;
+        });
+        scenario.final_check("one holder", async |_| Err("there are two"));
+    });
+    assert!(failure.unwrap_err().message.contains("there are two"));
+}
+
+#[test]
+fn task_ids_and_lazy_statics_are_not_nondeterminism() {
+    use std::collections::HashSet;
+    static TABLE: std::sync::LazyLock<HashSet<u8>> = std::sync::LazyLock::new(|| (0..20).collect());
+    brief().faults([]).run(|scenario| {
+        scenario.node("app", async |node| {
+            let task = tokio::spawn(std::future::pending::<()>());
+            task.abort();
+            let error = task.await.unwrap_err();
+            node.note(format!("{error} {error:?} {:?}", (0..TABLE.len()).collect::<HashSet<_>>()));
+        });
+    });
+}

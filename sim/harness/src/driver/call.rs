@@ -136,7 +136,9 @@ impl Call {
         loop {
             let frame = responses.receive().await.ok_or(Lost::Reset)?;
             let (is_end, mut is_reset) = (matches!(frame, Frame::End(_)), false);
-            if let Frame::Message(bytes) = &frame {
+            if let Frame::End(Err(_)) = frame {
+                world.tally(node, |tally| tally.rejections += 1);
+            } else if let Frame::Message(bytes) = &frame {
                 world.tally(node, |tally| tally.responses += 1);
                 if method.name() == "LeaseGrant" {
                     let granted = LeaseGrantResponse::decode(&bytes[..]).expect("the server encoded it");
@@ -167,6 +169,7 @@ impl Call {
             ServiceConfig { txn_ops_max: 128, learner_serves_reads: false },
         );
         let (cancel, cancelled) = oneshot::channel();
+        let (trace, node) = (route.world.trace.clone(), route.node.clone());
         let reset = async move {
             _ = cancelled.await;
             // It follows the requests, so a write that timed out at the client can still be applied.
@@ -176,6 +179,7 @@ impl Call {
         host.spawn(async move {
             if let Some(delay) = delay {
                 sleep(delay).await;
+                trace.event(FAULT_LANE, format_args!("delivers {node}'s delayed {}", method.name()), &[]);
             }
             // A delayed write stands for one that is already on its way to the log, where a reset does not stop it.
             let can_be_reset = delay.is_none() || method.kind == Kind::Wait;

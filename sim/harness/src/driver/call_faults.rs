@@ -7,7 +7,8 @@ use tokio::sync::oneshot;
 /// Of one node. It survives the node's restarts.
 #[derive(Default)]
 pub(super) struct Traps {
-    armed: Vec<CallFault>,
+    /// Each with its text, as it was planned.
+    armed: Vec<(CallFault, String)>,
     /// Sending resets a watch stream.
     pub(super) watches: Vec<oneshot::Sender<()>>,
     pub(super) newest_lease: Option<i64>,
@@ -21,20 +22,24 @@ pub(super) enum WriteFault {
 }
 
 impl Traps {
-    pub(super) fn arm(&mut self, fault: CallFault) {
+    pub(super) fn arm(&mut self, fault: CallFault, text: String) {
         if fault == CallFault::CompactBeforeResume {
             self.watches.drain(..).for_each(|reset| _ = reset.send(()));
         }
-        self.armed.push(fault);
+        self.armed.push((fault, text));
     }
 
-    pub(super) fn disarm(&mut self) {
-        self.armed.clear();
+    /// Returns the faults that were still waiting.
+    pub(super) fn disarm(&mut self) -> impl Iterator<Item = String> {
+        self.armed.drain(..).map(|(_, text)| text)
     }
 
     fn spring<T>(&mut self, mut select: impl FnMut(&mut CallFault) -> Option<T>) -> Option<T> {
-        let (index, sprung) =
-            self.armed.iter_mut().enumerate().find_map(|(index, fault)| Some((index, select(fault)?)))?;
+        let (index, sprung) = self
+            .armed
+            .iter_mut()
+            .enumerate()
+            .find_map(|(index, (fault, _))| Some((index, select(fault)?)))?;
         self.armed.remove(index);
         Some(sprung)
     }

@@ -7,6 +7,8 @@ use prost_reflect::{DescriptorPool, DynamicMessage};
 use std::sync::LazyLock;
 
 const TEXT_CHARS_MAX: usize = 300;
+/// Formatting megabytes takes seconds.
+const MESSAGE_BYTES_MAX: usize = 16 << 10;
 
 static MESSAGES: LazyLock<DescriptorPool> = LazyLock::new(|| {
     let mut files = FileDescriptorSet::decode(server_sim::pb::DESCRIPTORS).expect("the build wrote them");
@@ -26,6 +28,9 @@ pub(super) fn prepare() {
 
 pub(super) fn message(path: &str, is_request: bool, bytes: &[u8]) -> String {
     let (service, name) = path[1..].split_once('/').expect("it is a method's path");
+    if bytes.len() > MESSAGE_BYTES_MAX {
+        return format!("{name} of {} bytes", bytes.len());
+    }
     let method = MESSAGES
         .get_service_by_name(service)
         .and_then(|service| service.methods().find(|method| method.name() == name));

@@ -23,6 +23,22 @@ pub(super) fn capture<T>(work: impl FnOnce() -> T) -> T {
     tracing::dispatcher::with_default(&DISPATCH, work)
 }
 
+/// tokio numbers its tasks across all runs, and a `JoinError` prints that number.
+pub(super) fn without_task_ids(text: &str) -> String {
+    let mut text = text.to_owned();
+    for (before, after) in [("task ", " was cancelled"), ("Cancelled(Id(", "))")] {
+        let mut from = 0;
+        while let Some(found) = text[from..].find(before) {
+            from += found + before.len();
+            let end = text.len() - text[from..].trim_start_matches(|c: char| c.is_ascii_digit()).len();
+            if text[end..].starts_with(after) {
+                text.replace_range(from..end, "N");
+            }
+        }
+    }
+    text
+}
+
 fn is_task(metadata: &Metadata<'_>) -> bool {
     metadata.is_span() && metadata.name() == "task" && metadata.target().starts_with("madsim")
 }
@@ -54,7 +70,7 @@ impl Subscriber for NodeEvents {
                 write!(text, " {field}={value:?}")
             };
         });
-        world.trace.event(&node, format_args!("{}", text.trim_start()), &[]);
+        world.trace.event(&node, format_args!("{}", without_task_ids(text.trim_start())), &[]);
     }
 
     fn new_span(&self, span: &Attributes<'_>) -> Id {

@@ -1,13 +1,15 @@
 //! Chooses the events that a report prints.
 
 use super::plan::FAULT_LANE;
-use super::run::Plan;
+use super::run::{FINAL_CHECK_LANE, Plan};
 use detcd_sim::trace::{Event, Shape};
 use std::collections::BTreeMap;
 
 const EVENTS_MAX: usize = 30;
 /// How often an event is shown that differs from others only in its numbers.
 const REPEATS_MAX: usize = 2;
+const GAP: &str = "       ...";
+const FINAL_EVENTS_MAX: usize = 5;
 
 /// Leaves out the members' disks and their messages to each other.
 pub(super) fn concerns_application(event: &Event, members: &[String]) -> bool {
@@ -24,10 +26,11 @@ fn select<'a>(
     events: impl Iterator<Item = &'a Event>,
     shows_messages: impl Fn(&String) -> bool,
 ) -> Vec<String> {
-    let mut seen = BTreeMap::new();
-    let is_shown = |event: &&'a Event| {
+    let (mut seen, mut lines) = (BTreeMap::new(), Vec::new());
+    for event in events {
         match event.shape {
-            Shape::Sent(_) | Shape::Received(_) if !shows_messages(&event.place) => return false,
+            _ if lines.len() == EVENTS_MAX => break,
+            Shape::Sent(_) | Shape::Received(_) if !shows_messages(&event.place) => continue,
             _ if event.place == FAULT_LANE => seen.clear(),
             Shape::Ends("cut" | "paused") => seen.clear(),
             _ => {}
@@ -35,9 +38,13 @@ fn select<'a>(
         let count =
             seen.entry((&event.place, event.what.replace(|c: char| c.is_ascii_digit(), ""))).or_insert(0);
         *count += 1;
-        *count <= REPEATS_MAX
-    };
-    events.filter(is_shown).take(EVENTS_MAX).map(ToString::to_string).collect()
+        if *count <= REPEATS_MAX {
+            lines.push(event.to_string());
+        } else if lines.last().is_some_and(|last| last != GAP) {
+            lines.push(GAP.to_owned());
+        }
+    }
+    lines
 }
 
 /// The events that led to the end of the run.
@@ -55,7 +62,12 @@ pub(super) fn from_first_fault(
     let is_hit = |node: &String| {
         faults.iter().any(|(_, fault)| fault.target == *node || !nodes.contains(&&fault.target))
     };
-    select(events.iter().skip_while(|event| event.place != FAULT_LANE), |place| {
+    let (checks, others): (Vec<_>, Vec<_>) = events.iter().partition(|event| event.place == FINAL_CHECK_LANE);
+    let mut lines = select(others.into_iter().skip_while(|event| event.place != FAULT_LANE), |place| {
         !members.contains(place) && is_hit(place)
-    })
+    });
+    lines.push(GAP.to_owned());
+    lines.dedup();
+    lines.extend(checks[checks.len().saturating_sub(FINAL_EVENTS_MAX)..].iter().map(ToString::to_string));
+    lines
 }

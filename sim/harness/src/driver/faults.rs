@@ -37,7 +37,7 @@ pub(super) async fn inject_all(world: &Arc<World>, faults: Plan, period: Duratio
     world.end_faults();
 }
 
-fn inject(world: &Arc<World>, Fault { target, action }: &Fault) {
+fn inject(world: &Arc<World>, planned @ Fault { target, action }: &Fault) {
     let cluster = &world.cluster;
     let until = |duration: Duration| simulated_now() + world.within_faults(duration);
     let member = match target.as_str() {
@@ -52,11 +52,11 @@ fn inject(world: &Arc<World>, Fault { target, action }: &Fault) {
             Action::Crash(duration) => world.crash_node(target, until(duration)),
             Action::Pause(duration) => world.pause_node(target, until(duration)),
             Action::Isolate(duration) => world.isolate(target, until(duration)),
-            Action::Call(fault) => world.traps(target, |traps| traps.arm(fault)),
+            Action::Call(fault) => world.traps(target, |traps| traps.arm(fault, planned.to_string())),
             Action::RevokeLease => {
                 let (Some(id), world) = (world.traps(target, |traps| traps.newest_lease), Arc::clone(world))
                 else {
-                    return;
+                    return world.tally(target, |tally| _ = tally.unused_faults.insert(planned.to_string()));
                 };
                 madsim::task::spawn(
                     async move { world.operate(|_| Request::LeaseRevoke(LeaseId(id))).await },

@@ -21,7 +21,9 @@ use crate::failure::Failure;
 use crate::scenario::Scenario;
 use crate::simulation::{Report, Simulation};
 use detcd_sim::trace::Trace;
-use run::{FINAL_CHECK_LANE, Run};
+use run::{FINAL_CHECK_LANE, INVALID, Run};
+use std::collections::BTreeMap;
+use std::io::Write;
 use std::num::NonZero;
 use std::ops::Range;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -52,7 +54,7 @@ pub(crate) fn run_seeds(simulation: &Simulation, setup: &Setup) -> Result<Report
     let seeds = seeds(simulation);
     let (next, first_failed, report) =
         (AtomicU64::new(seeds.start), AtomicU64::new(seeds.end), Mutex::new(Report::default()));
-    let failures = Mutex::new(Vec::new());
+    let (failures, unused_faults) = (Mutex::new(Vec::new()), Mutex::new(BTreeMap::<String, u64>::new()));
     let work = || {
         // Seeds below a failed one still run, so that the result does not depend on the threads.
         while let Some(seed) = Some(next.fetch_add(1, Ordering::Relaxed))
@@ -66,6 +68,9 @@ pub(crate) fn run_seeds(simulation: &Simulation, setup: &Setup) -> Result<Report
                     for (_, tally) in tallies.iter().filter(|(name, _)| *name != FINAL_CHECK_LANE) {
                         report.requests += tally.requests;
                         report.restarts += tally.restarts;
+                        for fault in &tally.unused_faults {
+                            *lock(&unused_faults).entry(fault.clone()).or_default() += 1;
+                        }
                     }
                 }
                 Err(message) => {
@@ -78,10 +83,25 @@ pub(crate) fn run_seeds(simulation: &Simulation, setup: &Setup) -> Result<Report
     let threads = std::thread::available_parallelism().map_or(1, NonZero::get);
     std::thread::scope(|scope| (0..threads).for_each(|_| _ = scope.spawn(work)));
     let failure = lock(&failures).drain(..).min_by_key(|(run, _)| run.seed);
-    match failure {
-        Some((run, message)) => Err(Box::new(report::explain(&run, message))),
-        None => Ok(lock(&report).clone()),
+    if let Some((run, message)) = failure {
+        return Err(Box::new(report::explain(&run, message)));
     }
+    let report = lock(&report).clone();
+    for (fault, seeds) in lock(&unused_faults).iter().filter(|_| simulation.script.is_some()) {
+        assert!(
+            *seeds < report.seeds,
+            "{INVALID}in no seed did {fault} find a call, a message or a lease before the faults ended"
+        );
+    }
+    if report.requests == 0 {
+        // Unlike `eprintln!`, this is shown for a test that passes.
+        _ = writeln!(
+            std::io::stderr(),
+            "warning: {}: no node sent a request",
+            std::thread::current().name().unwrap_or_default()
+        );
+    }
+    Ok(report)
 }
 
 /// Returns the simulated time, and what the nodes did.
@@ -89,8 +109,12 @@ fn check(run: &Run<'_>, repeats: bool) -> Result<(Duration, Tallies), String> {
     let trace = || if repeats { Trace::keeping() } else { Trace::default() };
     let first = run.execute(trace());
     let simulated = first.result.clone()?;
-    if repeats && let Some(difference) = report::difference(&first, &run.execute(trace())) {
-        return Err(difference);
+    if repeats {
+        let second = run.execute(trace());
+        if let Some(difference) = report::difference(&first, &second) {
+            // The first run alone differs if it initialized a lazy static.
+            report::difference(&second, &run.execute(trace())).map_or(second.result, |_| Err(difference))?;
+        }
     }
     Ok((simulated, first.tallies))
 }

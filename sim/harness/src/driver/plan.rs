@@ -67,6 +67,14 @@ pub(super) fn validate(simulation: &Simulation, nodes: &[Process], faults: &Plan
         }
         names.push(name.clone());
     }
+    let Simulation { kinds, script, .. } = simulation;
+    let needs_node =
+        script.is_none() && !kinds.is_empty() && kinds.iter().all(|kind| FaultKind::OF_NODES.contains(kind));
+    if needs_node && nodes.iter().all(|node| node.is_reliable) {
+        return Err(format!(
+            "{kinds:?} can only target a node that is not reliable; add one with `Scenario::node`"
+        ));
+    }
     for (at, fault) in faults {
         let targets = match fault.action {
             Action::Crash(_) | Action::Pause(_) | Action::Isolate(_) => &names[..],

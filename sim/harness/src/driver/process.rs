@@ -1,5 +1,6 @@
 //! Starts and supervises the application's processes.
 
+use super::events::without_task_ids;
 use super::faults::sleep_until;
 use super::runtime;
 use super::world::World;
@@ -9,17 +10,27 @@ use detcd_sim::runner::panic_text;
 use futures_util::FutureExt;
 use madsim::task::{JoinHandle, NodeId};
 use std::future::{pending, poll_fn};
-use std::panic::AssertUnwindSafe;
-use std::pin::pin;
+use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
 use std::time::Duration;
 
 const RESTART_DELAY: Duration = Duration::from_secs(1);
 
+/// Ignores a panic in a destructor, such as one that finds a mutex poisoned by the failure. madsim would abort the test, and a
+/// real crash runs no destructors.
+struct DropQuietly<T>(Option<T>);
+
+impl<T> Drop for DropQuietly<T> {
+    fn drop(&mut self) {
+        _ = catch_unwind(AssertUnwindSafe(|| self.0 = None));
+    }
+}
+
 /// Starts a process on a new host.
 pub(super) fn spawn(world: &Arc<World>, name: &str, main: &Main) -> (NodeId, JoinHandle<Result<(), String>>) {
     let ((host, node), main) = (world.add_host(name), Arc::clone(main));
     let (runtime, number) = runtime::create(world.random(|random| random.within(0..u64::MAX)));
+    let metrics = runtime.metrics();
     let (driven, world, name) = (Arc::clone(world), Arc::clone(world), name.to_owned());
     host.spawn(async move {
         driven.fail(runtime::drive(&runtime, number).await);
@@ -27,10 +38,10 @@ pub(super) fn spawn(world: &Arc<World>, name: &str, main: &Main) -> (NodeId, Joi
     });
     // As with `#[tokio::main]`, the main future is not a tokio task.
     let run = async move {
-        let mut main = pin!(async { main(node).await });
+        let mut main = DropQuietly(Some(Box::pin(async { main(node).await })));
         let counted = poll_fn(|cx| {
             world.steps.count(&name);
-            main.as_mut().poll(cx)
+            main.0.as_mut().expect("it is taken when it is dropped").poll_unpin(cx)
         });
         // madsim would catch it too, but prints a line for each of the runs that shrinking takes.
         let mut caught = AssertUnwindSafe(counted).catch_unwind();
@@ -41,7 +52,15 @@ pub(super) fn spawn(world: &Arc<World>, name: &str, main: &Main) -> (NodeId, Joi
             polled
         });
         match entered.await {
-            Ok(exit) => return exit,
+            Ok(Ok(())) if metrics.num_alive_tasks() > 0 => {
+                // On a real runtime with several threads, they would at least begin.
+                madsim::time::sleep(2 * runtime::TICK).await;
+                if metrics.num_alive_tasks() == 0 || world.tally(&name, |tally| tally.responses > 0) {
+                    return Ok(());
+                }
+                world.fail(format!("{name} returned before any request had succeeded, which ends the tasks that it spawned; await them"));
+            }
+            Ok(exit) => return exit.map_err(|error| without_task_ids(&error)),
             Err(panic) => world.fail(panic_text(panic.as_ref())),
         }
         pending().await

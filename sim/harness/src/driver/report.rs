@@ -23,7 +23,8 @@ const UNSUPPORTED: [(&[&str], &str); 3] = [
     ),
     (
         &["pthread_attr_init", "sys/thread", "spawn thread", "spawn worker thread"],
-        "The harness has no threads, which `spawn_blocking`, `tokio::fs` and DNS lookups need too. Get the etcd client from `Node::client`.",
+        "The harness has no threads, which `spawn_blocking`, `tokio::fs` and DNS lookups need too. Do such work inline under \
+         `#[cfg(madsim)]`, and get the etcd client from `Node::client`.",
     ),
     (&["timers are disabled"], "tokio's timers work only in a node or a final check."),
 ];
@@ -40,6 +41,7 @@ pub(super) fn difference(first: &Outcome, second: &Outcome) -> Option<String> {
     {
         return None;
     }
+    let other = if one == other { "The difference is in a part that is not shown." } else { &other };
     let select = if cfg!(tokio_unstable) {
         ""
     } else {
@@ -47,7 +49,7 @@ pub(super) fn difference(first: &Outcome, second: &Outcome) -> Option<String> {
     };
     Some(format!(
         "{NONDETERMINISTIC}. Two runs first differ at:\n{one}\n{other}\n\
-         Look for statics, threads, files, real sockets, `rand` 0.8, and state that is created outside the setup function.{select}"
+         Look for statics, threads, files, real sockets, `rand` 0.8, `futures::select!`, and state that is created outside the setup function.{select}"
     ))
 }
 
@@ -71,7 +73,7 @@ pub(super) fn explain(run: &Run<'_>, mut message: String) -> Failure {
     if let Some((_, cause)) =
         UNSUPPORTED.iter().find(|(parts, _)| parts.iter().any(|part| message.contains(part)))
     {
-        message = format!("{message}\n{cause}");
+        message = format!("{cause}\nThe attempt failed with: {message}");
     }
     let members: Vec<String> = (0..run.simulation.members).map(member_name).collect();
     outcome.events.retain(|event| concerns_application(event, &members));

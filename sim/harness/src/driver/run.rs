@@ -155,6 +155,7 @@ fn check_invariants(invariants: &mut [(String, Invariant)]) -> Result<(), String
 }
 
 async fn run_final_check(world: &Arc<World>, check: Process) -> Result<(), String> {
+    world.trace.event(FINAL_CHECK_LANE, format_args!("begins: {}", check.name), &[]);
     let (_, exit) = process::spawn(world, FINAL_CHECK_LANE, &check.main);
     match timeout(FINAL_CHECK_TIMEOUT, exit).await {
         Ok(exit) => exit.unwrap_or_else(|error| Err(error.to_string())),

@@ -13,7 +13,7 @@ use std::time::Duration;
 use tokio::runtime::{Builder, Handle, Runtime};
 
 /// The resolution of tokio's timers.
-const TICK: Duration = Duration::from_millis(1);
+pub(super) const TICK: Duration = Duration::from_millis(1);
 /// The first round fires the timers, and the second runs their tasks.
 const ROUNDS: u32 = 2;
 const POLLS_PER_ROUND: u32 = 1024;

@@ -1,7 +1,7 @@
 //! What each node did, so that a run in which the application never worked does not pass.
 
 use detcd_sim::clock::simulated_now;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::time::Duration;
 
@@ -12,7 +12,11 @@ pub(crate) struct Tally {
     pub(super) requests: u64,
     /// Messages, as opposed to errors.
     pub(super) responses: u64,
+    /// The calls that a member ended with an error.
+    pub(super) rejections: u64,
     pub(super) restarts: u64,
+    /// The faults that had nothing to act on.
+    pub(super) unused_faults: BTreeSet<String>,
     /// Why a client could not be created.
     pub(crate) connect_error: Option<String>,
     started_at: Duration,
@@ -42,8 +46,10 @@ impl Tally {
         const SLACK: Duration = Duration::from_millis(10);
         let has_recovered =
             self.has_finished || simulated_now() - self.started_at > self.longest_cycle + SLACK;
+        // A standby may time out on a lock at every start.
+        let waits = 2 * self.rejections < self.requests;
         match (&self.last_error, &self.connect_error) {
-            (Some(error), _) if self.responses == 0 && !has_recovered => {
+            (Some(error), _) if self.responses == 0 && !has_recovered && !waits => {
                 Some(format!("failed at every start, and none of its requests succeeded: {error}"))
             }
             (_, Some(error)) if self.requests == 0 && !self.has_finished => {

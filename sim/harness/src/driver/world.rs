@@ -253,7 +253,9 @@ impl World {
     }
 
     pub(super) fn end_faults(&self) {
-        lock(&self.state).traps.values_mut().for_each(Traps::disarm);
+        for (node, traps) in &mut lock(&self.state).traps {
+            self.tally(node, |tally| tally.unused_faults.extend(traps.disarm()));
+        }
         self.faults_ended.store(true, Ordering::Relaxed);
     }
 
