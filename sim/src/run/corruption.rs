@@ -47,11 +47,18 @@ impl Run {
 
     pub(super) fn start_value_rot(&self) -> Option<JoinHandle<()>> {
         let mut stream = self.swarm.seed.stream("rotting values");
-        let machine = self.cluster.machine(stream.index(self.cluster.size()));
+        let (cluster, place) = (self.cluster.clone(), stream.index(self.cluster.size()));
+        let machine = cluster.machine(place);
         let rot = async move {
             loop {
                 sleep(stream.delay(ROT_INTERVAL)).await;
-                machine.corrupt_any_value(&mut stream);
+                // One of two data members may have the only copy of what it committed with the witness.
+                let applied = |place| cluster.handle(place).map(|member| member.status().applied);
+                if cluster.data_members() > 2
+                    || applied(place).is_some() && applied(0).min(applied(1)) >= applied(place)
+                {
+                    machine.corrupt_any_value(&mut stream);
+                }
             }
         };
         self.has_value_rot().then(|| madsim::task::spawn(rot))
