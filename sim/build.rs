@@ -4,28 +4,32 @@ use std::collections::BTreeSet;
 use std::io;
 use std::path::Path;
 
+const SOURCES: [&str; 4] = ["../engine/src", "../server/member/src", "src", "tests/simulation/standby.rs"];
+
 fn main() -> io::Result<()> {
-    let mut names = BTreeSet::new();
-    for directory in ["../engine/src", "../server/member/src", "src"] {
-        println!("cargo:rerun-if-changed={directory}");
-        collect(Path::new(directory), &mut names)?;
+    let mut code = String::new();
+    for path in SOURCES {
+        println!("cargo:rerun-if-changed={path}");
+        collect(Path::new(path), &mut code)?;
     }
     println!("cargo:rustc-env=PROFILE={}", std::env::var("PROFILE").expect("cargo sets it"));
     let out_dir = std::env::var_os("OUT_DIR").expect("cargo sets it");
-    std::fs::write(Path::new(&out_dir).join("probes.rs"), format!("&{:?}", Vec::from_iter(names)))
+    for (call, file) in [("probe!(", "probes.rs"), ("require_probe(", "directed.rs")] {
+        let arguments = code.split(call).skip(1).filter_map(|rest| rest.trim_start().strip_prefix('"'));
+        let names: BTreeSet<&str> = arguments.filter_map(|rest| rest.split('"').next()).collect();
+        std::fs::write(Path::new(&out_dir).join(file), format!("&{:?}", Vec::from_iter(names)))?;
+    }
+    Ok(())
 }
 
-fn collect(directory: &Path, names: &mut BTreeSet<String>) -> io::Result<()> {
-    for entry in std::fs::read_dir(directory)? {
-        let path = entry?.path();
-        if path.is_dir() {
-            collect(&path, names)?;
-        } else if path.extension().is_some_and(|extension| extension == "rs") {
-            let text = std::fs::read_to_string(&path)?;
-            let code: String = text.lines().filter(|line| !line.trim_start().starts_with("//")).collect();
-            let calls = code.split("probe!(").skip(1);
-            names.extend(calls.filter_map(|call| Some(call.split('"').nth(1)?.to_owned())));
-        }
+/// Appends the Rust code under `path`, without its comment lines.
+fn collect(path: &Path, code: &mut String) -> io::Result<()> {
+    if path.is_dir() {
+        std::fs::read_dir(path)?.try_for_each(|entry| collect(&entry?.path(), code))?;
+    } else if path.extension().is_some_and(|extension| extension == "rs") {
+        code.extend(
+            std::fs::read_to_string(path)?.lines().filter(|line| !line.trim_start().starts_with("//")),
+        );
     }
     Ok(())
 }

@@ -18,6 +18,15 @@ pub const fn is_active() -> bool {
     false
 }
 
+/// For a test that is directed at a state that seeds do not reach: dropping the result panics unless this thread has hit the
+/// probe. It checks nothing without the feature.
+#[must_use]
+pub fn require_probe(name: &'static str) -> impl Sized {
+    #[cfg(feature = "simulation")]
+    let name = hooks::RequiredProbe::new(name);
+    name
+}
+
 /// Counts a rare state: `probe!("name")`, or `probe!("name", condition)`. The condition must have no side effects.
 #[cfg(feature = "simulation")]
 #[doc(hidden)]

@@ -2,3 +2,6 @@
 
 /// The name of every probe in the sources, sorted.
 pub const PROBES: &[&str] = include!(concat!(env!("OUT_DIR"), "/probes.rs"));
+
+/// Those that a directed test requires (`detcd_engine::simulation::require_probe`).
+pub(crate) const DIRECTED: &[&str] = include!(concat!(env!("OUT_DIR"), "/directed.rs"));

@@ -4,6 +4,8 @@ mod busy_apply;
 mod catch_up;
 mod corrupt_files;
 mod corruption;
+#[cfg(test)]
+mod directed;
 mod exhaustion;
 mod follower_reads;
 mod given_back;

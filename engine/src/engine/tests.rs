@@ -19,6 +19,12 @@ use command::Command;
 test_each_file::test_each_path! { in "./engine/src/engine/testscripts" => run }
 
 fn run(path: &std::path::Path) {
+    let _probe = path
+        .ends_with("snapshot_under_way_keeps_no_more_than_its_share")
+        .then(|| crate::simulation::require_probe("follower_given_up"));
+    let _probe = path
+        .ends_with("snapshot_under_way_keeps_the_log_after_it")
+        .then(|| crate::simulation::require_probe("log_kept_for_snapshot"));
     goldenscript::run(&mut Cluster::default(), path).expect("the script can be read");
 }
 

@@ -19,6 +19,9 @@ use std::fmt::Write as _;
 test_each_file::test_each_path! { in "./engine/src/raft/testscripts" => run }
 
 fn run(path: &std::path::Path) {
+    let _probe = path
+        .ends_with("vote_overtakes_persisted")
+        .then(|| crate::simulation::require_probe("vote_refused_until_persisted"));
     goldenscript::run(&mut Cluster::default(), path).expect("the script can be read");
 }
 

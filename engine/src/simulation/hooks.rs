@@ -124,3 +124,19 @@ pub fn record_probe(name: &'static str) {
 pub fn take_probes() -> BTreeMap<&'static str, u64> {
     PROBES.take()
 }
+
+pub(super) struct RequiredProbe(&'static str);
+
+impl RequiredProbe {
+    pub(super) fn new(name: &'static str) -> RequiredProbe {
+        IS_ACTIVE.set(true);
+        RequiredProbe(name)
+    }
+}
+
+impl Drop for RequiredProbe {
+    fn drop(&mut self) {
+        let is_hit = PROBES.with_borrow(|probes| probes.contains_key(self.0));
+        assert!(is_hit || std::thread::panicking(), "the probe {} was not reached", self.0);
+    }
+}

@@ -241,6 +241,7 @@ fn disk_use_falls_to_twice_the_kept_data_after_a_compaction() {
 
 #[test]
 fn files_whose_guessed_boundary_is_within_a_value_are_rewritten_together() {
+    let _probe = crate::simulation::require_probe("guessed_boundary_within_value");
     for (first_bytes, expected) in [(50, vec![3]), (100, vec![1, 2])] {
         let mut files = MemoryFiles::default();
         let mut state = files.page(&first_state(1).1);

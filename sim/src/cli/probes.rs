@@ -2,15 +2,13 @@
 
 use crate::case::Case;
 use crate::corpus;
-use crate::probes::PROBES;
+use crate::probes::{DIRECTED, PROBES};
 use std::collections::BTreeMap;
 use std::fmt;
 use std::path::PathBuf;
 
 /// A probe that no more seeds reach may be missed after any change to the code.
 const RARE_SEEDS_MAX: usize = 3;
-/// Only a restored cluster has leases on standby. tests/simulation/standby.rs requires these probes.
-const STANDBY_PREFIX: &str = "standby_";
 
 /// The first seeds that reached each probe.
 #[derive(Debug, Default)]
@@ -32,7 +30,7 @@ impl Reached {
 
     pub(super) fn save_rare(&self, draw: impl Fn(u64) -> Case) -> Result<(), String> {
         for (&probe, seeds) in self.0.iter().filter(|(_, seeds)| seeds.len() <= RARE_SEEDS_MAX) {
-            if saved_case(probe)?.is_none() {
+            if !DIRECTED.contains(&probe) && saved_case(probe)?.is_none() {
                 let case = Case { reaches: Some(probe.to_owned()), ..draw(seeds[0]) };
                 println!("saved {}", case.save(&directory(), probe)?.display());
             }
@@ -42,11 +40,10 @@ impl Reached {
 
     pub(super) fn reach_missing(&self) -> Result<(), String> {
         let mut errors = Vec::new();
-        for probe in self.missing().into_iter().filter(|probe| !probe.starts_with(STANDBY_PREFIX)) {
+        for probe in self.missing().into_iter().filter(|probe| !DIRECTED.contains(probe)) {
             let Some((path, case)) = saved_case(probe)? else {
                 errors.push(format!(
-                    "no seed reached the probe {probe}: run more seeds with --save-rare, or write {}/{probe}.json",
-                    directory().display()
+                    "no seed reached the probe {probe}: run more seeds with --save-rare, or write a directed test"
                 ));
                 continue;
             };

@@ -230,6 +230,7 @@ async fn a_silent_snapshot_holds_up_no_other() {
 /// However long it takes: what counts is when its last piece came.
 #[tokio::test]
 async fn a_slow_snapshot_is_not_given_up() {
+    let _probe = detcd_engine::simulation::require_probe("snapshot_given_up");
     let mut receiving = Receiving::starting();
     for place in 0..3 {
         assert_eq!(receiving.take((8, 1), place..place + 1).await, Some(place + 1));

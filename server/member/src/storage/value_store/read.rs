@@ -357,3 +357,22 @@ impl FileReader<'_> {
         }
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use detcd_engine::memory_member::first_state;
+
+    #[tokio::test]
+    async fn a_snapshot_of_directory_format_1_is_converted() {
+        let _probe = detcd_engine::simulation::require_probe("snapshot_converted");
+        let (store, path, (meta, state)) =
+            (ValueStore::unused_by_test(), Path::new("/snap/old.snap"), first_state(3));
+        let mut writer = snapshot::Writer::new(meta.clone(), state.view());
+        let bytes: Vec<u8> = std::iter::from_fn(|| writer.next_piece()).flatten().collect();
+        store.disk.create_dir(Path::new("/snap")).await.unwrap();
+        store.disk.create(path).await.unwrap().write_at(0, bytes).await.unwrap();
+        let (read_meta, read, is_converted) = store.read_state(path, OnCorruption::Fail).await.unwrap();
+        assert_eq!((read_meta, read.hash(), is_converted), (meta, state.hash(), true));
+    }
+}

@@ -76,3 +76,22 @@ impl ReadMemory {
         self.waits.swap(0, Ordering::Relaxed)
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use futures_util::FutureExt;
+
+    #[test]
+    fn a_read_waits_until_another_returns_its_memory() {
+        let _probe = detcd_engine::simulation::require_probe("read_waited_for_memory");
+        let memory = ReadMemory::new(1600);
+        let first = memory.take(1000).now_or_never().flatten().unwrap();
+        let mut second = Box::pin(memory.take(601));
+        assert!((&mut second).now_or_never().is_none());
+        assert!(memory.take(99).now_or_never().is_some(), "small reads do not wait");
+        drop(first);
+        let _second = second.now_or_never().flatten().unwrap();
+        assert_eq!((memory.used_bytes(), memory.take_waits()), (601, 1));
+    }
+}

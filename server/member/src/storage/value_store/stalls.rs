@@ -111,6 +111,7 @@ mod tests {
 
     #[test]
     fn only_a_stream_that_waits_for_its_client_through_a_large_compaction_is_revoked() {
+        let _probe = detcd_engine::simulation::require_probe("stalled_stream_revoked");
         let stalls = Stalls::default();
         let open = |stream: BoxStream<'static, &'static str>| stalls.watch(stream, || "revoked");
         let [mut stalled, mut reading] = [(); 2].map(|()| open(stream::repeat("item").boxed()));
