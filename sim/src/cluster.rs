@@ -34,6 +34,7 @@ use rejoin::Application;
 use releases::Releases;
 use replace::Replacement;
 use server_sim::handle::MemberHandle;
+use server_sim::metrics::Metrics;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 use std::time::Duration;
@@ -112,6 +113,8 @@ struct Slot {
     moves: u32,
     /// The members as this one was told of them, where it joined later.
     joins: Option<InitialCluster>,
+    /// Those of a start that failed. A member can fail thousands of times in a run, and creating them is most of that cost.
+    spare_metrics: Option<(MemberId, Metrics)>,
     /// Of the boot that is up.
     up: Option<Up>,
 }
@@ -163,6 +166,7 @@ impl Cluster {
                 name,
                 machine,
                 boots: 0,
+                spare_metrics: None,
                 release: Release::THIS,
                 micros_per_second: swarm.clocks.get(place).copied().unwrap_or(1_000_000),
                 is_lost: false,

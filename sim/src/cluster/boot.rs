@@ -78,7 +78,11 @@ impl Cluster {
             transport,
             encode_events: wire::encode_batch,
             readers: Arc::new(OnTheSpot),
-            metrics: Metrics::new(),
+            metrics: slot
+                .spare_metrics
+                .take()
+                .filter(|(owner, _)| *owner == id)
+                .map_or_else(Metrics::new, |(_, spare)| spare),
             callers: Arc::new(Callers::new(
                 Arc::new(clock.clone()),
                 Arc::new(PlainPasswords::counting_from(id.0)),
@@ -131,13 +135,17 @@ impl Cluster {
             self.0.sizes.get().map(|sizes| sizes.memory_budget_bytes).or(self.0.memory_budget_bytes);
         options.is_on_standby = self.0.is_on_standby.load(Ordering::Relaxed);
         options.leader_priority = self.slot(place).priority;
+        let metrics = (config.engine.member, deps.metrics.clone());
         let started = match joins {
             true => options.join(config, deps, seed).await,
             false => options.start(config, deps, seed).await,
         };
         let mut member: Member = match started {
             Ok(member) => member,
-            Err(error) => return ended(End::NotStarted(error)),
+            Err(error) => {
+                self.slot(place).spare_metrics = Some(metrics);
+                return ended(End::NotStarted(error));
+            }
         };
         self.check_repairs(place, &member.handle());
         let damaged = scrub::damage_found(member.handle(), member.files_at_rest(), self.0.scrub_interval_ms);
