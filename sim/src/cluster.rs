@@ -119,6 +119,31 @@ struct Slot {
     up: Option<Up>,
 }
 
+impl Slot {
+    fn new(id: MemberId, name: String, machine: Machine, micros_per_second: u32) -> Slot {
+        Slot {
+            id,
+            name,
+            machine,
+            boots: 0,
+            spare_metrics: None,
+            release: Release::THIS,
+            micros_per_second,
+            is_lost: false,
+            is_salvaged: false,
+            is_held: false,
+            is_secluded: false,
+            replacement: Replacement::None,
+            application: None,
+            priority: 0,
+            generation: 0,
+            moves: 0,
+            joins: None,
+            up: None,
+        }
+    }
+}
+
 struct Up {
     node: Arc<NodeHandle>,
     clock: SimClock,
@@ -161,26 +186,7 @@ impl Cluster {
             let name = format!("{letter}{place}");
             let stream = seed.stream(&format!("disk/{place}"));
             let machine = Machine::new(name.clone(), swarm.disk, stream, trace.clone());
-            Slot {
-                id: *id,
-                name,
-                machine,
-                boots: 0,
-                spare_metrics: None,
-                release: Release::THIS,
-                micros_per_second: swarm.clocks.get(place).copied().unwrap_or(1_000_000),
-                is_lost: false,
-                is_salvaged: false,
-                is_held: false,
-                is_secluded: false,
-                replacement: Replacement::None,
-                application: None,
-                priority: 0,
-                generation: 0,
-                moves: 0,
-                joins: None,
-                up: None,
-            }
+            Slot::new(*id, name, machine, swarm.clocks.get(place).copied().unwrap_or(1_000_000))
         };
         let slots: Vec<Slot> = ids.iter().enumerate().map(slot).collect();
         let names = slots.iter().map(|slot| (slot.id, slot.name.clone()));
