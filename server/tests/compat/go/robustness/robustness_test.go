@@ -6,6 +6,7 @@ import (
 	"context"
 	"flag"
 	"fmt"
+	"os"
 	"slices"
 	"strings"
 	"sync"
@@ -70,6 +71,10 @@ func choose(t *testing.T, s scenarios.TestScenario, cluster *e2e.EtcdProcessClus
 func check(t *testing.T, s scenarios.TestScenario) {
 	logger := zaptest.NewLogger(t)
 	s.Cluster.Logger, s.Cluster.GoFailEnabled = logger, false
+	// The members inherit only etcd's own variables.
+	if bug := os.Getenv("DETCD_SEEDED_BUG"); bug != "" {
+		s.Cluster.EnvVars = map[string]string{"DETCD_SEEDED_BUG": bug}
+	}
 	cluster, err := e2e.NewEtcdProcessCluster(t.Context(), t, e2e.WithConfig(&s.Cluster))
 	require.NoError(t, err)
 	stop := sync.OnceFunc(func() {
