@@ -129,7 +129,10 @@ fn many_command() -> Command {
         number("jobs", "J", "0").help("Parallel runs; 0 for one per core"),
         flag("twice", "Run each seed twice and compare the runs event by event"),
         flag("hashes", "Print every seed's trace hash"),
-        flag("all-probes", "Fail unless every probe is reached by a seed, or else by its saved case"),
+        flag(
+            "all-probes",
+            "Fail unless every probe is reached by a seed or a saved case, or has a directed test",
+        ),
         flag("save-rare", "Save a case in sim/corpus/probes for each probe that few seeds reach"),
         flag("no-shrink", "Do not minimize a failing case"),
         tier(),

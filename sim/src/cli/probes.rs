@@ -40,7 +40,11 @@ impl Reached {
 
     pub(super) fn reach_missing(&self) -> Result<(), String> {
         let mut errors = Vec::new();
-        for probe in self.missing().into_iter().filter(|probe| !DIRECTED.contains(probe)) {
+        for probe in self.missing() {
+            if DIRECTED.contains(&probe) {
+                println!("{probe}: left to its directed test in `cargo test`");
+                continue;
+            }
             let Some((path, case)) = saved_case(probe)? else {
                 errors.push(format!(
                     "no seed reached the probe {probe}: run more seeds with --save-rare, or write a directed test"

@@ -3,14 +3,19 @@
 #
 #   run.sh SERVER BINARIES [GO_TEST_FLAG..]
 #
+# `-test.run /NAME` selects scenarios: {EtcdHighTraffic,EtcdTrafficDeleteLeases,Kubernetes{High,Low}Traffic}-ClusterOfSize{1,3} and
+# Issue{13766,15220,15271,20221}. `-failpoint` is kill, blackhole, snapshot, delay, drop or replace.
+#
 # BINARIES has robustness.test, and gets the reports of failed runs. For detcd, EXPORTER names the differential program; the
 # default is that of a debug build. Ports from 20000 on are used. The traffic has a minimum rate, so the machine must be quiet.
 set -euo pipefail
 
 [ $# -ge 2 ] || { echo "usage: $0 SERVER BINARIES [FLAG..]" >&2; exit 2; }
-server=$(realpath "$1") binaries=$(realpath "$2") here=$(realpath "$(dirname "$0")") exporter=
+server=$(realpath -e "$1")
+version=$("$server" --version)
+binaries=$(realpath "$2") here=$(realpath "$(dirname "$0")") exporter=
 shift 2
-if [[ $("$server" --version) = *detcd* ]]; then exporter=$(realpath -e "${EXPORTER:-$binaries/../debug/differential}"); fi
+if [[ $version = *detcd* ]]; then exporter=$(realpath -e "${EXPORTER:-$binaries/../debug/differential}"); fi
 source "$here/../lib.sh"
 
 # The suite reads certificates from ../fixtures.
@@ -23,7 +28,9 @@ log=$binaries/robustness/log code=0
   tee "$log" | grep --line-buffered -oE 'RUN +TestScenarios/.*|validated: .*' || code=$?
 passed=$(grep -c -- '--- PASS: TestScenarios/' "$log" || true)
 if [ "$code" != 0 ]; then
-  awk '/ replay: / { replay = $0 } /Error: |Requiring|^panic: / { print replay; lines = 4 } lines-- > 0' "$log" | cut -c 1-300
+  awk '/ replay: / { replay = $0 } /Error: |Requiring|failpoint does not|^panic: / { print replay; lines = 4 } lines-- > 0' "$log" |
+    sed "s#SERVER BINARIES#$server $binaries#" | cut -c 1-400
+  grep -q 'RUN  *TestScenarios/' "$log" || { echo "no scenario ran:"; head -n 5 "$log" | cut -c 1-300; }
   echo "the whole output is in $log"
 fi
 echo "robustness: $passed passed, $(grep -c -- '--- FAIL: TestScenarios/' "$log") failed"

@@ -30,7 +30,7 @@ import (
 
 var (
 	exporter   = flag.String("exporter", "", "the differential program, which reads detcd's WAL; empty if the members are etcd")
-	onlyFault  = flag.String("failpoint", "", "the failpoint of the exploratory scenarios, instead of a random one")
+	onlyFault  = flag.String("failpoint", "", "the failpoint, instead of a random one")
 	reportsDir = flag.String("reports", "", "directory for the clients' histories and the data of failed runs")
 )
 
@@ -59,12 +59,12 @@ func TestScenarios(t *testing.T) {
 // choose relies on the random order of a map.
 func choose(t *testing.T, s scenarios.TestScenario, cluster *e2e.EtcdProcessCluster) string {
 	for name, candidate := range failpoints {
-		isWanted := s.Failpoint == candidate || s.Failpoint == nil && (*onlyFault == "" || *onlyFault == name)
+		isWanted := (s.Failpoint == candidate || s.Failpoint == nil) && (*onlyFault == "" || *onlyFault == name)
 		if isWanted && failpoint.Validate(cluster, candidate, s.Profile) == nil {
 			return name
 		}
 	}
-	t.Fatal("the failpoint does not exist, or does not apply to this cluster")
+	t.Fatal("the failpoint does not exist, or does not apply to this scenario")
 	return ""
 }
 
