@@ -1,12 +1,12 @@
 #!/usr/bin/env bash
 # Pastes each runbook block into a shell without `set -e`, once for each of its steps, with mocks that make that step fail.
-# No later step may run, apart from the cleanups and read-only checks in HARMLESS. Nothing may change before a restore has succeeded.
+# No later step may run, apart from the read-only checks in HARMLESS. Nothing may change before a restore has succeeded.
 set -euo pipefail
 root=$(realpath "$(dirname "$0")/../../../..") work=$(mktemp -d)
 trap 'rm -rf "$work"' EXIT
-HARMLESS='^(sed -i /\^ETCD_FORCE_NEW_CLUSTER=/d |detcd ctl .* endpoint status)'
+HARMLESS='^detcd ctl .* endpoint status'
 
-mkdir -p "$work"/{bin,target/debug,target/release,data/member,detcd-cluster}
+mkdir -p "$work"/{bin,target/debug,target/release,data/member,detcd-cluster,etc/default}
 touch "$work/detcd-cluster/admin.env"
 cat >"$work/mock" <<'MOCK'
 #!/bin/bash
@@ -15,7 +15,7 @@ echo "${0##*/} $*" >>steps
 echo ETCD_MOCK=1
 MOCK
 chmod +x "$work/mock"
-for program in cargo cp curl detcd etcd etcdctl etcdutl ls mv rm rmdir sed systemctl; do ln -s ../mock "$work/bin/$program"; done
+for program in cargo chown cp curl detcd dpkg etcd etcdctl etcdutl install ls mv rm rmdir sed systemctl; do ln -s ../mock "$work/bin/$program"; done
 for profile in debug release; do ln -s ../../mock "$work/target/$profile/detcd"; done
 cat "$root/README.md" "$root"/docs/*.md >"$work/manual"
 cd "$work"
@@ -23,17 +23,18 @@ cd "$work"
 # paste_block COMMANDS FAILING_STEP
 paste_block() {
   : >steps
-  PATH=$work/bin:$PATH DATA_DIR=data CLUSTER=m1=url FAILING_STEP=$2 bash -c "$1"$'\nwait' >/dev/null || true
+  PATH=$work/bin:$PATH DATA_DIR=data CLUSTER=m1=url ARCHIVE=archive PUBLIC_KEY=key ETCDCTL_ENDPOINTS=url FAILING_STEP=$2 \
+    bash -c "$1"$'\nwait' >/dev/null || true
 }
 
 mapfile -t names < <(sed -n 's/.*<!-- runbook: \(.*\) -->/\1/p' manual)
 for name in "${names[@]}"; do
   # Members that are started in the background are independent of each other, so only the steps before them can fail.
-  commands=$(sed -n "/<!-- runbook: $name -->/,/^ *\`\`\`\$/p" manual | sed '1,2d; $d; s#/etc/default/detcd#settings#g')
+  commands=$(sed -n "/<!-- runbook: $name -->/,/^ *\`\`\`\$/p" manual | sed '1,2d; $d; s#/etc/#etc/#g')
   paste_block "$commands" 0
   count=$(wc -l <steps)
   if grep -q ' &$' <<<"$commands"; then count=$(grep -c '^cargo ' steps || true); fi
-  if grep -Eq '^(detcd|etcdutl snapshot) restore' <(tail -n +2 steps); then
+  if grep -Eq '^(detcd|detcd recover|etcdutl snapshot) restore' <(tail -n +2 steps); then
     echo "FAILED: runbook $name runs \`$(head -n 1 steps)\` before its restore"
     exit 1
   fi

@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
 # Executes the code blocks that follow a `<!-- runbook: NAME -->` comment in the README and the manual, with auth enabled.
-# Only hosts and system paths are replaced, and systemctl is a mock that runs a member from its settings file.
+# It covers those that need another cluster than the one of ../drill. Only hosts and temporary paths are replaced.
 #
 #   run.sh BINARIES DETCD
 #
@@ -21,7 +21,7 @@ trap '{ echo "FAILED in line $LINENO: $BASH_COMMAND"; tail -n 8 "$work"/*.log | 
 block() {
   echo "$1" >>executed
   cat "$root/README.md" "$root"/docs/*.md | sed -n "/<!-- runbook: $1 -->/,/^ *\`\`\`\$/p" | sed '1,2d; $d' |
-    sed "s#10\.0\.#127.45.#g; s#/etc/default/detcd#\"\$NAME.env\"#g; s#/tmp/#$work/#g" | grep .
+    sed "s#10\.0\.#127.45.#g; s#/tmp/#$work/#g" | grep .
 }
 run() {
   local commands
@@ -57,23 +57,6 @@ is_ready() { grep -q "ready to serve client requests" "$1.log"; }
 serves() {
   [ "$(etcdctl --endpoints="$1" get greeting --print-value-only)" = hello ] &&
     [ "$(etcdctl --endpoints="$1" member list | grep -c ', started,')" = "$2" ]
-}
-
-systemctl() {
-  case $1 in
-    stop | disable) [ ! -e "$NAME.pid" ] || stop "$NAME" ;;
-    start | enable)
-      : >"$NAME.log"
-      (
-        set -a
-        # shellcheck disable=SC1090
-        . "./$NAME.env"
-        exec detcd >"$NAME.log" 2>&1
-      ) &
-      echo $! >"$NAME.pid"
-      [ "$2" = --no-block ] || eventually is_ready "$NAME"
-      ;;
-  esac
 }
 
 readme() {
@@ -120,6 +103,7 @@ secure() {
   # Other suites share the machine, so the health checks can have findings for a while.
   eventually run secure-doctor
   cp -r $app old-app
+  # The doctor's certificate checks need a retired CA.
   for step in cert-renew ca-add ca-renew ca-retire; do
     as old-app get /app/a
     run $step
@@ -175,37 +159,20 @@ there_and_back() {
   OLD=${NEW%%,*} NEW=${NEW//45.1./45.2.} CLUSTER=${CLUSTER//45.1./45.2.}
   migration rollback-restore rollback-start 2
   for name in m{1,2,3}-{1,2}; do stop "$name" -KILL; done
+  unset DETCD_{FROM,TO}_USER
 }
 
-backups() {
-  run operating-variables
-  for n in 1 2 3; do
-    member "$n"
-    printf 'ETCD_%s\n' "NAME=$NAME" "DATA_DIR=$DATA_DIR" "LISTEN_PEER_URLS=http://$HOST:2380" \
-      {LISTEN,ADVERTISE}"_CLIENT_URLS=http://$HOST:2379" >"$NAME.env"
-    systemctl start --no-block detcd
-  done
+trial() {
+  for n in 1 2 3; do member "$n" && background "$NAME" migration-start; done
   eventually serves "$HOST:2379" 3
-  run backup
+  ETCDCTL_ENDPOINTS=$HOST:2379 run backup
   background trial trial-start
   eventually serves 127.0.0.1:12379 1
   stop trial
-  etcdctl --endpoints="$HOST:2379" del greeting
-  for n in 1 2 3; do member "$n" && systemctl stop detcd; done
-  mv backup.db intact.db
-  head -c 5000 intact.db >backup.db
-  if run restore-cluster; then false; fi
-  [[ ! -e $NAME.pid && -e $DATA_DIR/member/meta && ! -e $DATA_DIR/member.old ]]
-  mv intact.db backup.db
-  if (CLUSTER='' && run restore-cluster); then false; fi
-  touch "$DATA_DIR/standby"
-  for n in 1 2 3; do member "$n" && run restore-cluster; done
-  [ ! -e "$DATA_DIR/standby" ]
-  eventually serves "$HOST:2379" 3
 }
 
 on_call() {
-  member 1
+  export ETCDCTL_ENDPOINTS=http://127.45.1.1:2379,http://127.45.1.2:2379,http://127.45.1.3:2379
   run archive-variables
   export ARCHIVE=$work/archive REVISION PLAN PREVIEW TIME
   background archiver archive-start
@@ -225,29 +192,10 @@ on_call() {
   run revert-time | grep '1 to create: planned'
   stop archiver
   eval "$(run revert-archive | tail -n 1)" | grep '1 to create: reverted'
-  run archive-keygen
-  [[ $PUBLIC_KEY = age1* ]]
   run archive-verify
   run archive-export
   [ "$(etcdutl snapshot status before.db -w fields | sed -n 's/"Revision" : //p')" = "$REVISION" ]
-  for n in 1 2 3; do member "$n" && systemctl stop detcd; done
-  for n in 1 2 3; do member "$n" && run archive-restore; done
   unset ETCDCTL_ENDPOINTS
-  eventually serves "$HOST:2379" 3
-}
-
-quorum_loss() {
-  for n in 2 3; do stop "m$n" -KILL; done
-  member 1
-  export SURVIVOR=http://$HOST:2379
-  run quorum-compare
-  run quorum-stop
-  run quorum-force
-  for n in 2 3; do member "$n" && eventually run quorum-add; done
-  member 1
-  systemctl stop detcd
-  systemctl start detcd
-  eventually serves "$SURVIVOR" 3
 }
 
 witness() {
@@ -277,9 +225,10 @@ witness() {
 }
 
 "$root/server/tests/compat/runbooks/failing.sh" >&3 2>&3
-for runbook in readme secure there_and_back backups on_call quorum_loss witness; do
+for runbook in readme secure there_and_back trial on_call witness; do
   "$runbook"
   echo "ok $runbook" >&3
 done
-# A marked block that nothing executes is an error.
+# A marked block that nothing executes is an error. The drill verifies its own list.
+cat "$root/server/tests/compat/drill/blocks" >>executed
 cat "$root/README.md" "$root"/docs/*.md | sed -n 's/.*<!-- runbook: \(.*\) -->/\1/p' | sort | diff - <(sort -u executed)
