@@ -366,7 +366,7 @@ fn announce(bound: &Bound, traffic: Traffic) {
             return;
         }
     };
-    let address = bound.urls.first().map(|url| url.address()).unwrap_or_default();
+    let address = bound.address();
     if bound.is_plain() {
         warn!(traffic, address, "serving client traffic insecurely; this is strongly discouraged!");
     }

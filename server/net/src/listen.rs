@@ -12,7 +12,7 @@ use std::time::Duration;
 use tokio::net::{TcpListener, TcpSocket, TcpStream, UnixListener};
 use tokio::sync::watch;
 use tokio_util::either::Either;
-use tracing::warn;
+use tracing::{info, warn};
 
 /// Connections that wait to be accepted. More than most kernels allow (`net.core.somaxconn`), which then decide: a
 /// thousand clients that come back at once are not turned away.
@@ -61,6 +61,16 @@ impl Drop for SocketFile {
 }
 
 impl Bound {
+    /// The address or path that the socket is bound to.
+    pub fn address(&self) -> String {
+        match &self.listener {
+            Listener::Tcp(listener) => {
+                listener.local_addr().map(|address| address.to_string()).unwrap_or_default()
+            }
+            Listener::Unix(_, file) => file.0.display().to_string(),
+        }
+    }
+
     /// Whether a URL without TLS led here.
     pub fn is_plain(&self) -> bool {
         self.urls.iter().any(|url| !url.is_tls)
@@ -89,16 +99,27 @@ pub async fn bind(flag: &'static str, urls: &[Url], is_shared: bool) -> Result<V
     // Wildcards come last, so that an explicit IPv6 address can have the same port as 0.0.0.0.
     let mut urls: Vec<&Url> = urls.iter().collect();
     urls.sort_by_key(|url| url.host() == Some("0.0.0.0"));
-    for url in urls {
-        let (network, bound) = match &url.place {
-            Place::Tcp { .. } => ("tcp", bind_tcp(&url.address(), &all, is_shared).await),
-            Place::Socket(path) => ("unix", bind_file(path, &all)),
+    for &url in &urls {
+        let network = if url.host().is_some() { "tcp" } else { "unix" };
+        let failed = |source| BindError { flag, network, address: url.address(), source };
+        let found = match &url.place {
+            Place::Tcp { host, port } if host.eq_ignore_ascii_case("localhost") => {
+                let wildcard = format!("0.0.0.0:{port}");
+                let has_wildcard = urls.iter().any(|other| other.address() == wildcard);
+                bind_localhost(*port, has_wildcard, &all, is_shared).map_err(failed)?
+            }
+            Place::Tcp { .. } => vec![bind_tcp(&url.address(), &all, is_shared).await.map_err(failed)?],
+            Place::Socket(path) => vec![bind_file(path, &all).map_err(failed)?],
         };
-        match bound {
-            Ok(Found::Bound(at)) => all[at].urls.push(url.clone()),
-            Ok(Found::New(listener)) => all.push(Bound { listener, urls: vec![url.clone()] }),
-            Err(source) => return Err(BindError { flag, network, address: url.address(), source }),
+        for found in found {
+            match found {
+                Found::Bound(at) => all[at].urls.push(url.clone()),
+                Found::New(listener) => all.push(Bound { listener, urls: vec![url.clone()] }),
+            }
         }
+    }
+    for bound in &all {
+        info!(flag, address = bound.address(), "bound a listener");
     }
     Ok(all)
 }
@@ -110,23 +131,51 @@ enum Found {
     New(Listener),
 }
 
-/// Binds the first of an address's meanings that can be bound.
+/// Binds both loopback addresses, whatever the hosts file says: clients default to 127.0.0.1, but may resolve `localhost` to ::1.
+/// With `has_wildcard`, another socket will cover IPv4.
+fn bind_localhost(port: u16, has_wildcard: bool, all: &[Bound], is_shared: bool) -> io::Result<Vec<Found>> {
+    let ipv6 = || bind_address((Ipv6Addr::LOCALHOST, port).into(), all, is_shared);
+    if has_wildcard {
+        return Ok(vec![ipv6()?]);
+    }
+    let ipv4 = match bind_address((Ipv4Addr::LOCALHOST, port).into(), all, is_shared) {
+        Err(error) if error.kind() == io::ErrorKind::AddrNotAvailable => return Ok(vec![ipv6()?]),
+        // A second socket would get another port.
+        ipv4 if port == 0 => return Ok(vec![ipv4?]),
+        ipv4 => ipv4?,
+    };
+    // etcd binds only IPv4, so a host without IPv6 or a port that is taken there is no error.
+    let ipv6 = ipv6().inspect_err(|error| {
+        if error.kind() == io::ErrorKind::AddrInUse {
+            warn!(port, "another process listens on [::1], so clients of localhost may reach it instead");
+        }
+    });
+    Ok([ipv4].into_iter().chain(ipv6).collect())
+}
+
+/// Binds the first usable address of a host. As in Go, IPv4 is preferred.
 async fn bind_tcp(address: &str, all: &[Bound], is_shared: bool) -> io::Result<Found> {
     let mut failure = io::Error::new(io::ErrorKind::NotFound, "the host has no address");
-    for meaning in tokio::net::lookup_host(address).await?.flat_map(dual_stack_first) {
-        let is_bound = |bound: &Bound| match &bound.listener {
-            Listener::Tcp(listener) => listener.local_addr().is_ok_and(|address| address == meaning),
-            Listener::Unix(..) => false,
-        };
-        if let Some(at) = all.iter().position(is_bound) {
-            return Ok(Found::Bound(at));
-        }
-        match listen_on(meaning, is_shared) {
-            Ok(listener) => return Ok(Found::New(Listener::Tcp(listener))),
+    let mut addresses: Vec<SocketAddr> = tokio::net::lookup_host(address).await?.collect();
+    addresses.sort_by_key(SocketAddr::is_ipv6);
+    for address in addresses.into_iter().flat_map(dual_stack_first) {
+        match bind_address(address, all, is_shared) {
+            Ok(found) => return Ok(found),
             Err(error) => failure = error,
         }
     }
     Err(failure)
+}
+
+fn bind_address(address: SocketAddr, all: &[Bound], is_shared: bool) -> io::Result<Found> {
+    let is_bound = |bound: &Bound| match &bound.listener {
+        Listener::Tcp(listener) => listener.local_addr().is_ok_and(|bound| bound == address),
+        Listener::Unix(..) => false,
+    };
+    match all.iter().position(is_bound) {
+        Some(at) => Ok(Found::Bound(at)),
+        None => Ok(Found::New(Listener::Tcp(listen_on(address, is_shared)?))),
+    }
 }
 
 /// As in Go, 0.0.0.0 covers both families, or only IPv4 on a host without IPv6.

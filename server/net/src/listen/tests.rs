@@ -81,6 +81,20 @@ async fn a_port_is_shared_by_those_who_want_that() {
     bind("listen-client-urls", &url, true).await.unwrap_err();
 }
 
+#[tokio::test]
+async fn localhost_is_bound_on_both_loopback_addresses_and_needs_ipv4() {
+    let holder = bind("flag", &[Url::parse("http://127.0.0.1:0").unwrap()], true).await.unwrap();
+    let port = address(&holder[0]).port();
+    let urls = ["localhost", "127.0.0.1"].map(|host| Url::parse(&format!("http://{host}:{port}")).unwrap());
+    bind("flag", &urls[..1], false).await.unwrap_err();
+    let mut expected = vec![format!("127.0.0.1:{port}")];
+    expected.extend(TcpListener::bind("[::1]:0").await.map(|_| format!("[::1]:{port}")));
+    assert_eq!(
+        bind("flag", &urls, true).await.unwrap().iter().map(Bound::address).collect::<Vec<_>>(),
+        expected
+    );
+}
+
 fn address(bound: &Bound) -> std::net::SocketAddr {
     match &bound.listener {
         Listener::Tcp(listener) => listener.local_addr().unwrap(),
