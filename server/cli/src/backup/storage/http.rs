@@ -6,6 +6,7 @@ use futures_util::{StreamExt, TryStreamExt, stream};
 use http_body_util::{BodyExt, StreamBody};
 use hyper::Method;
 use hyper::body::Frame;
+use hyper::header::CONTENT_LENGTH;
 use object_store::client::{
     HttpClient, HttpConnector, HttpError, HttpErrorKind, HttpRequest, HttpResponse, HttpResponseBody,
     HttpService,
@@ -76,19 +77,21 @@ fn failed(error: reqwest::Error) -> HttpError {
 #[async_trait]
 impl HttpService for Client {
     async fn call(&self, request: HttpRequest) -> Result<HttpResponse, HttpError> {
-        let (head, body) = request.into_parts();
+        let (mut head, body) = request.into_parts();
         let is_completion =
             head.method == Method::POST && head.uri.query().is_some_and(|query| query.contains("uploadId="));
         let patience = if is_completion { COMPLETION_TIMEOUT } else { self.stall_timeout };
         let body = body.collect().await?.to_bytes();
         let deadline = Arc::new(Mutex::new(Instant::now() + patience));
-        let request = self.client.request(head.method, head.uri.to_string()).headers(head.headers);
-        let request = match body.len() {
-            0..=CHUNK_BYTES => request.body(body),
+        let body = match body.len() {
+            0..=CHUNK_BYTES => body.into(),
             length => {
-                request.header("content-length", length).body(paced(body, Arc::clone(&deadline), patience))
+                // The caller may have set it already, and nginx rejects a repeated header.
+                head.headers.insert(CONTENT_LENGTH, length.into());
+                paced(body, Arc::clone(&deadline), patience)
             }
         };
+        let request = self.client.request(head.method, head.uri.to_string()).headers(head.headers).body(body);
         let (mut response, current) =
             (Box::pin(request.send()), || *deadline.lock().expect("no panic while it is held"));
         let response: hyper::Response<reqwest::Body> = loop {
@@ -144,6 +147,12 @@ mod tests {
             let (mut socket, mut buffer) = (listener.accept().await?.0, vec![0; 1 << 20]);
             for index in 0..size_bytes >> 20 {
                 socket.read_exact(&mut buffer).await?;
+                if index == 0 {
+                    assert_eq!(
+                        String::from_utf8_lossy(&buffer[..1024]).matches("content-length:").count(),
+                        1
+                    );
+                }
                 if index < pauses as usize {
                     sleep(PATIENCE / 10).await;
                 }
@@ -153,7 +162,8 @@ mod tests {
             socket.read_to_end(&mut buffer).await
         });
         let client = reqwest::Client::builder().no_proxy().build().expect("it has no settings");
-        let request = hyper::Request::builder().method(method).uri(uri).body(vec![0; size_bytes].into());
+        let request = hyper::Request::builder().method(method).uri(uri).header(CONTENT_LENGTH, size_bytes);
+        let request = request.body(vec![0; size_bytes].into());
         let response = Client { client, stall_timeout: PATIENCE }.call(request.expect("it is valid")).await;
         let body = async { response?.into_body().bytes().await }.await;
         server.abort();
