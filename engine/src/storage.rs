@@ -57,7 +57,7 @@ pub use cleanup::{
     sparse_bytes,
 };
 pub use flush::{Flush, FlushChunk};
-pub(crate) use index_size::index_exceeds;
+pub(crate) use index_size::{deletion_fits, index_exceeds};
 pub use index_size::{full_index_bytes, index_bytes};
 pub use offline::missing_for_entry;
 pub use receipt::Receipt;
@@ -90,6 +90,10 @@ pub struct Limits {
     pub buffer_bytes: u64,
     /// Above this `index_bytes`, the member raises NOSPACE.
     pub index_bytes: u64,
+    /// Records of this size, counted as if none were packed, also fill the index.
+    records_bytes: u64,
+    /// A large delete may grow the index to this size.
+    index_peak_bytes: u64,
     /// The size of the server's value cache.
     pub cache_bytes: u64,
     /// The most that requests may load at once, all together. Streamed responses are not limited.
@@ -97,14 +101,18 @@ pub struct Limits {
 }
 
 impl Limits {
-    /// Divides a member's memory. The index doubles for a while when all keys are deleted, and when a snapshot is received. It
-    /// gets a third of what is left after 64 MiB for the program, its connections and the allocator.
+    /// Divides a member's memory. Released programs rely on half of it for records. The index is full earlier only if it would
+    /// take the cache's share, the last fifth, or the 64 MiB of the program, its connections and the allocator.
     pub fn of_budget(memory_bytes: u64) -> Limits {
         const MIB: u64 = 1024 * 1024;
+        let (program_bytes, cache_bytes) =
+            ((memory_bytes / 2).min(64 * MIB), (memory_bytes / 8).min(128 * MIB));
         Limits {
             buffer_bytes: tunable!(WriteBufferBytes, (memory_bytes / 64).clamp(1024, 16 * MIB)),
-            index_bytes: (memory_bytes - (memory_bytes / 2).min(64 * MIB)) / 3,
-            cache_bytes: tunable!(ValueCacheBytes, (memory_bytes / 8).min(128 * MIB)),
+            index_bytes: memory_bytes - (program_bytes + cache_bytes).max(memory_bytes / 5),
+            records_bytes: memory_bytes / 2,
+            index_peak_bytes: memory_bytes - program_bytes.max(memory_bytes / 10),
+            cache_bytes: tunable!(ValueCacheBytes, cache_bytes),
             request_bytes: (memory_bytes / 4).min(2048 * MIB),
         }
     }

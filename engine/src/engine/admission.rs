@@ -9,6 +9,7 @@ use super::proposals::Proposals;
 use crate::command::{Command, Proposal, decode, etcd_size};
 use crate::request::{Alarm, AlarmKind, LeaseGrantRequest, LeaseId, PutValue, RequestError, Txn, TxnOp};
 use crate::state::grows;
+use crate::storage::deletion_fits;
 use bytes::Bytes;
 
 /// How far a command in the log may exceed `--max-request-bytes`, because its layout is less compact than protobuf.
@@ -74,6 +75,9 @@ impl Engine {
     /// answered with the alarm that goes through the log in its place: whoever hears that there is no room finds the alarm
     /// raised, and can disarm it.
     pub(super) fn admit_growth(&self, command: &Command) -> Result<Option<Alarm>, RequestError> {
+        if self.state.values().is_paged() && !deletion_fits(&self.state, command, &self.limits) {
+            return Err(RequestError::RequestTooLarge);
+        }
         if !grows(command) {
             return Ok(None);
         }

@@ -72,7 +72,7 @@ impl Engine {
 
     /// Whether the index has outgrown its share of the memory budget.
     pub(super) fn is_index_full(&self) -> bool {
-        self.state.values().is_paged() && index_exceeds(&self.state, self.limits.index_bytes)
+        self.state.values().is_paged() && index_exceeds(&self.state, &self.limits)
     }
 
     /// Whether flushes have fallen so far behind that the write buffers would exceed the memory budget.

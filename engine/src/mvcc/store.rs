@@ -125,6 +125,11 @@ impl Store {
         charged
     }
 
+    /// How many keys are packed on this member.
+    pub(crate) fn packed_keys(&self) -> u64 {
+        self.current.index.packed.count()
+    }
+
     pub(crate) fn values_mut(&mut self) -> &mut Values {
         &mut self.current.values
     }

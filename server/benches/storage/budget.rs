@@ -8,7 +8,10 @@ use crate::server::{self, Kind, RETRY_INTERVAL, Server, wait_until_serving};
 use crate::watcher::Watcher;
 use detcd::pb::lease_client::LeaseClient;
 use detcd::pb::range_request::{SortOrder, SortTarget};
-use detcd::pb::{DeleteRangeRequest, LeaseGrantRequest, RangeRequest, RequestOp, TxnRequest, request_op};
+use detcd::pb::{
+    CompactionRequest, DeleteRangeRequest, LeaseGrantRequest, LeaseRevokeRequest, RangeRequest, RequestOp,
+    TxnRequest, request_op,
+};
 use detcd_testkit::load::keys::Keys;
 use detcd_testkit::{Cluster, Process, put};
 use futures_util::future::join_all;
@@ -30,7 +33,7 @@ pub(crate) enum Load {
     Reads,
     /// Concurrent puts of 1 MB, which are repeated if they are rejected.
     Writes,
-    /// Keys until NOSPACE, and then a delete of all of them.
+    /// Keys until NOSPACE, and then their deletion: by revoking their lease, or else in parts.
     Keys { are_leased: bool },
     /// Leases until NOSPACE.
     Leases,
@@ -58,7 +61,12 @@ pub(crate) async fn run(server: &Server, dataset: &Dataset, load: Load, measurem
                 measurements.count("keys at NOSPACE", keys);
                 let ((), full_bytes) = memory::peak_during(&cluster.members, memory::settle()).await;
                 measurements.megabytes("anonymous memory at NOSPACE", full_bytes);
-                assert!(delete(leader, false).await >= keys as i64, "keys were not deleted");
+                if are_leased {
+                    leases.clone().lease_revoke(LeaseRevokeRequest { id: lease }).await.unwrap();
+                } else {
+                    delete_in_parts(leader, dataset, keys).await;
+                }
+                assert!(delete(leader, false).await < keys as i64 / 10, "keys were not deleted");
             }
             Load::Leases => {
                 let leases = until_full(64, async |_| grant(&leases).await.map(drop)).await;
@@ -155,6 +163,28 @@ async fn until_full(clients: usize, send: impl AsyncFn(u64) -> Result<(), Status
 async fn grant(leases: &LeaseClient<Channel>) -> Result<i64, Status> {
     let granted = leases.clone().lease_grant(LeaseGrantRequest { ttl: LEASE_TTL_SECS, id: 0 }).await;
     Ok(granted?.into_inner().id)
+}
+
+/// Deletes and compacts the keys, halving each part until it is admitted.
+async fn delete_in_parts(member: &Process, dataset: &Dataset, keys: u64) {
+    let (mut kv, mut done, mut end) = (server::kv(member), 0, keys);
+    let mut sorted = Vec::from_iter((0..=keys).map(|number| dataset.keys.key(number)));
+    sorted.sort_unstable();
+    while done < keys {
+        let part = DeleteRangeRequest {
+            key: Keys::all().0,
+            range_end: sorted[end as usize].clone(),
+            prev_kv: false,
+        };
+        match kv.delete_range(part).await {
+            Err(status) if status.code() == Code::InvalidArgument => end = done.midpoint(end),
+            deleted => {
+                let revision = deleted.unwrap().into_inner().header.unwrap().revision;
+                kv.compact(CompactionRequest { revision, physical: true }).await.unwrap();
+                (done, end) = (end, keys);
+            }
+        }
+    }
 }
 
 /// Deletes all keys, and returns how many.

@@ -206,7 +206,7 @@ impl MainLoop {
         let metrics = &self.outlets.metrics.storage;
         self.outlets.store.survey(now, self.engine.status().leader.is_some(), metrics);
         let (state, limits) = (self.engine.state(), self.outlets.store.limits());
-        metrics.index_bytes.set(index_bytes(state, limits.index_bytes).cast_signed());
+        metrics.index_bytes.set(index_bytes(state, &limits).cast_signed());
         let revoked =
             self.outlets.store.stalls.survey(now, full_index_bytes(state), limits.request_bytes / 4);
         if !revoked.is_empty() {

@@ -208,12 +208,12 @@ async fn leases_and_their_keys_count_towards_the_index_limit() {
     let member = &cluster.members[0];
     let mut leases = pb::lease_client::LeaseClient::new(member.channel());
     let lease = leases.lease_grant(pb::LeaseGrantRequest { ttl: 600, id: 0 }).await.unwrap().into_inner().id;
-    // A leased key is in memory twice.
+    // A leased key is in memory twice, and also pays for its tombstone.
     let leased = |number| pb::PutRequest { lease, ..put(vec![number; MIB as usize], "") };
-    for number in 0..6 {
+    for number in 0..8 {
         member.kv().put(leased(number)).await.unwrap();
     }
-    assert_eq!(member.kv().put(leased(6)).await.unwrap_err().code(), Code::ResourceExhausted);
+    assert_eq!(member.kv().put(leased(8)).await.unwrap_err().code(), Code::ResourceExhausted);
 }
 
 /// Puts keys of 1 MiB until NOSPACE is raised.
@@ -237,7 +237,7 @@ async fn fill_index(member: &Process, expected_mib: u8) {
 async fn a_full_index_raises_nospace_and_the_documented_remedy_frees_it() {
     let cluster = Cluster::alone(&[BUDGET]).await;
     let member = &cluster.members[0];
-    fill_index(member, 10).await;
+    fill_index(member, 24).await;
     member.has_logged("raise --memory-budget-bytes").await;
     let delete = pb::DeleteRangeRequest { key: "\0".into(), range_end: "\0".into(), prev_kv: false };
     let header = member.kv().delete_range(delete).await.unwrap().into_inner().header.unwrap();
@@ -249,7 +249,49 @@ async fn a_full_index_raises_nospace_and_the_documented_remedy_frees_it() {
     };
     pb::maintenance_client::MaintenanceClient::new(member.channel()).alarm(disarm).await.unwrap();
     // The tombstones of the compacted revision are still in memory, and count half.
-    fill_index(member, 5).await;
+    fill_index(member, 12).await;
+}
+
+/// Puts keys of 40 bytes, and returns the last revision.
+pub(crate) async fn put_small_keys(
+    member: &Process,
+    numbers: std::ops::Range<usize>,
+) -> Result<i64, tonic::Status> {
+    let (mut kv, mut revision) = (member.kv(), 0);
+    for numbers in Vec::from_iter(numbers).chunks(128) {
+        let op = |number| pb::RequestOp {
+            request: Some(pb::request_op::Request::RequestPut(put(format!("{number:040}"), ""))),
+        };
+        let txn = pb::TxnRequest { success: numbers.iter().map(op).collect(), ..Default::default() };
+        revision = kv.txn(txn).await?.into_inner().header.unwrap().revision;
+    }
+    Ok(revision)
+}
+
+/// Release bfecb36e charges 136 bytes for each of these keys, against half of the budget.
+#[tokio::test]
+async fn a_budget_holds_as_many_compacted_keys_as_in_bfecb36e_and_they_can_be_deleted_in_parts() {
+    const PART: usize = 24_000;
+    let cluster = Cluster::alone(&[BUDGET, "--unsafe-no-fsync"]).await;
+    let member = &cluster.members[0];
+    let compact = async |revision| {
+        member.kv().compact(pb::CompactionRequest { revision, physical: true }).await.unwrap()
+    };
+    for part in 0..10 {
+        compact(put_small_keys(member, part * PART..(part + 1) * PART).await.unwrap()).await;
+    }
+    assert_eq!(
+        put_small_keys(member, 10 * PART..11 * PART).await.unwrap_err().code(),
+        Code::ResourceExhausted
+    );
+    let delete_below = async |end: usize| {
+        let range_end = format!("{end:040}").into();
+        member.kv().delete_range(pb::DeleteRangeRequest { key: "0".into(), range_end, prev_kv: false }).await
+    };
+    assert_eq!(delete_below(11 * PART).await.unwrap_err().message(), "etcdserver: request is too large");
+    for part in (1..=8).chain([11]) {
+        compact(delete_below(part * PART).await.unwrap().into_inner().header.unwrap().revision).await;
+    }
 }
 
 /// A put that reads the stored value when it is applied.

@@ -127,7 +127,10 @@ const HINTS: &[(&str, &str)] = &[
         "database space exceeded",
         "free space with `compaction REVISION` and `defrag`, then run `alarm disarm`",
     ),
-    ("request is too large", "send a smaller request, or raise the server's --max-request-bytes"),
+    (
+        "request is too large",
+        "send a smaller request, or raise the server's --max-request-bytes; if it deletes many keys, delete and compact in parts",
+    ),
     ("too many operations in txn", "split the transaction, or raise the server's --max-txn-ops"),
     ("not enough started members", "start the members that `member list` shows as unstarted, or remove them"),
     ("unhealthy cluster", "`endpoint health --cluster` shows which members are down"),
