@@ -278,3 +278,31 @@ async fn a_call_in_json_ends_when_its_client_stops_waiting() {
     assert_eq!(answer.status, 400, "{answer:?}");
     assert!(answer.body.contains("invalid grpc-timeout: soon"), "{answer:?}");
 }
+
+#[tokio::test]
+async fn each_watch_response_is_one_http_chunk() {
+    use detcd::pb::DeleteRangeRequest;
+    use tokio::io::{AsyncBufReadExt, BufReader};
+
+    const KEYS: usize = 4097;
+    let cluster = Cluster::alone(&["--unsafe-no-fsync"]).await;
+    let member = &cluster.members[0];
+    crate::storage::put_small_keys(member, 0..KEYS).await.unwrap();
+    let mut stream = BufReader::new(TcpStream::connect(address(&member.client_url)).await.unwrap());
+    let body = r#"{"create_request":{"key":"AA==","range_end":"AA==","prev_kv":true}}"#;
+    let request =
+        format!("POST /v3/watch HTTP/1.1\r\nHost: a\r\nContent-Length: {}\r\n\r\n{body}", body.len());
+    stream.write_all(request.as_bytes()).await.unwrap();
+    while stream.read_line(&mut String::new()).await.unwrap() > 2 {}
+    let mut next_chunk = async || {
+        let mut size = String::new();
+        stream.read_line(&mut size).await.unwrap();
+        let mut chunk = vec![0; usize::from_str_radix(size.trim(), 16).unwrap() + 2];
+        stream.read_exact(&mut chunk).await.unwrap();
+        serde_json::from_slice::<serde_json::Value>(&chunk).unwrap()["result"].take()
+    };
+    assert_eq!(next_chunk().await["created"], true);
+    let delete = DeleteRangeRequest { key: "\0".into(), range_end: "\0".into(), prev_kv: false };
+    member.kv().delete_range(delete).await.unwrap();
+    assert_eq!(next_chunk().await["events"].as_array().unwrap().len(), KEYS);
+}

@@ -31,11 +31,22 @@ impl Text {
         Ok(Text::Pieces(pieces.map(move |piece| encoder.push(piece?).map_err(undecodable)).boxed()))
     }
 
+    pub(super) async fn into_whole(self) -> Result<Text, Status> {
+        match self {
+            Text::Pieces(pieces) => pieces.try_collect().await.map(Text::Whole),
+            whole @ Text::Whole(_) => Ok(whole),
+        }
+    }
+
     /// One line of a streamed response.
     pub(super) fn into_line(self) -> BoxStream<'static, Result<String, Status>> {
         let text = |text: String| stream::iter([Ok(text)]);
         match self {
-            Text::Whole(message) => text(format!("{{\"result\":{message}}}\n")).boxed(),
+            Text::Whole(mut message) => {
+                // In place, because the message may be large.
+                message.insert_str(0, "{\"result\":");
+                text(message + "}\n").boxed()
+            }
             Text::Pieces(pieces) => {
                 text("{\"result\":".into()).chain(pieces).chain(text("}\n".into())).boxed()
             }

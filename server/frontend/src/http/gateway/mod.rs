@@ -25,7 +25,7 @@ use futures_util::stream::{self, BoxStream};
 use futures_util::{Stream, StreamExt, TryStreamExt};
 use http::header::{AUTHORIZATION, CONTENT_TYPE, HeaderName, HeaderValue};
 use http::request::Parts;
-use http::{HeaderMap, Method, Response};
+use http::{HeaderMap, Method, Response, Version};
 use http_body::Frame;
 use http_body_util::{BodyExt, Full, StreamBody};
 use hyper::upgrade::Upgraded;
@@ -125,7 +125,14 @@ impl Gateway {
                     Ok(responses) => responses.map(move |framed| Text::of(framed?, output.clone())),
                     Err(status) => return Ok(status::stream_response(&status)),
                 };
-                return Ok(lines(responses.boxed(), deadline).await);
+                // Clients such as etcd3gw parse each HTTP chunk as one response. Other transports have no chunks.
+                let responses = match request.version {
+                    Version::HTTP_11 if !web_socket::is_wanted(&request.headers) => {
+                        responses.and_then(Text::into_whole).boxed()
+                    }
+                    _ => responses.boxed(),
+                };
+                return Ok(lines(responses, deadline).await);
             }
             None if method.is_client_streaming() => messages.framed_after(first),
             None => {
