@@ -35,10 +35,13 @@ use detcd_engine::watch::LaggingWatcher;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use tokio::sync::oneshot::error::TryRecvError;
 use tokio::sync::{mpsc, oneshot, watch};
 
 /// How long a request waits for this member to apply the entry in which another member issued its token.
 const TOKEN_WAIT_MS: u64 = 5_000;
+/// That entry normally arrives within this time, which saves asking the leader.
+const TOKEN_READ_AFTER_MS: u64 = 100;
 /// The longest interval between two checks for that entry.
 const TOKEN_LOOK_MS_MAX: u64 = 64;
 
@@ -222,7 +225,7 @@ impl MemberHandle {
         self.heard_of(&self.proof).await;
     }
 
-    /// Waits up to `TOKEN_WAIT_MS` until this member has applied the entry that issued a token.
+    /// Waits up to `TOKEN_WAIT_MS` until this member has applied the entry that issued a token, or knows that there is none.
     async fn heard_of(&self, proof: &Proof) {
         let Some(index) = self.callers.index_of(proof) else { return };
         let is_needed = |status: &Status| status.auth_enabled && status.applied < index;
@@ -231,15 +234,35 @@ impl MemberHandle {
         }
         // This polls because tokio wakes the waiters of a `watch` in random order, which would break the simulator's
         // determinism. The interval grows, so that a forged token costs little.
-        let deadline = self.clock.now().plus_ms(TOKEN_WAIT_MS);
-        let mut look_ms = 1;
+        let (began, mut look_ms, mut read) = (self.clock.now(), 1, None);
         while is_needed(&self.status.borrow())
-            && self.clock.now() < deadline
+            && self.clock.now() < began.plus_ms(TOKEN_WAIT_MS)
             && self.status.has_changed().is_ok()
         {
+            // A token is committed before its client gets it. One that is still unknown after a linearizable read is from
+            // another history, such as the cluster before a restore, and its client must be told to log in again.
+            match read.as_mut().map(oneshot::Receiver::try_recv) {
+                Some(Ok(Answer::Done(Ok(_)))) => return,
+                Some(Err(TryRecvError::Empty)) => {}
+                _ if self.clock.now() >= began.plus_ms(TOKEN_READ_AFTER_MS) => read = self.begin_read(),
+                _ => {}
+            }
             self.clock.sleep_until(self.clock.now().plus_ms(look_ms)).await;
             look_ms = (2 * look_ms).min(TOKEN_LOOK_MS_MAX);
         }
+    }
+
+    /// Sends a linearizable read, unless the queue is full.
+    fn begin_read(&self) -> Option<oneshot::Receiver<Answer>> {
+        let ((client, answer), request) = (oneshot::channel(), Request::MemberList { linearizable: true });
+        let call = RequestCall {
+            request,
+            require_leader: true,
+            caller: Caller::Member,
+            is_application: false,
+            client,
+        };
+        self.requests.try_send(call).is_ok().then_some(answer)
     }
 
     /// Like `request_by`, but the caller evaluates a read.

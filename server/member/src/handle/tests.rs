@@ -140,6 +140,23 @@ async fn a_token_that_somebody_made_up_is_not_waited_for_for_ever() {
     assert_eq!(clock.sleeps(), looks);
 }
 
+#[tokio::test]
+async fn a_token_of_another_history_is_rejected_after_one_successful_read() {
+    let (member, mut main_loop) = member(Status { auth_enabled: true, applied: 5, ..Status::default() });
+    let client = on_behalf_of_alice(&member);
+    let engine = async {
+        let listed = Reply { revision: 1, term: 1, response: Response::MemberList(Vec::new()) };
+        for reply in [Err(RequestError::NoLeader), Ok(listed)] {
+            let call = main_loop.requests.recv().await.expect("a read");
+            assert_eq!(call.request, Request::MemberList { linearizable: true });
+            assert!(call.client.send(Answer::Done(reply)).is_ok());
+        }
+    };
+    let (caller, ()) = tokio::join!(client.caller(&client.proof), in_time(engine));
+    assert_eq!(caller, Err(RequestError::InvalidAuthToken));
+    assert!(main_loop.clock.now().as_ms() < 1000);
+}
+
 /// The engine gives a stream room for so much, and hears of all that was taken, though not each time.
 #[tokio::test]
 async fn what_a_stream_takes_makes_room_and_its_end_is_told() {
