@@ -20,6 +20,7 @@ use crate::ids::MemberId;
 use crate::key_range::KeyRange;
 use crate::membership::Member;
 use crate::release::{Release, TooNew};
+use crate::replacement::final_urls;
 use crate::state::State;
 use bytes::Bytes;
 use std::collections::BTreeMap;
@@ -61,6 +62,43 @@ pub enum Unfit {
 /// # Errors
 /// The member has no state that a cluster could go on from.
 pub fn alone(me: MemberId, this: Release, recovered: &Recovered) -> Result<Option<State>, Unfit> {
+    continue_from(me, this, recovered, None)
+}
+
+/// Like [`alone`], but the other members keep a place, and the revision follows [`revision_jump`].
+///
+/// # Errors
+/// As `alone`.
+#[doc(hidden)]
+pub fn with_places(
+    me: MemberId,
+    this: Release,
+    recovered: &Recovered,
+    unix_secs: u64,
+) -> Result<Option<State>, Unfit> {
+    continue_from(me, this, recovered, Some(unix_secs))
+}
+
+/// How far a recovery at this time advances the highest revision that it knows.
+///
+/// A fixed jump would repeat the revisions of an earlier recovery that has left no trace. This one leads to a counter that runs
+/// faster than a cluster writes. The counter stays below 10^14, which Lua's JSON encoder prints exactly, until 2057.
+#[doc(hidden)]
+pub fn revision_jump(known: i64, unix_secs: u64) -> u64 {
+    const START_OF_2026_SECS: u64 = 1_767_225_600;
+    const PER_SEC: u64 = 100_000;
+    let counter = unix_secs.saturating_sub(START_OF_2026_SECS).saturating_mul(PER_SEC);
+    // A clock that is behind, or a cluster that is ahead of the counter, leaves the fixed jump.
+    counter.checked_sub(known.cast_unsigned()).filter(|jump| *jump > 0).unwrap_or(SKIPPED.into())
+}
+
+/// `unix_secs` selects [`with_places`].
+fn continue_from(
+    me: MemberId,
+    this: Release,
+    recovered: &Recovered,
+    unix_secs: Option<u64>,
+) -> Result<Option<State>, Unfit> {
     let Recovered { state, log, .. } = recovered;
     if state.is_joining() || me.is_witness() {
         return Err(Unfit::Joining);
@@ -83,10 +121,29 @@ pub fn alone(me: MemberId, this: Release, recovered: &Recovered) -> Result<Optio
         return Ok(None);
     }
     let term = log.hard_state.term.max(state.applied.1);
+    let (before, mut jump) = (state.clone(), SKIPPED.into());
     leave_only(&mut state, mine);
     state.check_version(me, this)?;
-    move_on(&mut state, term).ok_or(Unfit::Exhausted)?;
+    if let Some(unix_secs) = unix_secs {
+        keep_places(&mut state, &before);
+        jump = revision_jump(state.mvcc.revision(), unix_secs);
+    }
+    move_on(&mut state, term, jump).ok_or(Unfit::Exhausted)?;
     Ok(Some(state))
+}
+
+/// Begins a [replacement](crate::replacement) of each member that was removed since `before`. The lost members can then
+/// join without a client's credentials, and no quorum depends on one until it has caught up.
+fn keep_places(state: &mut State, before: &State) {
+    for old in before.members().values() {
+        let peer_urls = final_urls(old);
+        let is_taken = state.members.values().flat_map(final_urls).any(|url| peer_urls.contains(&url));
+        // A member that was already being replaced gets its place through its successor.
+        if state.removed.contains(&old.id) && !is_taken && before.replacements().of_old(old.id).is_none() {
+            let id = state.replacements().begin(old, Vec::new()).member();
+            state.members.insert(id, Member::new(id, peer_urls, true));
+        }
+    }
 }
 
 /// The state of a cluster of this member alone, without `lost_keys`. As with [`alone`], the history is compacted and the
@@ -110,7 +167,7 @@ pub fn salvaged(me: MemberId, mut state: State, term: u64, lost_keys: &[Bytes]) 
     leave_only(&mut state, mine);
     state.check_version(me, Release::THIS)?;
     let term = term.max(state.applied.1);
-    move_on(&mut state, term).ok_or(Unfit::Exhausted)?;
+    move_on(&mut state, term, SKIPPED.into()).ok_or(Unfit::Exhausted)?;
     Ok(state)
 }
 
@@ -133,9 +190,51 @@ fn leave_only(state: &mut State, mine: Member) {
     }
 }
 
-fn move_on(state: &mut State, term: u64) -> Option<()> {
-    state.mvcc.skip_revisions(SKIPPED)?;
+fn move_on(state: &mut State, term: u64, revisions: u64) -> Option<()> {
+    state.mvcc.skip_revisions(revisions)?;
     state.auth.skip_revisions(SKIPPED)?;
     state.applied = (state.applied.0.checked_add(u64::from(SKIPPED))?, term.checked_add(1)?);
     Some(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::membership::{InitialCluster, MembershipChange};
+
+    #[test]
+    fn a_later_recovery_passes_the_revisions_of_an_earlier_one() {
+        let after = |known: i64, unix_secs| known + revision_jump(known, unix_secs).cast_signed();
+        let first = after(500, 1_800_000_000);
+        assert_eq!([7, first + 99_999].map(|known| after(known, 1_800_000_001)), [first + 100_000; 2]);
+        assert_eq!([0, 1_800_000_000].map(|unix_secs| after(first, unix_secs)), [first + 1_000_000_000; 2]);
+    }
+
+    #[test]
+    fn each_lost_member_keeps_one_place_with_its_role() {
+        let member = |id, host: &str, is_learner| (id, Member::new(id, vec![host.to_owned()], is_learner));
+        let members = BTreeMap::from([
+            member(MemberId(1), "survivor", false),
+            member(MemberId(2), "replaced", false),
+            member(MemberId(3), "learner", true),
+            member(MemberId(4).to_witness(), "witness", false),
+        ]);
+        let mut before = State::first(&InitialCluster { members, id: crate::ids::ClusterId(1) });
+        let old = &before.members[&MemberId(2)];
+        let MembershipChange::Add { id, peer_urls, .. } =
+            before.replacements().begin(old, old.peer_urls.clone())
+        else {
+            panic!("a replacement begins with a learner")
+        };
+        before.members.insert(id, Member::new(id, peer_urls, true));
+        let mut state = before.clone();
+        leave_only(&mut state, before.members[&MemberId(1)].clone());
+        keep_places(&mut state, &before);
+        let places = state.replacements().unfinished().into_iter();
+        let mut places = Vec::from_iter(places.map(|place| {
+            (state.members[&place.new].peer_urls[0].as_str(), place.is_promoted, place.new.is_witness())
+        }));
+        places.sort_unstable();
+        assert_eq!(places, [("learner", false, false), ("replaced", true, false), ("witness", true, true)]);
+    }
 }

@@ -123,6 +123,7 @@ manual detcd "a consistent key-value store compatible with the etcd v3 API" "$bi
 manual detcd-ctl "command-line client for detcd and etcd" command_line ctl | gzip -9n >"$man/detcd-ctl.1.gz"
 manual detcd-util "inspect and restore snapshot files" command_line util | gzip -9n >"$man/detcd-util.1.gz"
 manual detcd-restore "create a data directory from a snapshot file" "$binary" restore --help | gzip -9n >"$man/detcd-restore.1.gz"
+manual detcd-recover "recover from a lost disk, quorum or cluster" "$binary" recover --help | gzip -9n >"$man/detcd-recover.1.gz"
 manual detcd-convert "convert a data directory for an earlier release" "$binary" convert --help |
     gzip -9n >"$man/detcd-convert.1.gz"
 manual detcd-migrate "replicate a live cluster to a restored copy" "$binary" migrate --help |

@@ -5,5 +5,6 @@
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
 fn main() -> std::process::ExitCode {
+    detcd_cli::set_commit(env!("DETCD_COMMIT"));
     detcd_cli::main()
 }

@@ -40,8 +40,8 @@ impl Store {
 
     /// Moves the revision on without a change, and compacts there: whoever read further in another history of this store
     /// takes no revision for one that it knows. `None`, and nothing is changed, where the revision would be too large.
-    pub(crate) fn skip_revisions(&mut self, by: u32) -> Option<()> {
-        let revision = self.revision() + i64::from(by);
+    pub(crate) fn skip_revisions(&mut self, by: u64) -> Option<()> {
+        let revision = self.revision().checked_add_unsigned(by)?;
         if revision >= REVISION_LIMIT {
             return None;
         }

@@ -2,6 +2,7 @@
 
 use crate::subcommand::{self, option};
 use clap::{ArgMatches, Command};
+use detcd_embed::owner::Owner;
 use detcd_embed::status_line;
 use detcd_member::disk::real::RealDisk;
 use detcd_member::disk::{Disk, downgrade};
@@ -48,6 +49,7 @@ fn convert(dir: &Path, format: &str) -> Result<String, String> {
         "1" => runtime.block_on(downgrade::to_format_1(&disk, dir, &progress)),
         _ => runtime.block_on(downgrade::to_format_2(&disk, dir, &progress)),
     };
+    Owner::of([dir.join("member")]).take_data_dir(dir)?;
     converted.map_err(|error| error.to_string())?;
     Ok(format!("converted {} to format {format}", dir.display()))
 }

@@ -8,6 +8,7 @@ mod ctl;
 mod migrate;
 mod pki;
 mod proxy;
+mod recover;
 mod remote;
 mod restore;
 mod server;
@@ -19,6 +20,9 @@ mod table;
 use detcd_embed::lifecycle::seed;
 use std::process::ExitCode;
 
+#[doc(hidden)]
+pub use detcd_flags::build_info::set_commit;
+
 /// Runs the command that the process was started with.
 pub fn main() -> ExitCode {
     if let Some(status) = ctl::run_if_called(std::env::args_os(), seed) {
@@ -27,6 +31,7 @@ pub fn main() -> ExitCode {
     let mut arguments = std::env::args().skip(1).peekable();
     match arguments.peek().map(String::as_str) {
         Some("restore") => restore::run(arguments.skip(1), seed()),
+        Some("recover") => recover::run(arguments.skip(1)),
         Some("backup") => backup::run(arguments.skip(1)),
         Some("convert") => convert::run(arguments.skip(1)),
         Some("migrate") => migrate::run(arguments.skip(1)),

@@ -11,7 +11,7 @@ const ABOUT: &str = "\
 Create the data directory of a member of a new cluster from a snapshot file, or from an archive of `detcd backup`.
 
 The snapshot may come from etcd or detcd (`etcdctl snapshot save`). Restore every member from the same file, or the same
---to-revision or --to-time, each with its own --name.";
+--to-revision or --to-time, each with its own --name. `detcd recover restore` reads a member's configuration instead.";
 
 /// Flags that the server's parser interprets: name, value name and help.
 const SERVER_FLAGS: [(&str, &str, &str); 6] = [
@@ -23,17 +23,25 @@ const SERVER_FLAGS: [(&str, &str, &str); 6] = [
     ("initial-advertise-peer-urls", "URL,...", "Peer URLs of this member, as listed in --initial-cluster"),
 ];
 
+/// A snapshot file, or a state in an archive.
+pub(crate) fn source_arguments() -> impl Iterator<Item = Arg> {
+    let file = Arg::new("file")
+        .value_name("FILE")
+        .required_unless_present("archive")
+        .help("Snapshot file to restore");
+    [file.conflicts_with_all(["archive", "to-revision", "to-time", "identity"])]
+        .into_iter()
+        .chain(backup::source_flags())
+}
+
+pub(crate) fn skip_hash_check() -> Arg {
+    switch("skip-hash-check", "Accept a missing or wrong checksum, as for member/snap/db of a stopped etcd")
+}
+
 fn command() -> Command {
     Command::new("detcd restore")
         .about(ABOUT)
-        .arg(
-            Arg::new("file")
-                .value_name("FILE")
-                .required_unless_present("archive")
-                .conflicts_with_all(["archive", "to-revision", "to-time", "identity"])
-                .help("Snapshot file to restore"),
-        )
-        .args(backup::source_flags())
+        .args(source_arguments())
         .args(SERVER_FLAGS.map(|(name, value_name, help)| option(name, value_name, help)))
         .args([
             option(
@@ -43,10 +51,7 @@ fn command() -> Command {
             )
             .value_parser(value_parser!(u64)),
             switch("mark-compacted", "Compact at the bumped revision; requires --bump-revision"),
-            switch(
-                "skip-hash-check",
-                "Accept a missing or wrong checksum, as for member/snap/db of a stopped etcd",
-            ),
+            skip_hash_check(),
             switch(
                 "standby",
                 "Hold restored leases until a client uses them, for `detcd migrate` [default: true]",

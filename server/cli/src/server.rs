@@ -13,11 +13,14 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use tokio::sync::Notify;
 use tracing::{error, info};
 
+/// A variable whose name is not UTF-8 cannot belong to a flag.
+pub(crate) fn environment() -> impl Iterator<Item = (String, String)> {
+    std::env::vars_os()
+        .filter_map(|(name, value)| Some((name.into_string().ok()?, value.to_string_lossy().into_owned())))
+}
+
 pub(crate) fn run(arguments: impl Iterator<Item = String>) -> ExitCode {
-    // A variable whose name is not UTF-8 cannot belong to a flag.
-    let environment = std::env::vars_os()
-        .filter_map(|(name, value)| Some((name.into_string().ok()?, value.to_string_lossy().into_owned())));
-    let settings = match detcd_flags::parse(arguments, environment, lifecycle::read_config_file) {
+    let settings = match detcd_flags::parse(arguments, environment(), lifecycle::read_config_file) {
         Ok(Invocation::Run(settings)) => *settings,
         Ok(Invocation::Print(text)) => {
             print!("{text}");

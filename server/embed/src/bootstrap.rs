@@ -4,6 +4,7 @@ use detcd_engine::config::Config;
 use detcd_engine::ids::{ClusterId, MemberId};
 use detcd_engine::membership::{self, InitialCluster, member_id};
 use detcd_engine::random::Random;
+use detcd_engine::replacement::final_urls;
 use detcd_flags::{FirstMembers, Settings};
 use detcd_frontend::peers;
 use detcd_member::clock::RealClock;
@@ -72,7 +73,7 @@ pub(crate) async fn first_start(
     Ok(options.join(begin((cluster, me)), deps, seed).await?)
 }
 
-fn first_cluster(
+pub(crate) fn first_cluster(
     config: &ServerConfig,
     witness: Option<&str>,
 ) -> Result<(InitialCluster, MemberId), Box<dyn Error>> {
@@ -124,12 +125,30 @@ async fn is_founder(
             return Err(JoinError::HasStarted { id: me });
         }
         // If this cluster has removed the ID, the old flags are being used for its replacement.
-        let must_join = if cluster.id == cluster_id { !cluster.members.contains_key(&me) } else { is_strict };
+        let must_join = match cluster.id == cluster_id {
+            true => !cluster.members.contains_key(&me),
+            false => is_strict || awaits(&cluster, config),
+        };
         if must_join {
             return Ok(false);
         }
     }
     Ok(true)
+}
+
+/// The member that a cluster has at this member's peer URLs.
+pub(crate) fn place_in<'a>(
+    cluster: &'a InitialCluster,
+    config: &ServerConfig,
+) -> Option<&'a membership::Member> {
+    let own = sorted_texts(config.initial_cluster.get(&config.name)?);
+    cluster.members.values().find(|member| final_urls(member).iter().any(|url| own.contains(url)))
+}
+
+/// Whether a cluster has added or replaced this member since it was founded. After a restore, its ID is not that of the flags.
+fn awaits(cluster: &InitialCluster, config: &ServerConfig) -> bool {
+    membership::cluster_id(cluster.members.keys().copied()) != cluster.id
+        && place_in(cluster, config).is_some_and(|place| !has_started(place))
 }
 
 async fn ask_founder(urls: &[Url], is_strict: bool, dialer: &DialPeers) -> Option<InitialCluster> {
@@ -153,7 +172,7 @@ async fn ask_founder(urls: &[Url], is_strict: bool, dialer: &DialPeers) -> Optio
     }
 }
 
-async fn ask(url: &Url, dialer: &DialPeers) -> Result<Option<InitialCluster>, String> {
+pub(crate) async fn ask(url: &Url, dialer: &DialPeers) -> Result<Option<InitialCluster>, String> {
     let response = timeout(dialer.setup_timeout(), members_at(url.clone(), dialer)).await;
     response
         .map_err(|_| format!("no response within {:?}", dialer.setup_timeout()))?

@@ -4,13 +4,18 @@
 
 mod bootstrap;
 mod cluster;
+mod dependencies;
 mod description;
 mod initial_flags;
 mod jwt;
 pub mod lifecycle;
 mod notices;
+#[doc(hidden)]
+pub mod owner;
 mod passwords;
 mod reader_threads;
+#[doc(hidden)]
+pub mod recover;
 pub mod restore;
 mod serve;
 mod start_line;

@@ -2,7 +2,7 @@
 
 use crate::description::Description;
 use crate::serve::{self, Encryption, Listeners, Started};
-use crate::{notices, start_line, startup};
+use crate::{dependencies, notices, start_line, startup};
 use detcd_flags::{CONFIG_FILE_BYTES_MAX, Settings};
 use detcd_member::disk::Disk;
 use detcd_member::handle::MemberHandle;
@@ -20,8 +20,8 @@ use std::time::Duration;
 use tokio::sync::oneshot;
 use tracing::warn;
 
+pub use dependencies::seed;
 pub use serve::Host;
-pub use startup::seed;
 
 /// How often a member that is not ready logs what it waits for.
 const WAITING_LOG_INTERVAL: Duration = Duration::from_secs(5);
@@ -53,7 +53,7 @@ impl Launch {
         start_line::log(&settings);
         settings.notices.iter().for_each(notices::log);
         let metrics = Metrics::new();
-        let disk = Arc::new(startup::disk(&settings.server, &metrics)?);
+        let disk = Arc::new(dependencies::disk(&settings.server, &metrics)?);
         Ok(Launch { settings, metrics, disk })
     }
 

@@ -24,6 +24,7 @@ pub(crate) fn log(settings: &Settings) {
     info!(
         etcd_version = ETCD_VERSION,
         detcd_version = env!("CARGO_PKG_VERSION"),
+        git_sha = detcd_flags::build_info::commit(),
         member_initialized = data_dir.join("member").exists(),
         name,
         data_dir = %data_dir.display(),

@@ -1,44 +1,23 @@
-//! Builds a member's real dependencies and starts it from its data directory.
+//! Starts a member from its data directory.
 
 use crate::bootstrap::first_start;
-use crate::jwt::signed_tokens;
-use crate::passwords::Bcrypt;
-use crate::reader_threads::{Priority, ReaderThreads};
+use crate::dependencies::{dependencies, seed};
+use crate::recover::standalone;
 use crate::{initial_flags, restore};
-use detcd_flags::{AuthSettings, FirstMembers, Settings};
+use detcd_flags::{FirstMembers, Settings};
 use detcd_frontend::peers::serve_repair;
-use detcd_member::audit::Audit;
-use detcd_member::callers::Callers;
-use detcd_member::clock::{Clock, RealClock};
-use detcd_member::config::ServerConfig;
-use detcd_member::disk::real::RealDisk;
 use detcd_member::disk::wal::SEGMENT_BYTES;
 use detcd_member::disk::{Disk, log_dir};
 use detcd_member::member::{Deps, Member, Options, StartError};
 use detcd_member::metrics::Metrics;
-use detcd_member::peer::grpc::GrpcTransport;
-use detcd_member::wire;
 use detcd_net::dial::DialPeers;
 use detcd_net::listen::Bound;
 use detcd_net::tls::Tls;
 use detcd_net::{peer_urls, resources};
-use detcd_telemetry::audit_log::AuditLog;
 use futures_util::future::LocalBoxFuture;
 use std::error::Error;
-use std::hash::{BuildHasher, Hasher, RandomState};
-use std::io;
 use std::sync::Arc;
-use std::time::Duration;
 use tracing::{info, warn};
-
-pub(crate) fn disk(config: &ServerConfig, metrics: &Metrics) -> io::Result<RealDisk> {
-    let disk = RealDisk::start(Arc::clone(&metrics.disk))?.with_log_dir(config.wal_dir.clone());
-    if !config.is_without_syncs {
-        return Ok(disk);
-    }
-    warn!("--unsafe-no-fsync: acknowledged writes may be lost if this machine fails");
-    Ok(disk.without_syncs())
-}
 
 type MemberWithDialer = (Member, Arc<DialPeers>);
 
@@ -51,35 +30,13 @@ pub(crate) fn start<'a>(
     peer_listeners: &'a [Bound],
 ) -> LocalBoxFuture<'a, Result<MemberWithDialer, Box<dyn Error>>> {
     Box::pin(async move {
+        standalone::make_way(settings, &*disk, peer_tls).await?;
         if !settings.server.data_dir.join("member/meta").exists() {
             peer_urls::match_advertised(&mut settings.server, peer_urls::RESOLVE_MAX).await;
         }
         let config = &settings.server;
         Box::pin(restore::take_over(config, seed())).await?;
-        let clock: Arc<dyn Clock> = Arc::new(RealClock::start());
-        let dialer = DialPeers::new(Arc::clone(peer_tls), settings.local_address)?;
-        let dialer =
-            Arc::new(dialer.with_election_timeout(Duration::from_millis(config.election_timeout_ms)));
-        let callers = Arc::new(callers(&settings.auth, Arc::clone(&clock))?);
-        metrics.tasks.call_slow_after(settings.slow_turn_after);
-        let transport = GrpcTransport::new(
-            Arc::clone(&clock),
-            Arc::<DialPeers>::clone(&dialer),
-            Arc::clone(&metrics.peers),
-        );
-        let starting = transport.starting_service();
-        let others = config.initial_cluster.iter().filter(|(name, _)| **name != config.name);
-        let peer_urls = others.map(|(_, urls)| urls.iter().map(ToString::to_string).collect());
-        let deps = Deps {
-            disk,
-            clock,
-            transport: Arc::new(transport.with_configured_peers(peer_urls)),
-            encode_events: wire::encode_batch,
-            readers: Arc::new(ReaderThreads::start("reads", Priority::Low)?),
-            callers,
-            metrics,
-            observer: None,
-        };
+        let (deps, dialer, starting) = dependencies(settings, disk, metrics, peer_tls)?;
         let member = tokio::select! {
             biased;
             member = Box::pin(restart_or_bootstrap(settings, deps, &dialer, peer_listeners)) => member?,
@@ -150,16 +107,4 @@ async fn restart_or_bootstrap(
             Ok(restarted)
         }
     }
-}
-
-fn callers(settings: &AuthSettings, clock: Arc<dyn Clock>) -> Result<Callers, Box<dyn Error>> {
-    let passwords = Arc::new(Bcrypt::start(settings.bcrypt_cost)?);
-    let callers = Callers::new(clock, passwords, settings.token_ttl_secs, signed_tokens(&settings.tokens)?);
-    let audit = settings.is_audited.then(|| Arc::new(AuditLog) as Arc<dyn Audit>);
-    Ok(callers.with_lockout(settings.lockout_ms).with_audit(audit))
-}
-
-/// A new seed for each call. The standard library's hasher takes its keys from the operating system.
-pub fn seed() -> u64 {
-    RandomState::new().build_hasher().finish()
 }

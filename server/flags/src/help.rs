@@ -14,6 +14,8 @@ Usage: detcd [flags]
        detcd init NAME=HOST...       write certificates and settings for a secure cluster: detcd init --help
        detcd cert COMMAND            issue, renew and list those certificates: detcd cert --help
        detcd doctor                  find out why a cluster is slow or unsafe: detcd doctor --help
+       detcd console                 open the web console with a client certificate: detcd console --help
+       detcd recover COMMAND         recover from a lost disk, quorum or cluster: detcd recover --help
        detcd restore FILE [flags]    create a member from a snapshot file: detcd restore --help
        detcd backup --archive URL    archive a cluster continuously: detcd backup --help
        detcd convert [flags]         convert a data directory for an earlier release: detcd convert --help

@@ -8,6 +8,8 @@
 
 mod aliases;
 mod auth_settings;
+#[doc(hidden)]
+pub mod build_info;
 mod command_line;
 mod discovery_settings;
 pub mod duration;
@@ -148,8 +150,9 @@ fn from_file(
 
 fn version() -> String {
     format!(
-        "etcd Version: {ETCD_VERSION}\nGit SHA: Not provided\nGo Version: none (Rust)\nGo OS/Arch: {}/{}\n\
+        "etcd Version: {ETCD_VERSION}\nGit SHA: {}\nGo Version: none (Rust)\nGo OS/Arch: {}/{}\n\
          detcd Version: {}\n",
+        build_info::commit(),
         match std::env::consts::OS {
             "macos" => "darwin",
             other => other,

@@ -21,7 +21,7 @@ impl Settings {
     pub fn review(&self) -> Configuration {
         let checks_clients = self.client_tls.settings.needs_client_certificate();
         Configuration {
-            version: env!("CARGO_PKG_VERSION").to_owned(),
+            version: crate::build_info::full_version(),
             flags: self.masked_flags.iter().cloned().collect(),
             cluster_flags: self
                 .cluster_flags()

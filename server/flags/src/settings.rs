@@ -156,7 +156,7 @@ pub(super) fn settings(values: &Values) -> Result<Settings, Refusal> {
         memory_budget_bytes: u64::try_from(values.number("memory-budget-bytes"))
             .ok()
             .filter(|bytes| *bytes > 0),
-        is_strict_bootstrap: values.boolean("strict-bootstrap") || values.boolean("auto-rejoin"),
+        is_strict_bootstrap: is_strict_bootstrap(values),
         rejoins: values.boolean("auto-rejoin"),
         initial_witness: Some(values.text("initial-cluster-witness").to_owned())
             .filter(|name| !name.is_empty()),
@@ -171,6 +171,17 @@ pub(super) fn settings(values: &Values) -> Result<Settings, Refusal> {
         log,
         notices,
     })
+}
+
+/// The files that `detcd init` wrote in release c29e6e2c lack the flag, and are recognized by their token.
+fn is_strict_bootstrap(values: &Values) -> bool {
+    let digits = values.text("initial-cluster-token").strip_prefix("detcd-").unwrap_or_default();
+    let is_from_init = values.flags.contains_key("config-file")
+        && digits.len() == 16
+        && u64::from_str_radix(digits, 16).is_ok();
+    values.boolean("strict-bootstrap")
+        || values.boolean("auto-rejoin")
+        || is_from_init && !values.flags.contains_key("strict-bootstrap")
 }
 
 fn unused_certificate(side: &'static str, tls: &SideTls, urls: &[Url]) -> Option<Notice> {

@@ -1,6 +1,8 @@
 //! A running member: recovers the engine, starts the tasks and shuts them down in order.
 
 mod initialize;
+#[doc(hidden)]
+pub mod offline;
 mod open;
 mod options;
 mod refetch;

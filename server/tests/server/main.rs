@@ -33,6 +33,7 @@ mod odd_flags;
 mod on_call;
 mod ports;
 mod proxies;
+mod recover;
 mod releases;
 mod restore;
 mod snapshots;

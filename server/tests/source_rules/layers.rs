@@ -53,7 +53,7 @@ const ENGINE: &[Layer] = &[
         "engine",
         "simulation time random ids codec key_range release membership replacement config mvcc request lease command txn state raft peer_message snapshot storage wal watch input effects interface",
     ),
-    ("survivor", "ids codec key_range release membership state engine"),
+    ("survivor", "ids codec key_range release membership replacement state engine"),
     (
         "memory_member",
         "time ids membership config mvcc request state raft peer_message snapshot storage wal frame input effects interface engine survivor",
@@ -113,7 +113,7 @@ const SERVER: &[Layer] = &[
     ),
     (
         "member",
-        "clock metrics readers compaction_hashes disk failure storage peer log_task background replies admission callers handle repair logging main_loop",
+        "clock config metrics readers compaction_hashes disk failure storage peer log_task background replies admission callers handle repair logging main_loop",
     ),
     ("released", "pb disk storage encoded_events wire reads grpc member"),
 ];

@@ -8,9 +8,10 @@ mod etcd_wal;
 pub mod file;
 mod take_over;
 
+use crate::owner::Owner;
 use crate::status_line;
 use detcd_engine::config::Config;
-use detcd_engine::etcd_file::ValuePass;
+use detcd_engine::etcd_file::{Contents, ValuePass};
 use detcd_engine::ids::MemberId;
 use detcd_engine::membership::InitialCluster;
 use detcd_engine::state::State;
@@ -70,22 +71,15 @@ pub fn restore_with_standby(arguments: Arguments, seed: u64, has_standby: bool) 
     let Settings { server, .. } = *settings;
     let dir = server.data_dir.clone();
     let (initial_cluster, me) = check_destination(&server)?;
-    // The entries of a WAL are checked against the values.
-    let read = if log_beside(&path).is_some() { file::read } else { file::read_paged };
-    let mut contents = read(&path, skips_hash_check)?;
+    let (owner, mut contents) = (Owner::of_new(&dir), read(&path, skips_hash_check)?);
     let value_pass = contents.value_pass();
-    let (applied_index, dropped) = (contents.applied_index(), contents.dropped().to_vec());
     let in_file = |problem: String| format!("{}: {problem}; nothing was written", path.display());
     if bump_revision > 0 {
         contents.bump(bump_revision).map_err(in_file)?;
     }
     let (revision, compacted, (versions, leases)) =
         (contents.revision(), contents.compacted_revision(), contents.counts());
-    let state = contents.into_state(&initial_cluster).map_err(in_file)?;
-    check_log_beside(&path, applied_index, &state)?;
-    for permission in dropped {
-        eprintln!("warning: dropped a permission that grants nothing in etcd: {permission}");
-    }
+    let state = first_state(&path, contents, &initial_cluster)?;
     let cluster = initial_cluster.id;
     // A line each, as etcdutl has it.
     let added = initial_cluster.members.iter().map(|(id, member)| {
@@ -103,6 +97,8 @@ pub fn restore_with_standby(arguments: Arguments, seed: u64, has_standby: bool) 
         standby::mark(&dir).map_err(|error| format!("{}: {error}", dir.display()))?;
         told += STANDBY_NOTICE;
     }
+    server.wal_dir.iter().try_for_each(|wal_dir| owner.take(wal_dir, true))?;
+    owner.take_data_dir(&dir)?;
     drop(status);
     told += &format!(
         "restored {} to {}: member {me} of cluster {cluster}, revision {revision}, compacted {compacted}, {versions} \
@@ -113,8 +109,30 @@ pub fn restore_with_standby(arguments: Arguments, seed: u64, has_standby: bool) 
     Ok(told)
 }
 
+pub(crate) fn read(path: &Path, skips_hash_check: bool) -> Result<Contents, String> {
+    // The entries of a WAL are checked against the values.
+    let read = if log_beside(path).is_some() { file::read } else { file::read_paged };
+    read(path, skips_hash_check)
+}
+
+pub(crate) fn first_state(
+    path: &Path,
+    contents: Contents,
+    cluster: &InitialCluster,
+) -> Result<State, String> {
+    let (applied_index, dropped) = (contents.applied_index(), contents.dropped().to_vec());
+    let state = contents
+        .into_state(cluster)
+        .map_err(|problem| format!("{}: {problem}; nothing was written", path.display()))?;
+    check_log_beside(path, applied_index, &state)?;
+    for permission in dropped {
+        eprintln!("warning: dropped a permission that grants nothing in etcd: {permission}");
+    }
+    Ok(state)
+}
+
 /// Creates a member's directory from a state, and from the file that holds its values if the state does not.
-async fn found(
+pub(crate) async fn found(
     server: &ServerConfig,
     (initial_cluster, me): (InitialCluster, MemberId),
     (state, values): (State, Option<(&Path, ValuePass)>),

@@ -257,3 +257,15 @@ fn a_byte_order_mark_selects_the_encoding() {
         assert!((1..=3).all(|cut| yaml::decode(&bytes[..bytes.len() - cut]).is_err()));
     }
 }
+
+#[test]
+fn a_file_of_an_earlier_init_bootstraps_strictly() {
+    for (rest, is_strict) in [
+        ("0123456789abcdef", true),
+        ("0123456789abcdef\nstrict-bootstrap: false", false),
+        ("production", false),
+    ] {
+        let settings = run_file(&format!("initial-cluster-token: detcd-{rest}")).unwrap();
+        assert_eq!(settings.is_strict_bootstrap, is_strict, "{rest}");
+    }
+}

@@ -8,6 +8,9 @@ use std::path::{Path, PathBuf};
 
 /// What the link is called, as the directory is without one.
 const NAME: &str = "wal";
+/// `detcd recover` keeps the old WAL, and puts the new one in a subdirectory whose name begins with this.
+#[doc(hidden)]
+pub const RECOVERED_PREFIX: &str = "recovered-";
 
 /// Whether a directory is where a log is to be.
 pub(super) fn is_of_a_log(path: &Path) -> bool {
@@ -59,7 +62,10 @@ pub(super) fn empty_linked(dir: &Path) -> io::Result<()> {
 /// Where the log of a member is, if that is not where it is to be: one that was begun stays where it is.
 pub fn found_elsewhere(data_dir: &Path, wal_dir: &Path) -> Option<PathBuf> {
     let found = data_dir.join("member").join(NAME).canonicalize().ok()?;
-    (wal_dir.canonicalize().ok().as_deref() != Some(&*found)).then_some(found)
+    let is_recovered =
+        found.file_name().is_some_and(|name| name.to_string_lossy().starts_with(RECOVERED_PREFIX));
+    let is_there = |wal_dir: PathBuf| found == wal_dir || is_recovered && found.parent() == Some(&wal_dir);
+    (!wal_dir.canonicalize().is_ok_and(is_there)).then_some(found)
 }
 
 #[cfg(test)]

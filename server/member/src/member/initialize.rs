@@ -6,6 +6,7 @@
 
 use super::MemberConfig;
 use super::start_error::StartError;
+use crate::clock::unix_secs;
 use crate::disk::Disk;
 use crate::storage::checkpoint::write_manifest;
 use crate::storage::data_dir::{DataDir, Meta};
@@ -32,13 +33,32 @@ pub(super) struct Opening {
     pub(super) first: Option<State>,
     /// The other members are lost, and this one is to be a cluster of its own.
     pub(super) is_survivor: bool,
+    /// The survivor begins a replacement of each of them.
+    pub(super) keeps_places: bool,
     pub(super) limits: Limits,
 }
 
 impl Opening {
     pub(super) fn with(config: MemberConfig, first: State, limits: Limits) -> Opening {
         let MemberConfig { engine, data_dir, initial_cluster: _, wal_segment_bytes } = config;
-        Opening { engine, data_dir, wal_segment_bytes, first: Some(first), is_survivor: false, limits }
+        Opening { first: Some(first), ..Opening::existing(engine, data_dir, wal_segment_bytes, limits) }
+    }
+
+    pub(super) fn existing(
+        engine: Config,
+        data_dir: PathBuf,
+        wal_segment_bytes: u64,
+        limits: Limits,
+    ) -> Opening {
+        Opening {
+            engine,
+            data_dir,
+            wal_segment_bytes,
+            first: None,
+            is_survivor: false,
+            keeps_places: false,
+            limits,
+        }
     }
 }
 
@@ -62,7 +82,7 @@ pub(super) async fn lock(
             data_dir.sync_name().await?;
             meta
         }
-        (None, Some(first)) => first_start(opening, (first, None), disk, &data_dir, seed).await?,
+        (None, Some(first)) => first_start(opening, (first, None), 0, disk, &data_dir, seed).await?,
         (None, None) => return Err(StartError::NotBegun { dir: dir.clone() }),
     };
     data_dir.prove_writable().await?;
@@ -76,7 +96,15 @@ pub(super) fn wal_config(segment_bytes: u64, dir: PathBuf, meta: &Meta) -> WalCo
     WalConfig { dir, cluster, member, incarnation, segment_bytes }
 }
 
-/// Makes the directory of a member that has not started yet.
+/// The least term of a member that continues from a backup or from a part of its cluster.
+///
+/// Clients such as Patroni reject a cluster whose term falls, and the lost members may have reached any term. No cluster keeps up
+/// an election per second, so the time is above it. Members need not agree: Raft adopts the highest term.
+pub(super) fn recovery_term() -> u64 {
+    unix_secs()
+}
+
+/// Creates the directory of a member that has not started yet.
 pub(super) async fn found(
     opening: &Opening,
     values: Option<ValueChunks<'_>>,
@@ -85,7 +113,10 @@ pub(super) async fn found(
 ) -> Result<(), StartError> {
     let data_dir = DataDir::lock(disk, &opening.data_dir).await?;
     let made = match (data_dir.read_meta().await?, &opening.first) {
-        (None, Some(first)) => first_start(opening, (first, values), disk, &data_dir, seed).await.map(|_| ()),
+        (None, Some(first)) => {
+            let term_min = if first.is_joining() { 0 } else { recovery_term() };
+            first_start(opening, (first, values), term_min, disk, &data_dir, seed).await.map(|_| ())
+        }
         _ => Err(StartError::IsBegun { dir: opening.data_dir.clone() }),
     };
     data_dir.release().await;
@@ -96,6 +127,7 @@ pub(super) async fn found(
 async fn first_start(
     opening: &Opening,
     (first, values): (&State, Option<ValueChunks<'_>>),
+    term_min: u64,
     disk: &Arc<dyn Disk>,
     data_dir: &DataDir,
     seed: u64,
@@ -112,7 +144,7 @@ async fn first_start(
     };
     write_manifest(disk, &snap_dir, Checkpoint { meta: meta.clone(), state: state.view() }).await?;
     let mut wal = Wal::create(disk, wal_config(opening.wal_segment_bytes, wal_dir, &begun)).await?;
-    let hard_state = HardState { term: meta.term, vote: MemberId(0), commit: meta.index };
+    let hard_state = HardState { term: meta.term.max(term_min), vote: MemberId(0), commit: meta.index };
     wal.append_all(&[vec![LogRecord::Installed { hard_state, meta }]]).await?;
     data_dir.finish_first_start(&begun).await?;
     tracing::info!(%member, %cluster, "initialized a new data directory");

@@ -87,7 +87,7 @@ pub(super) async fn open(opening: &Opening, deps: &Deps, seed: u64) -> Result<Re
     store.reserve.size_for(&recovered.state.view()).await?;
     if opening.is_survivor {
         survivor::provide_values(&mut recovered, &store).await?;
-        let survivor = survivor::of(&meta, opening.engine.release, &recovered);
+        let survivor = survivor::of(&meta, opening, &recovered);
         let survivor = survivor.map_err(|cause| StartError::NoSurvivor { dir: dir.clone(), cause })?;
         if let Some(state) = survivor {
             recovered = survivor::install(state, disk, &store, &snap, &mut wal).await?;
@@ -113,17 +113,17 @@ async fn count_boot(data_dir: &DataDir, meta: Meta, store: &ValueStore) -> Resul
 }
 
 /// A snapshot, and the WAL after it.
-struct ReadFiles {
+pub(super) struct ReadFiles {
     name: SnapshotName,
     /// Newer snapshots that are corrupt.
     damaged: Vec<SnapshotName>,
     wal: Wal,
-    recovered: Recovered,
+    pub(super) recovered: Recovered,
     replayed: Replayed,
     checkpoints_wanted: u8,
 }
 
-fn read_files<'a>(
+pub(super) fn read_files<'a>(
     opening: &'a Opening,
     files: &'a Refetch<'a>,
 ) -> BoxFuture<'a, Result<ReadFiles, StartError>> {

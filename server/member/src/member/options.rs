@@ -63,9 +63,7 @@ impl Options {
         deps: Deps,
         seed: u64,
     ) -> Result<Member, StartError> {
-        let limits = self.limits();
-        let opening =
-            Opening { engine, data_dir, wal_segment_bytes, first: None, is_survivor: false, limits };
+        let opening = Opening::existing(engine, data_dir, wal_segment_bytes, self.limits());
         open_and_start(opening, self.setup(), deps, seed).await
     }
 
@@ -78,8 +76,10 @@ impl Options {
         deps: Deps,
         seed: u64,
     ) -> Result<Member, StartError> {
-        let limits = self.limits();
-        let opening = Opening { engine, data_dir, wal_segment_bytes, first: None, is_survivor: true, limits };
+        let opening = Opening {
+            is_survivor: true,
+            ..Opening::existing(engine, data_dir, wal_segment_bytes, self.limits())
+        };
         open_and_start(opening, self.setup(), deps, seed).await
     }
 }

@@ -4,7 +4,7 @@
 //! values are lost, and then proceeds like `--force-new-cluster`: the revision skips ahead and the history is compacted,
 //! so clients list their keys again.
 
-use super::initialize::wal_config;
+use super::initialize::{recovery_term, wal_config};
 use super::start_error::StartError;
 use crate::disk::{Disk, DiskError, is_media_error};
 use crate::storage::checkpoint::write_manifest;
@@ -235,7 +235,8 @@ impl Salvage {
         store.flush_offline(&mut state, 0).await?;
         let (at, snap) = (meta_of(&state), data_dir.snap());
         write_manifest(&disk, &snap, Checkpoint { meta: at.clone(), state: state.view() }).await?;
-        let hard_state = HardState { term: at.term, vote: MemberId(0), commit: at.index };
+        let hard_state =
+            HardState { term: at.term.max(recovery_term()), vote: MemberId(0), commit: at.index };
         let old = if losses.log.is_some() { OldSegments::Keep } else { OldSegments::Remove };
         wal::replace(
             &*disk,

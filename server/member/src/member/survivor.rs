@@ -5,6 +5,8 @@
 //! installation. Until that record is durable the old state remains valid, and a start without the flag resumes from
 //! it.
 
+use super::initialize::{Opening, recovery_term};
+use crate::clock::unix_secs;
 use crate::disk::{Disk, DiskError};
 use crate::logging::MembershipLog;
 use crate::storage::checkpoint::write_manifest;
@@ -15,7 +17,6 @@ use detcd_engine::engine::{Recovered, apply_offline};
 use detcd_engine::ids::MemberId;
 use detcd_engine::membership::Member;
 use detcd_engine::raft::{HardState, LogRecord, RecoveredLog};
-use detcd_engine::release::Release;
 use detcd_engine::snapshot::{Checkpoint, meta_of};
 use detcd_engine::state::State;
 use detcd_engine::survivor::{self, Unfit};
@@ -23,11 +24,11 @@ use std::io;
 use std::path::Path;
 use std::sync::Arc;
 
-/// Loads all values that the entries after the recovered state will read.
+/// Loads all values that the entries after the recovered state will read, and returns the state after those entries.
 pub(super) async fn provide_values(
     recovered: &mut Recovered,
     store: &Arc<ValueStore>,
-) -> Result<(), DiskError> {
+) -> Result<State, DiskError> {
     let mut ahead = recovered.state.clone();
     for entry in &recovered.log.entries {
         let provided = store.prepare(&mut ahead, entry).await.map_err(|error| {
@@ -43,13 +44,16 @@ pub(super) async fn provide_values(
             break;
         }
     }
-    Ok(())
+    Ok(ahead)
 }
 
 /// The state of a cluster of this member alone; `None` where it is that already. Says what becomes of the others.
-pub(super) fn of(meta: &Meta, this: Release, recovered: &Recovered) -> Result<Option<State>, Unfit> {
+pub(super) fn of(meta: &Meta, opening: &Opening, recovered: &Recovered) -> Result<Option<State>, Unfit> {
     let Meta { cluster, member, .. } = *meta;
-    let Some(state) = survivor::alone(member, this, recovered)? else {
+    if opening.keeps_places {
+        return survivor::with_places(member, opening.engine.release, recovered, unix_secs());
+    }
+    let Some(state) = survivor::alone(member, opening.engine.release, recovered)? else {
         tracing::warn!(
             "--force-new-cluster changed nothing: this is the cluster's only member. Remove the flag: starting \
              with it after members are added removes them"
@@ -87,7 +91,8 @@ pub(super) async fn install(
     let meta = meta_of(&state);
     store.flush_offline(&mut state, 0).await?;
     write_manifest(disk, snap_dir, Checkpoint { meta: meta.clone(), state: state.view() }).await?;
-    let hard_state = HardState { term: meta.term, vote: MemberId(0), commit: meta.index };
+    let hard_state =
+        HardState { term: meta.term.max(recovery_term()), vote: MemberId(0), commit: meta.index };
     wal.append_all(&[vec![LogRecord::Installed { hard_state, meta: meta.clone() }]]).await?;
     Ok(Recovered { state, meta, log: RecoveredLog { hard_state, entries: Vec::new() } })
 }

@@ -87,7 +87,7 @@ impl Applicant {
                 Ok(placement) => old_member.store(placement.old_member, Ordering::Relaxed),
                 Err(error) if clock.now() >= log_at => {
                     log_at = clock.now().plus_ms(LOG_INTERVAL_MS);
-                    tracing::warn!(address = peer.peer_urls.join(","), %error, "waiting to rejoin the cluster (--auto-rejoin)");
+                    tracing::warn!(address = peer.peer_urls.join(","), %error, "waiting to rejoin the cluster");
                 }
                 Err(_) => {}
             }
@@ -148,7 +148,7 @@ impl Repairer {
                 .await
                 .map_err(io::Error::other)?;
             probe!("wiped_member_replaced");
-            tracing::warn!(old_member_id = %found.id, new_member_id = %new, "replacing a member that has lost its data (--auto-rejoin)");
+            tracing::warn!(old_member_id = %found.id, new_member_id = %new, "replacing a member that has lost its data");
         }
         Ok(placement)
     }

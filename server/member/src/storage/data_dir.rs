@@ -110,6 +110,11 @@ impl DataDir {
         Ok(list(disk, &dir.join("member")).await?.is_some())
     }
 
+    /// The member that a directory belongs to, without locking it. `None` if that cannot be read.
+    pub(crate) async fn owner(disk: &dyn Disk, dir: &Path) -> Option<MemberId> {
+        Some(parse(&read_all(disk, &dir.join("member/meta")).await.ok()?).ok()?.ok()?.member)
+    }
+
     /// Makes the directory if need be and locks it.
     pub async fn lock(disk: &Arc<dyn Disk>, dir: &Path) -> Result<DataDir, DataDirError> {
         let new = missing_above(&**disk, dir).await?;

@@ -118,6 +118,7 @@ impl Plan {
             line("initial-cluster", &peers.join(",")),
             line("initial-cluster-state", "new"),
             line("initial-cluster-token", &self.token),
+            "strict-bootstrap: true\n".to_owned(),
             line("auto-compaction-mode", "periodic"),
             line("auto-compaction-retention", "24h"),
         ];
@@ -167,7 +168,8 @@ impl Plan {
             |member| format!("  detcd --config-file {}\n", word(&self.dirs(member)[0].join(CONFIG_FILE)));
         let first = match &self.installed {
             Some([dir, _]) => format!(
-                "Copy each member's files to {} on its host, and start it:\n{}",
+                "Copy each member's files to {} on its host, and start it:\n{}\
+                 With the Debian package, follow docs/getting-started.md#on-three-machines instead.\n",
                 shown(dir),
                 start(&self.members[0])
             ),

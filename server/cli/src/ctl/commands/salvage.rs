@@ -4,12 +4,13 @@ use crate::ctl::command::{Call, Command, Does, PLAIN};
 use crate::ctl::failure::Failure;
 use crate::ctl::flag::Flag;
 use crate::ctl::output;
+use detcd_embed::owner::Owner;
 use detcd_embed::status_line;
 use detcd_member::disk::Disk;
 use detcd_member::disk::real::RealDisk;
 use detcd_member::member::salvage::{Losses, Salvage};
 use detcd_member::metrics::Metrics;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 pub(in crate::ctl) const COMMAND: Command = Command {
@@ -30,6 +31,12 @@ async fn salvage(call: Call) -> Result<(), Failure> {
     if dir.as_os_str().is_empty() || !call.given.plain.is_empty() {
         return Err(Failure::bad_arguments("salvage requires --data-dir, and takes no arguments"));
     }
+    let salvaged = salvage_dir(&call, &dir).await;
+    Owner::of([dir.join("member")]).take_data_dir(&dir).map_err(Failure::error)?;
+    salvaged
+}
+
+async fn salvage_dir(call: &Call, dir: &Path) -> Result<(), Failure> {
     let failed = |error: &dyn std::error::Error| Failure::error(error.to_string());
     let disk: Arc<dyn Disk> = Arc::new(RealDisk::start(Metrics::new().disk).map_err(|error| failed(&error))?);
     let bar = status_line::bytes("checking values", 0);
@@ -37,7 +44,7 @@ async fn salvage(call: Call) -> Result<(), Failure> {
         bar.set_length(total_bytes);
         bar.set_position(done_bytes);
     };
-    let salvage = Salvage::examine(&disk, &dir, &progress).await.map_err(|error| failed(&error))?;
+    let salvage = Salvage::examine(&disk, dir, &progress).await.map_err(|error| failed(&error))?;
     drop(bar);
     let others: Vec<String> = salvage.other_members().iter().map(ToString::to_string).collect();
     let removes_others = !others.is_empty() && call.given.is_on("force-new-cluster");

@@ -1,0 +1,128 @@
+//! `detcd recover join`.
+
+use super::survey::Survey;
+use super::swap::Swap;
+use super::{DRY_RUN, Outcome, Recovery};
+use crate::bootstrap::place_in;
+use crate::dependencies::{for_offline_use, seed};
+use crate::restore::found;
+use detcd_engine::ids::MemberId;
+use detcd_engine::membership::{InitialCluster, Member};
+use detcd_engine::replacement::final_urls;
+use detcd_engine::state::State;
+use detcd_frontend::peers::serve_repair;
+use detcd_member::config::{has_started, sorted_texts};
+use detcd_member::member::Applicant;
+use detcd_net::{listen, peer_urls};
+use std::error::Error;
+use std::time::Duration;
+use tokio::time::{Instant, sleep};
+
+const RETRY: Duration = Duration::from_millis(500);
+
+impl Recovery {
+    /// Gives this member an empty directory and a place in the running cluster. Each of its two waits takes at most `timeout`.
+    pub fn join(&self, timeout: Duration) -> Outcome<'_> {
+        Box::pin(async move {
+            let survey = self.find_cluster(timeout).await?;
+            let (clusters, mut config) = (survey.clusters(), self.settings.server.clone());
+            // A peer that missed a quorum recovery still lists the old ID, so all must agree.
+            let is_current = self.found.as_ref().is_ok_and(|found| {
+                clusters.iter().all(|cluster| {
+                    cluster.id == found.cluster.id && cluster.members.contains_key(&found.member)
+                })
+            });
+            if is_current && !self.is_forced {
+                return Ok("It is already a member, so nothing was changed. Start it. If its data is wrong, add --force.".to_owned());
+            }
+            peer_urls::match_registered(&mut config, clusters[0]).await;
+            let Some((cluster, place)) =
+                clusters.iter().find_map(|cluster| Some((*cluster, place_in(cluster, &config)?)))
+            else {
+                let (name, urls) =
+                    (&config.name, sorted_texts(&config.initial_advertise_peer_urls).join(","));
+                return Err(format!(
+                    "the cluster has no member at {urls}; first run `detcd ctl member add {name} --peer-urls {urls}`, or \
+                     `member replace` if its address has changed"
+                ).into());
+            };
+            println!(
+                "Plan: take the place of member {} in cluster {}, and fetch the data from its leader.",
+                place.id, cluster.id
+            );
+            if self.is_dry_run {
+                return Ok(DRY_RUN.to_owned());
+            }
+            let swap = Swap::begin(&config)?;
+            // A restored cluster needs this member's vote before it can commit anything, including a replacement.
+            let (cluster, me) =
+                match clusters.iter().flat_map(|cluster| cluster.members.values()).any(has_started) {
+                    false if is_current => return Err(
+                        "this member may have voted, and the cluster has no quorum to replace it; start it"
+                            .into(),
+                    ),
+                    false => (cluster.clone(), place.id),
+                    true => self.apply(cluster, place, timeout).await?,
+                };
+            let state = State::joining(&cluster);
+            found(&swap.staged, (cluster, me), (state, None), seed()).await?;
+            self.commit(swap)?;
+            Ok(format!("Done. Start this member, which now has the ID {me}."))
+        })
+    }
+
+    /// Waits for a running peer, because the first member may still be starting.
+    async fn find_cluster(&self, timeout: Duration) -> Result<Survey, Box<dyn Error>> {
+        let (began, urls) = (Instant::now(), self.peer_urls());
+        if urls.is_empty() {
+            return Err("the configuration names no other member; list them with --initial-cluster".into());
+        }
+        let mut survey = Survey::take(urls.clone(), &self.dialer).await;
+        if survey.clusters().is_empty() {
+            println!("Waiting up to {timeout:?} for a running member.");
+        }
+        while survey.clusters().is_empty() && began.elapsed() < timeout {
+            sleep(RETRY).await;
+            survey = Survey::take(urls.clone(), &self.dialer).await;
+        }
+        survey.print();
+        match &survey.clusters()[..] {
+            [] => Err("no other member responds, so nothing was changed; start one, or see docs/disaster-recovery.md".into()),
+            [first, rest @ ..] if rest.iter().any(|other| other.id != first.id) => {
+                Err("the peers run different clusters, so nothing was changed; stop those with the wrong data".into())
+            }
+            _ => Ok(survey),
+        }
+    }
+
+    /// Asks for a replacement as `--auto-rejoin` does. The cluster calls back, so this listens on the peer URLs meanwhile.
+    async fn apply(
+        &self,
+        cluster: &InitialCluster,
+        place: &Member,
+        timeout: Duration,
+    ) -> Result<(InitialCluster, MemberId), Box<dyn Error>> {
+        let (config, peer_urls, tls) = (&self.settings.server, final_urls(place), self.dialer.tls());
+        let listeners =
+            listen::bind("listen-peer-urls", &config.listen_peer_urls, self.settings.shares_ports).await?;
+        let (deps, _, starting) = for_offline_use(&self.settings, tls)?;
+        let others = cluster.members.values().map(final_urls).filter(|urls| *urls != peer_urls);
+        let peers = Vec::from_iter(others.map(|urls| Member::new(MemberId(0), urls, false)));
+        if peers.is_empty() {
+            return Err(
+                "the cluster's only member has this member's peer URLs; correct the configuration".into()
+            );
+        }
+        let applicant =
+            Applicant { peer_urls, nonce: seed(), request_timeout_ms: config.engine().request_timeout_ms };
+        tokio::select! {
+            biased;
+            placed = applicant.apply(&peers, &*deps.transport, &*deps.clock) => Ok(placed),
+            () = serve_repair(&listeners, tls, starting) => unreachable!("it serves until it is dropped"),
+            () = sleep(timeout) => Err(format!(
+                "the cluster gave this member no place within {timeout:?}, and its directory is unchanged; if a majority of the \
+                 members is lost, see docs/disaster-recovery.md#quorum-loss"
+            ).into()),
+        }
+    }
+}

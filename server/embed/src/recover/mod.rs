@@ -1,0 +1,164 @@
+//! `detcd recover`: prepares a stopped member's data directory from the member's own settings.
+//!
+//! Exactly one member decides what the cluster continues from: its own log (`quorum`) or a backup (`restore`). That state has a
+//! place for every other member, which takes it with `join`. Each command reads the directory, asks the peers, prints its plan,
+//! builds the new member beside the old one, and swaps them.
+
+mod join;
+mod quorum;
+mod restore;
+pub(crate) mod standalone;
+mod survey;
+mod swap;
+
+pub use restore::Backup;
+
+use crate::dependencies::{dialer, for_offline_use};
+use crate::owner::Owner;
+use crate::serve::Encryption;
+use detcd_engine::replacement::final_urls;
+use detcd_flags::{FirstMembers, Settings};
+use detcd_member::disk::data_dir::DataDirError;
+use detcd_member::member::StartError;
+use detcd_member::member::offline::{self, Summary};
+use detcd_member::url::Url;
+use detcd_net::dial::DialPeers;
+use detcd_net::{discovery, peer_urls};
+use futures_util::future::LocalBoxFuture;
+use std::collections::BTreeSet;
+use std::error::Error;
+use std::io::ErrorKind;
+use std::time::Duration;
+use survey::Survey;
+use swap::Swap;
+
+/// A command in progress. Its result is the last line of its output.
+pub type Outcome<'a, T = String> = LocalBoxFuture<'a, Result<T, Box<dyn Error>>>;
+
+const DRY_RUN: &str = "Dry run: nothing was changed.";
+
+/// A stopped member.
+pub struct Recovery {
+    /// Stop after the plan.
+    pub is_dry_run: bool,
+    /// `--force`.
+    pub is_forced: bool,
+    settings: Settings,
+    dialer: DialPeers,
+    owner: Owner,
+    found: Result<Summary, StartError>,
+}
+
+impl Recovery {
+    /// Reads the member's directory, and prints what it holds.
+    pub fn open(mut settings: Settings) -> Outcome<'static, Recovery> {
+        Box::pin(async move {
+            if settings.is_survivor {
+                return Err("the configuration sets force-new-cluster, so each start would remove all other members; unset it".into());
+            }
+            if matches!(settings.first_members, FirstMembers::InDns { .. }) {
+                settings.server = discovery::listed(&settings).await?;
+            }
+            peer_urls::match_advertised(&mut settings.server, Duration::ZERO).await;
+            let config = &settings.server;
+            // A new disk belongs to root, but the private keys show who runs the member.
+            let keys = [&settings.peer_tls, &settings.client_tls]
+                .map(|side| Some(&side.settings.certificate.as_ref()?.key));
+            let owner = Owner::of(
+                [&config.data_dir.join("member"), &config.data_dir]
+                    .into_iter()
+                    .chain(keys.into_iter().flatten()),
+            );
+            let user = owner.user().map(|user| format!(", for user {user}")).unwrap_or_default();
+            println!("Member {}, in {}{user}.", config.name, config.data_dir.display());
+            let dialer = dialer(&settings, &Encryption::of(&settings)?.peers)?;
+            let found = inspect(&settings, &dialer).await?;
+            // Replaying the log and --auto-tls may have created files.
+            owner.take_data_dir(&config.data_dir)?;
+            Ok(Recovery { is_dry_run: false, is_forced: false, settings, dialer, owner, found })
+        })
+    }
+
+    /// Fails if the directory is unreadable, or does not fit the settings.
+    pub fn check(&self) -> Result<String, Box<dyn Error>> {
+        let config = &self.settings.server;
+        let verdict = match &self.found {
+            Ok(found) if standalone::is_leftover(&self.settings, found) => match found.is_unused {
+                true => "This is an unused standalone member. The next start sets it aside.",
+                false => return Err(standalone::conflict(&self.settings, found).into()),
+            },
+            Ok(found) if config.initial_cluster.len() > 1 && crate::bootstrap::place_in(&found.cluster, config).is_none() => {
+                return Err("the directory's cluster has no member with the configured peer URLs; correct the configuration, or see \
+                            docs/disaster-recovery.md#split-cluster".into());
+            }
+            Ok(_) => "The member can start from this directory.",
+            Err(StartError::NotBegun { .. }) => "To join a running cluster, run `detcd recover join`. A new cluster needs only a start.",
+            Err(_) => return Err("the member cannot start from this directory alone; see docs/disaster-recovery.md#member-data-loss".into()),
+        };
+        Ok(verdict.to_owned())
+    }
+
+    /// The peer URLs of the other members, from both the settings and the directory, because either may be out of date.
+    fn peer_urls(&self) -> BTreeSet<Url> {
+        let config = &self.settings.server;
+        let stored = self
+            .found
+            .iter()
+            .flat_map(|found| found.cluster.members.values().filter(|other| other.id != found.member));
+        let stored = stored.flat_map(final_urls).filter_map(|url| Url::parse(&url).ok());
+        let configured = config
+            .initial_cluster
+            .iter()
+            .filter(|(name, _)| **name != config.name)
+            .flat_map(|(_, urls)| urls.clone());
+        stored.chain(configured).filter(|url| !config.initial_advertise_peer_urls.contains(url)).collect()
+    }
+
+    /// A new history must not begin while another member may continue the old one, or has already begun a new one.
+    pub fn require_others_stopped(&self) -> Outcome<'_, ()> {
+        Box::pin(async move {
+            let survey = Survey::take(self.peer_urls(), &self.dialer).await;
+            survey.print();
+            if survey.may_be_running() && !self.is_forced {
+                return Err("another member is running, so nothing was changed. If it has a quorum or was already recovered, run \
+                            `detcd recover join` here; otherwise stop it first. --force skips this check".into());
+            }
+            Ok(())
+        })
+    }
+
+    fn commit(&self, swap: Swap) -> Result<(), String> {
+        if let Some(kept) = swap.commit(self.owner)? {
+            println!("The old data is in {}. Delete it once the cluster is healthy.", kept.display());
+        }
+        Ok(())
+    }
+}
+
+/// The outer error says nothing about the data, so it must not lead to a replacement.
+async fn inspect(
+    settings: &Settings,
+    dialer: &DialPeers,
+) -> Result<Result<Summary, StartError>, Box<dyn Error>> {
+    let found = offline::inspect(&settings.server, &for_offline_use(settings, dialer.tls())?.0).await;
+    match &found {
+        Ok(Summary { member, cluster, has_data: false, .. }) => {
+            println!("It is member {member} of cluster {}, and holds no keys.", cluster.id);
+        }
+        Ok(Summary { member, cluster, term, index, revision, .. }) => println!(
+            "It is member {member} of cluster {}. Its log ends in term {term}, at index {index} and revision {revision}.",
+            cluster.id
+        ),
+        Err(StartError::NotBegun { .. }) => println!("It has no data."),
+        Err(StartError::DataDir(DataDirError::Locked { dir })) => {
+            return Err(format!("data directory {} is in use; stop the member first", dir.display()).into());
+        }
+        Err(StartError::Disk(error) | StartError::DataDir(DataDirError::Disk(error)))
+            if error.cause.kind() == ErrorKind::PermissionDenied =>
+        {
+            return Err(format!("{error}; run this as root or as the member's user").into());
+        }
+        Err(error) => println!("Its data is unusable: {error}."),
+    }
+    Ok(found)
+}

@@ -1,0 +1,104 @@
+//! Opens a stopped member's data directory for `detcd recover`. No peer is called, and the disk is closed afterwards.
+
+use super::initialize::{Opening, lock, wal_config};
+use super::open::{open, read_files};
+use super::refetch::Refetch;
+use super::{Deps, StartError, survivor};
+use crate::config::ServerConfig;
+use crate::disk::Disk;
+use crate::repair::Peers;
+use crate::storage::data_dir::{DataDir, Meta};
+use crate::storage::value_store::ValueStore;
+use crate::storage::wal::SEGMENT_BYTES;
+use detcd_engine::ids::MemberId;
+use detcd_engine::membership::InitialCluster;
+use detcd_engine::snapshot::meta_of;
+use detcd_engine::storage::Limits;
+use futures_util::future::LocalBoxFuture;
+use std::path::Path;
+use std::sync::Arc;
+
+/// What a data directory holds, including the entries that it does not know to be committed.
+#[derive(Debug)]
+#[non_exhaustive]
+pub struct Summary {
+    pub member: MemberId,
+    pub cluster: InitialCluster,
+    /// Of the last entry.
+    pub term: u64,
+    pub index: u64,
+    pub revision: i64,
+    /// False for a witness, and until a joining member has received its snapshot.
+    pub has_data: bool,
+    /// Both before and after those entries, so it needs no other member's vote.
+    pub is_only_voter: bool,
+    /// No client has written a key, or holds a lease, user or role.
+    pub is_unused: bool,
+}
+
+fn opening(config: &ServerConfig) -> Opening {
+    Opening::existing(config.engine(), config.data_dir.clone(), SEGMENT_BYTES, Limits::default())
+}
+
+/// Reads only the member's ID.
+pub async fn member_of(disk: &dyn Disk, dir: &Path) -> Option<MemberId> {
+    DataDir::owner(disk, dir).await
+}
+
+/// Replays the directory as a start would, but repairs nothing.
+pub fn inspect<'a>(
+    config: &'a ServerConfig,
+    deps: &'a Deps,
+) -> LocalBoxFuture<'a, Result<Summary, StartError>> {
+    Box::pin(async move {
+        let opening = opening(config);
+        let (data_dir, meta) = lock(&opening, &deps.disk, 0).await?;
+        let summary = summarize(&opening, deps, &data_dir, meta).await;
+        data_dir.release().await;
+        summary
+    })
+}
+
+async fn summarize(
+    opening: &Opening,
+    deps: &Deps,
+    data_dir: &DataDir,
+    me: Meta,
+) -> Result<Summary, StartError> {
+    let (disk, snap, wal) = (&deps.disk, &data_dir.snap(), &wal_config(SEGMENT_BYTES, data_dir.wal(), &me));
+    let store = &ValueStore::open(disk, snap, opening.limits).await?;
+    let (transport, clock) = (Arc::clone(&deps.transport), Arc::clone(&deps.clock));
+    let peers = &Peers {
+        transport,
+        clock,
+        me,
+        election_timeout_ms: opening.engine.election_timeout_ms,
+        is_starting: true,
+    };
+    let files = Refetch { disk, store, snap, wal, peers, release: opening.engine.release };
+    let mut recovered = read_files(opening, &files).await?.recovered;
+    let state = survivor::provide_values(&mut recovered, store).await?;
+    let last = meta_of(&state);
+    Ok(Summary {
+        member: me.member,
+        cluster: InitialCluster { id: me.cluster, members: state.members().clone() },
+        term: last.term,
+        index: last.index,
+        revision: state.store().revision(),
+        has_data: !state.is_joining() && !me.member.is_witness(),
+        is_only_voter: [&recovered.meta, &last].iter().all(|meta| meta.voters.iter().eq([&me.member])),
+        is_unused: state.is_unused(),
+    })
+}
+
+/// Does the work of `--force-new-cluster`, and keeps a place for each of the other members.
+pub fn take_over_quorum<'a>(
+    config: &'a ServerConfig,
+    deps: &'a Deps,
+) -> LocalBoxFuture<'a, Result<(), StartError>> {
+    Box::pin(async move {
+        let opening = Opening { is_survivor: true, keeps_places: true, ..opening(config) };
+        open(&opening, deps, 0).await?.data_dir.release().await;
+        Ok(())
+    })
+}

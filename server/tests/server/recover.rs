@@ -1,0 +1,200 @@
+//! `detcd recover`, and starts after a recovery. The drill runs the same commands on packaged hosts, with real clients.
+
+use crate::on_call::{ctl, run};
+use detcd::pb::{MemberListRequest, cluster_client::ClusterClient};
+use detcd_testkit::{Cluster, Process, detcd, eventually, local_range, put};
+use std::fs;
+use std::os::unix::fs::{MetadataExt, chown};
+use std::path::{Path, PathBuf};
+
+fn recover(member: &Process, line: &str) -> Result<String, String> {
+    run(detcd().arg("recover").args(line.split(' ')).arg("--").args(&member.flags))
+}
+
+#[track_caller]
+fn refuses(member: &Process, line: &str, cause: &str) {
+    let before = replaced(member);
+    let error = recover(member, line).unwrap_err();
+    assert!(error.contains(cause) && replaced(member) == before, "{error}");
+}
+
+fn replaced(member: &Process) -> Vec<PathBuf> {
+    let paths = fs::read_dir(&member.data_dir).into_iter().flatten().map(|entry| entry.unwrap().path());
+    paths.filter(|path| path.join("member/meta").exists()).collect()
+}
+
+fn wipe(member: &mut Process) {
+    if member.is_running() {
+        member.kill();
+    }
+    fs::remove_dir_all(&member.data_dir).unwrap();
+}
+
+fn join(member: &mut Process) {
+    recover(member, "join").unwrap();
+    member.start();
+}
+
+async fn write(member: &Process, key: &'static str) -> detcd::pb::ResponseHeader {
+    eventually("a put", async || member.kv().put(put(key, "")).await.ok()?.into_inner().header).await
+}
+
+/// Waits until all members vote, and the first two hold this many keys.
+async fn is_whole(cluster: &Cluster, keys: i64) {
+    for member in &cluster.members[..2] {
+        eventually("a whole cluster", async || {
+            let listed = ClusterClient::new(member.channel())
+                .member_list(MemberListRequest { linearizable: true })
+                .await;
+            let listed = listed.ok()?.into_inner().members;
+            let is_whole =
+                listed.len() == 3 && listed.iter().all(|one| !one.is_learner && !one.name.is_empty());
+            (is_whole && member.kv().range(local_range("k")).await.ok()?.into_inner().count == keys)
+                .then_some(())
+        })
+        .await;
+    }
+}
+
+fn save(member: &Process) -> String {
+    let file = member.data_dir.with_extension("db").display().to_string();
+    run(detcd().args(["ctl", "--endpoints", &member.client_url, "snapshot", "save", &file])).unwrap();
+    file
+}
+
+async fn survives_each_disaster(mut cluster: Cluster) {
+    cluster.start_all();
+    write(&cluster.members[0], "k1").await;
+    is_whole(&cluster, 1).await;
+    let restore = format!("restore {}", save(&cluster.members[0]));
+
+    refuses(&cluster.members[1], "join", "stop the member first");
+    cluster.members[1].kill();
+    refuses(&cluster.members[1], "quorum", "another member is running");
+    refuses(&cluster.members[1], &restore, "another member is running");
+    assert!(recover(&cluster.members[1], "join").unwrap().contains("already a member"));
+    wipe(&mut cluster.members[1]);
+    join(&mut cluster.members[1]);
+    is_whole(&cluster, 1).await;
+
+    let mut seen = write(&cluster.members[0], "k2").await;
+    let check = |dir: &Path| run(detcd().args(["recover", "check", "--", "--data-dir"]).arg(dir)).unwrap();
+    // The second restore has no trace of the first.
+    for (line, is_wiped, keys) in [("quorum", false, 2), (&restore, false, 1), (&restore, true, 1)] {
+        cluster.members.iter_mut().for_each(if is_wiped { wipe } else { Process::kill });
+        refuses(&cluster.members[1], "join --timeout 1s", "no other member responds");
+        let first = &mut cluster.members[0];
+        let before = replaced(first);
+        recover(first, &format!("{line} --dry-run")).unwrap();
+        assert_eq!(replaced(first), before);
+        recover(first, line).unwrap();
+        let revision = format!("revision {}.", seen.revision);
+        assert_eq!(
+            replaced(first).iter().filter(|dir| check(dir).contains(&revision)).count(),
+            usize::from(!is_wiped)
+        );
+        if line == "quorum" {
+            assert!(recover(first, line).unwrap().contains("already the only voter"));
+        }
+        first.start();
+        cluster.members[1..].iter_mut().rev().for_each(join);
+        is_whole(&cluster, keys).await;
+        let now = write(&cluster.members[0], "k1").await;
+        assert_eq!(now.cluster_id == seen.cluster_id, line == "quorum");
+        assert!(now.revision > seen.revision, "{line}: {now:?} after {seen:?}");
+        assert!(now.raft_term > 1_000_000_000, "{line}: {now:?}");
+        seen = now;
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn members_with_a_wal_directory_survive_each_disaster() {
+    let mut cluster = Cluster::of(3, &["--election-timeout=500"]);
+    for member in &mut cluster.members {
+        member.add_flag(&format!("--wal-dir={}", member.data_dir.with_extension("wal").display()));
+    }
+    survives_each_disaster(cluster).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn two_members_and_a_witness_survive_each_disaster() {
+    survives_each_disaster(Cluster::of(
+        3,
+        &["--election-timeout=500", "--initial-cluster-witness=m3", "--auto-rejoin"],
+    ))
+    .await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_restore_on_every_member_is_corrected_by_a_join_and_old_flags_still_join() {
+    let mut cluster = Cluster::of_three(&[]).await;
+    write(&cluster.members[0], "k").await;
+    let restore = format!("restore {}", save(&cluster.members[0]));
+    cluster.members.iter_mut().for_each(Process::kill);
+    refuses(&cluster.members[0], "restore /dev/null", "checksum");
+    cluster.members.iter().for_each(|member| drop(recover(member, &restore).unwrap()));
+    cluster.members[0].start();
+    cluster.members[1..].iter_mut().for_each(join);
+    is_whole(&cluster, 1).await;
+
+    wipe(&mut cluster.members[1]);
+    eventually("the replacement", async || ctl(&cluster, "member replace m2 --no-wait").ok()).await;
+    cluster.members[1].start();
+    is_whole(&cluster, 1).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_standalone_member_gives_way_only_if_it_is_unused() {
+    let mut cluster = Cluster::of(3, &["--strict-bootstrap"]);
+    let configured = Vec::from_iter(cluster.members.iter().map(|member| member.flags.clone()));
+    for member in &mut cluster.members {
+        member.remove_flags("--initial-");
+        member.start();
+        member.ready().await;
+    }
+    let report = ctl(&cluster, "doctor --interval 1s").unwrap_err();
+    assert!(report.contains("CRITICAL split_cluster") && report.contains("3 different clusters"), "{report}");
+    write(&cluster.members[0], "k").await;
+    for (member, flags) in cluster.members.iter_mut().zip(configured) {
+        member.kill();
+        member.flags = flags;
+    }
+    let used = &mut cluster.members[0];
+    refuses(used, "check", "clients have written to");
+    used.start();
+    assert!(!used.ended().await.success());
+    used.remove_flags("--strict-bootstrap");
+    used.start();
+    used.ready().await;
+    assert!(ctl(&cluster, "doctor --interval 1s").unwrap_err().contains("CRITICAL split_cluster on m1"));
+    wipe(&mut cluster.members[0]);
+    cluster.start_all();
+    is_whole(&cluster, 0).await;
+    assert_eq!(replaced(&cluster.members[1]).len(), 1);
+}
+
+fn assert_owned_by(path: &Path, user: u32) {
+    assert_eq!(path.metadata().unwrap().uid(), user, "{}", path.display());
+    fs::read_dir(path).into_iter().flatten().for_each(|entry| assert_owned_by(&entry.unwrap().path(), user));
+}
+
+/// Only root can give the directory to another user. Otherwise this checks that the commands leave the owner alone.
+#[tokio::test(flavor = "multi_thread")]
+async fn offline_commands_keep_the_owner_of_the_directory() {
+    let mut cluster = Cluster::alone(&[]).await;
+    let (file, member) = (save(&cluster.members[0]), &mut cluster.members[0]);
+    wipe(member);
+    let dir = &member.data_dir;
+    fs::create_dir(dir).unwrap();
+    _ = chown(dir, Some(65534), None);
+    let user = dir.metadata().unwrap().uid();
+    for (words, target) in [
+        (&["restore", &file][..], &dir.join("restored")),
+        (&["recover", "restore", &file, "--"], dir),
+        (&["convert", "--to-format=2"], dir),
+        (&["util", "salvage"], dir),
+    ] {
+        run(detcd().args(words).arg("--data-dir").arg(target)).unwrap();
+        assert_owned_by(dir, user);
+    }
+}
