@@ -34,6 +34,12 @@ impl Diagnostics {
         self.timeline.lock().expect("no panic while it is held")
     }
 
+    /// Records an archiver's progress. It reports each cut with the next one, so two intervals may pass.
+    pub(crate) fn archived(&self, age_ms: u32, interval_ms: u32) {
+        self.backed_up(age_ms);
+        self.timeline().archive_due_ms = Some(steady_ms() - i64::from(age_ms) + 2 * i64::from(interval_ms));
+    }
+
     /// Records that a backup of this age exists.
     pub(crate) fn backed_up(&self, age_ms: u32) {
         let mut timeline = self.timeline();

@@ -7,6 +7,7 @@ mod finding;
 mod health;
 mod measure;
 mod safety;
+mod split;
 #[cfg(test)]
 mod tests;
 
@@ -14,6 +15,7 @@ pub use crate::diagnostics::Describe;
 pub use finding::{HEALTH_CHECKS, SAFETY_CHECKS, merge};
 pub(crate) use measure::{INTERVALS_MS, report};
 pub use safety::expiry;
+pub use split::between as split_between;
 
 use crate::clock::unix_ms;
 use crate::handle::MemberHandle;
@@ -42,7 +44,8 @@ pub(crate) async fn diagnose(
         failed.error += &format!(" (seen from {own_name})");
     }
     members.sort_by(|one, other| one.name.cmp(&other.name));
-    let findings = check(&members, request.backup_age_max_ms);
+    let mut findings = Vec::from_iter(split::from_configured(&members, &membership));
+    findings.extend(check(&members, request.backup_age_max_ms));
     Ok(DiagnoseResponse { cluster_id: member.cluster.0, members, findings })
 }
 
@@ -67,6 +70,7 @@ async fn examine(local: &MemberHandle, member: &Member, interval_ms: u32) -> Exa
     ExaminedMember {
         id: member.id.0,
         name: if member.name.is_empty() { member.id.to_string() } else { member.name.clone() },
+        incarnation: member.incarnation.map_or(0, |incarnation| incarnation.0),
         role: role.to_owned(),
         client_urls: member.client_urls.clone(),
         error: report.as_ref().err().map(ToString::to_string).unwrap_or_default(),

@@ -34,6 +34,8 @@ pub(crate) struct Timeline {
     /// Ascending in every field.
     marks: Vec<Mark>,
     pub(crate) backup_ms: Option<i64>,
+    /// When a continuous backup should next report progress.
+    pub(crate) archive_due_ms: Option<i64>,
 }
 
 /// Why the revision at a time is unknown.

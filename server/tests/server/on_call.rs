@@ -231,7 +231,7 @@ async fn diagnostics_need_root_and_keys_obey_rbac() {
     let list = pb::detcdpb::ListRequest { key: "secret".into(), limit: 1, ..Default::default() };
     assert!(anonymous.list(list).await.unwrap_err().message().contains("user name is empty"));
     let sampled =
-        anonymous.sample(stream::iter([SampleRequest { is_full: true, backup_age_ms: None }])).await;
+        anonymous.sample(stream::iter([SampleRequest { is_full: true, ..Default::default() }])).await;
     assert!(sampled.unwrap_err().message().contains("user name is empty"));
 }
 

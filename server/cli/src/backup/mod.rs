@@ -86,7 +86,9 @@ async fn archive(
         Arc::clone(&host),
     );
     let archiver = Arc::new_cyclic(|archiver| {
-        let progress = source::Progress { archiver: archiver.clone(), clock: Arc::clone(&host) as _ };
+        let interval_ms = settings.interval_ms.try_into().unwrap_or(u32::MAX);
+        let progress =
+            source::Progress { archiver: archiver.clone(), clock: Arc::clone(&host) as _, interval_ms };
         Archiver::new(archive, Arc::new(source::ClusterSource { endpoints, progress }), settings)
     });
     if let Some(address) = metrics_address {

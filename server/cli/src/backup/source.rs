@@ -45,6 +45,7 @@ pub(super) struct ClusterSource {
 pub(super) struct Progress {
     pub(super) archiver: Weak<Archiver>,
     pub(super) clock: Arc<dyn Clock>,
+    pub(super) interval_ms: u32,
 }
 
 impl Progress {
@@ -88,7 +89,11 @@ impl Source for ClusterSource {
 impl Connection for Member {
     async fn sample(&self, is_full: bool) -> Result<Sample, Error> {
         // If the stream has ended, the response says why.
-        _ = self.requests.send(SampleRequest { is_full, backup_age_ms: self.progress.backup_age_ms() });
+        _ = self.requests.send(SampleRequest {
+            is_full,
+            backup_age_ms: self.progress.backup_age_ms(),
+            interval_ms: self.progress.interval_ms,
+        });
         let response = self.responses.lock().await.message().await.map_err(of_status)?.ok_or_else(closed)?;
         let SampleResponse {
             cluster_id,

@@ -3,7 +3,8 @@
 use crate::pb::detcdpb::{ExaminedMember, Finding, MemberReport};
 
 /// What is wrong now. Scripts depend on these names.
-pub const HEALTH_CHECKS: [&str; 16] = [
+pub const HEALTH_CHECKS: [&str; 17] = [
+    "split_cluster",
     "no_quorum",
     "peer_trust",
     "member_down",

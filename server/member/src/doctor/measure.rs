@@ -112,6 +112,7 @@ pub(crate) fn report(member: &MemberHandle, interval_ms: u32) -> BoxFuture<'_, M
         let (status, storage) = (member.status(), &member.metrics.storage);
         let has_alarm = |kind| status.alarms.iter().any(|alarm| alarm.kind == kind);
         let backup_ms = member.diagnostics.timeline().backup_ms;
+        let archive_due_ms = member.diagnostics.timeline().archive_due_ms;
         MemberReport {
             configuration: member.diagnostics.host.get().map(|(host, _)| host.configuration()),
             leader: status.leader.map_or(0, |leader| leader.0),
@@ -134,6 +135,7 @@ pub(crate) fn report(member: &MemberHandle, interval_ms: u32) -> BoxFuture<'_, M
             free_disk_bytes: free_bytes[0],
             free_wal_bytes: free_bytes[1],
             backup_age_ms: backup_ms.map(|backup_ms| steady_ms().abs_diff(backup_ms)),
+            archive_overdue_ms: archive_due_ms.map(|due_ms| steady_ms() - due_ms),
             unix_ms: unix_ms(),
             ..sampled
         }

@@ -6,6 +6,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 /// A daily backup may be an hour late.
 const BACKUP_AGE_MAX_MS: u64 = 25 * 3_600_000;
+/// Longer than an archiver needs to fail over or restart.
+const ARCHIVE_GRACE_MS: u64 = 120_000;
 const WARNING_PERCENT: u64 = 80;
 const CRITICAL_PERCENT: u64 = 95;
 const LOW_DISK_BYTES: u64 = 1_000_000_000;
@@ -182,7 +184,13 @@ fn flags(members: &[ExaminedMember]) -> Vec<Finding> {
 }
 
 fn backup(members: &[ExaminedMember], age_max_ms: u64) -> Option<Finding> {
+    let overdue_ms = reports(members).filter_map(|(_, report)| report.archive_overdue_ms).min();
+    let overdue_ms = overdue_ms.map_or(0, |overdue_ms| overdue_ms.max(0).cast_unsigned());
     let mut cause = match reports(members).filter_map(|(_, report)| report.backup_age_ms).min() {
+        // Beyond `age_max_ms`, snapshot files may have replaced the archiver for good.
+        Some(ARCHIVE_GRACE_MS..) if (ARCHIVE_GRACE_MS..age_max_ms).contains(&overdue_ms) => {
+            format!("the continuous backup has made no progress for {}", span(overdue_ms / 1000))
+        }
         Some(age_ms) if age_ms <= age_max_ms => return None,
         Some(age_ms) => format!("the newest backup is {} old", span(age_ms / 1000)),
         None => "no backup is on record".to_owned(),

@@ -115,6 +115,13 @@ fn each_fault_gets_its_own_finding_and_no_other() {
     ]);
 }
 
+fn archived(members: &mut [ExaminedMember], overdue_ms: [Option<i64>; 3]) {
+    for (report, overdue_ms) in members.iter_mut().filter_map(|member| member.report.as_mut()).zip(overdue_ms)
+    {
+        (report.backup_age_ms, report.archive_overdue_ms) = (Some(122_000), overdue_ms);
+    }
+}
+
 #[test]
 fn each_risk_gets_its_own_finding_and_no_other() {
     run(&[
@@ -123,6 +130,10 @@ fn each_risk_gets_its_own_finding_and_no_other() {
         ("compaction", |members| all(members, |report| report.live_bytes = 28)),
         ("backup", |members| all(members, |report| report.backup_age_ms = Some(26 * 3_600_000))),
         ("", |all| m1(all).backup_age_ms = None),
+        ("backup", |all| archived(all, [Some(120_000), None, Some(900_000)])),
+        ("", |all| archived(all, [Some(119_000), None, None])),
+        ("", |all| archived(all, [Some(900_000), Some(-600_000), None])),
+        ("", |all| archived(all, [Some(26 * 3_600_000), None, None])),
         ("quota m1", |all| (m1(all).used_bytes, m1(all).live_bytes) = (80, 80)),
         ("memory! m1", |all| m1(all).index_bytes = 95),
         ("disk_space m1", |all| m1(all).quota_bytes = 2 << 30),

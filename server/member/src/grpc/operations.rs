@@ -266,9 +266,11 @@ impl Operations for Service {
                 () = service.member.stopped() => return Err(status(RequestError::Stopped)),
                 request = requests.message() => request?,
             };
-            let Some(SampleRequest { is_full, backup_age_ms }) = request else { return Ok(None) };
+            let Some(SampleRequest { is_full, backup_age_ms, interval_ms }) = request else {
+                return Ok(None);
+            };
             if let Some(age_ms) = backup_age_ms {
-                service.member.diagnostics.backed_up(age_ms);
+                service.member.diagnostics.archived(age_ms, interval_ms);
             }
             let before = if is_full { Metadata::default() } else { before };
             let (response, after) = service.take_sample(metadata.clone(), before).await?;

@@ -4,9 +4,9 @@ use super::{MARKS_MAX, Mark, Timeline};
 
 /// In the `member` directory.
 pub(crate) const NAME: &str = "timeline";
-pub(crate) const BYTES_MAX: usize = MAGIC.len() + 8 * (2 + 3 * MARKS_MAX) + 4;
-/// The last byte is the version.
-const MAGIC: &[u8] = b"DTCTIME1";
+pub(crate) const BYTES_MAX: usize = MAGIC.len() + 1 + 8 * (3 + 3 * MARKS_MAX) + 4;
+/// The version follows it. Version 2 adds `archive_due_ms`, and is written only if that is set.
+const MAGIC: &[u8] = b"DTCTIME";
 /// Keeps all arithmetic on times far from overflow.
 const TIME_MS_MAX: i64 = 1 << 53;
 
@@ -17,7 +17,9 @@ impl Timeline {
         let marks =
             self.marks.iter().flat_map(|mark| [mark.revision, now_ms - mark.first_ms, now_ms - mark.last_ms]);
         let mut bytes = MAGIC.to_vec();
-        bytes.extend(head.into_iter().chain(marks).flat_map(i64::to_le_bytes));
+        let overdue_ms = self.archive_due_ms.map(|due_ms| now_ms - due_ms);
+        bytes.push(if overdue_ms.is_some() { b'2' } else { b'1' });
+        bytes.extend(head.into_iter().chain(overdue_ms).chain(marks).flat_map(i64::to_le_bytes));
         bytes.extend(crc32c::crc32c(&bytes).to_le_bytes());
         bytes
     }
@@ -27,10 +29,18 @@ impl Timeline {
         const CORRUPT: &str = "it is corrupt, or has an unknown version";
         let (body, checksum) = bytes.split_last_chunk().ok_or(CORRUPT)?;
         let fields = body.strip_prefix(MAGIC).filter(|_| crc32c::crc32c(body).to_le_bytes() == *checksum);
-        let (fields, []) = fields.ok_or(CORRUPT)?.as_chunks() else { return Err(CORRUPT) };
+        let (version, fields) = fields.and_then(<[u8]>::split_first).ok_or(CORRUPT)?;
+        let (fields, []) = fields.as_chunks() else { return Err(CORRUPT) };
         let numbers: Vec<i64> = fields.iter().copied().map(i64::from_le_bytes).collect();
-        let [saved_ms @ 0..TIME_MS_MAX, backup_age_ms, ref marks @ ..] = numbers[..] else {
+        let [saved_ms @ 0..TIME_MS_MAX, backup_age_ms, ref rest @ ..] = numbers[..] else {
             return Err(CORRUPT);
+        };
+        let (overdue_ms, marks) = match (version, rest) {
+            (b'1', marks) => (None, marks),
+            (b'2', [overdue_ms, marks @ ..]) if (-TIME_MS_MAX..TIME_MS_MAX).contains(overdue_ms) => {
+                (Some(overdue_ms), marks)
+            }
+            _ => return Err(CORRUPT),
         };
         let (marks, []) = marks.as_chunks() else { return Err(CORRUPT) };
         if saved_ms > wall_ms {
@@ -45,6 +55,7 @@ impl Timeline {
         if !marks.is_sorted_by(|one, next| one.revision < next.revision && one.first_ms <= next.first_ms) {
             return Err(CORRUPT);
         }
-        Ok(Timeline { marks, backup_ms: time_ms(backup_age_ms) })
+        let archive_due_ms = overdue_ms.map(|overdue_ms| now_ms - (wall_ms - saved_ms) - overdue_ms);
+        Ok(Timeline { marks, backup_ms: time_ms(backup_age_ms), archive_due_ms })
     }
 }

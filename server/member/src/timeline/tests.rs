@@ -39,7 +39,7 @@ fn answers_are_never_wrong_and_are_precise_without_outages() {
 fn the_oldest_marks_are_dropped_at_the_limit() {
     let marks =
         (0..MARKS_MAX as i64).map(|revision| Mark { revision, first_ms: revision, last_ms: revision });
-    let mut timeline = Timeline { marks: marks.collect(), backup_ms: None };
+    let mut timeline = Timeline { marks: marks.collect(), backup_ms: None, archive_due_ms: Some(0) };
     timeline.observe(10_000, 10_000, 10_000);
     assert_eq!(timeline.encode(10_000, 10_000).len(), BYTES_MAX);
     assert_eq!([0, 1].map(|time_ms| timeline.revision_at(time_ms, 10_000)), [Err(Unknown::TooEarly), Ok(1)]);
@@ -76,4 +76,12 @@ fn version_1_is_read_across_a_restart_and_any_damage_is_detected() {
                 .all(|bytes| Timeline::decode(bytes, 0, saved_ms).is_err())
         );
     }
+}
+
+#[test]
+fn version_2_keeps_when_the_archiver_is_due() {
+    let (fixture, saved_ms) = (include_bytes!("version-2.bin"), 1_800_000_000_000);
+    let timeline = Timeline { archive_due_ms: Some(12_000), ..example() };
+    assert_eq!(timeline.encode(10_000, saved_ms), fixture);
+    assert_eq!(Timeline::decode(fixture, 15_000, saved_ms + 5000), Ok(timeline));
 }

@@ -5,7 +5,7 @@ use crate::ctl::failure::Failure;
 use crate::ctl::session::{Session, is_passing};
 use crate::ctl::tls_hints;
 use detcd_engine::request::RequestError;
-use detcd_member::doctor::{expiry, merge};
+use detcd_member::doctor::{expiry, merge, split_between};
 use detcd_member::pb::detcdpb::{DiagnoseRequest, DiagnoseResponse, Finding};
 use detcd_member::url::{Place, Url};
 use detcd_net::client::reason;
@@ -108,7 +108,7 @@ pub(super) async fn diagnose(
     };
     for (session, url, result) in join_all(sessions.iter().zip(&urls).map(consult)).await {
         match result {
-            Ok(response) => responses.push(response),
+            Ok(response) => responses.push((url.text.as_str(), response)),
             Err(Trouble::Unreachable(cause)) => unreachable.push((&url.text, cause)),
             Err(Trouble::Silent) => unreachable.push((&url.text, SILENT.to_owned())),
             Err(Trouble::Rejected(failure)) => {
@@ -119,10 +119,8 @@ pub(super) async fn diagnose(
             Err(Trouble::Refused(failure)) => _ = refusal.get_or_insert(failure),
         }
     }
-    if responses.windows(2).any(|pair| pair[0].cluster_id != pair[1].cluster_id) {
-        return Err(Failure::error("the endpoints belong to different clusters")
-            .hint("check --endpoints and each member's --initial-cluster"));
-    }
+    let split = split_between(&Vec::from_iter(responses.iter().map(|(url, response)| (*url, response))));
+    let responses = Vec::from_iter(responses.into_iter().map(|(_, response)| response));
     let completeness = |response: &DiagnoseResponse| {
         response.members.iter().filter(|member| member.report.is_some()).count()
     };
@@ -134,7 +132,7 @@ pub(super) async fn diagnose(
         (None, Some(failure)) if without_login.is_empty() => return Err(failure),
         (None, _) => DiagnoseResponse { findings: from_metrics(&without_login).await, ..Default::default() },
     };
-    best.findings.extend(distrust.into_iter().chain(own_certificate(session)));
+    best.findings.extend(split.into_iter().chain(distrust).chain(own_certificate(session)));
     for (url, cause) in unreachable {
         let member = best.members.iter().find(|member| member.client_urls.contains(url));
         if best.members.is_empty() && cause == SILENT {

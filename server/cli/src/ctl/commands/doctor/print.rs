@@ -4,6 +4,7 @@ use crate::ctl::failure::Failure;
 use crate::ctl::report::{Report, cell, text};
 use detcd_member::pb::detcdpb::{DiagnoseResponse, ExaminedMember, Finding, MemberReport, Timing};
 use serde_json::{Value, json};
+use std::collections::BTreeSet;
 
 const COLUMNS: [&str; 8] = ["member", "role", "write", "fsync", "round trip", "queue", "apply", "cpu wait"];
 
@@ -31,7 +32,14 @@ fn severity(finding: &Finding) -> &'static str {
 pub(super) fn print(mut report: Report, diagnosis: &DiagnoseResponse, ignored: usize) -> Result<(), Failure> {
     let DiagnoseResponse { cluster_id, members, findings } = diagnosis;
     if !members.is_empty() {
-        report.note(format!("Cluster {cluster_id:x}. Times are in milliseconds: typical / worst."));
+        let configurations =
+            members.iter().filter_map(|member| member.report.as_ref()?.configuration.as_ref());
+        let versions =
+            BTreeSet::from_iter(configurations.map(|configuration| text(configuration.version.as_bytes())));
+        let versions = Vec::from_iter(versions).join(" and ");
+        report.note(format!(
+            "Cluster {cluster_id:x}, detcd {versions}. Times are in milliseconds: typical / worst."
+        ));
     }
     report.table(&COLUMNS, members.iter().map(cells));
     for finding in findings {
