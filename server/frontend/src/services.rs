@@ -275,6 +275,19 @@ impl Services {
         }
     }
 
+    /// Like `of_cluster`, but with detcd's own service, so `member` must lead to a single member.
+    pub(crate) fn of_member(member: Forward, message_bytes_max: usize) -> Services {
+        let metrics =
+            counted_methods(CLIENT_METHODS, &CallMetrics::new(&Registry::new(), false, Duration::MAX, None));
+        Services {
+            methods: CLIENT_METHODS,
+            direct: None,
+            others: Others::Cluster(member),
+            message_bytes_max,
+            metrics,
+        }
+    }
+
     /// For other members.
     pub fn of_peers(service: PeerService) -> Services {
         let mut routes = Routes::builder();

@@ -1,7 +1,8 @@
 //! The files of `detcd init` and `detcd cert`. The runbooks in `tests/compat/runbooks` run a cluster from them.
 
+use crate::connections::http_requests::say;
 use crate::on_call::run;
-use detcd_testkit::detcd;
+use detcd_testkit::{detcd, eventually, free_port};
 use std::collections::BTreeMap;
 use std::fs;
 use std::os::unix::fs::PermissionsExt;
@@ -84,4 +85,62 @@ async fn keys_are_private_and_survive_every_command_and_mistake() {
     assert!(keys.iter().all(|(path, key)| fs::read_to_string(path).unwrap() == *key));
     let checked = run("--check-config --config-file detcd-cluster/members/no/detcd.yaml").unwrap();
     assert!(!checked.contains("warning"), "{checked}");
+}
+
+/// A process that is killed when the test ends.
+fn spawn(command: &mut std::process::Command) -> impl Drop + use<> {
+    struct Running(std::process::Child);
+    impl Drop for Running {
+        fn drop(&mut self) {
+            _ = (self.0.kill(), self.0.wait());
+        }
+    }
+    Running(command.spawn().unwrap())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn admin_env_reaches_the_backup_and_a_console_that_only_its_link_opens() {
+    let (dir, [client_port, peer_port]) = (tempfile::tempdir().unwrap(), [free_port(), free_port()]);
+    run(detcd().current_dir(&dir).args(["init", &format!("m=127.0.0.1:{client_port}")])).unwrap();
+    let config = dir.path().join("detcd-cluster/members/m/detcd.yaml");
+    let text = fs::read_to_string(&config).unwrap();
+    fs::write(&config, text.replace(&format!(":{}", client_port + 1), &format!(":{peer_port}"))).unwrap();
+    let admin = |line: &str| {
+        let mut shell = std::process::Command::new("sh");
+        shell
+            .current_dir(&dir)
+            .args(["-c", &format!(". detcd-cluster/admin.env && exec \"$0\" {line}")])
+            .arg(detcd().get_program());
+        shell
+    };
+    let _member = spawn(&mut admin("--config-file detcd-cluster/members/m/detcd.yaml 2>log"));
+    for line in ["user add root --no-password", "auth enable", "put a b"] {
+        run(&mut admin(&format!("ctl --command-timeout 60s {line}"))).unwrap();
+    }
+    let _commands =
+        ["backup --archive archive 2>backup", "console >link"].map(|line| spawn(&mut admin(line)));
+    let printed = async |file: &str, part: &str| {
+        eventually(part, async || {
+            fs::read_to_string(dir.path().join(file)).ok().filter(|text| text.contains(part))
+        })
+        .await
+    };
+    assert!(
+        printed("backup", "archived a snapshot").await.contains(&format!("https://127.0.0.1:{client_port}"))
+    );
+
+    let link = printed("link", "/console/").await;
+    let [_, _, address, secret, ..] = link.split('/').collect::<Vec<_>>()[..] else { panic!("{link}") };
+    for (request, status, part) in [
+        (format!("POST /{secret}/v3/kv/range"), 200, "Yg=="),
+        (format!("GET /{secret}/console/"), 200, "<main"),
+        (format!("GET /{secret}/console/members"), 200, "applied"),
+        (format!("GET /{secret}/metrics"), 200, "etcd_server_has_leader 1"),
+        (format!("POST /{}/v3/kv/range", &secret[1..]), 403, "open the link"),
+        ("POST /v3/kv/range".to_owned(), 403, "open the link"),
+    ] {
+        let text = format!("{request} HTTP/1.0\r\nContent-Length: 14\r\n\r\n{{\"key\":\"YQ==\"}}");
+        let response = say(tokio::net::TcpStream::connect(address).await.unwrap(), &text).await;
+        assert!(response.status == status && response.body.contains(part), "{request}: {response:?}");
+    }
 }

@@ -224,8 +224,8 @@ impl Archiver {
         let (location, revision) = (&archive.location, segment.after_revision);
         let kept = retention.map_or("everything".to_owned(), |retention| retention.describe());
         self.say(&format!(
-            "archiving to {location} after revision {revision}, in chain {}; keeping {kept}",
-            position.chain
+            "archiving to {location} after revision {revision}, in chain {}; keeping {kept}; the source is cluster {:x}",
+            position.chain, segment.identity.cluster_id
         ));
         if let Some(warning) =
             warning.filter(|_| !std::mem::replace(&mut session.has_announced_retention, true))

@@ -2,6 +2,7 @@
 
 use super::storage::Location;
 use crate::client;
+use crate::ctl::variables;
 use crate::remote::settings::cluster_settings;
 use crate::subcommand::{is_set, option, switch};
 use clap::{Arg, ArgMatches, Command, value_parser};
@@ -13,6 +14,7 @@ use std::time::Duration;
 
 const ABOUT: &str = "\
 Archive a cluster's snapshots and changes continuously, until Ctrl-C or SIGTERM. A restarted archiver resumes.
+Like `detcd ctl`, it reads the endpoints and credentials from the ETCDCTL_* variables.
 
 Related commands:
   detcd backup list      show the revisions and times that can be restored
@@ -129,9 +131,12 @@ pub(super) fn archive() -> Command {
         ),
         option("listen-metrics-address", "IP:PORT", "Serve Prometheus metrics on /metrics")
             .value_parser(value_parser!(SocketAddr)),
-        option("from", "URL,...", "Client URLs of the cluster")
-            .visible_alias("endpoints")
-            .default_value("http://127.0.0.1:2379"),
+        option(
+            "from",
+            "URL,...",
+            "Client URLs of the cluster [default: ETCDCTL_ENDPOINTS, or 127.0.0.1:2379]",
+        )
+        .visible_alias("endpoints"),
         option(
             "from-user",
             "NAME:PASSWORD",
@@ -160,7 +165,7 @@ pub(super) fn archiving(matches: &ArgMatches) -> Result<Archiving, String> {
         matches.get_many::<String>("encrypt-to").map(|keys| keys.cloned().collect::<Vec<_>>().join(","));
     let recipients = keys.map(|keys| Recipients::parse(&keys)).transpose();
     settings.recipients = recipients.map_err(|problem| format!("--encrypt-to: {problem}"))?;
-    let cluster = cluster_settings(matches, "from", std::env::var("DETCD_FROM_USER").ok())?;
+    let cluster = cluster_settings(matches, "from", &variables::of_process())?;
     Ok(Archiving {
         location: location(matches),
         // The archiver outlasts enabling and disabling auth.

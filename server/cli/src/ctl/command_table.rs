@@ -2,7 +2,7 @@
 
 use super::command::{Command, Does, PLAIN};
 use super::commands::{
-    alarm, auth, cert, check, compaction, del, doctor, downgrade, du, elect, endpoint, gateway, get,
+    alarm, auth, cert, check, compaction, console, del, doctor, downgrade, du, elect, endpoint, gateway, get,
     grpc_proxy, history, init, lease, lock, maintenance, make_mirror, member, offline, put, revert, role,
     rollout, salvage, snapshot, top, txn, user, version, watch,
 };
@@ -75,6 +75,7 @@ pub(super) static TOP_LEVEL: Command = Command {
     about: "Set up, check or proxy a cluster",
     does: Does::Choose(&[
         &cert::COMMAND,
+        &console::COMMAND,
         &doctor::STANDALONE,
         &gateway::COMMAND,
         &grpc_proxy::COMMAND,

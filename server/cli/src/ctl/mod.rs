@@ -33,7 +33,8 @@ mod resumable_watch;
 mod session;
 mod settings;
 mod times;
-mod tls_hints;
+pub(crate) mod tls_hints;
+pub(crate) mod variables;
 
 use args::{Stop, Word, parse};
 use command::{Call, Command, Does, Found, Path, find};
@@ -58,7 +59,7 @@ pub(crate) fn run_if_called(
         _ => match words.peek()?.as_slice() {
             b"ctl" => ("detcd ctl", &command_table::CTL, 1),
             b"util" => ("detcd util", &command_table::UTIL, 1),
-            b"cert" | b"doctor" | b"gateway" | b"grpc-proxy" | b"init" => {
+            b"cert" | b"console" | b"doctor" | b"gateway" | b"grpc-proxy" | b"init" => {
                 ("detcd", &command_table::TOP_LEVEL, 0)
             }
             _ => return None,

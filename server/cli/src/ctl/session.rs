@@ -7,16 +7,14 @@ use super::command::Call;
 use super::failure::{BAD_CONNECTION, Failure};
 use super::formats::{Answer, rendered};
 use super::settings::Settings;
-use super::{global_flags, output, tls_hints};
-use crate::client::{self, ConnectError, Dialer, OLD_AUTH_REVISION, is_stale_token};
+use super::{global_flags, output, tls_hints, variables};
+use crate::client::{ConnectError, Dialer, OLD_AUTH_REVISION, is_stale_token};
 use bytes::Bytes;
 use detcd_net::client::reason;
 use std::error::Error;
-use std::os::unix::ffi::OsStringExt;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::{Instant, sleep, timeout};
-use tonic::metadata::MetadataValue;
 use tonic::{Code, Response, Status};
 
 pub(super) use crate::client::Member;
@@ -48,10 +46,8 @@ pub(super) struct Session {
 impl Session {
     /// As the flags and variables say.
     pub(super) async fn open(call: &mut Call) -> Result<Session, Failure> {
-        let variables: Vec<(String, Vec<u8>)> = std::env::vars_os()
-            .filter_map(|(name, value)| Some((name.into_string().ok()?, value.into_vec())))
-            .collect();
-        for told in global_flags::set_by_variables(&mut call.given, call.own_flags, &variables)? {
+        for told in global_flags::set_by_variables(&mut call.given, call.own_flags, &variables::of_process())?
+        {
             eprintln!("Hint: {told}");
         }
         if call.given.is_on("debug") {
@@ -61,24 +57,7 @@ impl Session {
     }
 
     pub(super) fn of(settings: Settings) -> Result<Session, Failure> {
-        let urls = settings.urls()?;
-        let tls = match urls.iter().any(|url| url.is_tls) {
-            true => settings.tls.clone(),
-            // Nothing is read for nothing.
-            false => detcd_flags::TlsSettings::default(),
-        };
-        let token = settings.token.as_ref().map(MetadataValue::try_from).transpose();
-        let dialer = Dialer::new(client::Settings {
-            server_name: settings.server_name.clone(),
-            user: settings.user.clone().filter(|(_, password)| !password.is_empty()),
-            token: token.map_err(|_| Failure::error("--auth-jwt-token contains invalid characters"))?,
-            is_auth_optional: true,
-            pings: settings.pings,
-            dial_timeout: settings.connect_max,
-            receive_max_bytes: settings.receive_max,
-            ..client::Settings::new(urls, tls)
-        });
-        let dialer = Arc::new(dialer.map_err(Failure::bad_arguments)?);
+        let dialer = Arc::new(Dialer::new(settings.client()?).map_err(Failure::bad_arguments)?);
         Ok(Session { settings: Arc::new(settings), dialer, first: 0, member: None, trouble: String::new() })
     }
 

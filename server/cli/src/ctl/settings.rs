@@ -5,12 +5,14 @@ use super::failure::{BAD_CONNECTION, BAD_FEATURE, Failure};
 use super::formats::Format;
 use super::go_format::system_error;
 use super::password;
+use crate::client;
 use detcd_flags::{KeyPair, TlsSettings};
 use detcd_member::url::Url;
 use detcd_net::dial::Pings;
 use detcd_net::discovery;
 use std::fs::File;
 use std::time::Duration;
+use tonic::metadata::MetadataValue;
 
 /// A request that is larger is not sent.
 const SEND_MAX: usize = 2 * 1024 * 1024;
@@ -124,6 +126,27 @@ impl Settings {
         let with_tls = with_tls || files.iter().any(|file| !file.is_empty());
         let (tls, server_name, token) = (tls(files, false)?, None, None);
         Ok(Settings { with_tls, tls, server_name, token, user, ..self.at(vec![endpoint]) })
+    }
+
+    /// The settings of the gRPC client.
+    pub(super) fn client(&self) -> Result<client::Settings, Failure> {
+        let urls = self.urls()?;
+        let tls = match urls.iter().any(|url| url.is_tls) {
+            true => self.tls.clone(),
+            // This avoids loading the system's trust store.
+            false => TlsSettings::default(),
+        };
+        let token = self.token.as_ref().map(MetadataValue::try_from).transpose();
+        Ok(client::Settings {
+            server_name: self.server_name.clone(),
+            user: self.user.clone().filter(|(_, password)| !password.is_empty()),
+            token: token.map_err(|_| Failure::error("--auth-jwt-token contains invalid characters"))?,
+            is_auth_optional: true,
+            pings: self.pings,
+            dial_timeout: self.connect_max,
+            receive_max_bytes: self.receive_max,
+            ..client::Settings::new(urls, tls)
+        })
     }
 
     /// Where they are.

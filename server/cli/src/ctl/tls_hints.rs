@@ -19,6 +19,6 @@ const REFUSED: &str =
     "the server requires a client certificate signed by a CA in its --trusted-ca-file; pass --cert and --key";
 
 /// What to do about it, where TLS is the reason.
-pub(super) fn advice(reason: &str) -> Option<&'static str> {
+pub(crate) fn advice(reason: &str) -> Option<&'static str> {
     ADVICE.iter().find(|(part, _)| reason.contains(part)).map(|(_, advice)| *advice)
 }

@@ -1,6 +1,7 @@
 //! The command lines of `detcd migrate` and `detcd verify`.
 
 use crate::client::Settings;
+use crate::ctl::variables::Variables;
 use crate::remote::settings::cluster_settings;
 use crate::subcommand::{is_set, option, switch};
 use clap::{ArgMatches, Command};
@@ -69,14 +70,10 @@ pub(super) struct Arguments {
     pub(super) waits: bool,
 }
 
-/// Validates the arguments of [`command`] for the same `mode`. `variable` reads the environment.
-pub(super) fn validate(
-    mode: Mode,
-    matches: &ArgMatches,
-    variable: impl Fn(&str) -> Option<String>,
-) -> Result<Arguments, String> {
-    let from = cluster_settings(matches, "from", variable("DETCD_FROM_USER"))?;
-    let to = cluster_settings(matches, "to", variable("DETCD_TO_USER"))?;
+/// Validates the arguments of [`command`] for the same `mode`.
+pub(super) fn validate(mode: Mode, matches: &ArgMatches, variables: &Variables) -> Result<Arguments, String> {
+    let from = cluster_settings(matches, "from", variables)?;
+    let to = cluster_settings(matches, "to", variables)?;
     if let Some(url) = from.urls.iter().find(|url| to.urls.contains(url)) {
         return Err(format!("--from and --to both name {url}"));
     }
@@ -94,15 +91,20 @@ mod tests {
     use std::path::PathBuf;
 
     fn given(line: &str) -> Result<Arguments, String> {
-        let variable = |name: &str| (name == "DETCD_TO_USER").then(|| "root:pass:word".to_owned());
+        let variables = [
+            ("DETCD_TO_USER", "root:pass:word"),
+            ("ETCDCTL_ENDPOINTS", "own:1,own:2"),
+            ("ETCDCTL_USER", "admin:secret"),
+        ];
+        let variables = variables.map(|(name, value)| (name.to_owned(), value.into())).to_vec();
         let matches =
             crate::subcommand::parse(command(Mode::Follow), line.split_whitespace().map(str::to_owned));
-        validate(Mode::Follow, &matches.map_err(|error| error.to_string())?, variable)
+        validate(Mode::Follow, &matches.map_err(|error| error.to_string())?, &variables)
     }
 
     #[test]
     fn two_clusters_are_named() {
-        let line = "--from http://a:1,http://b:1 --to=https://c:1 --from-user x:y --to-cacert ca --to-cert c --to-key k --once";
+        let line = "--from https://a:1,http://b:1 --to=https://c:1 --from-user x:y --to-cacert ca --to-cert c --to-key k --once";
         let arguments = given(line).expect("a good line");
         assert_eq!((arguments.from.urls.len(), arguments.to.urls.len()), (2, 1));
         assert_eq!(arguments.from.user, Some(("x".to_owned(), "y".to_owned())));
@@ -113,11 +115,24 @@ mod tests {
     }
 
     #[test]
+    fn shared_credentials_go_only_to_their_own_endpoints() {
+        for (from, expected) in [
+            ("http://own:2", Some("admin")),
+            ("own:1 --from-user x:y", Some("x")),
+            ("own:1 --from-cert c --from-key k", None),
+            ("own:1,other:1", None),
+        ] {
+            let arguments = given(&format!("--to b:1 --from {from}")).expect(from);
+            assert_eq!(arguments.from.user.map(|(name, _)| name).as_deref(), expected, "{from}");
+        }
+    }
+
+    #[test]
     fn what_cannot_be_meant_is_refused() {
         for (line, problem) in [
             ("--to http://a:1", "not provided:\n  --from <"),
             ("--from http://a:1", "not provided:\n  --to <"),
-            ("--from a:1 --to http://a:1", "--from: "),
+            ("--from ftp://a:1 --to http://a:1", "--from: "),
             ("--from http://a:1 --to http://a:1", "--from and --to both name http://a:1"),
             ("--from http://a:1 --to http://b:1 --from-user me", "--from-user: expected NAME:PASSWORD"),
             ("--from http://a:1 --to http://b:1 --to-cert c", "--to-cert and --to-key must be used together"),

@@ -48,7 +48,7 @@ pub(crate) fn run_verify(arguments: impl IntoIterator<Item = String>) -> ExitCod
 }
 
 fn run_as(mode: Mode, arguments: impl IntoIterator<Item = String>) -> ExitCode {
-    let validate = |matches: &_| arguments::validate(mode, matches, |name| std::env::var(name).ok());
+    let validate = |matches: &_| arguments::validate(mode, matches, &crate::ctl::variables::of_process());
     subcommand::run(arguments::command(mode), arguments, validate, execute)
 }
 

@@ -2,6 +2,7 @@
 
 use super::error::{self, At, Error};
 use crate::client::{Calls, ConnectError, Dialer, Member, Settings};
+use crate::ctl::tls_hints;
 use bytes::Bytes;
 use detcd_member::pb::auth_client::AuthClient;
 use detcd_member::pb::detcdpb::operations_client::OperationsClient;
@@ -34,6 +35,7 @@ pub(crate) struct Endpoints {
 
 impl Endpoints {
     pub(crate) fn new(name: &'static str, settings: Settings) -> Result<Endpoints, String> {
+        eprintln!("{name} is {}", Vec::from_iter(settings.urls.iter().map(Url::to_string)).join(","));
         let dialer = Dialer::new(settings).map_err(|error| format!("{name}: {error}"))?;
         Ok(Endpoints { name, dialer, attempts: AtomicUsize::new(0) })
     }
@@ -44,7 +46,13 @@ impl Endpoints {
         match self.dialer.connect(self.attempts.fetch_add(1, Ordering::Relaxed)).await {
             Ok(member) => Ok(Cluster { name, url: member.url.clone(), member: Arc::new(member) }),
             Err(ConnectError::Unreachable(reasons)) => {
-                Err(Error::Unreachable(format!("{name} cannot be reached: {reasons}")))
+                let prefix = if name == error::SOURCE { "--from-" } else { "--to-" };
+                let advice =
+                    tls_hints::advice(&reasons).map(|advice| format!("; {}", with_prefix(advice, prefix)));
+                Err(Error::Unreachable(format!(
+                    "{name} cannot be reached: {reasons}{}",
+                    advice.unwrap_or_default()
+                )))
             }
             Err(ConnectError::LogIn(status)) => Err(Error::of(name, &status)),
         }
@@ -54,6 +62,12 @@ impl Endpoints {
     pub(crate) async fn get(&self, url: &Url, path: &str) -> Option<Bytes> {
         self.dialer.get(url, path, 64 << 20, DIAL_TIMEOUT).await.ok()
     }
+}
+
+/// Renames the TLS flags of `detcd ctl` in a hint.
+fn with_prefix(hint: &str, prefix: &str) -> String {
+    let rename = |hint: String, flag| hint.replace(&format!("--{flag}"), &format!("{prefix}{flag}"));
+    ["cacert", "cert", "key"].into_iter().fold(hint.to_owned(), rename)
 }
 
 #[derive(Clone)]

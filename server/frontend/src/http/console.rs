@@ -81,7 +81,7 @@ pub(super) async fn answer(
 }
 
 /// One of the page's files.
-fn file(request: &Parts) -> Option<Response<Bytes>> {
+pub(super) fn file(request: &Parts) -> Option<Response<Bytes>> {
     let below = request.uri.path().strip_prefix(PATH)?;
     let name = match below.strip_prefix('/') {
         Some(name) => name,

@@ -11,6 +11,7 @@ mod others;
 mod profiles;
 mod proxy;
 mod releases;
+mod remote_console;
 mod reply;
 mod vars;
 
@@ -18,6 +19,8 @@ pub use gateway::Gateway;
 pub use others::Others;
 pub use profiles::PATH as PROFILES;
 pub use proxy::ProxyPages;
+#[doc(hidden)]
+pub use remote_console::RemoteConsole;
 
 use crate::standby::{self, Standby};
 use bytes::Bytes;
@@ -173,6 +176,10 @@ impl Http {
         }
         match (self.paths, path) {
             (Paths::Clients | Paths::Peers, "/version") => releases::version(&self.member, request),
+            (Paths::Clients, "/console" | "/console/") => reply::error(
+                404,
+                "the console is not served on this address; run `detcd console`, or see docs/monitoring.md#web-console",
+            ),
             (Paths::Clients, "/debug/vars") => vars::vars(&self.member, request),
             (Paths::Peers, "/downgrade/enabled") => releases::is_downgraded(&self.member, request).await,
             (Paths::Peers, "/members") => members::members(&self.member, request).await,

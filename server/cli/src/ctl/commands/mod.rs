@@ -5,6 +5,7 @@ pub(super) mod auth;
 pub(super) mod cert;
 pub(super) mod check;
 pub(super) mod compaction;
+pub(super) mod console;
 pub(super) mod datascale;
 pub(super) mod del;
 pub(super) mod doctor;

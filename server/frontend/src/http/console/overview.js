@@ -63,7 +63,7 @@ export function interrupt() {
   for (const values of points) if (values.length > 0) values.push({ at: performance.now(), value: null });
 }
 
-function showMembers({ members, status, others, health }) {
+function showMembers({ members, status, others, health, metrics }) {
   const self = status.header.member_id;
   const leader = status.leader ?? '0';
   // What is applied elsewhere may be newer than what was committed when this member was asked.
@@ -75,6 +75,10 @@ function showMembers({ members, status, others, health }) {
     const name = element('span', { title: `id ${hexId(member.ID)}` }, member.name || 'not started yet');
     if (member.ID !== self) {
       const other = others.get(member.ID);
+      // `detcd console` cannot query a witness, which has no client URL.
+      if (!other && role === 'witness' && total(metrics, 'etcd_network_active_peers', { Remote: hexId(member.ID) }) > 0) {
+        return row(name, role, '', '', mark(true, 'connected'), '');
+      }
       if (!other) return row(name, role, '', '', mark(false, 'unreachable'), places(member));
       return row(name, role, Number(other.term), lag(other.applied), mark(true, 'responding'), places(member));
     }
