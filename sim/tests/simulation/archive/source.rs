@@ -104,7 +104,7 @@ impl Connection for SimConnection {
         if !is_full && self.auth_epoch != self.host.auth_epoch.load(Relaxed) {
             return Err(Error::Fatal("permission denied".to_owned()));
         }
-        _ = self.requests.send(SampleRequest { is_full, backup_age_ms: None });
+        _ = self.requests.send(SampleRequest { is_full, ..SampleRequest::default() });
         let response = self.responses.lock().await.next().await.ok_or_else(|| transient("closed"))?;
         let SampleResponse {
             cluster_id,
