@@ -33,6 +33,11 @@ async fn release_bfecb36e() {
     include!("releases/bfecb36e.api");
 }
 
+#[cfg(feature = "embed")]
+async fn release_c29e6e2c() {
+    include!("releases/c29e6e2c.api");
+}
+
 /// The generated files check no auto traits but `Send` and `Sync`.
 fn unwind_safety() {
     use detcd::metrics::TaskMetrics;

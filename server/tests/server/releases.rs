@@ -138,7 +138,11 @@ async fn the_current_formats_have_the_bytes_of_1cb1e23() {
 async fn released_flags_routes_and_metrics_exist() {
     let cluster = Cluster::alone(&["--enable-pprof"]).await;
     let member = &cluster.members[0];
-    let files = [include_str!("../releases/1cb1e23.names"), include_str!("../releases/bfecb36e.names")];
+    let files = [
+        include_str!("../releases/1cb1e23.names"),
+        include_str!("../releases/bfecb36e.names"),
+        include_str!("../releases/c29e6e2c.names"),
+    ];
     for line in files.into_iter().flat_map(|file| file.lines().skip(1)) {
         match line.split_once(' ').unwrap() {
             ("flags", words) => {

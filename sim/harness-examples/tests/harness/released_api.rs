@@ -14,3 +14,7 @@ include!("../../../../server/tests/releases/checks.rs");
 async fn release_bfecb36e() {
     include!("releases/bfecb36e.api");
 }
+
+async fn release_c29e6e2c() {
+    include!("releases/c29e6e2c.api");
+}
