@@ -237,7 +237,7 @@ async fn plan_time_from(archive: &Archive, base: &Manifest, time_ms: i64) -> Res
         let (time, end, revision) =
             (time::format(time_ms), describe(plan.revision, plan.time_ms), plan.revision);
         return Err(Error::Fatal(format!(
-            "the archive does not reach {time}: its dated log ends with {end}; use --to-revision {revision} for that state"
+            "the archive does not reach {time}: its last dated state before that is {end}; use --to-revision {revision} for that state"
         )));
     }
     Ok(is_ready.then_some(plan))

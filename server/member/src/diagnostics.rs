@@ -9,6 +9,9 @@ use detcd_engine::membership::Member;
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, Weak};
 use std::{fmt, io};
 
+/// A member's response to a call from outside its cluster.
+pub(crate) const UNKNOWN_CALLER: &str = "unknown cluster, member or incarnation";
+
 /// The program that runs the member.
 pub trait Describe: Send + Sync + fmt::Debug {
     /// Its flags and its current certificates.

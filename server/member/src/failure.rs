@@ -6,9 +6,8 @@ use detcd_engine::release::TooNew;
 use detcd_engine::state::MemoryDamage;
 
 /// What to do about the directory of a member that was removed.
-pub(crate) const NEXT_STEP_OF_REMOVED: &str = "delete its data directory, which can no longer be used. To \
-     replace the member, run etcdctl member add and start the new member with an empty data directory and \
-     --initial-cluster-state=existing";
+pub(crate) const NEXT_STEP_OF_REMOVED: &str = "to bring it back, run `detcd recover join`. Otherwise \
+     delete its data directory, once the cluster is known to have the data (see docs/disaster-recovery.md#undoing-a-recovery)";
 
 /// What to do about a member whose state is wrong.
 const NEXT_STEP_OF_DIVERGED: &str = "restart the member to rebuild its state from disk; if the error recurs, \

@@ -144,6 +144,50 @@ async fn a_restore_on_every_member_is_corrected_by_a_join_and_old_flags_still_jo
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_quorum_recovery_from_a_stale_member_can_be_redone_from_a_removed_one() {
+    let mut cluster = Cluster::of_three(&[]).await;
+    is_whole(&cluster, 0).await;
+    let [stale, best, third] = &mut cluster.members[..] else { unreachable!() };
+    stale.kill();
+    write(best, "k").await;
+    best.kill();
+    third.kill();
+    recover(stale, "quorum").unwrap();
+    stale.start();
+    best.start();
+    best.ended().await;
+    join(third);
+    third.ready().await;
+    stale.kill();
+    third.kill();
+
+    refuses(best, "quorum", "was removed");
+    recover(best, "quorum --force").unwrap();
+    best.start();
+    [stale, third].into_iter().for_each(join);
+    is_whole(&cluster, 1).await;
+    assert_eq!(replaced(&cluster.members[2]).len(), 2);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_member_joins_neither_of_two_survivors_and_leaves_the_directory_of_another_alone() {
+    let mut cluster = Cluster::of_three(&[]).await;
+    is_whole(&cluster, 0).await;
+    cluster.members.iter_mut().for_each(Process::kill);
+    let [survivors @ .., third] = &mut cluster.members[..] else { unreachable!() };
+    third.flags.push(format!("--data-dir={}", survivors[0].data_dir.display()));
+    ["check", "quorum", "join"].into_iter().for_each(|line| refuses(third, line, "belongs to m1="));
+    third.flags.pop();
+
+    survivors.iter().for_each(|member| drop(recover(member, "quorum").unwrap()));
+    for member in survivors {
+        member.start();
+        member.ready().await;
+    }
+    refuses(third, "join", "the peers run different clusters");
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_standalone_member_gives_way_only_if_it_is_unused() {
     let mut cluster = Cluster::of(3, &["--strict-bootstrap"]);
     let configured = Vec::from_iter(cluster.members.iter().map(|member| member.flags.clone()));

@@ -20,20 +20,33 @@ use tokio::time::{Instant, sleep};
 
 const RETRY: Duration = Duration::from_millis(500);
 
+/// Quorum recoveries on two members yield two clusters with one ID, and no voter in common.
+fn are_split(one: &InitialCluster, other: &InitialCluster) -> bool {
+    let is_shared = |member: &Member| {
+        !member.is_learner && other.members.get(&member.id).is_some_and(|twin| !twin.is_learner)
+    };
+    one.id != other.id || !one.members.values().any(is_shared)
+}
+
 impl Recovery {
     /// Gives this member an empty directory and a place in the running cluster. Each of its two waits takes at most `timeout`.
     pub fn join(&self, timeout: Duration) -> Outcome<'_> {
         Box::pin(async move {
+            if !self.is_forced {
+                self.require_own_directory()
+                    .map_err(|error| format!("{error}, or add --force to set it aside"))?;
+            }
             let survey = self.find_cluster(timeout).await?;
             let (clusters, mut config) = (survey.clusters(), self.settings.server.clone());
             // A peer that missed a quorum recovery still lists the old ID, so all must agree.
             let is_current = self.found.as_ref().is_ok_and(|found| {
-                clusters.iter().all(|cluster| {
-                    cluster.id == found.cluster.id && cluster.members.contains_key(&found.member)
-                })
+                !found.is_removed
+                    && clusters.iter().all(|cluster| {
+                        !are_split(cluster, &found.cluster) && cluster.members.contains_key(&found.member)
+                    })
             });
             if is_current && !self.is_forced {
-                return Ok("It is already a member, so nothing was changed. Start it. If its data is wrong, add --force.".to_owned());
+                return Ok("It is already a member, so nothing was changed. Start it. If it then reports missing entries or wrong data, add --force.".to_owned());
             }
             peer_urls::match_registered(&mut config, clusters[0]).await;
             let Some((cluster, place)) =
@@ -53,19 +66,24 @@ impl Recovery {
             if self.is_dry_run {
                 return Ok(DRY_RUN.to_owned());
             }
-            let swap = Swap::begin(&config)?;
+            let build = async |cluster: InitialCluster, me| {
+                let (swap, state) = (Swap::begin(&config)?, State::joining(&cluster));
+                found(&swap.staged, (cluster, me), (state, None), seed()).await?;
+                Ok::<_, Box<dyn Error>>(swap)
+            };
+            // This fails on a full or read-only disk, before the cluster has removed the old member.
+            let (mut swap, mut me) = (build(cluster.clone(), place.id).await?, place.id);
             // A restored cluster needs this member's vote before it can commit anything, including a replacement.
-            let (cluster, me) =
-                match clusters.iter().flat_map(|cluster| cluster.members.values()).any(has_started) {
-                    false if is_current => return Err(
-                        "this member may have voted, and the cluster has no quorum to replace it; start it"
-                            .into(),
-                    ),
-                    false => (cluster.clone(), place.id),
-                    true => self.apply(cluster, place, timeout).await?,
-                };
-            let state = State::joining(&cluster);
-            found(&swap.staged, (cluster, me), (state, None), seed()).await?;
+            if clusters.iter().flat_map(|cluster| cluster.members.values()).any(has_started) {
+                let (cluster, id) = self.apply(cluster, place, timeout).await?;
+                drop(swap);
+                (swap, me) = (build(cluster, id).await?, id);
+            } else if is_current {
+                return Err(
+                    "this member may have voted, and the cluster has no quorum to replace it; start it"
+                        .into(),
+                );
+            }
             self.commit(swap)?;
             Ok(format!("Done. Start this member, which now has the ID {me}."))
         })
@@ -88,7 +106,7 @@ impl Recovery {
         survey.print();
         match &survey.clusters()[..] {
             [] => Err("no other member responds, so nothing was changed; start one, or see docs/disaster-recovery.md".into()),
-            [first, rest @ ..] if rest.iter().any(|other| other.id != first.id) => {
+            all if all.iter().any(|one| all.iter().any(|other| are_split(one, other))) => {
                 Err("the peers run different clusters, so nothing was changed; stop those with the wrong data".into())
             }
             _ => Ok(survey),

@@ -13,11 +13,13 @@ mod swap;
 
 pub use restore::Backup;
 
+use crate::bootstrap::place_in;
 use crate::dependencies::{dialer, for_offline_use};
 use crate::owner::Owner;
 use crate::serve::Encryption;
 use detcd_engine::replacement::final_urls;
 use detcd_flags::{FirstMembers, Settings};
+use detcd_member::config::listed;
 use detcd_member::disk::data_dir::DataDirError;
 use detcd_member::member::StartError;
 use detcd_member::member::offline::{self, Summary};
@@ -36,6 +38,8 @@ use swap::Swap;
 pub type Outcome<'a, T = String> = LocalBoxFuture<'a, Result<T, Box<dyn Error>>>;
 
 const DRY_RUN: &str = "Dry run: nothing was changed.";
+const REMOVED: &str = "this member was removed from its cluster; run `detcd recover join`, or see \
+                       docs/disaster-recovery.md#undoing-a-recovery if it has the better data";
 
 /// A stopped member.
 pub struct Recovery {
@@ -69,7 +73,7 @@ impl Recovery {
                     .into_iter()
                     .chain(keys.into_iter().flatten()),
             );
-            let user = owner.user().map(|user| format!(", for user {user}")).unwrap_or_default();
+            let user = owner.user().map(|user| format!(", for UID {user}")).unwrap_or_default();
             println!("Member {}, in {}{user}.", config.name, config.data_dir.display());
             let dialer = dialer(&settings, &Encryption::of(&settings)?.peers)?;
             let found = inspect(&settings, &dialer).await?;
@@ -82,12 +86,14 @@ impl Recovery {
     /// Fails if the directory is unreadable, or does not fit the settings.
     pub fn check(&self) -> Result<String, Box<dyn Error>> {
         let config = &self.settings.server;
+        self.require_own_directory()?;
         let verdict = match &self.found {
+            Ok(found) if found.is_removed => return Err(REMOVED.into()),
             Ok(found) if standalone::is_leftover(&self.settings, found) => match found.is_unused {
                 true => "This is an unused standalone member. The next start sets it aside.",
                 false => return Err(standalone::conflict(&self.settings, found).into()),
             },
-            Ok(found) if config.initial_cluster.len() > 1 && crate::bootstrap::place_in(&found.cluster, config).is_none() => {
+            Ok(found) if config.initial_cluster.len() > 1 && place_in(&found.cluster, config).is_none() => {
                 return Err("the directory's cluster has no member with the configured peer URLs; correct the configuration, or see \
                             docs/disaster-recovery.md#split-cluster".into());
             }
@@ -96,6 +102,19 @@ impl Recovery {
             Err(_) => return Err("the member cannot start from this directory alone; see docs/disaster-recovery.md#member-data-loss".into()),
         };
         Ok(verdict.to_owned())
+    }
+
+    /// Fails if the directory's cluster knows the configured peer URLs as those of another member.
+    fn require_own_directory(&self) -> Result<(), String> {
+        let Ok(Summary { member, cluster, .. }) = &self.found else { return Ok(()) };
+        match (cluster.members.get(member), place_in(cluster, &self.settings.server)) {
+            (Some(stored), Some(configured)) if final_urls(stored) != final_urls(configured) => Err(format!(
+                "this directory belongs to {}, but the configuration is that of {}; correct the configuration or the mount",
+                listed([stored].into_iter()),
+                listed([configured].into_iter())
+            )),
+            _ => Ok(()),
+        }
     }
 
     /// The peer URLs of the other members, from both the settings and the directory, because either may be out of date.
@@ -128,6 +147,12 @@ impl Recovery {
     }
 
     fn commit(&self, swap: Swap) -> Result<(), String> {
+        if self.owner.user().is_none() && rustix::process::geteuid().is_root() {
+            let dir = self.settings.server.data_dir.display();
+            println!(
+                "The files belong to root. If the member runs as another user, run `chown -R USER {dir}`."
+            );
+        }
         if let Some(kept) = swap.commit(self.owner)? {
             println!("The old data is in {}. Delete it once the cluster is healthy.", kept.display());
         }

@@ -1,7 +1,7 @@
 //! `detcd recover quorum`.
 
 use super::swap::Swap;
-use super::{DRY_RUN, Outcome, Recovery};
+use super::{DRY_RUN, Outcome, REMOVED, Recovery};
 use crate::dependencies::for_offline_use;
 use detcd_member::config::{has_started, listed};
 use detcd_member::member::offline;
@@ -22,8 +22,12 @@ impl Recovery {
             if super::standalone::is_leftover(&self.settings, found) {
                 return Err("this directory holds a standalone member, not the configured cluster; choose another member".into());
             }
+            self.require_own_directory()?;
+            if found.is_removed && !self.is_forced {
+                return Err(REMOVED.into());
+            }
             let others = || found.cluster.members.values().filter(|other| other.id != found.member);
-            if found.is_only_voter && !others().any(has_started) {
+            if found.is_only_voter && !found.is_removed && !others().any(has_started) {
                 return Ok(format!("It is already the only voter, so nothing was changed. {NEXT_STEP}"));
             }
             self.require_others_stopped().await?;

@@ -5,10 +5,13 @@ use super::{DRY_RUN, Outcome, Recovery};
 use crate::bootstrap::first_cluster;
 use crate::dependencies::seed;
 use crate::restore::{first_state, found, read};
+use detcd_engine::membership::InitialCluster;
+use detcd_engine::replacement::final_urls;
 use detcd_engine::survivor::revision_jump;
 use detcd_member::clock::unix_secs;
-use detcd_member::config::ServerConfig;
+use detcd_member::config::{ServerConfig, listed};
 use detcd_net::discovery;
+use std::collections::BTreeSet;
 use std::path::PathBuf;
 
 /// A snapshot file to restore.
@@ -50,6 +53,16 @@ impl Recovery {
                 Vec::from_iter(config.initial_cluster.keys().cloned()).join(", "),
                 state.store().revision()
             );
+            let urls =
+                |cluster: &InitialCluster| BTreeSet::from_iter(cluster.members.values().map(final_urls));
+            if let Some(old) =
+                self.found.iter().find(|old| !old.is_unused && urls(&old.cluster) != urls(&cluster))
+            {
+                println!(
+                    "Warning: the old directory has other members: {}. To keep those, repeat this with --initial-cluster.",
+                    listed(old.cluster.members.values())
+                );
+            }
             if self.is_dry_run {
                 return Ok(DRY_RUN.to_owned());
             }

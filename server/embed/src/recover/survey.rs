@@ -56,16 +56,13 @@ impl Survey {
 }
 
 async fn probe(url: &Url, dialer: &DialPeers) -> Peer {
-    if url.host().is_some() {
-        match timeout(dialer.setup_timeout(), TcpStream::connect(url.address())).await {
-            Ok(Ok(_)) => {}
-            Ok(Err(error)) => return Peer::Down(error.to_string()),
-            Err(_) => return Peer::Down("timed out".to_owned()),
-        }
-    }
     match ask(url, dialer).await {
         Ok(cluster) => cluster.map_or(Peer::Empty, Peer::Runs),
-        Err(cause) if url.host().is_some() => Peer::Unknown(cause),
-        Err(cause) => Peer::Down(cause),
+        Err(cause) if url.host().is_none() => Peer::Down(cause),
+        Err(cause) => match timeout(dialer.setup_timeout(), TcpStream::connect(url.address())).await {
+            Ok(Ok(_)) => Peer::Unknown(cause),
+            Ok(Err(error)) => Peer::Down(error.to_string()),
+            Err(_) => Peer::Down("timed out".to_owned()),
+        },
     }
 }

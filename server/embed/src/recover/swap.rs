@@ -3,6 +3,7 @@
 //! ```text
 //! <data-dir>/member/                   the member that starts
 //! <data-dir>/recover.tmp/member/       its successor, while that is built
+//! <data-dir>/replaced-TIME.swap/       one of the two, during the swap
 //! <data-dir>/replaced-TIME/member/     its predecessor
 //! <wal-dir>/recovered-TIME/            the successor's WAL, with --wal-dir
 //! ```
@@ -59,9 +60,9 @@ impl Swap {
                 config.wal_dir.as_ref().map(|wal| wal.join(format!("{RECOVERED_PREFIX}{time}"))),
             )
         };
-        let mut unused = (unix_secs()..)
-            .map(names)
-            .filter(|(kept, wal)| !wal.iter().chain([kept]).any(|path| path.exists()));
+        let mut unused = (unix_secs()..).map(names).filter(|(kept, wal)| {
+            !wal.iter().chain([kept, &kept.with_extension("swap")]).any(|path| path.exists())
+        });
         let (kept, wal_dir) = unused.next().expect("the range is endless");
         let staged = ServerConfig { data_dir: dir.join("recover.tmp"), wal_dir, ..config.clone() };
         let swap = Swap { staged, dir, kept, lock };
@@ -87,7 +88,7 @@ impl Swap {
         if data_dir.exists() { fs::remove_dir_all(data_dir) } else { Ok(()) }
     }
 
-    /// Begins the successor as a copy of the member.
+    /// Begins the successor as a copy of the member, without the marker of its removal.
     pub(super) fn copy_member(&self) -> Result<(), String> {
         let (from, to) = (self.dir.join("member"), self.staged.data_dir.join("member"));
         let copy = || {
@@ -98,7 +99,9 @@ impl Swap {
                 sync(&wal.join(".."))?;
             }
             let mut parts = ["wal", "snap", "values", ""].into_iter().filter(|part| from.join(part).exists());
-            parts.try_for_each(|part| copy_files(&from.join(part), &to.join(part)))
+            parts.try_for_each(|part| copy_files(&from.join(part), &to.join(part)))?;
+            let marker = to.join("removed");
+            if marker.exists() { fs::remove_file(marker) } else { Ok(()) }
         };
         copy().map_err(|error| {
             format!(
@@ -120,16 +123,17 @@ impl Swap {
     }
 
     fn exchange(&self) -> io::Result<Option<PathBuf>> {
-        let (live, other) = (self.dir.join("member"), self.kept.join("member"));
+        let aside = self.kept.with_extension("swap");
+        let (live, other) = (self.dir.join("member"), aside.join("member"));
         // The new name must be durable before the old member moves in, or a later run could delete it.
-        fs::rename(&self.staged.data_dir, &self.kept)?;
+        fs::rename(&self.staged.data_dir, &aside)?;
         self.lock.sync_all()?;
         let had_member = live.symlink_metadata().is_ok();
         match (had_member, other.exists()) {
             (true, true) => match renameat_with(CWD, &live, CWD, &other, RenameFlags::EXCHANGE) {
                 // File systems such as NFS cannot exchange.
                 Err(Errno::INVAL | Errno::NOSYS | Errno::NOTSUP) => {
-                    let new = self.kept.join("member.new");
+                    let new = aside.join("member.new");
                     [(&other, &new), (&live, &other), (&new, &live)]
                         .into_iter()
                         .try_for_each(|(from, to)| fs::rename(from, to))?;
@@ -143,7 +147,8 @@ impl Swap {
         if detcd_frontend::standby::is_marked(&self.dir) {
             fs::remove_file(self.dir.join("standby"))?;
         }
-        if had_member { sync(&self.kept) } else { fs::remove_dir(&self.kept) }?;
+        sync(&aside)?;
+        if had_member { fs::rename(&aside, &self.kept) } else { fs::remove_dir(&aside) }?;
         self.lock.sync_all()?;
         Ok(had_member.then(|| self.kept.clone()))
     }

@@ -29,7 +29,7 @@ pub(super) fn make(dir: &Path, link: &Path) -> io::Result<()> {
     let dir = dir.canonicalize()?;
     if let Some(entry) = fs::read_dir(&dir)?.next() {
         let problem = format!(
-            "{} (--wal-dir) is not empty: it contains {}; empty it or use another directory",
+            "{} (--wal-dir) is not empty: it contains {}; empty it, use another directory, or run `detcd recover join`",
             dir.display(),
             entry?.path().display()
         );

@@ -116,8 +116,8 @@ pub trait File: Send + Sync + fmt::Debug {
 
 /// What to do about a member whose files lost something that it needs: the end of every text that says so.
 pub const NEXT_STEP_OF_A_LOSS: &str = "the member cannot run without the data that it acknowledged: leave it \
-     stopped; in a multi-member cluster, replace it; in a single-member cluster, restore a backup or a copy of \
-     the whole data directory, or try `detcd util salvage` (see docs/disaster-recovery.md#member-data-loss)";
+     stopped; in a multi-member cluster, replace it with `detcd recover join --force`; in a single-member cluster, \
+     restore a backup or a copy of the whole data directory, or try `detcd util salvage` (see docs/disaster-recovery.md#member-data-loss)";
 
 /// An operation on a file or directory that failed, with its name: what a log line needs.
 #[derive(Debug, thiserror::Error)]

@@ -1,6 +1,7 @@
 //! The checks for what makes the cluster slow or unavailable now.
 
 use super::finding::{count_voters, is_running, reports, size};
+use crate::diagnostics::UNKNOWN_CALLER;
 use crate::pb::detcdpb::{ExaminedMember, Finding, MemberReport, Timing};
 
 const SLOW_DISK_MS: u64 = 50;
@@ -74,7 +75,11 @@ fn availability(members: &[ExaminedMember]) -> Vec<Finding> {
                 "wait if it is still joining; otherwise check its log, its peer URL and the peer certificates",
             )
         } else {
-            let remedy = "start it, or check its log, the firewall and the peer certificates; if its data is lost, run `detcd ctl member replace`";
+            let remedy = if member.error.contains(UNKNOWN_CALLER) {
+                "unless it is still catching up, it runs another cluster, as after a restore; see docs/disaster-recovery.md#split-cluster"
+            } else {
+                "start it, or check its log, the firewall and the peer certificates; if its data is lost, run `detcd ctl member replace`"
+            };
             Finding::warning(
                 "member_down",
                 &format!("its peer URL does not respond: {}", member.error),

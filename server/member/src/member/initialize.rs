@@ -35,6 +35,8 @@ pub(super) struct Opening {
     pub(super) is_survivor: bool,
     /// The survivor begins a replacement of each of them.
     pub(super) keeps_places: bool,
+    /// The directory of a removed member is opened too.
+    pub(super) ignores_removal: bool,
     pub(super) limits: Limits,
 }
 
@@ -57,6 +59,7 @@ impl Opening {
             first: None,
             is_survivor: false,
             keeps_places: false,
+            ignores_removal: false,
             limits,
         }
     }
@@ -74,7 +77,7 @@ pub(super) async fn lock(
     }
     let data_dir = DataDir::lock(disk, dir).await?;
     let meta = match (data_dir.read_meta().await?, &opening.first) {
-        (Some(Meta { member, .. }), _) if data_dir.is_retired().await? => {
+        (Some(Meta { member, .. }), _) if !opening.ignores_removal && data_dir.is_retired().await? => {
             data_dir.release().await;
             return Err(StartError::Removed { dir: dir.clone(), member });
         }

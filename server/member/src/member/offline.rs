@@ -34,6 +34,8 @@ pub struct Summary {
     pub is_only_voter: bool,
     /// No client has written a key, or holds a lease, user or role.
     pub is_unused: bool,
+    /// Its log or a peer has told it so.
+    pub is_removed: bool,
 }
 
 fn opening(config: &ServerConfig) -> Opening {
@@ -51,7 +53,7 @@ pub fn inspect<'a>(
     deps: &'a Deps,
 ) -> LocalBoxFuture<'a, Result<Summary, StartError>> {
     Box::pin(async move {
-        let opening = opening(config);
+        let opening = Opening { ignores_removal: true, ..opening(config) };
         let (data_dir, meta) = lock(&opening, &deps.disk, 0).await?;
         let summary = summarize(&opening, deps, &data_dir, meta).await;
         data_dir.release().await;
@@ -88,6 +90,7 @@ async fn summarize(
         has_data: !state.is_joining() && !me.member.is_witness(),
         is_only_voter: [&recovered.meta, &last].iter().all(|meta| meta.voters.iter().eq([&me.member])),
         is_unused: state.is_unused(),
+        is_removed: data_dir.is_retired().await?,
     })
 }
 

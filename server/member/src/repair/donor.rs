@@ -1,8 +1,8 @@
 //! The serving side of the Repair service. It only uses this member's own copy, and never asks a third member.
 
-use super::peers::UNKNOWN_CALLER;
 use super::{Repairer, VALUES_MAX, entries};
 use crate::callers::Proof;
+use crate::diagnostics::UNKNOWN_CALLER;
 use crate::doctor;
 use crate::peer::pb::fetch_request::Wanted;
 use crate::peer::pb::fetched_value::Outcome;

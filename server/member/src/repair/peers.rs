@@ -10,8 +10,6 @@ use futures_util::StreamExt;
 use std::io;
 use std::sync::Arc;
 
-pub(super) const UNKNOWN_CALLER: &str = "unknown cluster, member or incarnation";
-
 #[derive(Clone, Debug)]
 pub(crate) struct Peers {
     pub(crate) transport: Arc<dyn Transport>,
