@@ -37,6 +37,7 @@ EXPORTED_FROM = {
     "bytes::bytes::": "",
     "bytes::bytes_mut::": "bytes::",
     "core::sync::atomic::": "std::sync::atomic::",
+    "etcd_client::client::": "real_etcd_client::",
     "etcd_client::": "etcd_client::",
     "prometheus::registry::": "prometheus::",
     "std::io::": "io::",
