@@ -60,6 +60,11 @@ impl DedupWindow {
         id.boot < window.boot || id.boot == window.boot && window.was_applied(id.number)
     }
 
+    /// The boot and the number of the member's latest applied command.
+    pub(crate) fn latest(&self, member: MemberId) -> (u32, u64) {
+        self.by_member.get(&member).map_or((0, 0), |window| (window.boot, window.highest))
+    }
+
     /// A member is gone: none of its commands counts any more, so nothing needs to be known of them.
     pub(crate) fn forget(&mut self, member: MemberId) {
         self.by_member.remove(&member);

@@ -20,6 +20,7 @@ mod auth;
 mod auto_compaction;
 mod backlog;
 mod checkpoints;
+mod conflict;
 mod divergence;
 mod health;
 mod leadership;
@@ -62,6 +63,7 @@ use crate::watch::{DRAINED_BYTES_DUE, Hub, WatchInput};
 use auto_compaction::AutoCompactor;
 use backlog::Backlog;
 use checkpoints::Checkpoints;
+use conflict::Conflict;
 use divergence::ToldHashes;
 use health::Health;
 use leadership::Leadership;
@@ -130,8 +132,7 @@ pub struct Engine {
     has_log_room: bool,
     /// A write through another member exceeded this member's quota, and NOSPACE is not raised yet.
     needs_quota_alarm: bool,
-    /// Since when the leader's heartbeats have assumed entries that this member lacks.
-    log_lost_since: Option<Time>,
+    conflict: Option<Conflict>,
     told_hashes: ToldHashes,
     leadership: Leadership,
     health: Health,
@@ -218,7 +219,7 @@ impl Engine {
             received: Vec::new(),
             has_log_room: true,
             needs_quota_alarm: false,
-            log_lost_since: None,
+            conflict: None,
             told_hashes: ToldHashes::default(),
             leadership: Leadership::default(),
             health: Health::new(setup.leader_priority),
@@ -240,6 +241,9 @@ impl Engine {
         if meta.index > engine.checkpoints.written_index() {
             // The replayed entries may have changed the membership.
             engine.tell_members();
+        }
+        if setup.has_conflict {
+            engine.begin_conflict("this member found that before its last restart");
         }
         if setup.is_on_standby {
             engine.begin_standby();
@@ -301,6 +305,7 @@ impl Engine {
             is_index_full: self.is_index_full(),
             has_more_work: is_compacting || has_watch_work,
             is_on_standby: self.standby.is_some(),
+            has_conflict: self.conflict.is_some(),
             is_degraded: self.health.is_degraded,
             is_stale: std::mem::take(&mut self.health.is_stale),
         }

@@ -26,6 +26,8 @@ pub struct Setup {
     pub checkpoints_wanted: u8,
     /// `--leader-priority`.
     pub leader_priority: u64,
+    /// An earlier run has reported `Output::has_conflict`.
+    pub has_conflict: bool,
 }
 
 /// Something that happened to a member.
@@ -115,6 +117,8 @@ pub struct Output {
     pub is_on_standby: bool,
     /// Whether commits depend on the witness, as the leader last said.
     pub is_degraded: bool,
+    /// The member has met a second history. The server must record that on disk.
+    pub has_conflict: bool,
     /// The witness has just refused its vote, because this member lacks entries.
     pub is_stale: bool,
 }

@@ -15,6 +15,8 @@ pub mod simulation;
 
 pub mod auth;
 pub mod bbolt;
+#[doc(hidden)]
+pub mod cluster;
 pub mod codec;
 pub mod command;
 pub mod config;

@@ -29,6 +29,12 @@ pub struct Member {
 }
 
 impl Member {
+    /// Whether it has published its attributes.
+    #[doc(hidden)]
+    pub fn has_started(&self) -> bool {
+        !self.name.is_empty() || !self.client_urls.is_empty()
+    }
+
     /// One that has yet to start.
     pub fn new(id: MemberId, peer_urls: Vec<String>, is_learner: bool) -> Member {
         Member {

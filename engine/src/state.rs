@@ -78,6 +78,14 @@ pub struct StateView {
 }
 
 impl StateView {
+    /// Whether no client has written a key, changed auth or holds a lease.
+    #[doc(hidden)]
+    pub fn is_unused(&self) -> bool {
+        self.mvcc.revision() == 1
+            && self.leases.is_empty()
+            && self.auth.revision() == Auth::default().revision()
+    }
+
     /// The store.
     pub fn store(&self) -> &View {
         &self.mvcc
@@ -112,14 +120,6 @@ impl PartialEq for StateView {
 }
 
 impl State {
-    /// Whether no client has written a key, changed auth or holds a lease.
-    #[doc(hidden)]
-    pub fn is_unused(&self) -> bool {
-        self.mvcc.revision() == 1
-            && self.leases.is_empty()
-            && self.auth.revision() == Auth::default().revision()
-    }
-
     /// The state that every member of a new cluster starts from.
     pub fn first(cluster: &InitialCluster) -> State {
         State {

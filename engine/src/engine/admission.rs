@@ -22,6 +22,9 @@ const COUNTED_READ_BYTES_MIN: u64 = 4096;
 impl Engine {
     /// Some clients would rather not be answered by a member without a leader (`hasleader`).
     pub(super) fn admit_caller(&self, require_leader: bool) -> Result<(), RequestError> {
+        if self.conflict.is_some() {
+            return Err(RequestError::Corrupt);
+        }
         let is_refused = require_leader && (self.raft.leader().is_none() || self.is_left_behind());
         if is_refused { Err(RequestError::NoLeader) } else { Ok(()) }
     }

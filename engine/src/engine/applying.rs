@@ -152,8 +152,7 @@ impl Engine {
     }
 
     fn is_own(&self, proposal: &Proposal) -> bool {
-        let id = proposal.id;
-        id.member == self.config.member && id.boot == self.config.boot
+        proposal.id == self.own_id(proposal.id.number)
     }
 
     fn answer_applied(

@@ -122,6 +122,10 @@ impl Engine {
     }
 
     fn compare_hashes(&mut self, index: u64) {
+        // The difference is known, and the majority need not be right.
+        if self.conflict.is_some() {
+            return;
+        }
         let told = &self.told_hashes.by_index[&index];
         let own = told[&self.config.member];
         let Some((other, hash)) = told.iter().find(|(_, hash)| **hash != own) else { return };

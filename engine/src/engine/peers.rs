@@ -6,13 +6,11 @@ use crate::command::{self, Command, Proposal};
 use crate::effects::{LogLost, SnapshotVerdict};
 use crate::ids::{CommandId, Incarnation, MemberId};
 use crate::peer_message::{PeerBody, PeerMessage};
-use crate::raft::{RaftMessage, RaftMessageKind, StepRefused};
+use crate::raft::{RaftMessage, StepRefused};
 use crate::request::RequestError;
 use crate::snapshot::{ReceivedSnapshot, meta_of};
 use bytes::Bytes;
 
-/// In election timeouts: how long a leader must count on entries that are not here, with nothing else coming from it.
-const LOG_LOST_AFTER_TIMEOUTS: u64 = 10;
 /// What to do about a directory that is not the one that the cluster knows.
 const NEXT_STEP_OF_REPLACED: &str =
     "remove the member and add it again (see docs/disaster-recovery.md#member-data-loss)";
@@ -86,25 +84,21 @@ impl Engine {
         if from.is_witness() {
             self.note_witness_vote(&message);
         }
-        let is_of_the_leader = message.kind == RaftMessageKind::Heartbeat && message.term >= self.raft.term();
-        match self.raft.step(from, message) {
-            Ok(()) if is_of_the_leader => self.log_lost_since = None,
-            Ok(()) => {}
-            Err(refused) => {
-                probe!("message_refused");
-                if let StepRefused::LogLost { from: leader, commit: acknowledged, last_index } = refused {
-                    self.note_lost_log(LogLost { leader, acknowledged, last_index });
-                }
-                self.refuse(from, refused.to_string());
-            }
+        if let Err(reason) = self.check_history(from, &message) {
+            return self.refuse(from, reason);
         }
-    }
-
-    /// One such heartbeat may come of anything. Where nothing else comes from the leader for long, the member ends.
-    fn note_lost_log(&mut self, lost: LogLost) {
-        let since = *self.log_lost_since.get_or_insert(self.now);
-        if self.now.ms_since(since) >= LOG_LOST_AFTER_TIMEOUTS * self.config.election_timeout_ms {
-            self.effects.log_lost = Some(lost);
+        if let Err(refused) = self.raft.step(from, message) {
+            probe!("message_refused");
+            match refused {
+                // I28. The leader may fail right after this message, and no other member has the proof.
+                StepRefused::LogLost { from: leader, commit: acknowledged, last_index } => {
+                    self.raft.quarantine();
+                    self.effects.log_lost = Some(LogLost { leader, acknowledged, last_index });
+                }
+                StepRefused::AckBeyondLog { .. } => self.raise_alarm_for(from),
+                _ => {}
+            }
+            self.refuse(from, refused.to_string());
         }
     }
 
@@ -254,17 +248,11 @@ impl Engine {
             ));
         }
         self.check_readable_state(&received.state).map_err(|too_new| too_new.to_string())?;
-        let index = meta.index;
-        let (applied, revision) = (self.state.applied().0, self.state.mvcc.revision());
-        let (theirs, from) = (received.state.mvcc.revision(), received.message.from);
-        // I19
-        if index > applied && theirs < revision {
-            return Err(format!(
-                "snapshot from member {from} at index {index} has revision {theirs}, but this member already \
-                 has revision {revision} at index {applied}: the two have data from different histories of this \
-                 cluster; identify the member with the wrong data, then {NEXT_STEP_OF_REPLACED}"
-            ));
+        let from = received.message.from;
+        if meta.index > self.state.applied().0 {
+            self.compare_snapshot(from, &received.state);
         }
+        self.check_history(from, announcement)?;
         self.raft.install(from, announcement.clone()).map_err(|refused| refused.to_string())
     }
 }

@@ -39,6 +39,8 @@ pub(super) struct Proposals {
     buffer: BytesMut,
     /// Of this member's commands, in this boot.
     last_number: u64,
+    /// The boot in command IDs, if it is above this member's own count.
+    adopted_boot: u32,
     /// Raft took no more at the last try. What changes that (an acknowledgement, a new leader) comes as an input.
     is_refused: bool,
     /// The next change of members was looked at, and waits for time to pass or for an acknowledgement.
@@ -66,6 +68,7 @@ impl Proposals {
             cancelled: Vec::new(),
             buffer: BytesMut::with_capacity(BUFFER_BYTES),
             last_number: 0,
+            adopted_boot: 0,
             is_refused: false,
             is_change_deferred: false,
             value_reads: VecDeque::new(),
@@ -144,6 +147,7 @@ impl Engine {
             Ok(Some(alarm)) => (Caller::Member, Command::AlarmActivate(alarm), Some(RequestError::NoSpace)),
             Err(refusal) => return self.push_reply(id, Err(refusal)),
         };
+        self.skip_used_ids();
         let number = self.proposals.next_number();
         let read_bytes = self.state.read_bytes(&caller, &command);
         let command = self.encode_own(number, caller, command);
@@ -157,6 +161,18 @@ impl Engine {
         self.proposals.push(self.own_id(number), self.now, command);
     }
 
+    /// An old image of the disk has an old boot count, so the cluster would drop this member's commands as repeats. The skip is
+    /// random, because commands of earlier runs may still be in flight.
+    fn skip_used_ids(&mut self) {
+        let (boot, number) = self.state.window.latest(self.config.member);
+        if (boot, number) > (self.own_id(0).boot, self.proposals.last_number) {
+            self.proposals.adopted_boot = boot;
+            // No member counts that far, and a peer's command must not cause an overflow.
+            let used = number.min(u64::MAX / 2).max(self.proposals.last_number);
+            self.proposals.last_number = used + self.random.below(1 << 40);
+        }
+    }
+
     /// Proposes something of this member's own accord. Nobody waits for it, and it may be lost: who proposes it
     /// looks again later.
     pub(super) fn propose_own(&mut self, command: Command) {
@@ -166,10 +182,14 @@ impl Engine {
 
     /// Of this member, in this boot.
     pub(super) fn own_id(&self, number: u64) -> CommandId {
-        CommandId { member: self.config.member, boot: self.config.boot, number }
+        CommandId {
+            member: self.config.member,
+            boot: self.config.boot.max(self.proposals.adopted_boot),
+            number,
+        }
     }
 
-    fn encode_own(&mut self, number: u64, caller: Caller, command: Command) -> Encoded {
+    pub(super) fn encode_own(&mut self, number: u64, caller: Caller, command: Command) -> Encoded {
         let proposal = Proposal { id: self.own_id(number), caller, command };
         let bytes = encode(&mut self.proposals.buffer, &proposal);
         Encoded::new(bytes, &proposal.command)
@@ -193,7 +213,7 @@ impl Engine {
         } else if let Some(leader) = self.raft.leader() {
             self.forward(leader);
             for numbers in cancelled.chunks(CANCELLED_AT_ONCE) {
-                let body = PeerBody::CancelForward { boot: self.config.boot, numbers: numbers.to_vec() };
+                let body = PeerBody::CancelForward { boot: self.own_id(0).boot, numbers: numbers.to_vec() };
                 let message = self.address(leader, body);
                 self.effects.send.push(message);
             }

@@ -261,12 +261,23 @@ impl Engine {
             probe!("read_index_sent_to_non_leader");
             return;
         };
+        if !self.raft.may_read_at(index) {
+            return;
+        }
         let last = self.reads.last_attempt;
         let round = self.reads.round.take_if(
             |round| matches!(round.question, Question::Leader(first) if (first..=last).contains(&attempt)),
         );
         probe!("late_read_index_response_ignored", round.is_none());
         if let Some(round) = round {
+            // I29: a leader has committed everything that was applied before it was asked.
+            if index < round.applied {
+                let evidence = format!(
+                    "the leader has committed up to entry {index}, and this member up to {}",
+                    round.applied
+                );
+                return self.begin_conflict(&evidence);
+            }
             self.confirm(index, round.reads);
         }
     }

@@ -25,6 +25,7 @@
 mod backpressure;
 mod catch_up;
 mod failover;
+mod history;
 mod members;
 mod output;
 mod pinned;
@@ -93,6 +94,9 @@ pub struct Driver {
     /// This member lets the others campaign first.
     is_reluctant: bool,
     is_congested: bool,
+    is_quarantined: bool,
+    /// A pre-vote can raise the commit index without the term. A leader from before its sender's term may lack those entries.
+    commit_term_min: u64,
     /// How much longer the election timer waits for slow votes.
     vote_ticks: usize,
     /// Since the last leader, syncing a term has taken more than half an election timeout.
@@ -241,6 +245,9 @@ impl Driver {
     fn step_checked(&mut self, from: MemberId, mut message: RaftMessage) -> Result<(), StepRefused> {
         let kind = message.kind;
         check_shape(self.me, from, &message)?;
+        if self.is_quarantined {
+            return Ok(());
+        }
         check_here(&self.raw.raft, from, &mut message)?;
         // A member that campaigns does not hear the leader, so it still counts as missing.
         if !matches!(kind, RaftMessageKind::PreVote | RaftMessageKind::Vote) {
@@ -267,6 +274,9 @@ impl Driver {
         }
         if kind == RaftMessageKind::PreVote {
             self.yield_to(from, &message);
+            if message.commit > self.committed() {
+                self.commit_term_min = self.commit_term_min.max(message.term - 1);
+            }
         }
         let result = self.step_throttled(from, message);
         self.note_role();
@@ -421,6 +431,9 @@ impl Driver {
     /// persisted: docs/raft-rs-hazards.md#elections-with-an-unpersisted-log.
     fn can_campaign(&self) -> bool {
         if self.me.is_witness() {
+            return false;
+        }
+        if self.is_quarantined {
             return false;
         }
         let raft = &self.raw.raft;

@@ -39,6 +39,8 @@ pub struct Fragments {
     /// Each is `None` while a corrupt record may have changed it.
     hard_state: Option<HardState>,
     last: Option<LogPosition>,
+    /// Where the last intact record of the latest segment ends.
+    pub end_offset: u64,
 }
 
 /// The end of a log, without gaps.
@@ -92,6 +94,7 @@ impl Fragments {
                 Err(_) => self.skip_gap(),
             }
         }
+        self.end_offset = chain.end_offset;
         // On a disk that is known to corrupt data, an invalid last record is not taken for a torn write.
         let used_bytes = (bytes.len() - zeros_at_end(bytes)) as u64;
         if used_bytes > chain.end_offset || (bytes.len() as u64) < segment_bytes {

@@ -4,10 +4,12 @@ use crate::{check_config, ctl, signals, systemd};
 use detcd_embed::lifecycle::{self, Host, Launch, RunError};
 use detcd_flags::{Invocation, Settings};
 use detcd_member::handle::MemberHandle;
+use detcd_member::member::MemberError;
 use detcd_net::resources;
 use detcd_telemetry::logging::{self, LeastLevel};
 use std::io;
-use std::process::ExitCode;
+use std::os::unix::process::CommandExt;
+use std::process::{Command, ExitCode};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use tokio::sync::Notify;
@@ -69,12 +71,29 @@ fn serve(settings: Settings, level: LeastLevel) -> Result<(), Box<dyn std::error
     match runtime.block_on(Box::pin(launch.run(&*process))) {
         Ok(()) => Ok(()),
         Err(RunError::Serve(error)) => Err(error),
+        Err(RunError::Fatal(failure @ (MemberError::LogLost(_) | MemberError::Removed))) => {
+            error!(%failure, "restarting to fetch the data from the other members");
+            logging::finish();
+            eprintln!("cannot restart detcd: {}; start it again", restart());
+            std::process::exit(1);
+        }
         Err(RunError::Fatal(failure)) => {
             error!(%failure, "the member stopped after a fatal error");
             logging::finish();
             // Without waiting for the runtime: one of its threads may be stuck.
             std::process::exit(1);
         }
+    }
+}
+
+/// Replaces this process with a new one that has the same PID and arguments. It returns only on failure.
+fn restart() -> std::io::Error {
+    let mut arguments = std::env::args_os();
+    match std::env::current_exe() {
+        Ok(program) => {
+            Command::new(program).arg0(arguments.next().unwrap_or_default()).args(arguments).exec()
+        }
+        Err(error) => error,
     }
 }
 

@@ -1,14 +1,15 @@
 //! Starts a member whose data directory is empty. Depending on `--initial-cluster-state`, it bootstraps a cluster or joins one.
 
+use detcd_engine::cluster::start::{self, Founder, Peer, Start};
 use detcd_engine::config::Config;
-use detcd_engine::ids::{ClusterId, MemberId};
+use detcd_engine::ids::MemberId;
 use detcd_engine::membership::{self, InitialCluster, member_id};
 use detcd_engine::random::Random;
-use detcd_engine::replacement::final_urls;
 use detcd_flags::{FirstMembers, Settings};
 use detcd_frontend::peers;
 use detcd_member::clock::RealClock;
-use detcd_member::config::{InitialClusterState, JoinError, ServerConfig, has_started, sorted_texts};
+use detcd_member::config::{InitialClusterState, JoinError, ServerConfig, sorted_texts};
+use detcd_member::disk::data_dir::DataDir;
 use detcd_member::disk::wal::SEGMENT_BYTES;
 use detcd_member::member::{Applicant, Deps, Member, MemberConfig, Options};
 use detcd_member::peer::grpc::Dial;
@@ -16,7 +17,7 @@ use detcd_member::peer::race::first_success;
 use detcd_member::url::Url;
 use detcd_net::dial::DialPeers;
 use detcd_net::listen::Bound;
-use detcd_net::members::members_at;
+use detcd_net::members::peer_at;
 use detcd_net::{discovery, peer_urls};
 use futures_util::stream::{FuturesUnordered, StreamExt};
 use std::error::Error;
@@ -27,7 +28,7 @@ use tracing::{info, warn};
 /// Between two requests to a founder that `--strict-bootstrap` waits for.
 const RETRY: Duration = Duration::from_secs(1);
 
-/// Starts the member in a new directory. `seed` as in `member::start`.
+/// Starts the member in a new directory. `None` if a data directory has appeared meanwhile, as on a volume that was mounted late.
 pub(crate) async fn first_start(
     settings: &Settings,
     options: Options,
@@ -35,7 +36,7 @@ pub(crate) async fn first_start(
     dialer: &DialPeers,
     listeners: &[Bound],
     seed: u64,
-) -> Result<Member, Box<dyn Error>> {
+) -> Result<Option<Member>, Box<dyn Error>> {
     let config = &discovery::listed(settings).await?;
     if let FirstMembers::InDns { domain, .. } = &settings.first_members
         && settings.peer_tls.settings.trusted_ca.is_none()
@@ -43,25 +44,67 @@ pub(crate) async fn first_start(
         // Whoever could forge the records could show a good certificate of their own host.
         dialer.tls().expect_name(domain.trim_end_matches('.'));
     }
-    let begin = |(initial_cluster, me): (InitialCluster, MemberId)| MemberConfig {
-        engine: Config { member: me, cluster: initial_cluster.id, ..config.engine() },
+    let appears = async {
+        while !matches!(DataDir::is_begun(&*deps.disk, &config.data_dir).await, Ok(true)) {
+            sleep(RETRY).await;
+        }
+    };
+    let Place { cluster, me, is_founder } = tokio::select! {
+        biased;
+        place = Box::pin(find_place(settings, config, &deps, dialer, listeners, seed)) => place?,
+        () = appears => return Ok(None),
+    };
+    let config = MemberConfig {
+        engine: Config { member: me, cluster: cluster.id, ..config.engine() },
         data_dir: config.data_dir.clone(),
-        initial_cluster,
+        initial_cluster: cluster,
         wal_segment_bytes: SEGMENT_BYTES,
     };
+    Ok(Some(if is_founder {
+        options.start(config, deps, seed).await?
+    } else {
+        options.join(config, deps, seed).await?
+    }))
+}
+
+struct Place {
+    cluster: InitialCluster,
+    me: MemberId,
+    is_founder: bool,
+}
+
+async fn find_place(
+    settings: &Settings,
+    config: &ServerConfig,
+    deps: &Deps,
+    dialer: &DialPeers,
+    listeners: &[Bound],
+    seed: u64,
+) -> Result<Place, Box<dyn Error>> {
     if config.initial_cluster_state == InitialClusterState::New {
         let (cluster, me) = first_cluster(config, settings.initial_witness.as_deref())?;
-        let is_founder = tokio::select! {
+        let (is_strict, rejoins) = (settings.is_strict_bootstrap, settings.rejoins);
+        let founder =
+            Founder { cluster: cluster.id, member: me, peer_urls: own_urls(config), is_strict, rejoins };
+        let start = tokio::select! {
             biased;
-            is_founder = is_founder(config, (cluster.id, me), settings.is_strict_bootstrap, dialer) => is_founder,
+            start = ask_founders(&founder, config, dialer) => start,
             () = peers::serve_bootstrap(listeners, dialer.tls()) => unreachable!("it serves until it is dropped"),
         };
-        if is_founder.or_else(|lost| if settings.rejoins { Ok(false) } else { Err(lost) })? {
-            return Ok(options.start(begin((cluster, me)), deps, seed).await?);
+        match start {
+            Start::Found => return Ok(Place { cluster, me, is_founder: true }),
+            Start::Fetch(cluster) => return Ok(Place { cluster, me, is_founder: false }),
+            Start::Refuse => return Err(JoinError::HasStarted { id: me }.into()),
+            Start::Join => {}
         }
     }
     let (cluster, me) = match settings.rejoins {
-        true => rejoined_cluster(config, &deps, Random::new(seed).next_u64()).await,
+        true => {
+            info!(
+                "the data directory is empty; asking the other members for a place in their cluster (--auto-rejoin)"
+            );
+            rejoined_cluster(config, deps, Random::new(seed).next_u64()).await
+        }
         false => running_cluster(config, dialer).await?,
     };
     if settings.initial_witness.as_ref() == Some(&config.name) && !me.is_witness() {
@@ -70,7 +113,7 @@ pub(crate) async fn first_start(
              `detcd ctl member add --witness`"
         ).into());
     }
-    Ok(options.join(begin((cluster, me)), deps, seed).await?)
+    Ok(Place { cluster, me, is_founder: false })
 }
 
 pub(crate) fn first_cluster(
@@ -83,14 +126,15 @@ pub(crate) fn first_cluster(
     Ok((cluster.with_witness(witness), if me == witness { me.to_witness() } else { me }))
 }
 
-async fn rejoined_cluster(config: &ServerConfig, deps: &Deps, nonce: u64) -> (InitialCluster, MemberId) {
-    info!(
-        "the data directory is empty; asking the other members for a place in their cluster (--auto-rejoin)"
-    );
+pub(crate) async fn rejoined_cluster(
+    config: &ServerConfig,
+    deps: &Deps,
+    nonce: u64,
+) -> (InitialCluster, MemberId) {
     let others = config.initial_cluster.iter().filter(|(name, _)| **name != config.name);
     let peers: Vec<_> =
         others.map(|(_, urls)| membership::Member::new(MemberId(0), sorted_texts(urls), false)).collect();
-    let peer_urls = sorted_texts(&config.initial_cluster[&config.name]);
+    let peer_urls = own_urls(config);
     let applicant = Applicant { peer_urls, nonce, request_timeout_ms: config.engine().request_timeout_ms };
     let (cluster, me) = applicant.apply(&peers, &*deps.transport, &*deps.clock).await;
     info!(member = %me, cluster = %cluster.id, "joining a running cluster");
@@ -98,42 +142,31 @@ async fn rejoined_cluster(config: &ServerConfig, deps: &Deps, nonce: u64) -> (In
 }
 
 /// The peer URLs of the others.
-fn others(config: &ServerConfig) -> Vec<Url> {
+pub(crate) fn others(config: &ServerConfig) -> Vec<Url> {
     let others = config.initial_cluster.iter().filter(|(name, _)| **name != config.name);
     let mut urls: Vec<Url> = others.flat_map(|(_, urls)| urls.clone()).collect();
     urls.sort();
     urls
 }
 
-/// Asks the other founders whether the cluster exists. Without this check, a majority that lost its data would bootstrap an
-/// empty cluster. With `is_strict`, every founder must respond. `false` means that this member has to join their cluster.
-///
-/// # Errors
-/// The cluster knows this member, so it has lost its data directory.
-async fn is_founder(
-    config: &ServerConfig,
-    (cluster_id, me): (ClusterId, MemberId),
-    is_strict: bool,
-    dialer: &DialPeers,
-) -> Result<bool, JoinError> {
+pub(crate) fn own_urls(config: &ServerConfig) -> Vec<String> {
+    config.initial_cluster.get(&config.name).map(|urls| sorted_texts(urls)).unwrap_or_default()
+}
+
+/// Collects responses until they suffice for a decision.
+async fn ask_founders(founder: &Founder, config: &ServerConfig, dialer: &DialPeers) -> Start {
     let others = config.initial_cluster.iter().filter(|(name, _)| **name != config.name);
-    let mut responses: FuturesUnordered<_> =
-        others.map(|(_, urls)| ask_founder(urls, is_strict, dialer)).collect();
-    while let Some(response) = responses.next().await {
-        let Some(cluster) = response else { continue };
-        if cluster.members.get(&me).is_some_and(has_started) {
-            return Err(JoinError::HasStarted { id: me });
+    let responses: FuturesUnordered<_> =
+        others.map(|(_, urls)| ask_founder(urls, founder.is_strict, dialer)).collect();
+    let (mut peers, mut responses) = (vec![Peer::Pending; responses.len()], responses.enumerate());
+    loop {
+        if let Some(start) = founder.decide(&peers) {
+            return start;
         }
-        // If this cluster has removed the ID, the old flags are being used for its replacement.
-        let must_join = match cluster.id == cluster_id {
-            true => !cluster.members.contains_key(&me),
-            false => is_strict || awaits(&cluster, config),
-        };
-        if must_join {
-            return Ok(false);
-        }
+        let (place, peer) =
+            responses.next().await.expect("a decision waits only for a peer that is still being asked");
+        peers[place] = peer;
     }
-    Ok(true)
 }
 
 /// The member that a cluster has at this member's peer URLs.
@@ -141,21 +174,14 @@ pub(crate) fn place_in<'a>(
     cluster: &'a InitialCluster,
     config: &ServerConfig,
 ) -> Option<&'a membership::Member> {
-    let own = sorted_texts(config.initial_cluster.get(&config.name)?);
-    cluster.members.values().find(|member| final_urls(member).iter().any(|url| own.contains(url)))
+    start::member_at(cluster, &own_urls(config))
 }
 
-/// Whether a cluster has added or replaced this member since it was founded. After a restore, its ID is not that of the flags.
-fn awaits(cluster: &InitialCluster, config: &ServerConfig) -> bool {
-    membership::cluster_id(cluster.members.keys().copied()) != cluster.id
-        && place_in(cluster, config).is_some_and(|place| !has_started(place))
-}
-
-async fn ask_founder(urls: &[Url], is_strict: bool, dialer: &DialPeers) -> Option<InitialCluster> {
+async fn ask_founder(urls: &[Url], is_strict: bool, dialer: &DialPeers) -> Peer {
     loop {
         let attempts = urls.iter().map(|url| ask(url, dialer)).collect();
         let errors = match first_success(&RealClock::start(), attempts).await {
-            Ok(cluster) => return cluster,
+            Ok(peer) => return peer,
             Err(errors) => errors,
         };
         for (url, error) in urls.iter().zip(errors) {
@@ -166,14 +192,14 @@ async fn ask_founder(urls: &[Url], is_strict: bool, dialer: &DialPeers) -> Optio
             }
         }
         if !is_strict {
-            return None;
+            return Peer::Unreachable;
         }
         sleep(RETRY).await;
     }
 }
 
-pub(crate) async fn ask(url: &Url, dialer: &DialPeers) -> Result<Option<InitialCluster>, String> {
-    let response = timeout(dialer.setup_timeout(), members_at(url.clone(), dialer)).await;
+pub(crate) async fn ask(url: &Url, dialer: &DialPeers) -> Result<Peer, String> {
+    let response = timeout(dialer.setup_timeout(), peer_at(url.clone(), dialer)).await;
     response
         .map_err(|_| format!("no response within {:?}", dialer.setup_timeout()))?
         .map_err(|error| error.to_string())
@@ -207,7 +233,7 @@ async fn cluster_at(
 ) -> Result<Result<(InitialCluster, MemberId), JoinError>, Option<JoinError>> {
     let address = format!("{url}/members");
     let cluster = match ask(&url, dialer).await {
-        Ok(Some(cluster)) => cluster,
+        Ok(Peer::Runs { cluster, .. }) => cluster,
         failed => {
             let error = failed.err().unwrap_or_else(|| "that member has no data yet".to_owned());
             warn!(address, error, "failed to get cluster response");

@@ -1,20 +1,22 @@
 //! Runs one member from its settings until it stops. The binary and [`Cluster`](crate::Cluster) both use this path.
 
 use crate::description::Description;
+use crate::recover::replaced::has_successor;
 use crate::serve::{self, Encryption, Listeners, Started};
 use crate::{dependencies, notices, start_line, startup};
 use detcd_flags::{CONFIG_FILE_BYTES_MAX, Settings};
-use detcd_member::disk::Disk;
+use detcd_member::disk::{Disk, DiskError};
 use detcd_member::handle::MemberHandle;
 use detcd_member::member::{Member, MemberError};
 use detcd_member::metrics::Metrics;
 use detcd_member::peer::grpc::PeerService;
 use detcd_member::timekeeper::Timekeeper;
 use detcd_member::{doctor, scrub};
-use futures_util::future::BoxFuture;
+use futures_util::future::{BoxFuture, select};
 use std::error::Error;
 use std::fs::File;
 use std::io::{self, Read};
+use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::oneshot;
@@ -25,6 +27,7 @@ pub use serve::Host;
 
 /// How often a member that is not ready logs what it waits for.
 const WAITING_LOG_INTERVAL: Duration = Duration::from_secs(5);
+const DIRECTORY_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// How long saving the times of revisions may delay the transfer of leadership at a stop.
 const SAVE_TIMEOUT: Duration = Duration::from_millis(500);
 
@@ -83,7 +86,8 @@ impl Launch {
         let listeners = Listeners::bind(&settings).await?;
         let encryption = Encryption::of(&settings)?;
         let (member, dialer) =
-            startup::start(&mut settings, disk, metrics, &encryption.peers, &listeners.peers).await?;
+            startup::start(&mut settings, Arc::clone(&disk), metrics, &encryption.peers, &listeners.peers)
+                .await?;
         let handle = member.handle();
         let sides = [&encryption.clients, &encryption.peers].map(Arc::clone);
         doctor::attach(
@@ -100,7 +104,13 @@ impl Launch {
             }
             interval_ms => scrub::damage_found(handle.clone(), member.files_at_rest(), interval_ms),
         };
-        let supervisor = tokio::spawn(supervise(member, corrupt, stop_requested, tell_removed, tell_failure));
+        let moved = Box::pin(directory_moved(disk, settings.server.data_dir.join("member/wal")));
+        let fault = Box::pin(async { select(corrupt, moved).await.factor_first().0 });
+        let (me, rejoins, config, peers) =
+            (handle.member_id(), settings.rejoins, settings.server.clone(), Arc::clone(&dialer));
+        let rejoins = Box::pin(async move { rejoins && has_successor(me, &config, &peers).await });
+        let supervisor =
+            tokio::spawn(supervise(member, fault, rejoins, stop_requested, tell_removed, tell_failure));
         let started = Started {
             removed,
             ready: wait_until_ready(handle.clone()),
@@ -115,6 +125,16 @@ impl Launch {
             },
         };
         Box::pin(serve::serve(&settings, listeners, encryption, started, host)).await
+    }
+}
+
+/// A write finds this by itself, but an idle member must not stay ready either.
+async fn directory_moved(disk: Arc<dyn Disk>, path: PathBuf) -> MemberError {
+    loop {
+        tokio::time::sleep(DIRECTORY_CHECK_INTERVAL).await;
+        if let Err(cause) = disk.pin(&path).await {
+            return DiskError { operation: "use", path, cause }.into();
+        }
     }
 }
 
@@ -147,7 +167,8 @@ async fn wait_until_ready(handle: MemberHandle) {
 /// Stops the member on request. Removal is a clean stop, as in etcd, so that a service manager does not restart the member.
 fn supervise(
     mut member: Member,
-    corrupt: BoxFuture<'static, MemberError>,
+    fault: BoxFuture<'static, MemberError>,
+    rejoins: BoxFuture<'static, bool>,
     mut stop_requested: oneshot::Receiver<()>,
     removed: oneshot::Sender<()>,
     failed: oneshot::Sender<MemberError>,
@@ -157,10 +178,16 @@ fn supervise(
         let failure = tokio::select! {
             biased;
             failure = member.failed() => Some(failure),
-            failure = corrupt => Some(failure),
+            failure = fault => Some(failure),
             _ = &mut stop_requested => None,
             () = timekeeper.run() => unreachable!("it runs until it is dropped"),
         };
+        if matches!(failure, Some(MemberError::Removed)) && rejoins.await {
+            // This marks the directory, which the next start sets aside.
+            member.stop().await;
+            _ = failed.send(MemberError::Removed);
+            return;
+        }
         match failure {
             None => _ = tokio::time::timeout(SAVE_TIMEOUT, timekeeper.save()).await,
             Some(failure @ MemberError::Removed) => {

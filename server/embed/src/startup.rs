@@ -2,7 +2,7 @@
 
 use crate::bootstrap::first_start;
 use crate::dependencies::{dependencies, seed};
-use crate::recover::standalone;
+use crate::recover::{replaced, standalone};
 use crate::{initial_flags, restore};
 use detcd_flags::{FirstMembers, Settings};
 use detcd_frontend::peers::serve_repair;
@@ -86,6 +86,7 @@ async fn restart_or_bootstrap(
     dialer: &DialPeers,
     peer_listeners: &[Bound],
 ) -> Result<Member, Box<dyn Error>> {
+    Box::pin(replaced::rejoin(settings, &deps, dialer)).await?;
     let (engine, data_dir) = (settings.server.engine(), settings.server.data_dir.clone());
     let options = member_options(settings);
     let started = match settings.is_survivor {
@@ -97,7 +98,15 @@ async fn restart_or_bootstrap(
             if settings.is_survivor {
                 warn!(data_dir = %dir.display(), "--force-new-cluster is ignored: the data directory is empty");
             }
-            Box::pin(first_start(settings, options, deps, dialer, peer_listeners, seed())).await
+            match Box::pin(first_start(settings, options, deps.clone(), dialer, peer_listeners, seed()))
+                .await?
+            {
+                Some(member) => Ok(member),
+                None => {
+                    warn!(data_dir = %dir.display(), "a data directory has appeared; mount its volume before starting the member");
+                    Box::pin(restart_or_bootstrap(settings, deps, dialer, peer_listeners)).await
+                }
+            }
         }
         restarted => {
             let restarted = restarted?;

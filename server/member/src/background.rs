@@ -9,6 +9,7 @@ use crate::peer::{Transport, snapshot};
 use crate::readers::Readers;
 use crate::storage::checkpoint::{CHECKPOINT, clean_up, frees_space, is_cleanup_due, write_manifest};
 use crate::storage::data_dir;
+use crate::storage::data_dir::Defect;
 use crate::storage::pending_reads::PendingReads;
 use crate::storage::snapshot_file::{self, SnapshotWriter};
 use crate::storage::value_store::{Caching, Unreadable, ValueStore, Verdict, WriteError};
@@ -172,7 +173,7 @@ impl Background {
             match error {
                 Some(error) if verdict == Some(Verdict::CompactedByPeer) => {
                     probe!("state_requested_for_compacted_value");
-                    data_dir::request_refetch(&*disk, &member_dir).await?;
+                    data_dir::record_defect(&*disk, &member_dir, Defect::CompactedValue).await?;
                     let cause =
                         io::Error::other(format!("{}; the next start fetches their state", error.cause));
                     return Err(DiskError { cause, ..error }.into());
@@ -205,6 +206,17 @@ impl Background {
                 events
                     .send(StorageEvent::Collected(store.collect(&unused).await?.unwrap_or_default()).into()),
             );
+            Ok(())
+        });
+    }
+
+    /// I28: makes a defect durable, and only then ends the member with `failure`.
+    pub(crate) fn record(&mut self, defect: Defect, failure: Option<MemberError>) {
+        let (disk, member_dir, failed) =
+            (Arc::clone(&self.disk), self.snap_dir.with_file_name(""), self.failed.clone());
+        self.spawn_fallible(async move {
+            data_dir::record_defect(&*disk, &member_dir, defect).await?;
+            failure.into_iter().for_each(|failure| drop(failed.send(failure)));
             Ok(())
         });
     }

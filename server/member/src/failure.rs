@@ -11,7 +11,7 @@ pub(crate) const NEXT_STEP_OF_REMOVED: &str = "to bring it back, run `detcd reco
 
 /// What to do about a member whose state is wrong.
 const NEXT_STEP_OF_DIVERGED: &str = "restart the member to rebuild its state from disk; if the error recurs, \
-     remove the member and add a new one (see docs/disaster-recovery.md#state-divergence)";
+     run `detcd recover join --force`, which keeps a copy of its data (see docs/disaster-recovery.md#state-divergence)";
 
 /// Why a running member ended. Nothing can be done within the process.
 #[derive(Debug, thiserror::Error)]
@@ -19,8 +19,8 @@ pub enum MemberError {
     /// A write or a sync failed: what the disk holds is unknown until it is read again.
     #[error("{0}; fix the cause and restart the member, which then recovers from disk")]
     Disk(#[from] DiskError),
-    /// What it acknowledged is gone: it can never catch up, and must not vote.
-    #[error("{0}; {NEXT_STEP_OF_A_LOSS}")]
+    /// What it acknowledged is gone: it must not vote until a start has fetched the leader's state.
+    #[error("{0}; the next start fetches the leader's state. If that fails, {NEXT_STEP_OF_A_LOSS}")]
     LogLost(#[from] LogLost),
     /// It would answer what the cluster does not hold.
     #[error("{0}; {NEXT_STEP_OF_DIVERGED}")]

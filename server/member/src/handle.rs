@@ -78,6 +78,8 @@ pub(crate) struct Flags {
     /// A copy of `Status::is_learner`, which every request checks.
     pub(crate) is_learner: AtomicBool,
     pub(crate) is_on_standby: AtomicBool,
+    /// The member has met a second history.
+    pub(crate) has_conflict: AtomicBool,
     /// A client has stopped waiting, so the main loop should look for abandoned requests.
     pub(crate) has_abandoned: AtomicBool,
 }
@@ -166,6 +168,16 @@ impl MemberHandle {
     pub async fn members(&self) -> Option<BTreeMap<MemberId, Member>> {
         let state = self.state().await.ok()?;
         (!state.is_joining()).then(|| state.members().clone())
+    }
+
+    pub(crate) fn has_conflict(&self) -> bool {
+        self.flags.has_conflict.load(Ordering::Relaxed)
+    }
+
+    /// Whether the state is known to be that of a new cluster.
+    #[doc(hidden)]
+    pub async fn is_unused(&self) -> bool {
+        self.state().await.is_ok_and(|state| state.is_unused())
     }
 
     /// Runs long work on a reader thread and waits for it. It is skipped if the caller has left by then.

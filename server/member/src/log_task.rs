@@ -105,7 +105,7 @@ impl LogTask {
     /// Until nobody can send more work; what was sent is done first.
     pub(crate) async fn run(mut self, failed: mpsc::UnboundedSender<MemberError>) {
         let ended = match self.work_on().await {
-            Ok(()) => self.wal.finish().await,
+            Ok(()) => self.wal.stop().await,
             failure => failure,
         };
         if let Err(error) = ended {

@@ -2,6 +2,7 @@
 
 use crate::dial::DialPeers;
 use crate::fetch::{HTTP1, fetch};
+use detcd_engine::cluster::start::Peer;
 use detcd_engine::ids::{ClusterId, MemberId};
 use detcd_engine::membership::{InitialCluster, Member};
 use detcd_member::url::Url;
@@ -12,6 +13,9 @@ use std::error::Error;
 
 /// Says of which cluster the members are.
 pub const CLUSTER_ID: &str = "x-etcd-cluster-id";
+/// Present if the member's state has more than a new cluster's.
+#[doc(hidden)]
+pub const HAS_DATA: &str = "x-detcd-has-data";
 /// Of an answer: thousands of members.
 const ANSWER_BYTES_MAX: usize = 1024 * 1024;
 
@@ -20,12 +24,22 @@ pub async fn members_at(
     url: Url,
     dialer: &DialPeers,
 ) -> Result<Option<InitialCluster>, Box<dyn Error + Send + Sync>> {
+    Ok(match peer_at(url, dialer).await? {
+        Peer::Runs { cluster, .. } => Some(cluster),
+        _ => None,
+    })
+}
+
+/// Like [`members_at`], as evidence for a start.
+#[doc(hidden)]
+pub async fn peer_at(url: Url, dialer: &DialPeers) -> Result<Peer, Box<dyn Error + Send + Sync>> {
     let connection = dialer.connect(url.clone(), HTTP1).await?;
     let (headers, body) = fetch(connection, &url, "/members", ANSWER_BYTES_MAX).await?;
     if body.trim_ascii() == b"[]" {
-        return Ok(None);
+        return Ok(Peer::Empty);
     }
-    read(&headers, &body).map(Some).ok_or_else(|| "the response is not a member list".into())
+    let cluster = read(&headers, &body).ok_or("the response is not a member list")?;
+    Ok(Peer::Runs { cluster, has_data: headers.contains_key(HAS_DATA) })
 }
 
 fn read(headers: &HeaderMap, body: &[u8]) -> Option<InitialCluster> {

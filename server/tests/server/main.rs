@@ -40,4 +40,5 @@ mod snapshots;
 mod storage;
 mod traces;
 mod users;
+mod volumes;
 mod wal_dir;

@@ -7,7 +7,7 @@ use std::fs;
 use std::os::unix::fs::{MetadataExt, chown};
 use std::path::{Path, PathBuf};
 
-fn recover(member: &Process, line: &str) -> Result<String, String> {
+pub(crate) fn recover(member: &Process, line: &str) -> Result<String, String> {
     run(detcd().arg("recover").args(line.split(' ')).arg("--").args(&member.flags))
 }
 
@@ -18,29 +18,29 @@ fn refuses(member: &Process, line: &str, cause: &str) {
     assert!(error.contains(cause) && replaced(member) == before, "{error}");
 }
 
-fn replaced(member: &Process) -> Vec<PathBuf> {
+pub(crate) fn replaced(member: &Process) -> Vec<PathBuf> {
     let paths = fs::read_dir(&member.data_dir).into_iter().flatten().map(|entry| entry.unwrap().path());
     paths.filter(|path| path.join("member/meta").exists()).collect()
 }
 
-fn wipe(member: &mut Process) {
+pub(crate) fn wipe(member: &mut Process) {
     if member.is_running() {
         member.kill();
     }
     fs::remove_dir_all(&member.data_dir).unwrap();
 }
 
-fn join(member: &mut Process) {
+pub(crate) fn join(member: &mut Process) {
     recover(member, "join").unwrap();
     member.start();
 }
 
-async fn write(member: &Process, key: &'static str) -> detcd::pb::ResponseHeader {
+pub(crate) async fn write(member: &Process, key: &'static str) -> detcd::pb::ResponseHeader {
     eventually("a put", async || member.kv().put(put(key, "")).await.ok()?.into_inner().header).await
 }
 
 /// Waits until all members vote, and the first two hold this many keys.
-async fn is_whole(cluster: &Cluster, keys: i64) {
+pub(crate) async fn is_whole(cluster: &Cluster, keys: i64) {
     for member in &cluster.members[..2] {
         eventually("a whole cluster", async || {
             let listed = ClusterClient::new(member.channel())
@@ -56,7 +56,7 @@ async fn is_whole(cluster: &Cluster, keys: i64) {
     }
 }
 
-fn save(member: &Process) -> String {
+pub(crate) fn save(member: &Process) -> String {
     let file = member.data_dir.with_extension("db").display().to_string();
     run(detcd().args(["ctl", "--endpoints", &member.client_url, "snapshot", "save", &file])).unwrap();
     file

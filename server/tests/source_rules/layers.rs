@@ -34,6 +34,7 @@ const ENGINE: &[Layer] = &[
         "ids codec key_range release membership replacement mvcc request lease auth command dedup_window txn",
     ),
     ("raft", "time random ids codec config"),
+    ("cluster", "ids membership replacement raft"),
     ("peer_message", "ids request raft"),
     (
         "snapshot",

@@ -64,7 +64,7 @@ pub(super) struct Cluster {
     /// State hash by applied index, whoever came there first.
     hashes: BTreeMap<u64, u128>,
     /// Members whose state is not what their log says.
-    damaged: BTreeSet<u64>,
+    pub(super) damaged: BTreeSet<u64>,
 }
 
 impl Cluster {

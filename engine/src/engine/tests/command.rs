@@ -122,6 +122,8 @@ pub(super) enum Command {
     Wipe(u64),
     /// A crashed member's disk is copied.
     BackUp(u64),
+    /// The running member is about to begin a second history, so its hashes are no longer compared.
+    Fork(u64),
     /// The copy takes the place of a crashed member's disk.
     Restore(u64),
     /// Prints messages and writes.

@@ -260,6 +260,7 @@ impl Cluster {
             }
             Command::Survive(id) => self.survive(*id),
             Command::Wipe(id) => self.wipe(*id),
+            Command::Fork(id) => _ = self.damaged.insert(*id),
             Command::BackUp(id) => self.back_up(*id),
             Command::Restore(id) => self.restore(*id),
             Command::Trace(on) => self.is_traced = *on,

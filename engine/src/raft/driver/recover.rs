@@ -51,6 +51,8 @@ impl Driver {
             failover: None,
             is_reluctant: false,
             is_congested: false,
+            is_quarantined: false,
+            commit_term_min: 0,
             vote_ticks: 0,
             has_slow_votes: false,
             leaderless_term: None,

@@ -41,6 +41,7 @@ impl Recovery {
             // A peer that missed a quorum recovery still lists the old ID, so all must agree.
             let is_current = self.found.as_ref().is_ok_and(|found| {
                 !found.is_removed
+                    && !found.has_lost_entries
                     && clusters.iter().all(|cluster| {
                         !are_split(cluster, &found.cluster) && cluster.members.contains_key(&found.member)
                     })

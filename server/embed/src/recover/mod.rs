@@ -6,6 +6,7 @@
 
 mod join;
 mod quorum;
+pub(crate) mod replaced;
 mod restore;
 pub(crate) mod standalone;
 mod survey;
@@ -89,6 +90,8 @@ impl Recovery {
         self.require_own_directory()?;
         let verdict = match &self.found {
             Ok(found) if found.is_removed => return Err(REMOVED.into()),
+            Ok(found) if found.has_conflict => return Err("this member has met a second history; see docs/disaster-recovery.md#two-histories".into()),
+            Ok(found) if found.has_lost_entries => "It lacks entries that it acknowledged, so it starts only once it has the leader's state.",
             Ok(found) if standalone::is_leftover(&self.settings, found) => match found.is_unused {
                 true => "This is an unused standalone member. The next start sets it aside.",
                 false => return Err(standalone::conflict(&self.settings, found).into()),

@@ -27,8 +27,18 @@ impl Recovery {
                 return Err(REMOVED.into());
             }
             let others = || found.cluster.members.values().filter(|other| other.id != found.member);
-            if found.is_only_voter && !found.is_removed && !others().any(has_started) {
+            if found.is_only_voter
+                && !found.is_removed
+                && !found.has_lost_entries
+                && !found.has_conflict
+                && !others().any(has_started)
+            {
                 return Ok(format!("It is already the only voter, so nothing was changed. {NEXT_STEP}"));
+            }
+            if found.has_lost_entries {
+                println!(
+                    "Warning: this member lacks writes that it acknowledged. Choose another if you can."
+                );
             }
             self.require_others_stopped().await?;
             println!(

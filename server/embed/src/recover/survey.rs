@@ -1,6 +1,7 @@
 //! Asks the other members, at their peer URLs, which cluster they run.
 
 use crate::bootstrap::ask;
+use detcd_engine::cluster::start;
 use detcd_engine::membership::InitialCluster;
 use detcd_member::peer::grpc::Dial;
 use detcd_member::url::Url;
@@ -57,7 +58,8 @@ impl Survey {
 
 async fn probe(url: &Url, dialer: &DialPeers) -> Peer {
     match ask(url, dialer).await {
-        Ok(cluster) => cluster.map_or(Peer::Empty, Peer::Runs),
+        Ok(start::Peer::Runs { cluster, .. }) => Peer::Runs(cluster),
+        Ok(_) => Peer::Empty,
         Err(cause) if url.host().is_none() => Peer::Down(cause),
         Err(cause) => match timeout(dialer.setup_timeout(), TcpStream::connect(url.address())).await {
             Ok(Ok(_)) => Peer::Unknown(cause),

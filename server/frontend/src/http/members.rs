@@ -4,7 +4,7 @@ use super::reply;
 use bytes::Bytes;
 use detcd_engine::membership::Member;
 use detcd_member::handle::MemberHandle;
-use detcd_net::members::CLUSTER_ID;
+use detcd_net::members::{CLUSTER_ID, HAS_DATA};
 use http::request::Parts;
 use http::{HeaderValue, Response};
 use serde_json::{Map, Value};
@@ -21,6 +21,9 @@ pub(super) async fn members(member: &MemberHandle, request: &Parts) -> Response<
     let mut response = reply::json(format!("{members}\n"));
     let cluster = HeaderValue::try_from(member.cluster_id().to_string()).expect("hexadecimal");
     response.headers_mut().insert(CLUSTER_ID, cluster);
+    if !member.is_unused().await {
+        response.headers_mut().insert(HAS_DATA, HeaderValue::from_static("true"));
+    }
     response
 }
 

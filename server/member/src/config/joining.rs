@@ -72,7 +72,7 @@ impl ServerConfig {
 
 /// Whether a member has told the cluster what it says of itself when it starts.
 pub fn has_started(member: &Member) -> bool {
-    !member.name.is_empty() || !member.client_urls.is_empty()
+    member.has_started()
 }
 
 fn sorted(urls: &[String]) -> Vec<String> {

@@ -24,6 +24,7 @@
 
 mod held_dir;
 pub mod log_dir;
+mod pins;
 pub mod real;
 
 pub use crate::released::disk::*;
@@ -77,6 +78,12 @@ pub trait Disk: Send + Sync + fmt::Debug {
         ranges: Vec<(PathBuf, u64, usize)>,
     ) -> BoxFuture<'static, Vec<io::Result<Vec<u8>>>> {
         self.read_ranges(ranges)
+    }
+    /// Binds a path to the directory that it leads to now. Once it leads elsewhere, this call fails, and so does every change or sync
+    /// below it.
+    #[doc(hidden)]
+    fn pin(&self, _dir: &Path) -> BoxFuture<'static, io::Result<()>> {
+        Box::pin(std::future::ready(Ok(())))
     }
     /// The space that is available for new files in a directory, if that is known.
     fn free_bytes(&self, _dir: &Path) -> BoxFuture<'static, io::Result<Option<u64>>> {

@@ -10,6 +10,7 @@
 //! `fsync` system call leaves the data in the drive's volatile cache.
 
 use super::held_dir::HeldDir;
+use super::pins::Pins;
 use super::{DirLock, Disk, File, SLOW_SYNC, closed, log_dir};
 use crate::clock::{BoxFuture, Stopwatch};
 use crate::metrics::{DiskMetrics, FileKind};
@@ -111,6 +112,7 @@ pub struct RealDisk {
     wal_directory: OnceLock<Worker>,
     readers: ReadPool,
     urgent_readers: ReadPool,
+    pins: Pins,
     metrics: Arc<DiskMetrics>,
     /// Where the log of a new member is made; `None`: in its data directory.
     log_dir: Option<PathBuf>,
@@ -132,6 +134,7 @@ impl RealDisk {
             readers,
             urgent_readers,
             metrics,
+            pins: Pins::default(),
             log_dir: None,
             syncs: true,
         })
@@ -159,6 +162,16 @@ impl RealDisk {
         self.wal_directory.get_or_init(|| start().unwrap_or_else(|_| self.directories.clone()))
     }
 
+    /// Runs a job that may change something at `path`, unless that now leads to another directory.
+    fn change<T: Send + 'static>(
+        &self,
+        path: &Path,
+        job: impl FnOnce(PathBuf) -> io::Result<T> + Send + 'static,
+    ) -> BoxFuture<'static, io::Result<T>> {
+        let (pins, path) = (self.pins.clone(), path.to_owned());
+        self.worker_for(&path).run(move || pins.check(&path).and_then(|()| job(path)))
+    }
+
     /// Uses the first of the least busy threads, so that a light load starts only one.
     fn read_in(
         &self,
@@ -181,15 +194,15 @@ impl RealDisk {
     }
 
     fn file(&self, path: &Path, options: fs::OpenOptions) -> BoxFuture<'static, io::Result<Arc<dyn File>>> {
-        let (path, usage) = (path.to_owned(), self.directories.usage.clone());
-        let (kind, metrics, syncs) = (FileKind::of(&path), Arc::clone(&self.metrics), self.syncs);
-        self.worker_for(&path).run(move || {
+        let (pins, usage) = (self.pins.clone(), self.directories.usage.clone());
+        let (kind, metrics, syncs) = (FileKind::of(path), Arc::clone(&self.metrics), self.syncs);
+        self.change(path, move |path| {
             let file = Arc::new(options.open(&path)?);
             // A file may be renamed while it is open.
             let dir = path.parent().unwrap_or(&path).into();
             let worker = Worker::start("detcd-file", usage)?;
             let unsynced_bytes = Arc::default();
-            Ok(Arc::new(RealFile { file, dir, worker, kind, metrics, syncs, unsynced_bytes })
+            Ok(Arc::new(RealFile { file, dir, pins, worker, kind, metrics, syncs, unsynced_bytes })
                 as Arc<dyn File>)
         })
     }
@@ -197,8 +210,8 @@ impl RealDisk {
 
 impl Disk for RealDisk {
     fn create_dir(&self, path: &Path) -> BoxFuture<'static, io::Result<()>> {
-        let (path, log_dir) = (path.to_owned(), self.log_dir.clone());
-        self.directories.run(move || match log_dir {
+        let log_dir = self.log_dir.clone();
+        self.change(path, move |path| match log_dir {
             Some(log_dir) if log_dir::is_of_a_log(&path) => log_dir::make(&log_dir, &path),
             _ => fs::DirBuilder::new().recursive(true).mode(0o700).create(path),
         })
@@ -234,13 +247,12 @@ impl Disk for RealDisk {
     }
 
     fn rename(&self, from: &Path, to: &Path) -> BoxFuture<'static, io::Result<()>> {
-        let (from, to) = (from.to_owned(), to.to_owned());
-        self.worker_for(&to).run(move || fs::rename(from, to))
+        let from = from.to_owned();
+        self.change(to, move |to| fs::rename(from, to))
     }
 
     fn remove(&self, path: &Path) -> BoxFuture<'static, io::Result<()>> {
-        let path = path.to_owned();
-        self.worker_for(&path).run(move || {
+        self.change(path, |path| {
             let removed = match fs::symlink_metadata(&path) {
                 Ok(found) if found.is_dir() => {
                     log_dir::empty_linked(&path).and_then(|()| fs::remove_dir_all(&path))
@@ -256,8 +268,8 @@ impl Disk for RealDisk {
     }
 
     fn sync_dir(&self, dir: &Path) -> BoxFuture<'static, io::Result<()>> {
-        let (dir, syncs) = (dir.to_owned(), self.syncs);
-        self.worker_for(&dir).run(move || if syncs { fs::File::open(dir)?.sync_all() } else { Ok(()) })
+        let syncs = self.syncs;
+        self.change(dir, move |dir| if syncs { fs::File::open(dir)?.sync_all() } else { Ok(()) })
     }
 
     fn read_ranges(
@@ -272,6 +284,11 @@ impl Disk for RealDisk {
         ranges: Vec<(PathBuf, u64, usize)>,
     ) -> BoxFuture<'static, Vec<io::Result<Vec<u8>>>> {
         self.read_in(&self.urgent_readers, ranges)
+    }
+
+    fn pin(&self, dir: &Path) -> BoxFuture<'static, io::Result<()>> {
+        let (pins, dir) = (self.pins.clone(), dir.to_owned());
+        self.worker_for(&dir).run(move || pins.add(&dir))
     }
 
     fn free_bytes(&self, dir: &Path) -> BoxFuture<'static, io::Result<Option<u64>>> {
@@ -329,6 +346,7 @@ fn read_at(file: &fs::File, offset: u64, length: usize) -> io::Result<Vec<u8>> {
 struct RealFile {
     file: Arc<fs::File>,
     dir: Arc<Path>,
+    pins: Pins,
     worker: Worker,
     kind: FileKind,
     metrics: Arc<DiskMetrics>,
@@ -364,7 +382,7 @@ impl File for RealFile {
 
     fn sync_data(&self) -> BoxFuture<'static, io::Result<()>> {
         let (file, kind, metrics) = (Arc::clone(&self.file), self.kind, Arc::clone(&self.metrics));
-        let (syncs, dir) = (self.syncs, Arc::clone(&self.dir));
+        let (syncs, dir, pins) = (self.syncs, Arc::clone(&self.dir), self.pins.clone());
         self.worker.run(move || {
             let began = Stopwatch::start();
             if syncs {
@@ -375,7 +393,8 @@ impl File for RealFile {
             if took >= SLOW_SYNC {
                 tracing::warn!(?took, expected_duration = ?SLOW_SYNC, path = %dir.display(), "slow fdatasync");
             }
-            Ok(())
+            // Nothing may be acknowledged that the next start would not find.
+            pins.check(&dir)
         })
     }
 

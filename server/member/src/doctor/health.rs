@@ -36,10 +36,20 @@ fn starvation_ms(report: &MemberReport) -> u64 {
 
 pub(super) fn check(members: &[ExaminedMember]) -> Vec<Finding> {
     let mut findings = availability(members);
-    let settled_index = reports(members).map(|(_, report)| report.settled_index).max().unwrap_or(0);
+    let settled_index = reports(members)
+        .filter(|(_, report)| !report.has_conflict)
+        .map(|(_, report)| report.settled_index)
+        .max()
+        .unwrap_or(0);
     for (index, (member, report)) in reports(members).enumerate() {
-        let own =
-            [disk(member, report), cpu(report), load(report), damage(report), lag(report, settled_index)];
+        let own = [
+            conflict(report),
+            disk(member, report),
+            cpu(report),
+            load(report),
+            damage(report),
+            lag(report, settled_index),
+        ];
         findings.extend(own.into_iter().flatten().map(|finding| finding.on(&member.name)));
         findings.extend(alarms(report));
         findings.extend(reports(members).skip(index + 1).filter_map(|other| link((member, report), other)));
@@ -90,6 +100,12 @@ fn availability(members: &[ExaminedMember]) -> Vec<Finding> {
         findings.push(finding.on(&member.name));
     }
     findings
+}
+
+fn conflict(report: &MemberReport) -> Option<Finding> {
+    let cause = "it has committed writes that a leader lacks, so the cluster has two histories";
+    let remedy = "delete no data, and choose one history; see docs/disaster-recovery.md#two-histories";
+    report.has_conflict.then(|| Finding::critical("split_cluster", cause, remedy))
 }
 
 fn alarms(report: &MemberReport) -> Option<Finding> {

@@ -125,6 +125,7 @@ pub(crate) fn report(member: &MemberHandle, interval_ms: u32) -> BoxFuture<'_, M
             is_auth_enabled: status.auth_enabled,
             has_nospace_alarm: has_alarm(AlarmKind::NoSpace),
             has_corrupt_alarm: has_alarm(AlarmKind::Corrupt),
+            has_conflict: member.has_conflict(),
             damaged_values: member.damaged_values() as u64,
             compacted_revision: status.compacted_revision,
             used_bytes: status.state_bytes,

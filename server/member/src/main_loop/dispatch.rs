@@ -11,6 +11,7 @@ use crate::log_task::LogJob;
 use crate::query::Fate;
 use crate::reads::{LargeEvents, MaybeLoaded, event_count};
 use crate::replies::Answer;
+use crate::storage::data_dir::Defect;
 use detcd_engine::effects::{CompactionStep, Effects, SnapshotVerdict};
 use detcd_engine::engine::Status;
 use detcd_engine::ids::RequestId;
@@ -31,6 +32,12 @@ impl MainLoop {
         self.outlets.callers.on_changes(std::mem::take(&mut output.effects.tokens));
         // Before the replies: a client that has its reply must not read an older status.
         self.publish(status, output.is_on_standby);
+        if output.has_conflict && !self.outlets.flags.has_conflict.swap(true, Ordering::Relaxed) {
+            tracing::error!(
+                "the cluster has two histories, so this member serves no requests; see docs/disaster-recovery.md#two-histories"
+            );
+            self.outlets.background.record(Defect::Conflict, None);
+        }
         // Before the checkpoint, whose task removes the WAL segments that are not retained.
         output.jobs.into_iter().for_each(|job| self.start_job(job));
         self.dispatch_effects(output.effects, output.cleanup);
@@ -99,8 +106,11 @@ impl MainLoop {
         for snapshot in send_snapshots {
             self.outlets.background.send_snapshot(snapshot, self.outlets.wal.pending.clone());
         }
+        if let Some(lost) = log_lost {
+            self.outlets.background.record(Defect::LostEntries, Some(lost.into()));
+        }
         let removed = is_removed.then_some(MemberError::Removed);
-        let failures = [log_lost.map(Into::into), diverged.map(Into::into), too_new.map(Into::into), removed];
+        let failures = [diverged.map(Into::into), too_new.map(Into::into), removed];
         failures.into_iter().flatten().for_each(|failure| drop(self.outlets.failed.send(failure)));
         for step in compactions {
             if let CompactionStep::Begun { revision, before } = step {

@@ -7,7 +7,7 @@ use super::{Deps, StartError, survivor};
 use crate::config::ServerConfig;
 use crate::disk::Disk;
 use crate::repair::Peers;
-use crate::storage::data_dir::{DataDir, Meta};
+use crate::storage::data_dir::{DataDir, Defect, Meta};
 use crate::storage::value_store::ValueStore;
 use crate::storage::wal::SEGMENT_BYTES;
 use detcd_engine::ids::MemberId;
@@ -36,6 +36,10 @@ pub struct Summary {
     pub is_unused: bool,
     /// Its log or a peer has told it so.
     pub is_removed: bool,
+    /// A leader has shown that the WAL lacks entries which this member acknowledged.
+    pub has_lost_entries: bool,
+    /// It has met a second history.
+    pub has_conflict: bool,
 }
 
 fn opening(config: &ServerConfig) -> Opening {
@@ -80,7 +84,7 @@ async fn summarize(
     let files = Refetch { disk, store, snap, wal, peers, release: opening.engine.release };
     let mut recovered = read_files(opening, &files).await?.recovered;
     let state = survivor::provide_values(&mut recovered, store).await?;
-    let last = meta_of(&state);
+    let (last, defect) = (meta_of(&state), data_dir.defect().await?);
     Ok(Summary {
         member: me.member,
         cluster: InitialCluster { id: me.cluster, members: state.members().clone() },
@@ -89,8 +93,10 @@ async fn summarize(
         revision: state.store().revision(),
         has_data: !state.is_joining() && !me.member.is_witness(),
         is_only_voter: [&recovered.meta, &last].iter().all(|meta| meta.voters.iter().eq([&me.member])),
-        is_unused: state.is_unused(),
+        is_unused: state.view().is_unused(),
         is_removed: data_dir.is_retired().await?,
+        has_lost_entries: defect == Some(Defect::LostEntries),
+        has_conflict: defect == Some(Defect::Conflict),
     })
 }
 

@@ -8,7 +8,7 @@ use crate::disk::{DiskError, is_media_error};
 use crate::metrics::Metrics;
 use crate::repair::Peers;
 use crate::storage::checkpoint::is_cleanup_due;
-use crate::storage::data_dir::{DataDir, DataDirError, Meta};
+use crate::storage::data_dir::{DataDir, DataDirError, Defect, Meta};
 use crate::storage::snapshot_file::{self, ReadError, SnapshotName};
 use crate::storage::upgrade::upgrade;
 use crate::storage::value_store::{OnCorruption, ValueStore};
@@ -27,6 +27,8 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+const LOST_ENTRIES: &str = "a part of the WAL that this member acknowledged";
+
 /// What a member starts with.
 pub(super) struct Recovery {
     pub(super) data_dir: DataDir,
@@ -41,12 +43,14 @@ pub(super) struct Recovery {
     /// To finish a conversion or an interrupted cleanup, or to name the files that the replay wrote.
     pub(super) checkpoints_wanted: u8,
     pub(super) peers: Peers,
+    pub(super) has_conflict: bool,
 }
 
 /// Locks and reads the data directory; makes it on a first start.
 pub(super) async fn open(opening: &Opening, deps: &Deps, seed: u64) -> Result<Recovery, StartError> {
     let (dir, Deps { disk, clock, transport, .. }) = (&opening.data_dir, deps);
     let (data_dir, mut meta) = lock(opening, disk, seed).await?;
+    data_dir.pin().await?;
     let wal_config = wal_config(opening.wal_segment_bytes, data_dir.wal(), &meta);
     let snap = data_dir.snap();
     snapshot_file::sync_names(&**disk, &snap).await?;
@@ -64,13 +68,8 @@ pub(super) async fn open(opening: &Opening, deps: &Deps, seed: u64) -> Result<Re
         peers: &peers,
         release: opening.engine.release,
     };
-    let is_refetch_requested = data_dir.take_refetch_request().await?;
-    let mut read = read_files(opening, &files).await;
-    if read.as_ref().map_or_else(is_corruption, |_| is_refetch_requested && !opening.is_survivor)
-        || has_corrupt_version(&files, read.as_ref().err()).await
-    {
-        read = Box::pin(repair(opening, &files, (&data_dir, &mut meta), read.err(), &deps.metrics)).await;
-    }
+    let defect = data_dir.defect().await?;
+    let read = read_or_repair(opening, &files, (&data_dir, &mut meta), defect, &deps.metrics).await;
     let ReadFiles { name, damaged, mut wal, mut recovered, replayed, checkpoints_wanted } = read?;
     wal.remove_skipped().await?;
     for damaged in damaged {
@@ -94,11 +93,53 @@ pub(super) async fn open(opening: &Opening, deps: &Deps, seed: u64) -> Result<Re
             (snapshot, replayed) = (recovered.meta.index, None);
         }
     }
+    let has_conflict = defect == Some(Defect::Conflict) && !opening.is_survivor;
+    if let Some(cured) = defect.filter(|defect| *defect != Defect::CompactedValue && !has_conflict) {
+        data_dir.clear(cured).await?;
+    }
     recovered.state.forget_provided();
     let entries = recovered.meta.index - snapshot + recovered.log.entries.len() as u64;
     tracing::info!(%member, %cluster, boot, snapshot, entries, "recovered");
     let config = Config { cluster, member, incarnation, boot, ..opening.engine.clone() };
-    Ok(Recovery { data_dir, config, recovered, replayed, wal, covered, store, checkpoints_wanted, peers })
+    Ok(Recovery {
+        data_dir,
+        config,
+        recovered,
+        replayed,
+        wal,
+        covered,
+        store,
+        checkpoints_wanted,
+        peers,
+        has_conflict,
+    })
+}
+
+async fn read_or_repair(
+    opening: &Opening,
+    files: &Refetch<'_>,
+    (data_dir, meta): (&DataDir, &mut Meta),
+    defect: Option<Defect>,
+    metrics: &Metrics,
+) -> Result<ReadFiles, StartError> {
+    if defect == Some(Defect::CompactedValue) {
+        data_dir.clear(Defect::CompactedValue).await?;
+    }
+    // An operator who chooses this member as the survivor accepts what it lacks.
+    let defect = defect.filter(|_| !opening.is_survivor);
+    let read = read_files(opening, files).await;
+    if defect == Some(Defect::Conflict)
+        || !read.as_ref().map_or_else(is_corruption, |_| defect.is_some())
+            && !has_corrupt_version(files, read.as_ref().err()).await
+    {
+        return read;
+    }
+    let mut error = read.err();
+    if defect == Some(Defect::LostEntries) {
+        error =
+            Some(DataDirError::Incomplete { dir: opening.data_dir.clone(), missing: LOST_ENTRIES }.into());
+    }
+    Box::pin(repair(opening, files, (data_dir, meta), error, metrics)).await
 }
 
 /// This also raises the directory's format, which must precede the first manifest.
@@ -227,6 +268,9 @@ async fn repair(
     if !matches!(&error, Some(StartError::Wal(error)) if error.is_broken_chain()) {
         log = wal::read_fragments(&**files.disk, files.wal, log).await?;
     }
+    if matches!(error, Some(StartError::DataDir(DataDirError::Incomplete { missing: LOST_ENTRIES, .. }))) {
+        log.skip_gap();
+    }
     let members = if opening.is_survivor {
         Vec::new()
     } else {
@@ -300,12 +344,13 @@ async fn newest_whole(
     let Refetch { disk, store, snap, wal: wal_config, .. } = *files;
     let mut names = snapshot_file::list(&**disk, snap).await?;
     let obsolete = obsolete_index(&names);
+    let markers = wal::Markers::read(&**disk, wal_config).await?;
     let open_after = |index| {
         let replay = LogReplay::bounded(index, log_bytes_max);
-        wal::open_with(disk, wal_config.clone(), replay, obsolete)
+        wal::open_with(disk, wal_config.clone(), replay, obsolete, markers)
     };
     let newest_file = names.last().map_or(0, |name| name.index);
-    wal::missing_end(&**disk, wal_config).await?.map_or(Ok(()), Err)?;
+    wal::missing_end(&**disk, wal_config, markers).await?.map_or(Ok(()), Err)?;
     let mut opened = open_after(newest_file).await?;
     // Where the log knows none of them, it says of the newest what is missing.
     if names.iter().any(|name| opened.replay.vouches_for(name.index, name.term)) {

@@ -9,8 +9,7 @@
 //!
 //! - The state comes from a leader that a quorum of the other members has confirmed, and includes that leader's whole
 //!   log. Any entry that this member acknowledged is in it, or can never be committed.
-//! - The vote may be unknown. A candidate persists its term before it asks for votes, so
-//!   the member asks every other voter for its term, and casts its vote in the highest for itself.
+//! - The vote may be unknown, so the member asks every other voter for its term (`detcd_engine::cluster::recovery`).
 
 use crate::disk::{Disk, DiskError};
 use crate::peer::pb::fetch_request::Wanted;
@@ -20,6 +19,7 @@ use crate::storage::checkpoint::write_manifest;
 use crate::storage::snapshot_file::{self, SnapshotName};
 use crate::storage::value_store::{StateError, ValueStore};
 use crate::storage::wal::{self, OldSegments, WalConfig};
+use detcd_engine::cluster::recovery;
 use detcd_engine::engine::Recovered;
 use detcd_engine::ids::MemberId;
 use detcd_engine::membership::Member;
@@ -134,13 +134,11 @@ impl Refetch<'_> {
         // That member may lag, so the next attempt asks the others too.
         members.retain(|known| known.id != MemberId(0) && current.iter().all(|member| member.id != known.id));
         members.extend(current.iter().cloned());
-        let has_responded = |member: &Member| statuses.iter().any(|status| status.member == member.id.0);
         let leader = statuses.iter().filter(|status| status.is_leader).max_by_key(|status| status.term);
-        if log.hard_state().is_none()
-            && !current.iter().all(|member| member.is_learner || has_responded(member))
-        {
-            return Err(refusal("this member may have lost its vote, so every other voter must respond"));
-        }
+        let terms = statuses.iter().map(|status| (MemberId(status.member), status.term)).collect();
+        let hard_state = recovery::hard_state(me, log.hard_state(), &current, &terms).ok_or_else(|| {
+            refusal("this member may have lost its vote, so every other voter must respond")
+        })?;
         let suffix = log.suffix();
         let is_continued = suffix.as_ref().is_some_and(|suffix| newest.applied_index >= suffix.base.0);
         let source = if is_continued { Some(newest) } else { leader };
@@ -152,16 +150,13 @@ impl Refetch<'_> {
         if is_continued && meta.index < newest.applied_index {
             return Err(refusal("the source is behind this member"));
         }
-        let term = statuses.iter().map(|status| status.term).fold(meta.term, u64::max);
-        let (term, vote, commit) = match log.hard_state() {
-            Some(known) if known.term >= term => (known.term, known.vote, known.commit),
-            Some(known) => (term, MemberId(0), known.commit),
-            None => (term, me, 0),
-        };
         probe!("state_fetched_after_losing_vote", log.hard_state().is_none());
         let base = (meta.index, meta.term);
         let entries = suffix.as_ref().and_then(|suffix| suffix.after(base)).unwrap_or_default().to_vec();
-        let hard_state = HardState { term, vote, commit: commit.max(meta.index) };
+        let hard_state = HardState {
+            commit: hard_state.commit.max(meta.index),
+            ..recovery::raised_to(hard_state, meta.term)
+        };
         let recovered = Recovered { state, meta, log: RecoveredLog { hard_state, entries } };
         recovered.check_release(me, self.release).map_err(|cause| refusal(&cause.to_string()))?;
         Ok(Replacement {

@@ -249,6 +249,9 @@ impl Salvage {
         if losses.is_meta_corrupt {
             data_dir.count_boot(meta).await?;
         }
+        if let Some(defect) = data_dir.defect().await? {
+            data_dir.clear(defect).await?;
+        }
         data_dir.release().await;
         Ok(state.store().revision())
     }

@@ -56,8 +56,18 @@ pub(super) fn open_and_start(
 
 #[expect(clippy::too_many_lines, reason = "it only connects channels and tasks, without branches")]
 fn start(recovery: Recovery, mut setup: Setup, deps: Deps, seed: u64) -> Member {
-    let Recovery { data_dir, config, recovered, replayed, wal, covered, store, checkpoints_wanted, peers } =
-        recovery;
+    let Recovery {
+        data_dir,
+        config,
+        recovered,
+        replayed,
+        wal,
+        covered,
+        store,
+        checkpoints_wanted,
+        peers,
+        has_conflict,
+    } = recovery;
     let Deps { disk, clock, transport, encode_events, readers, metrics, callers, observer } = deps;
     let Config {
         member: me,
@@ -70,6 +80,7 @@ fn start(recovery: Recovery, mut setup: Setup, deps: Deps, seed: u64) -> Member 
         ..
     } = config;
     setup.checkpoints_wanted = checkpoints_wanted;
+    setup.has_conflict = has_conflict;
     let mut engine = Engine::start(config, recovered, replayed, setup, seed, clock.now());
     // This applies the committed entries of the WAL, which may change the membership.
     let first_output = Box::new(engine.poll());
@@ -99,6 +110,7 @@ fn start(recovery: Recovery, mut setup: Setup, deps: Deps, seed: u64) -> Member 
         is_learner: engine.status().is_learner.into(),
         is_on_standby: first_output.is_on_standby.into(),
         has_abandoned: false.into(),
+        has_conflict: false.into(),
     });
     let compaction_hashes = CompactionHashes::new(Arc::clone(&readers));
 

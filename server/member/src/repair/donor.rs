@@ -73,6 +73,7 @@ impl Repairer {
             }
             // I26. A witness's empty entries and state must not pass for data either.
             _ if member.me.is_witness() => return Err(io::Error::other("it is a witness")),
+            _ if member.has_conflict() => return Err(io::Error::other("it has another history")),
             Wanted::Values(_) | Wanted::Entries(_) if from.is_witness() => {
                 return Err(io::Error::other("a witness gets no data"));
             }

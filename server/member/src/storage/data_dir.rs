@@ -4,6 +4,8 @@
 //! <data-dir>/             locked while a member runs
 //!   member/meta           text, described below; replaced on every start (the boot count)
 //!   member/removed        empty; exists once the member was removed from its cluster
+//!   member/lost-entries   empty; exists from the proof that acknowledged entries are missing until their repair
+//!   member/conflict       empty; exists once the member has met a second history
 //!   member/wal/           the WAL, see `wal`
 //!   member/snap/          snapshots, see `snapshot_file`
 //!   member/values/        value files and index runs, see `value_store`
@@ -198,15 +200,26 @@ impl DataDir {
         Ok(self.list("member").await?.is_some_and(|names| names.iter().any(|name| name == "removed")))
     }
 
-    /// Whether `request_refetch` was called since the last start.
-    pub(crate) async fn take_refetch_request(&self) -> Result<bool, DataDirError> {
-        let is_requested =
-            self.list("member").await?.is_some_and(|names| names.iter().any(|name| name == REFETCH));
-        if is_requested {
-            let path = self.dir.join("member").join(REFETCH);
-            self.disk.remove(&path).await.context("remove", &path)?;
+    /// The most serious one that an earlier run has recorded.
+    pub(crate) async fn defect(&self) -> Result<Option<Defect>, DataDirError> {
+        let names = self.list("member").await?.unwrap_or_default();
+        let mut defects = [Defect::Conflict, Defect::LostEntries, Defect::CompactedValue].into_iter();
+        Ok(defects.find(|defect| names.iter().any(|name| name == defect.file_name())))
+    }
+
+    pub(crate) async fn clear(&self, defect: Defect) -> Result<(), DiskError> {
+        let dir = self.dir.join("member");
+        let path = dir.join(defect.file_name());
+        self.disk.remove(&path).await.context("remove", &path)?;
+        self.disk.sync_dir(&dir).await.context("sync", &dir)
+    }
+
+    /// From now on, the disk fails instead of writing to whatever else appears at these paths.
+    pub(crate) async fn pin(&self) -> Result<(), DiskError> {
+        for dir in [self.dir.join("member"), self.wal()] {
+            self.disk.pin(&dir).await.context("use", &dir)?;
         }
-        Ok(is_requested)
+        Ok(())
     }
 
     /// Finds a directory that cannot be written to when the member starts, not when its log needs the next segment.
@@ -276,9 +289,33 @@ impl Drop for DataDir {
     }
 }
 
-/// Makes the next start replace the state with a peer's. It is only a hint: a start that ignores it finds the cause again.
-pub(crate) async fn request_refetch(disk: &dyn Disk, member_dir: &Path) -> Result<(), DiskError> {
-    replace(disk, member_dir, REFETCH, Vec::new()).await
+/// What is wrong with a directory whose files are readable. Each has an empty marker file.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Defect {
+    /// The peers have compacted a value that is corrupt here. A start that ignores this finds the cause again.
+    CompactedValue,
+    /// I28: the WAL lacks entries that this member acknowledged. The proof may never come again.
+    LostEntries,
+    /// The cluster has a second history, which must not replace this one.
+    Conflict,
+}
+
+impl Defect {
+    fn file_name(self) -> &'static str {
+        match self {
+            Defect::CompactedValue => "refetch",
+            Defect::LostEntries => "lost-entries",
+            Defect::Conflict => "conflict",
+        }
+    }
+}
+
+pub(crate) async fn record_defect(
+    disk: &dyn Disk,
+    member_dir: &Path,
+    defect: Defect,
+) -> Result<(), DiskError> {
+    replace(disk, member_dir, defect.file_name(), Vec::new()).await
 }
 
 /// Rewrites the `meta` file of a running member if it is corrupt or missing, and returns whether it was.
@@ -290,8 +327,6 @@ pub(super) async fn repair_meta(disk: &dyn Disk, member_dir: &Path, meta: &Meta)
         _ => replace(disk, member_dir, "meta", format(meta)).await.map(|()| true),
     }
 }
-
-const REFETCH: &str = "refetch";
 
 /// Where the name of a directory is.
 fn parent(dir: &Path) -> &Path {

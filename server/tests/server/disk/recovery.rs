@@ -200,6 +200,12 @@ async fn a_log_and_a_snapshot_that_do_not_belong_together_are_both_named() {
     let mut bytes = std::fs::read(&log).unwrap();
     bytes[HEADER_BYTES..].fill(0);
     std::fs::write(&log, bytes).unwrap();
+    let error = starting(config_in(young.path())).await.expect_err("a member started").to_string();
+    assert!(error.contains("had been synced when the member stopped"), "{error}");
+    // After a crash, nothing shows which of the two files is at fault.
+    let member = young.path().join("member");
+    let marker = files(&member, "").into_iter().find(|name| name.starts_with("stopped-0000000000000001-"));
+    std::fs::remove_file(member.join(marker.unwrap())).unwrap();
     with_removed_segments(old.path()).await;
     for name in files(&old.path().join("member/snap"), ".snap") {
         std::fs::remove_file(old.path().join("member/snap").join(name)).unwrap();

@@ -1,16 +1,19 @@
-//! The empty file `member/segment-N`, which shows that the WAL has reached segment N.
+//! Empty files that show how far the WAL has reached. They are only lower bounds, because earlier releases do not write them.
 //!
-//! Nothing in a segment says that another one follows, so the loss of the newest would look like a shorter log. The
-//! marker becomes durable after its segment, and before any record in it is acknowledged. It is only a lower bound,
-//! because earlier releases do not write it.
+//! - `member/segment-N`: nothing in a segment says that another one follows, so the loss of the newest would look like a shorter
+//!   log. The marker becomes durable after its segment, and before any record in it is acknowledged.
+//! - `member/stopped-N-OFFSET`: damage that includes the closing record would look like a torn write. The marker shows how much of
+//!   segment N was durable at the last clean stop.
 
 use super::{OpenError, Wal, WalConfig, list_segments, segment_path};
 use crate::disk::{Context, Disk, DiskError};
 use detcd_engine::probe;
-use detcd_engine::wal::WalError;
+use detcd_engine::wal::{CLOSING_BYTES, WalError};
+use futures_util::{FutureExt, TryFutureExt};
 use std::path::{Path, PathBuf};
 
 const PREFIX: &str = "segment-";
+const STOPPED_PREFIX: &str = "stopped-";
 
 fn path(config: &WalConfig, number: u64) -> PathBuf {
     config.dir.with_file_name(format!("{PREFIX}{number:016x}"))
@@ -20,20 +23,52 @@ fn dir(config: &WalConfig) -> &Path {
     config.dir.parent().unwrap_or(&config.dir)
 }
 
-async fn list(disk: &dyn Disk, config: &WalConfig) -> Result<Vec<u64>, DiskError> {
-    let dir = dir(config);
-    let names = disk.list(dir).await.context("list", dir)?;
-    Ok(names.iter().filter_map(|name| u64::from_str_radix(name.strip_prefix(PREFIX)?, 16).ok()).collect())
+fn stopped_path(config: &WalConfig, (number, offset): (u64, u64)) -> PathBuf {
+    config.dir.with_file_name(format!("{STOPPED_PREFIX}{number:016x}-{offset:016x}"))
 }
 
-/// The newest segment that is known to have existed. The first needs no marker.
-pub(super) async fn marked_segment(disk: &dyn Disk, config: &WalConfig) -> Result<u64, DiskError> {
-    Ok(list(disk, config).await?.into_iter().fold(1, u64::max))
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct Markers {
+    /// The newest segment that is known to have existed. The first needs no marker.
+    pub(super) segment: u64,
+    /// A segment's number and an offset in it.
+    pub(super) stopped: Option<(u64, u64)>,
+}
+
+impl Markers {
+    pub(crate) async fn read(disk: &dyn Disk, config: &WalConfig) -> Result<Markers, DiskError> {
+        let names = disk.list(dir(config)).await.context("list", dir(config))?;
+        let after = |prefix| names.iter().filter_map(move |name| name.strip_prefix(prefix));
+        let number = |digits| u64::from_str_radix(digits, 16).ok();
+        let pairs = after(STOPPED_PREFIX).filter_map(|pair| pair.split_once('-'));
+        let stopped = pairs.filter_map(|(segment, offset)| number(segment).zip(number(offset))).max();
+        Ok(Markers { segment: after(PREFIX).filter_map(number).fold(1, u64::max), stopped })
+    }
+
+    /// The highest segment number that any marker names.
+    pub(super) fn newest_segment(self) -> u64 {
+        self.stopped.map_or(self.segment, |(number, _)| number.max(self.segment))
+    }
+
+    /// The error if a log that ends here is shorter than at the last clean stop.
+    pub(super) fn lost_tail(self, config: &WalConfig, number: u64, offset: u64) -> Option<OpenError> {
+        let (_, durable_bytes) = self.stopped.filter(|stopped| (number, offset) < *stopped)?;
+        let problem = "no valid record begins there".to_owned();
+        let proof = format!("{durable_bytes} bytes had been synced when the member stopped");
+        Some(OpenError::Segment {
+            path: segment_path(&config.dir, number),
+            cause: WalError::Corrupt { offset, problem, proof },
+        })
+    }
 }
 
 /// The error for a newest segment that is missing.
-pub(crate) async fn missing_end(disk: &dyn Disk, config: &WalConfig) -> Result<Option<OpenError>, DiskError> {
-    let marked = marked_segment(disk, config).await?;
+pub(crate) async fn missing_end(
+    disk: &dyn Disk,
+    config: &WalConfig,
+    markers: Markers,
+) -> Result<Option<OpenError>, DiskError> {
+    let marked = markers.newest_segment();
     if list_segments(disk, config).await?.pop() >= Some(marked) {
         return Ok(None);
     }
@@ -44,6 +79,29 @@ pub(crate) async fn missing_end(disk: &dyn Disk, config: &WalConfig) -> Result<O
 }
 
 impl Wal {
+    /// Marks the end of a log whose closing record is durable. The loss of that record alone loses nothing.
+    ///
+    /// This only queues the calls. Closing the disk waits for them, as for all other unfinished work.
+    pub(super) fn mark_stop(&self) {
+        let (disk, config) = (&*self.disk, &self.config);
+        let end = (
+            self.segments.back().expect("a log has a segment").number,
+            self.chain.end_offset() - CLOSING_BYTES,
+        );
+        let marker = stopped_path(config, end);
+        let placed = match self.stopped {
+            None => disk.create(&marker).map_ok(drop).boxed(),
+            Some(older) if older < end => disk.rename(&stopped_path(config, older), &marker),
+            Some(_) => return,
+        };
+        let synced = disk.sync_dir(dir(config));
+        tokio::spawn(async move {
+            if let Err(error) = placed.await.and(synced.await).context("create", &marker) {
+                tracing::warn!(%error, "failed to record the end of the WAL; the next start treats this stop as a crash");
+            }
+        });
+    }
+
     /// Durably marks the newest segment, if that has changed. On a full disk the next call tries again, because the
     /// writes that free space must go on.
     pub(crate) async fn mark_newest_segment(&mut self) -> Result<(), DiskError> {
@@ -54,7 +112,7 @@ impl Wal {
         let (disk, config) = (&*self.disk, &self.config);
         let marker = path(config, newest);
         // A rename needs no free inode.
-        let placed = match marked_segment(disk, config).await? {
+        let placed = match Markers::read(disk, config).await?.segment {
             1 => disk.create(&marker).await.map(drop),
             older if older < newest => disk.rename(&path(config, older), &marker).await,
             _ => Ok(()),

@@ -15,7 +15,7 @@ mod replace;
 mod reread;
 
 pub(crate) use catch_up::WalReader;
-pub(crate) use marker::missing_end;
+pub(crate) use marker::{Markers, missing_end};
 pub(crate) use recover::open_with;
 pub use recover::{OpenError, Opened, open};
 pub(crate) use replace::{
@@ -77,6 +77,8 @@ pub struct Wal {
     skipped: Vec<u64>,
     /// The last segment whose marker is known to be durable.
     marked: u64,
+    /// The marker of the last clean stop.
+    stopped: Option<(u64, u64)>,
     path: PathBuf,
     file: Arc<dyn File>,
     /// How long the file of the newest segment is.
@@ -117,6 +119,7 @@ impl Wal {
             spans,
             skipped: Vec::new(),
             marked: 1,
+            stopped: None,
             path,
             file,
             length,
@@ -226,6 +229,17 @@ impl Wal {
     /// # Errors
     /// The disk failed.
     pub async fn finish(mut self) -> Result<(), DiskError> {
+        self.close_durably().await
+    }
+
+    /// Like `finish`, and marks the clean stop in the parent directory.
+    pub(crate) async fn stop(mut self) -> Result<(), DiskError> {
+        self.close_durably().await?;
+        self.mark_stop();
+        Ok(())
+    }
+
+    async fn close_durably(&mut self) -> Result<(), DiskError> {
         self.close_batch().await?;
         self.file.sync_data().await.context("sync", &self.path)
     }

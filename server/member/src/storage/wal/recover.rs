@@ -1,6 +1,6 @@
 //! WAL recovery at startup.
 
-use super::{Segment, Spans, Wal, WalConfig, begins_by, segment_numbers, segment_path};
+use super::{Markers, Segment, Spans, Wal, WalConfig, begins_by, segment_numbers, segment_path};
 use crate::disk::{Context, Disk, DiskError, File, NEXT_STEP_OF_A_LOSS, is_media_error};
 use detcd_engine::probe;
 use detcd_engine::raft::LogRecord;
@@ -103,7 +103,7 @@ pub struct Opened {
 
 /// Reads all segments, and cuts a torn tail off durably. What a snapshot at `covered` has is not kept.
 pub async fn open(disk: &Arc<dyn Disk>, config: WalConfig, covered: u64) -> Result<Opened, OpenError> {
-    open_with(disk, config, LogReplay::after(covered), 0).await
+    open_with(disk, config, LogReplay::after(covered), 0, Markers::default()).await
 }
 
 /// Like `open`, with an empty `replay` that decides which entries are kept.
@@ -115,18 +115,19 @@ pub(crate) async fn open_with(
     config: WalConfig,
     replay: LogReplay,
     obsolete: u64,
+    markers: Markers,
 ) -> Result<Opened, OpenError> {
     let (numbers, mut first) = (numbers(&**disk, &config).await?, 0);
     loop {
-        let (path, cause) = match open_segments(disk, config.clone(), replay.clone(), &numbers[first..]).await
-        {
-            Ok(mut opened) => {
-                opened.wal.skipped = numbers[..first].to_vec();
-                return Ok(opened);
-            }
-            Err(OpenError::Segment { path, cause }) => (path, cause),
-            Err(error) => return Err(error),
-        };
+        let (path, cause) =
+            match open_segments(disk, config.clone(), replay.clone(), &numbers[first..], markers).await {
+                Ok(mut opened) => {
+                    opened.wal.skipped = numbers[..first].to_vec();
+                    return Ok(opened);
+                }
+                Err(OpenError::Segment { path, cause }) => (path, cause),
+                Err(error) => return Err(error),
+            };
         let is_corrupt = !matches!(cause, WalError::Version { .. } | WalError::Identity { .. });
         let next =
             numbers.windows(2).position(|pair| segment_path(&config.dir, pair[0]) == path).map(|at| at + 1);
@@ -146,6 +147,7 @@ async fn open_segments(
     config: WalConfig,
     replay: LogReplay,
     numbers: &[u64],
+    markers: Markers,
 ) -> Result<Opened, OpenError> {
     // The newest segment's name may come from a rename whose sync failed; what is appended to it must not go with it.
     disk.sync_dir(&config.dir).await.context("sync", &config.dir)?;
@@ -163,6 +165,9 @@ async fn open_segments(
         };
         let is_last = place + 1 == numbers.len();
         let (contents, found_bytes) = read(&**disk, &path, expected, is_last, &mut added).await?;
+        if is_last && let Some(error) = markers.lost_tail(&config, *number, contents.end_offset) {
+            return Err(error);
+        }
         newest = Some(Newest::of(&contents, found_bytes));
         if let Some(problem) = &contents.torn {
             probe!("torn_tail_cut");
@@ -196,6 +201,7 @@ async fn open_segments(
         spans,
         skipped: Vec::new(),
         marked: 1,
+        stopped: markers.stopped,
         path,
         file,
         length,

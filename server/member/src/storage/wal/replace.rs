@@ -1,6 +1,6 @@
 //! Reads what is left of a corrupt WAL, and replaces it.
 
-use super::marker::{marked_segment, missing_end};
+use super::marker::{Markers, missing_end};
 use super::recover::{Added, OpenError, PIECE_BYTES, read};
 use super::{
     FIRST_SEGMENT_BYTES_MAX, UNFINISHED, WalConfig, begin_segment, begins_by, header, list_segments,
@@ -46,6 +46,7 @@ pub(crate) async fn read_intact(
     let numbers = list_after(disk, config, covered).await?;
     let (mut added, mut previous) = (Added::new(LogReplay::after(covered)), None);
     let WalConfig { cluster, member, incarnation, .. } = *config;
+    let mut end = (0, 0);
     for (number, found) in (numbers.first().copied().unwrap_or(0)..).zip(&numbers) {
         let path = segment_path(&config.dir, number);
         if *found != number {
@@ -53,11 +54,23 @@ pub(crate) async fn read_intact(
         }
         let expected = ExpectedSegment { cluster, member, incarnation, number, previous };
         match read(disk, &path, expected, Some(found) == numbers.last(), &mut added).await {
-            Ok((contents, _)) => previous = Some(contents.chain.checksum()),
+            Ok((contents, _)) => {
+                (previous, end) = (Some(contents.chain.checksum()), (number, contents.end_offset))
+            }
             Err(problem) => return Ok((added.replay, Some(problem))),
         }
     }
-    Ok((added.replay, missing_end(disk, config).await?))
+    Ok((added.replay, lost_end(disk, config, end).await?))
+}
+
+/// The error if the markers show that the log went beyond this segment and offset.
+async fn lost_end(
+    disk: &dyn Disk,
+    config: &WalConfig,
+    (number, offset): (u64, u64),
+) -> Result<Option<OpenError>, DiskError> {
+    let markers = Markers::read(disk, config).await?;
+    Ok(missing_end(disk, config, markers).await?.or_else(|| markers.lost_tail(config, number, offset)))
 }
 
 /// Reads every intact record that `fragments` needs. Changes no file.
@@ -67,12 +80,14 @@ pub(crate) async fn read_fragments(
     mut fragments: Fragments,
 ) -> Result<Fragments, DiskError> {
     let (WalConfig { cluster, member, incarnation, .. }, mut bytes) = (config.clone(), Vec::new());
+    let mut newest = 0;
     for number in list_after(disk, config, fragments.covered_index()).await? {
+        newest = number;
         read_segment(disk, &segment_path(&config.dir, number), &mut bytes).await?;
         fragments
             .push_segment(&bytes, &ExpectedSegment { cluster, member, incarnation, number, previous: None });
     }
-    if missing_end(disk, config).await?.is_some() {
+    if lost_end(disk, config, (newest, fragments.end_offset)).await?.is_some() {
         fragments.skip_gap();
     }
     Ok(fragments)
@@ -123,7 +138,7 @@ pub(crate) async fn replace(
     old: OldSegments,
 ) -> Result<(), DiskError> {
     let numbers = list_segments(disk, config).await?;
-    let newest = numbers.iter().copied().fold(marked_segment(disk, config).await?, u64::max);
+    let newest = numbers.iter().copied().fold(Markers::read(disk, config).await?.newest_segment(), u64::max);
     write_segment(disk, config, newest.saturating_add(2), log).await?;
     for path in numbers.into_iter().map(|number| segment_path(&config.dir, number)) {
         match old {

@@ -1,0 +1,53 @@
+//! Notices that a path no longer leads to the directory that the member opened, as when a volume is mounted over it.
+//!
+//! Open files stay in the hidden directory and new ones go to the visible one, so neither would be complete.
+
+use std::fs::{self, File};
+use std::io;
+use std::os::unix::fs::MetadataExt;
+use std::path::{Path, PathBuf};
+use std::sync::{Arc, Mutex, PoisonError};
+
+/// The descriptor keeps the inode's number from being reused.
+type Pin = (PathBuf, Arc<File>);
+
+#[derive(Clone, Debug, Default)]
+pub(super) struct Pins(Arc<Mutex<Vec<Pin>>>);
+
+impl Pins {
+    /// A later call for the same path only checks it.
+    pub(super) fn add(&self, dir: &Path) -> io::Result<()> {
+        self.check(dir)?;
+        if self.nearest(dir).is_none_or(|(pinned, _)| pinned != dir) {
+            let pin = (dir.to_owned(), Arc::new(File::open(dir)?));
+            self.0.lock().unwrap_or_else(PoisonError::into_inner).push(pin);
+        }
+        Ok(())
+    }
+
+    /// Checks only the nearest pin, so that a WAL on its own disk does not wait for the other one.
+    pub(super) fn check(&self, path: &Path) -> io::Result<()> {
+        let Some((dir, opened)) = self.nearest(path) else { return Ok(()) };
+        let identity = |found: fs::Metadata| (found.dev(), found.ino());
+        let cause = match fs::metadata(&dir).map(identity) {
+            Ok(found) if found == identity(opened.metadata()?) => return Ok(()),
+            Ok(_) => "another is in its place".to_owned(),
+            Err(error) if error.kind() == io::ErrorKind::NotFound => error.to_string(),
+            Err(error) => return Err(error),
+        };
+        // Callers take `NotFound` for a single lost file.
+        Err(io::Error::other(format!(
+            "{} is no longer the directory that this member opened: {cause}; check its volume (see \
+             docs/disaster-recovery.md#volumes-and-disk-images)",
+            dir.display()
+        )))
+    }
+
+    fn nearest(&self, path: &Path) -> Option<Pin> {
+        let pins = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        pins.iter()
+            .filter(|(dir, _)| path.starts_with(dir))
+            .max_by_key(|(dir, _)| dir.as_os_str().len())
+            .cloned()
+    }
+}

@@ -1,0 +1,209 @@
+//! Accidents with volumes and disk images. A rename stands for a mount, which needs privileges.
+
+use crate::on_call::{ctl, run};
+use crate::recover::{is_whole, join, recover, replaced, save, wipe, write};
+use detcd::pb::RangeRequest;
+use detcd_testkit::{Cluster, Process, detcd, eventually, local_range, put};
+use std::fs;
+use std::path::PathBuf;
+use std::process::Command;
+use std::time::Duration;
+use tokio::time::{sleep, timeout};
+
+const KEYS: i64 = 20;
+const MOVED: &str = "is no longer the directory that this member opened";
+
+fn volume(member: &Process) -> PathBuf {
+    member.data_dir.with_extension("volume")
+}
+
+fn unmount(member: &mut Process) {
+    member.kill();
+    fs::rename(&member.data_dir, volume(member)).unwrap();
+}
+
+fn mount(member: &Process) {
+    _ = fs::rename(&member.data_dir, member.data_dir.with_extension("hidden"));
+    fs::rename(volume(member), &member.data_dir).unwrap();
+}
+
+/// Leaves an image for `mount`. The member then restarts and writes, so the image has an older boot count too.
+async fn take_image(member: &mut Process) {
+    member.kill();
+    assert!(
+        Command::new("cp").arg("-a").args([&member.data_dir, &volume(member)]).status().unwrap().success()
+    );
+    for _ in 0..4 {
+        member.start();
+        member.ready().await;
+        member.kill();
+    }
+    member.start();
+    write(member, "other").await;
+}
+
+async fn fill(member: &Process) {
+    for key in 0..KEYS {
+        eventually("a put", async || member.kv().put(put(format!("k{key}"), vec![1; 200])).await.ok()).await;
+    }
+}
+
+/// The leader comes first.
+async fn three(flags: &[&str]) -> Cluster {
+    let mut cluster = Cluster::of_three(flags).await;
+    is_whole(&cluster, 0).await;
+    let leader = cluster.leader().await;
+    cluster.members.swap(0, leader);
+    cluster
+}
+
+/// The last two members must wait for the first, which is down and alone has the keys.
+async fn keys_survive(mut cluster: Cluster) {
+    cluster.members[2].start();
+    sleep(Duration::from_secs(4)).await;
+    cluster.members[0].start();
+    write(&cluster.members[1], "other").await;
+    is_whole(&cluster, KEYS).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_member_acknowledges_nothing_once_its_path_leads_elsewhere() {
+    let mut cluster = Cluster::alone(&[]).await;
+    let member = &mut cluster.members[0];
+    take_image(member).await;
+    mount(member);
+    member.kv().put(put("k", "")).await.unwrap_err();
+    assert!(!member.ended().await.success() && member.log().contains(MOVED));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_member_that_rejoined_without_its_volume_rejoins_with_it() {
+    let mut cluster = three(&["--auto-rejoin"]).await;
+    unmount(&mut cluster.members[1]);
+    cluster.members[1].start();
+    fill(&cluster.members[0]).await;
+    is_whole(&cluster, KEYS).await;
+    let member = &mut cluster.members[1];
+    mount(member);
+    assert!(!member.ended().await.success() && member.log().contains(MOVED));
+    member.start();
+    is_whole(&cluster, KEYS).await;
+    assert_eq!(replaced(&cluster.members[1]).len(), 1);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn members_that_wait_for_a_quorum_resume_from_late_volumes() {
+    let mut cluster = three(&["--auto-rejoin"]).await;
+    fill(&cluster.members[0]).await;
+    cluster.members[1..].iter_mut().for_each(unmount);
+    for member in &mut cluster.members[1..] {
+        member.start();
+        member.has_logged("asking the other members for a place").await;
+    }
+    cluster.members[1..].iter().for_each(mount);
+    is_whole(&cluster, KEYS).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_wal_tail_that_is_lost_after_a_clean_stop_is_repaired_before_a_vote() {
+    for filler in [0xa5, 0] {
+        let mut cluster = three(&[]).await;
+        let [leader, member, lagging] = &mut cluster.members[..] else { unreachable!() };
+        lagging.kill();
+        fill(leader).await;
+        member.ask_to_stop();
+        member.ended().await;
+        leader.kill();
+        let path = member.data_dir.join("member/wal/0000000000000001.wal");
+        let mut bytes = fs::read(&path).unwrap();
+        let end = bytes.iter().rposition(|byte| *byte != 0).unwrap();
+        bytes[end - 4095..=end].fill(filler);
+        fs::write(path, bytes).unwrap();
+        member.start();
+        keys_survive(cluster).await;
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_old_image_remembers_that_it_lacks_entries() {
+    // The leader must keep its term while the member restarts.
+    let mut cluster = three(&["--election-timeout=1500"]).await;
+    let [leader, member, lagging] = &mut cluster.members[..] else { unreachable!() };
+    take_image(member).await;
+    lagging.kill();
+    fill(leader).await;
+    member.kill();
+    mount(member);
+    member.start();
+    member.has_logged("acknowledged entries are missing").await;
+    leader.kill();
+    member.kill();
+    assert!(member.data_dir.join("member/lost-entries").exists());
+    member.start();
+    keys_survive(cluster).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_intact_member_keeps_its_history_and_raises_an_alarm_in_the_other() {
+    let mut cluster = three(&[]).await;
+    let [intact, member, lagging] = &mut cluster.members[..] else { unreachable!() };
+    take_image(member).await;
+    lagging.kill();
+    fill(intact).await;
+    intact.kill();
+    member.kill();
+    // No running member can tell that this is an old image.
+    mount(member);
+    member.start();
+    lagging.start();
+    write(member, "other").await;
+
+    intact.start();
+    let is_rejected = async || {
+        lagging
+            .kv()
+            .put(put("other", ""))
+            .await
+            .err()
+            .filter(|error| error.message().contains("corrupt cluster"))
+    };
+    eventually("the alarm", is_rejected).await;
+    intact.has_logged("the cluster has two histories").await;
+    let read = timeout(
+        Duration::from_secs(1),
+        intact.kv().range(RangeRequest { serializable: false, ..local_range("k") }),
+    )
+    .await;
+    assert!(!matches!(read, Ok(Ok(_))), "{read:?}");
+
+    let report = ctl(&cluster, "doctor --interval 1s").unwrap_err();
+    assert!(report.contains("CRITICAL split_cluster on"), "{report}");
+
+    // It remembers that without any peer.
+    cluster.members.iter_mut().for_each(Process::kill);
+    let intact = &mut cluster.members[0];
+    assert!(intact.data_dir.join("member/conflict").exists());
+    intact.start();
+    eventually("the second report", async || {
+        (intact.log().matches("so this member serves no requests").count() == 2).then_some(())
+    })
+    .await;
+    intact.kill();
+    recover(&cluster.members[0], "quorum").unwrap();
+    cluster.members[0].start();
+    cluster.members[1..].iter_mut().for_each(join);
+    is_whole(&cluster, KEYS).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn empty_members_fetch_the_data_of_a_restored_one() {
+    let mut cluster = three(&["--auto-rejoin"]).await;
+    fill(&cluster.members[0]).await;
+    let file = save(&cluster.members[0]);
+    cluster.members.iter_mut().for_each(wipe);
+    let is_shared =
+        |flag: &&String| ["--name", "--data-dir", "--initial-"].iter().any(|name| flag.starts_with(name));
+    run(detcd().args(["restore", &file]).args(cluster.members[0].flags.iter().filter(is_shared))).unwrap();
+    cluster.start_all();
+    is_whole(&cluster, KEYS).await;
+}
