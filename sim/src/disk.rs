@@ -15,8 +15,8 @@ mod snapshot_check;
 
 pub use faults::OperationKind;
 pub use handle::SimDisk;
-pub(crate) use rot::Flaw;
 pub use rot::{Damage, DamagedFile};
+pub(crate) use rot::{DiskImage, Flaw};
 
 use crate::random::{Seed, Stream};
 use crate::trace::Trace;
@@ -88,6 +88,8 @@ struct State {
     faults: DiskFaults,
     /// Files that do not hold what was written to them.
     damaged: Vec<PathBuf>,
+    /// The WAL has lost acknowledged records, and no checksum shows it.
+    has_forgotten: bool,
     /// Temporary files from which a snapshot was checked in this boot.
     checked_snapshots: BTreeSet<PathBuf>,
 }
@@ -124,6 +126,7 @@ impl Machine {
             operations: 0,
             faults: DiskFaults::default(),
             damaged: Vec::new(),
+            has_forgotten: false,
             checked_snapshots: BTreeSet::new(),
         };
         Machine(Arc::new(Mutex::new(state)))

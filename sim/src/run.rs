@@ -8,6 +8,7 @@ mod corruption;
 mod directed;
 mod exhaustion;
 mod follower_reads;
+mod forgetting;
 mod given_back;
 mod lasting_fault;
 mod leader_churn;
@@ -208,6 +209,7 @@ impl Run {
         if is_over || !self.can_lose_a_member() {
             return Ok(());
         }
+        self.forgetful_member_does_not_vote().await?;
         let mut stream = self.swarm.seed.stream("last phase");
         match stream.index(6) {
             0 => self.live_member_stays().await,

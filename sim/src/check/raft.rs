@@ -43,6 +43,8 @@ struct Inner {
     /// member that has applied none.
     voters: BTreeMap<String, [BTreeSet<MemberId>; 2]>,
     founders: BTreeSet<MemberId>,
+    /// Members whose next start is from an old image.
+    rolled_back: BTreeSet<MemberId>,
     /// Of a member that leads: its term, and what was committed as it began.
     leads: BTreeMap<String, (u64, u64)>,
     /// By leader and member: the leader's term, and up to where it knows that the member has its log.
@@ -55,11 +57,19 @@ impl Raft {
         self.with(|inner| inner.founders = cluster.members.keys().copied().collect());
     }
 
+    /// Exempts the member's next start from `recovers`, because it cannot know what it lacks. Its votes are still checked.
+    pub(crate) fn rolled_back(&self, member: MemberId) {
+        self.with(|inner| inner.rolled_back.insert(member));
+    }
+
     /// A boot's first turn: what the member read from its disk.
     ///
     /// # Panics
     /// Something that it had sent to others is missing.
     pub fn recovers(&self, member: MemberId, name: &str, status: &Status) {
+        if self.with(|inner| inner.rolled_back.remove(&member)) {
+            return;
+        }
         let (term, last) = (status.term, status.last_index);
         let (sent, acknowledged) = self.with(|inner| {
             let sent = inner.sent.get(&member).copied().unwrap_or_default();

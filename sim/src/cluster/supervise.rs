@@ -81,6 +81,9 @@ impl Cluster {
             return Verdict::Restart;
         }
         let machine = self.machine(place);
+        if machine.has_forgotten() && matches!(end, End::Failed(MemberError::LogLost(_))) {
+            return Verdict::Restart;
+        }
         let (is_of_disk, promise) = match end {
             End::NotStarted(error) => (is_of_disk(error), Promise::Starts),
             End::Failed(error) => (matches!(error, MemberError::Disk(_)), Promise::StaysUp),
@@ -101,7 +104,8 @@ impl Cluster {
                 "member {place} exited without a disk failure or a named corrupt file: {text}"
             ))
         );
-        Verdict::StaysDown
+        // The member that remembers may be down for longer than a start waits.
+        if machine.has_forgotten() { Verdict::Restart } else { Verdict::StaysDown }
     }
 }
 

@@ -56,7 +56,7 @@ impl Directory {
 }
 
 /// All directories and files of one disk.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub(super) struct SimFilesystem {
     nodes: BTreeMap<Inode, Node>,
     next: Inode,

@@ -54,7 +54,43 @@ impl Flaw {
     pub(crate) const ALL: [Flaw; 2] = [Flaw::FlippedBit, Flaw::Unreadable];
 }
 
+/// A copy of a whole disk.
+pub(crate) struct DiskImage(SimFilesystem);
+
 impl Machine {
+    pub(crate) fn image(&self) -> DiskImage {
+        DiskImage(self.lock().filesystem.clone())
+    }
+
+    pub(crate) fn roll_back(&self, image: DiskImage) {
+        let mut state = self.lock();
+        assert!(state.is_down, "{} is rolled back while it is up", state.name);
+        state.trace.event(&state.name, format_args!("is rolled back to an old image"), &[]);
+        (state.filesystem, state.has_forgotten) = (image.0, true);
+        state.damaged.push("/data".into());
+    }
+
+    /// Overwrites the last records together with their closing record. Only a clean stop makes that detectable.
+    pub(crate) fn overwrite_wal_tail(&self, size_bytes: usize, filler: u8) {
+        let mut state = self.lock();
+        let path = state.filesystem.with_extension("wal").into_iter().max().expect("a WAL has a segment");
+        let inode = state.filesystem.open(&path).expect("it was listed");
+        let image = state.filesystem.file(inode).expect("it is a file");
+        let end = image.read(0, image.length()).iter().rposition(|byte| *byte != 0).map_or(0, |at| at + 1);
+        image.overwrite(end.saturating_sub(size_bytes), &vec![filler; size_bytes.min(end)]);
+        state.trace.event(
+            &state.name,
+            format_args!("loses the last {size_bytes} bytes of {}", path.display()),
+            &[],
+        );
+        state.has_forgotten = true;
+        state.damaged.push(path);
+    }
+
+    pub(crate) fn has_forgotten(&self) -> bool {
+        self.lock().has_forgotten
+    }
+
     /// Damages a file at a place, in millionths of what can be damaged of it. The file; `None` where there is
     /// nothing yet whose damage could be noticed.
     pub fn damage(&self, file: DamagedFile, damage: Damage, at_per_million: u32) -> Option<PathBuf> {

@@ -112,7 +112,7 @@ impl Run {
         self.cluster.start(place);
     }
 
-    async fn must_serve(&self, place: usize, request: Request) -> Result<Response, String> {
+    pub(super) async fn must_serve(&self, place: usize, request: Request) -> Result<Response, String> {
         let failed =
             |cause: String| Promise::Answers.broken(format!("with corrupt files, member {place} {cause}"));
         let member = self.cluster.handle(place).ok_or_else(|| failed("is down".to_owned()))?;
