@@ -22,8 +22,10 @@ const RUNS_PER_MILLION: u32 = 80_000;
 const SIZES: Sizes = Sizes { memory_budget_bytes: 1024 * 1024, wal_segment_bytes: 64 * 1024 };
 const FREE_BYTES: [u64; 3] = [300 * 1024, 360 * 1024, 500 * 1024];
 const PUT_BYTES: usize = 600;
-/// Twice as many as any of the limits holds.
-const PUTS_MAX: usize = 2000;
+/// At least twice as many as the index holds.
+const LARGE_KEYS_MAX: usize = 2000;
+/// Twice as many as a disk holds once it has freed a WAL segment of the earlier phases, which can take 1 MiB.
+const LARGE_VALUES_MAX: usize = 5000;
 const CATCH_UP_TIME: Duration = Duration::from_secs(3);
 /// The pause of an operator, or of a client, before it repeats a request.
 const RETRY_AFTER: Duration = Duration::from_millis(500);
@@ -71,7 +73,8 @@ impl Run {
     /// Writes large values, or else large keys, until there is no space.
     async fn fill(&self, place: usize, has_large_values: bool) -> Result<(), String> {
         let member = self.cluster.handle(place).expect("it has just served a put");
-        for number in 0..PUTS_MAX {
+        let puts_max = if has_large_values { LARGE_VALUES_MAX } else { LARGE_KEYS_MAX };
+        for number in 0..puts_max {
             let (key, padding) = (format!("space/{number}"), "x".repeat(PUT_BYTES));
             let (key, value) =
                 if has_large_values { (key, padding) } else { (key + &padding, String::new()) };
@@ -84,7 +87,7 @@ impl Run {
             }
         }
         Err(Promise::Answers
-            .broken(format!("{PUTS_MAX} puts exceeded a limit, and none was rejected for that")))
+            .broken(format!("{puts_max} puts exceeded a limit, and none was rejected for that")))
     }
 
     /// A member whose WAL filled up while a quorum had room cannot receive the deletes. Its documented remedy is more space.
