@@ -79,6 +79,9 @@ impl Engine {
         }
         if is_leader {
             self.take_over_lease_questions();
+            if self.health.is_degraded {
+                self.raft.continue_degraded();
+            }
         }
     }
 

@@ -79,6 +79,11 @@ impl Driver {
         self.witnesses.is_degraded
     }
 
+    /// A new leader does not wait again for the data members that its predecessor gave up on. Their quorum ends this at the next tick.
+    pub(crate) fn continue_degraded(&mut self) {
+        (self.witnesses.are_lagging, self.witnesses.mark) = (true, (self.last_index(), 0));
+    }
+
     /// While suspended, the witness completes no quorum.
     pub(crate) fn suspend_witness(&mut self, is_suspended: bool) {
         self.witnesses.is_suspended = is_suspended;
