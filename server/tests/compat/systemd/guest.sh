@@ -174,8 +174,9 @@ step_reinstall() {
 step_lost_disk() {
   systemctl kill --signal KILL detcd
   systemctl stop detcd
-  # A new file system belongs to root, and is not empty.
-  rm -r /var/lib/detcd
+  # A new file system belongs to root, and is not empty. Removing the directory itself would unmount the peers' data too.
+  find /var/lib/detcd -mindepth 1 -delete
+  install -d -o root -g root -m 755 /var/lib/detcd
   install -d -m 700 /var/lib/detcd/lost+found
   runbook recover-join
   check_all
