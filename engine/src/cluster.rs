@@ -1,10 +1,11 @@
 //! Decides on what terms a member takes part in its cluster. The server gathers the evidence and acts. Not a stable API.
 //!
-//! | The data directory | Decision |
+//! | Question | Decision |
 //! | --- | --- |
-//! | is empty | [`start::Founder::decide`]: found the cluster, join it, wait or refuse |
-//! | belongs to a removed member | [`start::has_successor`]: rejoin or stay out |
-//! | has lost a part of its WAL | [`recovery`]: the term and the vote with which the member returns |
+//! | Does this member found, join, resume, repair or refuse? | [`start::decide`] |
+//! | With whose state, and with which term and vote, does a repaired member return? | [`recovery::plan`] |
+//! | Which ID does a running member give to one that has no data? | [`rejoin::decide`] |
 
 pub mod recovery;
+pub mod rejoin;
 pub mod start;

@@ -45,7 +45,12 @@ pub fn final_urls(member: &Member) -> Vec<String> {
     member.peer_urls.iter().map(|url| url.trim_end_matches(RESERVED_SUFFIX).to_owned()).collect()
 }
 
-impl Replacements<'_> {
+impl<'a> Replacements<'a> {
+    /// For a membership that is not part of a state.
+    pub fn of(members: &'a BTreeMap<MemberId, Member>, removed: &'a BTreeSet<MemberId>) -> Replacements<'a> {
+        Replacements { members, removed }
+    }
+
     /// The replacement that this ID was derived for.
     pub fn of_new(&self, new: MemberId) -> Option<Replacement> {
         let others = self.members.keys().chain(self.removed).filter(|old| **old != new);

@@ -77,11 +77,15 @@ pub struct StateView {
     pub(crate) kept: Total,
 }
 
+/// The index and term of a restored state. Elections begin at term 2, so no log has such an entry.
+const RESTORED: (u64, u64) = (FIRST_INDEX + 1, 1);
+
 impl StateView {
-    /// Whether no client has written a key, changed auth or holds a lease.
+    /// Whether no client has written a key, changed auth or holds a lease, and this is not a restored state.
     #[doc(hidden)]
     pub fn is_unused(&self) -> bool {
         self.mvcc.revision() == 1
+            && self.applied != RESTORED
             && self.leases.is_empty()
             && self.auth.revision() == Auth::default().revision()
     }
@@ -142,6 +146,16 @@ impl State {
     /// but is no voter and no learner as far as it knows, until the leader's snapshot takes the place of this.
     pub fn joining(cluster: &InitialCluster) -> State {
         State { applied: (0, 0), ..State::first(cluster) }
+    }
+
+    /// Moves a first state that is not a new cluster's to a position of its own. Raft takes logs that end at one position to be equal,
+    /// so a member that founded the same cluster from its flags would otherwise apply this one's entries to an empty state.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn with_own_position(self) -> State {
+        let new = State::first(&InitialCluster { members: self.members.clone(), id: self.cluster });
+        let is_restored = self.applied == new.applied && self.hash() != new.hash();
+        if is_restored { State { applied: RESTORED, ..self } } else { self }
     }
 
     /// Nothing of the cluster's state has come yet.

@@ -1,30 +1,95 @@
-//! I24: the term and the vote of a member that continues from a peer's state.
+//! I24: whose state a member with corrupt files continues from, and with which term and vote.
+//!
+//! If the end of its log and its vote are intact, it has forgotten no promise, and any state that its log continues will do.
+//! Otherwise it may have lost acknowledged entries and a vote:
+//!
+//! - The state must come from a leader that a quorum of the other members has confirmed, and include that leader's whole log. Any
+//!   entry that this member acknowledged is then in it, or can never be committed.
+//! - A candidate persists its term before it asks for votes. A lost vote is therefore in a term that some other voter has reached,
+//!   and the member spends its vote in the highest on itself.
 
 use crate::ids::MemberId;
 use crate::membership::Member;
 use crate::raft::HardState;
-use std::collections::BTreeMap;
 
-/// `None` until enough of the `others` have reported their `terms`. `stored` is `None` if the WAL has lost it.
-///
-/// A candidate persists its term before it asks for votes. A lost vote is therefore in a term that some other voter has reached,
-/// and the member spends its vote in the highest on itself.
-pub fn hard_state(
-    me: MemberId,
-    stored: Option<HardState>,
-    others: &[Member],
-    terms: &BTreeMap<MemberId, u64>,
-) -> Option<HardState> {
-    let term = terms.values().copied().max().unwrap_or(0);
-    match stored {
-        Some(stored) => Some(raised_to(stored, term)),
-        None if others.iter().any(|other| !other.is_learner && !terms.contains_key(&other.id)) => None,
-        None => Some(HardState { term, vote: me, commit: 0 }),
+/// What a running peer reports of itself.
+#[derive(Clone, Debug)]
+#[allow(missing_docs, reason = "as in its status")]
+pub struct Report {
+    pub member: MemberId,
+    pub term: u64,
+    pub is_leader: bool,
+    pub applied_index: u64,
+    pub members: Vec<Member>,
+}
+
+/// What is left of the member's WAL.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct Remains {
+    /// `None` if a later one may be lost.
+    pub hard_state: Option<HardState>,
+    /// The index after which the log is intact up to its end.
+    pub base_index: Option<u64>,
+}
+
+/// How the member gets a state.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Plan<'a> {
+    /// The member to fetch it from.
+    pub source: &'a Member,
+    /// The least index of a state that the log continues. With `None`, the state must include a confirmed leader's whole log.
+    pub index_min: Option<u64>,
+    hard_state: HardState,
+}
+
+/// What the repair waits for.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+#[allow(missing_docs, reason = "each has its message")]
+pub enum Obstacle {
+    #[error("no other member is running")]
+    NoPeer,
+    #[error("this member may have lost its vote, so every other voter must respond")]
+    SilentVoter,
+    #[error("the other members have no leader")]
+    NoLeader,
+    #[error("the source is no longer a member")]
+    RemovedSource,
+}
+
+/// The report of the data member that has applied the most.
+pub fn newest(reports: &[Report]) -> Option<&Report> {
+    reports.iter().filter(|report| !report.member.is_witness()).max_by_key(|report| report.applied_index)
+}
+
+/// # Errors
+/// The reports do not suffice yet.
+pub fn plan(me: MemberId, remains: Remains, reports: &[Report]) -> Result<Plan<'_>, Obstacle> {
+    let newest = newest(reports).ok_or(Obstacle::NoPeer)?;
+    let mut others = newest.members.iter().filter(|member| member.id != me);
+    let is_silent =
+        |other: &Member| !other.is_learner && reports.iter().all(|report| report.member != other.id);
+    let term = reports.iter().map(|report| report.term).max().unwrap_or(0);
+    let hard_state = match remains.hard_state {
+        Some(stored) => raised_to(stored, term),
+        None if others.clone().any(is_silent) => return Err(Obstacle::SilentVoter),
+        None => HardState { term, vote: me, commit: 0 },
+    };
+    let is_continued = remains.base_index.is_some_and(|index| newest.applied_index >= index);
+    let leader = reports.iter().filter(|report| report.is_leader).max_by_key(|report| report.term);
+    let source = if is_continued { newest } else { leader.ok_or(Obstacle::NoLeader)? };
+    let source = others.find(|member| member.id == source.member).ok_or(Obstacle::RemovedSource)?;
+    Ok(Plan { source, index_min: is_continued.then_some(newest.applied_index), hard_state })
+}
+
+impl Plan<'_> {
+    /// The hard state to start with, once the state up to this entry has arrived.
+    pub fn hard_state(&self, index: u64, term: u64) -> HardState {
+        HardState { commit: self.hard_state.commit.max(index), ..raised_to(self.hard_state, term) }
     }
 }
 
 /// A later term frees the vote.
-pub fn raised_to(hard_state: HardState, term: u64) -> HardState {
+fn raised_to(hard_state: HardState, term: u64) -> HardState {
     if term > hard_state.term { HardState { term, vote: MemberId(0), ..hard_state } } else { hard_state }
 }
 
@@ -32,24 +97,48 @@ pub fn raised_to(hard_state: HardState, term: u64) -> HardState {
 mod tests {
     use super::*;
 
+    fn state(term: u64, vote: u64, commit: u64) -> HardState {
+        HardState { term, vote: MemberId(vote), commit }
+    }
+
+    /// Member 2 leads, member 3 has applied the most, and member 4 is a learner.
+    fn reports(terms: &[(u64, u64)]) -> Vec<Report> {
+        let members = [1, 2, 3, 4].map(|id| Member::new(MemberId(id), Vec::new(), id == 4));
+        let report = |&(id, term): &(u64, u64)| {
+            let (applied_index, members) = (if id == 3 { 9 } else { 8 }, members.to_vec());
+            Report { member: MemberId(id), term, is_leader: id == 2, applied_index, members }
+        };
+        terms.iter().map(report).collect()
+    }
+
     #[test]
     fn a_lost_vote_needs_the_term_of_every_voter() {
-        let others = [(2, false), (3, false), (4, true)]
-            .map(|(id, is_learner)| Member::new(MemberId(id), Vec::new(), is_learner));
-        let state = |term, vote, commit| Some(HardState { term, vote: MemberId(vote), commit });
-        for (stored, terms, expected) in [
-            (None, &[(2, 5), (4, 5)][..], None),
-            (None, &[(2, 5), (3, 7)], state(7, 1, 0)),
-            (state(5, 3, 9), &[(2, 4)], state(5, 3, 9)),
-            (state(5, 3, 9), &[(2, 5)], state(5, 3, 9)),
-            (state(5, 3, 9), &[(2, 6)], state(6, 0, 9)),
+        for (hard_state, terms, expected) in [
+            (None, &[(2, 5), (4, 5)][..], Err(Obstacle::SilentVoter)),
+            (None, &[(2, 5), (3, 7)], Ok(state(7, 1, 8))),
+            (Some(state(5, 3, 9)), &[(2, 4)], Ok(state(5, 3, 9))),
+            (Some(state(5, 3, 9)), &[(2, 5)], Ok(state(5, 3, 9))),
+            (Some(state(5, 3, 9)), &[(2, 6)], Ok(state(6, 0, 9))),
         ] {
-            let terms = terms.iter().map(|(id, term)| (MemberId(*id), *term)).collect();
-            assert_eq!(
-                hard_state(MemberId(1), stored, &others, &terms),
-                expected,
-                "{stored:?} with {terms:?}"
-            );
+            let reports = reports(terms);
+            let planned = plan(MemberId(1), Remains { hard_state, base_index: None }, &reports);
+            assert_eq!(planned.map(|plan| plan.hard_state(8, 4)), expected, "{hard_state:?} with {terms:?}");
+        }
+    }
+
+    #[test]
+    fn a_log_that_continues_no_state_needs_a_leader() {
+        for (base_index, terms, expected) in [
+            (Some(9), &[(2, 5), (3, 5)][..], Ok((3, Some(9)))),
+            (Some(10), &[(2, 5), (3, 5)], Ok((2, None))),
+            (None, &[(2, 5), (3, 5)], Ok((2, None))),
+            (None, &[(3, 5)], Err(Obstacle::NoLeader)),
+            (Some(9), &[], Err(Obstacle::NoPeer)),
+        ] {
+            let (remains, reports) =
+                (Remains { hard_state: Some(state(5, 3, 9)), base_index }, reports(terms));
+            let planned = plan(MemberId(1), remains, &reports).map(|plan| (plan.source.id.0, plan.index_min));
+            assert_eq!(planned, expected, "{base_index:?} with {terms:?}");
         }
     }
 }

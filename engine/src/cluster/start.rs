@@ -1,10 +1,64 @@
-//! What a member does without a usable data directory.
+//! How a member starts, from its flags, its data directory and what its peers say.
+//!
+//! | The directory | Decision |
+//! | --- | --- |
+//! | is empty | found the cluster, join it, apply for a new ID, wait or refuse |
+//! | belongs to a removed member | set it aside and apply for a new ID, wait or refuse |
+//! | has a member's files | resume, repair, or keep them and serve nothing |
+//! | belongs to another machine's member | refuse |
 //!
 //! IDs are derived from the flags, so equal IDs show neither that a cluster is new nor that two members share a history.
 
 use crate::ids::{ClusterId, MemberId};
 use crate::membership::{InitialCluster, Member, cluster_id};
 use crate::replacement::final_urls;
+use std::collections::BTreeMap;
+
+/// The configuration that a start depends on.
+#[derive(Clone, Debug, Default)]
+pub struct Flags {
+    /// `--name`.
+    pub name: String,
+    /// This member's own.
+    pub peer_urls: Vec<String>,
+    /// With `--initial-cluster-state=new`: the cluster that the flags describe, and this member's ID in it.
+    pub founds: Option<(InitialCluster, MemberId)>,
+    /// `--strict-bootstrap`.
+    pub is_strict: bool,
+    /// `--auto-rejoin`.
+    pub rejoins: bool,
+    /// `--force-new-cluster`.
+    pub is_survivor: bool,
+}
+
+/// What is known of the data directory.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Directory<'a> {
+    /// No member has started in it.
+    Empty,
+    /// This member has recorded its removal from the cluster.
+    Removed(MemberId),
+    /// A member's files, as they were read.
+    Read {
+        /// Whether a checksum or an end marker shows that something is missing.
+        is_corrupt: bool,
+        /// The most serious one that an earlier run has recorded.
+        defect: Option<Defect>,
+    },
+    /// This member's state after the replay of its WAL, with these members.
+    Replayed(MemberId, &'a BTreeMap<MemberId, Member>),
+}
+
+/// What can be wrong with a directory whose files are readable.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Defect {
+    /// The peers have compacted a value that is corrupt here. A start that ignores this finds the cause again.
+    CompactedValue,
+    /// I28: the WAL lacks entries that this member acknowledged. The proof may never come again.
+    LostEntries,
+    /// I29: the cluster has a second history, which must not replace this one.
+    Conflict,
+}
 
 /// What is known of another configured member.
 #[derive(Clone, Debug)]
@@ -21,75 +75,170 @@ pub enum Peer {
         cluster: InitialCluster,
         /// Its state has more than a new cluster's. Releases before 0.1.1 do not report this.
         has_data: bool,
+        /// The member that this one's flags describe, if `--initial-cluster` lists exactly those members.
+        listed_as: Option<MemberId>,
     },
 }
 
-/// A member with an empty directory, whose flags describe a new cluster.
-#[derive(Clone, Debug)]
-pub struct Founder {
-    /// Derived from the flags.
-    pub cluster: ClusterId,
-    /// Derived from the flags.
-    pub member: MemberId,
-    /// Its own.
-    pub peer_urls: Vec<String>,
-    /// `--strict-bootstrap`.
-    pub is_strict: bool,
-    /// `--auto-rejoin`.
-    pub rejoins: bool,
-}
-
-/// How it starts.
+/// How a member starts.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Start {
-    /// With a new cluster's first state.
-    Found,
-    /// Under the ID of its flags, but with the leader's state. The log of a restored cluster does not begin with an empty state.
-    Fetch(InitialCluster),
-    /// Under an ID that the cluster gives it.
-    Join,
-    /// Not at all: it has lost a directory that may have voted.
-    Refuse,
+    /// With the first state of a new cluster.
+    Found(InitialCluster, MemberId),
+    /// Under an ID that the cluster has never seen in use, with the leader's state.
+    Join(InitialCluster, MemberId),
+    /// Under a new ID, which it must ask the cluster for. Any directory is set aside once it has one.
+    Apply,
+    /// From its files.
+    Resume,
+    /// From its files, but it serves nothing and stays out of Raft.
+    Isolate,
+    /// After a repair. It does not vote until then.
+    Repair(Repair),
+    /// Not at all.
+    Refuse(Refusal),
 }
 
-impl Founder {
-    /// `None` until more peers have responded.
-    pub fn decide(&self, peers: &[Peer]) -> Option<Start> {
-        let running = || {
-            peers.iter().filter_map(|peer| match peer {
-                Peer::Runs { cluster, has_data } => Some((cluster, *has_data)),
-                _ => None,
-            })
-        };
-        if running().any(|(cluster, _)| cluster.members.get(&self.member).is_some_and(Member::has_started)) {
-            return Some(if self.rejoins { Start::Join } else { Start::Refuse });
-        }
-        if running().any(|(cluster, _)| self.must_join(cluster)) {
-            return Some(Start::Join);
-        }
-        let is_awaited =
-            |peer: &Peer| matches!((peer, self.is_strict), (Peer::Pending, _) | (Peer::Unreachable, true));
-        let is_complete = !peers.iter().any(is_awaited);
-        let Some((cluster, _)) =
-            running().find(|(cluster, has_data)| *has_data && cluster.id == self.cluster)
-        else {
-            return is_complete.then_some(Start::Found);
-        };
-        // The peers that have already joined a restored member cannot respond before it has a quorum.
-        let is_new = !running().any(|(cluster, _)| cluster.members.values().any(Member::has_started));
-        (is_complete || is_new).then(|| Start::Fetch(cluster.clone()))
-    }
+/// What a member needs from its peers.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Repair {
+    /// Replacements for its corrupt files.
+    Files,
+    /// A newer state. It resumes without one if there is none.
+    State,
+    /// A leader's whole log, because neither its own last entry nor its vote can be trusted.
+    Log,
+}
 
-    fn must_join(&self, cluster: &InitialCluster) -> bool {
-        if cluster.id == self.cluster {
-            // The old flags are being used for a replacement.
-            return !cluster.members.contains_key(&self.member);
-        }
-        // A restored cluster has another ID than the flags, and may have added or replaced this member since.
-        let has_changed = cluster_id(cluster.members.keys().copied()) != cluster.id;
-        self.is_strict
-            || has_changed && member_at(cluster, &self.peer_urls).is_some_and(|place| !place.has_started())
+/// Why a member does not start.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Refusal {
+    /// The directory is empty, but this member has started in another, and may have voted.
+    HasStarted(MemberId),
+    /// The directory is empty, and no peer that responds has a place for this member.
+    Unlisted,
+    /// The cluster has removed this member, and has no successor at its peer URLs.
+    Removed(MemberId),
+    /// The directory belongs to `owner`, but the flags have the name and the peer URLs of `configured`.
+    OtherMember {
+        /// By the directory.
+        owner: MemberId,
+        /// By the flags.
+        configured: MemberId,
+    },
+}
+
+/// `None` until more `peers` have responded. They matter only for a directory that is empty or was removed.
+pub fn decide(flags: &Flags, directory: Directory<'_>, peers: &[Peer]) -> Option<Start> {
+    match directory {
+        Directory::Empty => match &flags.founds {
+            Some((first, me)) => found(flags, first, *me, peers),
+            None => join(flags, peers),
+        },
+        Directory::Removed(me) => return_after_removal(flags, me, peers),
+        Directory::Read { is_corrupt, defect } => Some(open(flags, is_corrupt, defect)),
+        Directory::Replayed(me, members) => Some(check_owner(flags, me, members)),
     }
+}
+
+fn open(flags: &Flags, is_corrupt: bool, defect: Option<Defect>) -> Start {
+    // An operator who chooses this member as the survivor accepts what it lacks.
+    match (defect.filter(|_| !flags.is_survivor), is_corrupt) {
+        (Some(Defect::Conflict), _) => Start::Isolate,
+        (Some(Defect::LostEntries), _) => Start::Repair(Repair::Log),
+        (_, true) => Start::Repair(Repair::Files),
+        (Some(Defect::CompactedValue), false) => Start::Repair(Repair::State),
+        (None, false) => Start::Resume,
+    }
+}
+
+/// A copy of a directory would ask for votes that its owner then counts. A stale name or a stale URL alone is ordinary.
+fn check_owner(flags: &Flags, me: MemberId, members: &BTreeMap<MemberId, Member>) -> Start {
+    let is_here = |member: &Member| member.peer_urls.iter().any(|url| flags.peer_urls.contains(url));
+    let is_elsewhere = members.get(&me).is_some_and(|own| !is_here(own) && own.name != flags.name);
+    match members.values().find(|other| is_elsewhere && is_here(other) && other.name == flags.name) {
+        Some(other) => Start::Refuse(Refusal::OtherMember { owner: me, configured: other.id }),
+        None => Start::Resume,
+    }
+}
+
+fn found(flags: &Flags, first: &InitialCluster, me: MemberId, peers: &[Peer]) -> Option<Start> {
+    if clusters(peers).any(|cluster| has_started(cluster, me)) {
+        return Some(if flags.rejoins { Start::Apply } else { Start::Refuse(Refusal::HasStarted(me)) });
+    }
+    if clusters(peers).any(|cluster| must_join(flags, (first.id, me), cluster)) {
+        return join(flags, peers);
+    }
+    let is_awaited =
+        |peer: &Peer| matches!((peer, flags.is_strict), (Peer::Pending, _) | (Peer::Unreachable, true));
+    let is_complete = !peers.iter().any(is_awaited);
+    let with_data = peers.iter().find_map(|peer| match peer {
+        Peer::Runs { cluster, has_data: true, .. } if cluster.id == first.id => Some(cluster),
+        _ => None,
+    });
+    // The log of a restored cluster does not begin with an empty state, so its members must fetch the leader's.
+    let Some(cluster) = with_data else { return is_complete.then(|| Start::Found(first.clone(), me)) };
+    // The peers that have already joined a restored member cannot respond before it has a quorum.
+    let is_new = !clusters(peers).any(|cluster| cluster.members.values().any(Member::has_started));
+    (is_complete || is_new).then(|| Start::Join(cluster.clone(), me))
+}
+
+fn must_join(flags: &Flags, (derived, me): (ClusterId, MemberId), cluster: &InitialCluster) -> bool {
+    if cluster.id == derived {
+        // The old flags are being used for a replacement.
+        return !cluster.members.contains_key(&me);
+    }
+    // A restored cluster has another ID than the flags, and may have added or replaced this member since.
+    let has_changed = cluster_id(cluster.members.keys().copied()) != cluster.id;
+    flags.is_strict
+        || has_changed && member_at(cluster, &flags.peer_urls).is_some_and(|place| !place.has_started())
+}
+
+/// A lagging peer may not know that this member was added, so one that does is enough.
+fn join(flags: &Flags, peers: &[Peer]) -> Option<Start> {
+    if flags.rejoins {
+        return Some(Start::Apply);
+    }
+    let place = peers.iter().find_map(|peer| match peer {
+        Peer::Runs { cluster, listed_as: Some(me), .. } => Some((cluster, *me)),
+        _ => None,
+    });
+    match place {
+        Some((_, me)) if clusters(peers).any(|cluster| has_started(cluster, me)) => {
+            Some(Start::Refuse(Refusal::HasStarted(me)))
+        }
+        Some((cluster, me)) => Some(Start::Join(cluster.clone(), me)),
+        None => (!is_pending(peers)).then_some(Start::Refuse(Refusal::Unlisted)),
+    }
+}
+
+/// A lagging peer may list a predecessor as the successor. That is harmless, because only a quorum grants a place.
+fn return_after_removal(flags: &Flags, me: MemberId, peers: &[Peer]) -> Option<Start> {
+    let refusal = Start::Refuse(Refusal::Removed(me));
+    if !flags.rejoins || flags.is_survivor || peers.is_empty() {
+        return Some(refusal);
+    }
+    let places = || clusters(peers).map(|cluster| member_at(cluster, &flags.peer_urls));
+    if places().flatten().any(|place| place.id != me) {
+        return Some(Start::Apply);
+    }
+    // Silence proves nothing, and neither does a peer that still lists this member.
+    (places().any(|place| place.is_none()) && !is_pending(peers)).then_some(refusal)
+}
+
+fn clusters(peers: &[Peer]) -> impl Iterator<Item = &InitialCluster> {
+    peers.iter().filter_map(|peer| match peer {
+        Peer::Runs { cluster, .. } => Some(cluster),
+        _ => None,
+    })
+}
+
+fn is_pending(peers: &[Peer]) -> bool {
+    peers.iter().any(|peer| matches!(peer, Peer::Pending))
+}
+
+fn has_started(cluster: &InitialCluster, member: MemberId) -> bool {
+    cluster.members.get(&member).is_some_and(Member::has_started)
 }
 
 /// The member that has one of these peer URLs, or has reserved one.
@@ -97,68 +246,5 @@ pub fn member_at<'a>(cluster: &'a InitialCluster, peer_urls: &[String]) -> Optio
     cluster.members.values().find(|member| final_urls(member).iter().any(|url| peer_urls.contains(url)))
 }
 
-/// Whether a removed member was replaced by one with its peer URLs.
-///
-/// A lagging peer may list a predecessor instead. That is harmless, because only the leader grants a place.
-pub fn has_successor(removed: MemberId, peer_urls: &[String], peer: &Peer) -> bool {
-    matches!(peer, Peer::Runs { cluster, .. } if member_at(cluster, peer_urls).is_some_and(|place| place.id != removed))
-}
-
 #[cfg(test)]
-mod tests {
-    use super::Peer::{Empty, Pending, Unreachable};
-    use super::*;
-
-    /// The first member is at the URL "own". A member with a name has started.
-    fn cluster(id: u64, members: [(u64, &str); 2]) -> InitialCluster {
-        let members = members.into_iter().zip(["own", "other"]).map(|((id, name), url)| {
-            (
-                MemberId(id),
-                Member { name: name.to_owned(), ..Member::new(MemberId(id), vec![url.to_owned()], false) },
-            )
-        });
-        InitialCluster { id: ClusterId(id), members: members.collect() }
-    }
-
-    fn runs(cluster: &InitialCluster, has_data: bool) -> Peer {
-        Peer::Runs { cluster: cluster.clone(), has_data }
-    }
-
-    #[test]
-    fn an_empty_member_founds_only_a_cluster_that_has_no_data_and_does_not_know_it() {
-        let (new, serving, whole) = (
-            cluster(7, [(1, ""), (2, "")]),
-            cluster(7, [(1, ""), (2, "b")]),
-            cluster(7, [(1, "a"), (2, "b")]),
-        );
-        let (found, join, refuse) = (&Some(Start::Found), &Some(Start::Join), &Some(Start::Refuse));
-        let fetch = |cluster: &InitialCluster| Some(Start::Fetch(cluster.clone()));
-        // By default, with --strict-bootstrap, and with --auto-rejoin.
-        for (peers, expected) in [
-            ([Empty, runs(&new, false)], [found; 3]),
-            ([Empty, Pending], [&None; 3]),
-            ([Empty, Unreachable], [found, &None, &None]),
-            ([Pending, runs(&new, true)], [&fetch(&new); 3]),
-            ([Unreachable, runs(&serving, true)], [&fetch(&serving), &None, &None]),
-            ([runs(&new, true), runs(&whole, true)], [refuse, refuse, join]),
-            ([Pending, runs(&cluster(7, [(3, ""), (2, "b")]), true)], [join; 3]),
-            ([Empty, runs(&cluster(8, [(3, ""), (4, "b")]), true)], [join; 3]),
-            ([Empty, runs(&cluster(8, [(3, "a"), (4, "b")]), true)], [found, join, join]),
-        ] {
-            let decided = [(false, false), (true, false), (true, true)].map(|(is_strict, rejoins)| {
-                let peer_urls = vec!["own".to_owned()];
-                Founder { cluster: ClusterId(7), member: MemberId(1), peer_urls, is_strict, rejoins }
-                    .decide(&peers)
-            });
-            assert_eq!(decided.each_ref(), expected, "{peers:?}");
-        }
-    }
-
-    #[test]
-    fn a_successor_has_the_same_url_and_another_id() {
-        let peer = runs(&cluster(7, [(3, "a"), (2, "b")]), true);
-        let found = [(1, "own"), (3, "own"), (1, "gone")]
-            .map(|(id, url)| has_successor(MemberId(id), &[url.to_owned()], &peer));
-        assert_eq!(found, [true, false, false]);
-    }
-}
+mod tests;

@@ -102,9 +102,16 @@ impl Engine {
         }
     }
 
-    /// Frames of another cluster or to another member never come here. A member whose disk was wiped comes under
-    /// its old name: its peers know the incarnation of the directory it had.
+    /// Rejects a message from or for a directory other than the one that the cluster has recorded for that member. The transport has
+    /// already rejected frames of another cluster, or for another member.
     fn check_sender(&self, message: &PeerMessage) -> Result<(), String> {
+        if let Some(meant) = message.to_incarnation.filter(|meant| *meant != self.config.incarnation) {
+            return Err(format!(
+                "member {} expects this member to have data directory incarnation {meant}, but it has {}: this \
+                 disk was replaced; put the original disk back, or {NEXT_STEP_OF_REPLACED}",
+                message.from, self.config.incarnation
+            ));
+        }
         let Some(sender) = self.state.members().get(&message.from) else {
             return self.check_unknown(message);
         };
@@ -128,14 +135,7 @@ impl Engine {
                 message.from, message.from_incarnation
             ));
         }
-        match message.to_incarnation {
-            Some(meant) if meant != self.config.incarnation => Err(format!(
-                "member {} expects this member to have data directory incarnation {meant}, but it has {}: this \
-                 disk was replaced; put the original disk back, or {NEXT_STEP_OF_REPLACED}",
-                message.from, self.config.incarnation
-            )),
-            Some(_) | None => Ok(()),
-        }
+        Ok(())
     }
 
     /// A member that joined while this one was behind is unknown here, but may lead (thesis §4.1). Its Raft messages are accepted

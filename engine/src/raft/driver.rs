@@ -37,6 +37,8 @@ mod witness;
 pub use catch_up::LogRead;
 pub use members::Standing;
 pub use output::{Output, PersistRequest};
+#[doc(hidden)]
+pub use witness::witness_limit;
 
 use self::catch_up::CatchUp;
 use self::failover::Failover;

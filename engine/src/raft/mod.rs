@@ -14,6 +14,8 @@ pub use driver::LogRead;
 pub use driver::{Driver, Output, PersistRequest, ReadTicket, Role, Standing};
 pub(crate) use terms::Terms;
 pub use validate::StepRefused;
+#[doc(hidden)]
+pub use validate::proves_loss;
 
 use crate::ids::MemberId;
 use bytes::Bytes;

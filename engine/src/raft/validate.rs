@@ -189,6 +189,11 @@ pub(super) fn check_snapshot(me: MemberId, message_term: u64, meta: &SnapshotMet
     Ok(())
 }
 
+/// I28: a leader's heartbeat commits only what its receiver has acknowledged (docs/raft-rs-hazards.md#lost-entries).
+pub fn proves_loss(heartbeat: &RaftMessage, own_term: u64, last_index: u64) -> bool {
+    heartbeat.term >= own_term && heartbeat.commit > last_index
+}
+
 /// What is wrong with a well-formed message at this moment. May soften a message, see `AppendResponse`.
 pub(super) fn check_here(
     raft: &Raft<LogStore>,
@@ -197,8 +202,7 @@ pub(super) fn check_here(
 ) -> Result<(), StepRefused> {
     let last_index = raft.raft_log.last_index();
     match message.kind {
-        // A leader's heartbeat carries only what this member acknowledged: docs/raft-rs-hazards.md#lost-entries.
-        RaftMessageKind::Heartbeat if message.term >= raft.term && message.commit > last_index => {
+        RaftMessageKind::Heartbeat if proves_loss(message, raft.term, last_index) => {
             Err(StepRefused::LogLost { from, commit: message.commit, last_index })
         }
         // An old leader's message changes nothing but the answer; anybody's append is checked by raft-rs.

@@ -1,59 +1,64 @@
-//! Starts a member whose data directory is empty. Depending on `--initial-cluster-state`, it bootstraps a cluster or joins one.
+//! Starts a member whose data directory is empty or belongs to a removed member. It translates the flags for
+//! [`Bootstrap`], asks the peers over HTTP, and words the refusals.
 
-use detcd_engine::cluster::start::{self, Founder, Peer, Start};
+use crate::dependencies::seed;
+use crate::founders::{ask, first_cluster, own_urls};
+use crate::recover::replace_directory;
+use detcd_engine::cluster::start::{self, Directory, Flags, Peer, Refusal};
 use detcd_engine::config::Config;
 use detcd_engine::ids::MemberId;
-use detcd_engine::membership::{self, InitialCluster, member_id};
-use detcd_engine::random::Random;
+use detcd_engine::membership::{self, InitialCluster};
 use detcd_flags::{FirstMembers, Settings};
 use detcd_frontend::peers;
 use detcd_member::clock::RealClock;
 use detcd_member::config::{InitialClusterState, JoinError, ServerConfig, sorted_texts};
-use detcd_member::disk::data_dir::DataDir;
 use detcd_member::disk::wal::SEGMENT_BYTES;
-use detcd_member::member::{Applicant, Deps, Member, MemberConfig, Options};
-use detcd_member::peer::grpc::Dial;
+use detcd_member::member::bootstrap::{Bootstrap, Place};
+use detcd_member::member::{Deps, Member, MemberConfig, Options, StartError};
 use detcd_member::peer::race::first_success;
 use detcd_member::url::Url;
 use detcd_net::dial::DialPeers;
 use detcd_net::listen::Bound;
-use detcd_net::members::peer_at;
 use detcd_net::{discovery, peer_urls};
-use futures_util::stream::{FuturesUnordered, StreamExt};
 use std::error::Error;
-use std::time::Duration;
-use tokio::time::{sleep, timeout};
+use std::sync::{Arc, Mutex, PoisonError};
 use tracing::{info, warn};
 
-/// Between two requests to a founder that `--strict-bootstrap` waits for.
-const RETRY: Duration = Duration::from_secs(1);
+const NO_PEER_RESPONDS: &str = "cannot fetch cluster info from peer urls: could not retrieve cluster information from the \
+     given URLs; start the other members of --initial-cluster first, or bootstrap a new cluster with \
+     --initial-cluster-state=new";
 
-/// Starts the member in a new directory. `None` if a data directory has appeared meanwhile, as on a volume that was mounted late.
-pub(crate) async fn first_start(
+/// Starts the member in a new directory. `None` if the directory has changed, and must be examined again.
+pub(crate) async fn start(
     settings: &Settings,
-    options: Options,
-    deps: Deps,
+    directory: Directory<'static>,
+    (options, deps): (Options, Deps),
     dialer: &DialPeers,
     listeners: &[Bound],
-    seed: u64,
 ) -> Result<Option<Member>, Box<dyn Error>> {
-    let config = &discovery::listed(settings).await?;
-    if let FirstMembers::InDns { domain, .. } = &settings.first_members
-        && settings.peer_tls.settings.trusted_ca.is_none()
-    {
-        // Whoever could forge the records could show a good certificate of their own host.
-        dialer.tls().expect_name(domain.trim_end_matches('.'));
+    let is_empty = directory == Directory::Empty;
+    let config = &if is_empty { discover(settings, dialer).await? } else { settings.server.clone() };
+    let mut bootstrap = bootstrap(settings, config);
+    if is_empty && config.initial_cluster_state == InitialClusterState::New {
+        bootstrap.flags.founds = Some(first_cluster(config, settings.initial_witness.as_deref())?);
     }
-    let appears = async {
-        while !matches!(DataDir::is_begun(&*deps.disk, &config.data_dir).await, Ok(true)) {
-            sleep(RETRY).await;
-        }
+    let survey = Survey::new(&bootstrap.flags, config, dialer);
+    let announce = peers::serve_bootstrap(listeners, dialer.tls());
+    let found = Box::pin(bootstrap.find_place(directory, &deps, |peer| survey.ask(peer), announce)).await;
+    let Some(Place { cluster, me, is_founder, .. }) = found.map_err(|refusal| survey.explain(refusal))?
+    else {
+        warn!(data_dir = %config.data_dir.display(), "a data directory has appeared; mount its volume before starting the member");
+        return Ok(None);
     };
-    let Place { cluster, me, is_founder } = tokio::select! {
-        biased;
-        place = Box::pin(find_place(settings, config, &deps, dialer, listeners, seed)) => place?,
-        () = appears => return Ok(None),
-    };
+    if !is_empty {
+        return Box::pin(replace_directory(config, cluster, me)).await.map(|()| None);
+    }
+    if settings.initial_witness.as_ref() == Some(&config.name) && !me.is_witness() {
+        return Err(format!(
+            "--initial-cluster-witness names this member, but the cluster has it as data member {me}; remove that, and run \
+             `detcd ctl member add --witness`"
+        ).into());
+    }
     let config = MemberConfig {
         engine: Config { member: me, cluster: cluster.id, ..config.engine() },
         data_dir: config.data_dir.clone(),
@@ -61,193 +66,145 @@ pub(crate) async fn first_start(
         wal_segment_bytes: SEGMENT_BYTES,
     };
     Ok(Some(if is_founder {
-        options.start(config, deps, seed).await?
+        options.start(config, deps, seed()).await?
     } else {
-        options.join(config, deps, seed).await?
+        options.join(config, deps, seed()).await?
     }))
 }
 
-struct Place {
-    cluster: InitialCluster,
-    me: MemberId,
-    is_founder: bool,
-}
-
-async fn find_place(
+/// Whether a member that has just learned of its removal restarts in order to rejoin.
+pub(crate) fn may_return(
     settings: &Settings,
-    config: &ServerConfig,
-    deps: &Deps,
-    dialer: &DialPeers,
-    listeners: &[Bound],
-    seed: u64,
-) -> Result<Place, Box<dyn Error>> {
-    if config.initial_cluster_state == InitialClusterState::New {
-        let (cluster, me) = first_cluster(config, settings.initial_witness.as_deref())?;
-        let (is_strict, rejoins) = (settings.is_strict_bootstrap, settings.rejoins);
-        let founder =
-            Founder { cluster: cluster.id, member: me, peer_urls: own_urls(config), is_strict, rejoins };
-        let start = tokio::select! {
-            biased;
-            start = ask_founders(&founder, config, dialer) => start,
-            () = peers::serve_bootstrap(listeners, dialer.tls()) => unreachable!("it serves until it is dropped"),
-        };
-        match start {
-            Start::Found => return Ok(Place { cluster, me, is_founder: true }),
-            Start::Fetch(cluster) => return Ok(Place { cluster, me, is_founder: false }),
-            Start::Refuse => return Err(JoinError::HasStarted { id: me }.into()),
-            Start::Join => {}
-        }
+    me: MemberId,
+    dialer: Arc<DialPeers>,
+) -> impl Future<Output = bool> + use<> {
+    let (bootstrap, config) = (bootstrap(settings, &settings.server), settings.server.clone());
+    async move {
+        let survey = Survey::new(&bootstrap.flags, &config, &dialer);
+        bootstrap.may_return(me, |peer| survey.ask(peer)).await
     }
-    let (cluster, me) = match settings.rejoins {
-        true => {
-            info!(
-                "the data directory is empty; asking the other members for a place in their cluster (--auto-rejoin)"
-            );
-            rejoined_cluster(config, deps, Random::new(seed).next_u64()).await
-        }
-        false => running_cluster(config, dialer).await?,
+}
+
+/// Fails if a member's directory does not belong to the member that the flags describe.
+pub(crate) fn check_owner(settings: &Settings, member: &Member) -> Result<(), String> {
+    let config = &settings.server;
+    let peer_urls = sorted_texts(&config.initial_advertise_peer_urls);
+    let flags = Flags { peer_urls, ..bootstrap(settings, config).flags };
+    let directory = Directory::Replayed(member.handle().member_id(), member.membership());
+    match start::decide(&flags, directory, &[]) {
+        Some(start::Start::Refuse(Refusal::OtherMember { owner, configured })) => Err(format!(
+            "data directory {} belongs to member {owner} ({name}), but --name and --initial-advertise-peer-urls are those of member \
+             {configured}; attach this machine's own volume, or set --name={name} if that member has moved here (see \
+             docs/disaster-recovery.md#volumes-and-disk-images)",
+            config.data_dir.display(),
+            name = member.membership()[&owner].name,
+        )),
+        _ => Ok(()),
+    }
+}
+
+async fn discover(settings: &Settings, dialer: &DialPeers) -> Result<ServerConfig, Box<dyn Error>> {
+    if settings.is_survivor {
+        warn!(data_dir = %settings.server.data_dir.display(), "--force-new-cluster is ignored: the data directory is empty");
+    }
+    let config = discovery::listed(settings).await?;
+    if let FirstMembers::InDns { domain, .. } = &settings.first_members
+        && settings.peer_tls.settings.trusted_ca.is_none()
+    {
+        // Whoever could forge the records could show a good certificate of their own host.
+        dialer.tls().expect_name(domain.trim_end_matches('.'));
+    }
+    Ok(config)
+}
+
+fn bootstrap(settings: &Settings, config: &ServerConfig) -> Bootstrap {
+    let others = config.initial_cluster.iter().filter(|(name, _)| **name != config.name);
+    let flags = Flags {
+        name: config.name.clone(),
+        peer_urls: own_urls(config),
+        founds: None,
+        is_strict: settings.is_strict_bootstrap,
+        rejoins: settings.rejoins,
+        is_survivor: settings.is_survivor,
     };
-    if settings.initial_witness.as_ref() == Some(&config.name) && !me.is_witness() {
-        return Err(format!(
-            "--initial-cluster-witness names this member, but the cluster has it as data member {me}; remove that, and run \
-             `detcd ctl member add --witness`"
-        ).into());
-    }
-    Ok(Place { cluster, me, is_founder: false })
-}
-
-pub(crate) fn first_cluster(
-    config: &ServerConfig,
-    witness: Option<&str>,
-) -> Result<(InitialCluster, MemberId), Box<dyn Error>> {
-    let (cluster, me) = config.first_cluster()?;
-    let Some(name) = witness else { return Ok((cluster, me)) };
-    let witness = member_id(&sorted_texts(&config.initial_cluster[name]), &config.initial_cluster_token);
-    Ok((cluster.with_witness(witness), if me == witness { me.to_witness() } else { me }))
-}
-
-pub(crate) async fn rejoined_cluster(
-    config: &ServerConfig,
-    deps: &Deps,
-    nonce: u64,
-) -> (InitialCluster, MemberId) {
-    let others = config.initial_cluster.iter().filter(|(name, _)| **name != config.name);
-    let peers: Vec<_> =
-        others.map(|(_, urls)| membership::Member::new(MemberId(0), sorted_texts(urls), false)).collect();
-    let peer_urls = own_urls(config);
-    let applicant = Applicant { peer_urls, nonce, request_timeout_ms: config.engine().request_timeout_ms };
-    let (cluster, me) = applicant.apply(&peers, &*deps.transport, &*deps.clock).await;
-    info!(member = %me, cluster = %cluster.id, "joining a running cluster");
-    (cluster, me)
-}
-
-/// The peer URLs of the others.
-pub(crate) fn others(config: &ServerConfig) -> Vec<Url> {
-    let others = config.initial_cluster.iter().filter(|(name, _)| **name != config.name);
-    let mut urls: Vec<Url> = others.flat_map(|(_, urls)| urls.clone()).collect();
-    urls.sort();
-    urls
-}
-
-pub(crate) fn own_urls(config: &ServerConfig) -> Vec<String> {
-    config.initial_cluster.get(&config.name).map(|urls| sorted_texts(urls)).unwrap_or_default()
-}
-
-/// Collects responses until they suffice for a decision.
-async fn ask_founders(founder: &Founder, config: &ServerConfig, dialer: &DialPeers) -> Start {
-    let others = config.initial_cluster.iter().filter(|(name, _)| **name != config.name);
-    let responses: FuturesUnordered<_> =
-        others.map(|(_, urls)| ask_founder(urls, founder.is_strict, dialer)).collect();
-    let (mut peers, mut responses) = (vec![Peer::Pending; responses.len()], responses.enumerate());
-    loop {
-        if let Some(start) = founder.decide(&peers) {
-            return start;
-        }
-        let (place, peer) =
-            responses.next().await.expect("a decision waits only for a peer that is still being asked");
-        peers[place] = peer;
+    Bootstrap {
+        flags,
+        peers: others
+            .map(|(_, urls)| membership::Member::new(MemberId(0), sorted_texts(urls), false))
+            .collect(),
+        data_dir: config.data_dir.clone(),
+        request_timeout_ms: config.engine().request_timeout_ms,
+        nonce: seed(),
     }
 }
 
-/// The member that a cluster has at this member's peer URLs.
-pub(crate) fn place_in<'a>(
-    cluster: &'a InitialCluster,
-    config: &ServerConfig,
-) -> Option<&'a membership::Member> {
-    start::member_at(cluster, &own_urls(config))
+/// Asks the members of `--initial-cluster` for their member lists.
+struct Survey<'a> {
+    flags: &'a Flags,
+    config: &'a ServerConfig,
+    dialer: &'a DialPeers,
+    /// How the last list differed from `--initial-cluster`.
+    mismatch: Mutex<Option<JoinError>>,
 }
 
-async fn ask_founder(urls: &[Url], is_strict: bool, dialer: &DialPeers) -> Peer {
-    loop {
-        let attempts = urls.iter().map(|url| ask(url, dialer)).collect();
-        let errors = match first_success(&RealClock::start(), attempts).await {
-            Ok(peer) => return peer,
-            Err(errors) => errors,
-        };
-        for (url, error) in urls.iter().zip(errors) {
-            if is_strict {
-                warn!(address = %url, error, "waiting for every member of --initial-cluster to respond (--strict-bootstrap)");
-            } else {
-                info!(address = %url, error, "bootstrapping without a response from this peer");
+impl<'a> Survey<'a> {
+    fn new(flags: &'a Flags, config: &'a ServerConfig, dialer: &'a DialPeers) -> Survey<'a> {
+        Survey { flags, config, dialer, mismatch: Mutex::default() }
+    }
+
+    async fn ask(&self, peer: membership::Member) -> Peer {
+        let mut listed = self.config.initial_cluster.values();
+        let urls = listed.find(|urls| sorted_texts(urls) == peer.peer_urls).expect("the peer is configured");
+        let attempts = urls.iter().map(|url| ask(url, self.dialer)).collect();
+        match first_success(&RealClock::start(), attempts).await {
+            Ok(Peer::Runs { cluster, has_data, .. }) => {
+                Peer::Runs { listed_as: self.listed_as(&cluster).await, cluster, has_data }
+            }
+            Ok(peer) => peer,
+            Err(errors) => {
+                urls.iter().zip(errors).for_each(|(url, error)| self.log_failure(url, &error));
+                Peer::Unreachable
             }
         }
-        if !is_strict {
-            return Peer::Unreachable;
-        }
-        sleep(RETRY).await;
     }
-}
 
-pub(crate) async fn ask(url: &Url, dialer: &DialPeers) -> Result<Peer, String> {
-    let response = timeout(dialer.setup_timeout(), peer_at(url.clone(), dialer)).await;
-    response
-        .map_err(|_| format!("no response within {:?}", dialer.setup_timeout()))?
-        .map_err(|error| error.to_string())
-}
-
-/// The cluster that this member was added to, and its ID there. A lagging peer may not know of the addition, so the others
-/// are asked too.
-async fn running_cluster(
-    config: &ServerConfig,
-    dialer: &DialPeers,
-) -> Result<(InitialCluster, MemberId), Box<dyn Error>> {
-    let attempts = others(config).into_iter().map(|url| cluster_at(url, config, dialer)).collect();
-    match first_success(&RealClock::start(), attempts).await {
-        Ok(verdict) => Ok(verdict?),
-        Err(mismatches) => Err(mismatches.into_iter().flatten().last().map_or_else(
-            || {
-                "cannot fetch cluster info from peer urls: could not retrieve cluster information from the given URLs; start \
-                 the other members of --initial-cluster first, or bootstrap a new cluster with --initial-cluster-state=new"
-                    .into()
-            },
-            Into::into,
-        )),
+    async fn listed_as(&self, cluster: &InitialCluster) -> Option<MemberId> {
+        // An applicant is placed by its own URLs alone, so it need not wait for DNS.
+        if self.flags.rejoins {
+            return None;
+        }
+        let mut config = self.config.clone();
+        peer_urls::match_registered(&mut config, cluster).await;
+        match config.member_of(cluster) {
+            Ok(id) | Err(JoinError::HasStarted { id }) => Some(id),
+            Err(mismatch) => {
+                *self.mismatch.lock().unwrap_or_else(PoisonError::into_inner) = Some(mismatch);
+                None
+            }
+        }
     }
-}
 
-/// The inner result is final. The outer error, a mismatch or `None` without a member list, means that another peer may know more.
-async fn cluster_at(
-    url: Url,
-    config: &ServerConfig,
-    dialer: &DialPeers,
-) -> Result<Result<(InitialCluster, MemberId), JoinError>, Option<JoinError>> {
-    let address = format!("{url}/members");
-    let cluster = match ask(&url, dialer).await {
-        Ok(Peer::Runs { cluster, .. }) => cluster,
-        failed => {
-            let error = failed.err().unwrap_or_else(|| "that member has no data yet".to_owned());
-            warn!(address, error, "failed to get cluster response");
-            return Err(None);
+    fn log_failure(&self, url: &Url, error: &str) {
+        if self.flags.founds.is_none() {
+            warn!(address = format!("{url}/members"), error, "failed to get cluster response");
+        } else if self.flags.is_strict {
+            warn!(address = %url, error, "waiting for every member of --initial-cluster to respond (--strict-bootstrap)");
+        } else {
+            info!(address = %url, error, "bootstrapping without a response from this peer");
         }
-    };
-    let mut config = config.clone();
-    peer_urls::match_registered(&mut config, &cluster).await;
-    match config.member_of(&cluster) {
-        Ok(me) => {
-            info!(member = %me, cluster = %cluster.id, address, "joining a running cluster");
-            Ok(Ok((cluster, me)))
+    }
+
+    fn explain(&self, refusal: Refusal) -> Box<dyn Error> {
+        match refusal {
+            Refusal::HasStarted(id) => JoinError::HasStarted { id }.into(),
+            Refusal::Removed(member) => {
+                StartError::Removed { dir: self.config.data_dir.clone(), member }.into()
+            }
+            Refusal::Unlisted => {
+                let mismatch = self.mismatch.lock().unwrap_or_else(PoisonError::into_inner).take();
+                mismatch.map_or_else(|| NO_PEER_RESPONDS.into(), Into::into)
+            }
+            Refusal::OtherMember { .. } => unreachable!("the directory has not been replayed"),
         }
-        Err(started @ JoinError::HasStarted { .. }) => Ok(Err(started)),
-        Err(mismatch) => Err(Some(mismatch)),
     }
 }

@@ -6,6 +6,7 @@ mod bootstrap;
 mod cluster;
 mod dependencies;
 mod description;
+mod founders;
 mod initial_flags;
 mod jwt;
 pub mod lifecycle;

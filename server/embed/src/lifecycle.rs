@@ -1,22 +1,20 @@
 //! Runs one member from its settings until it stops. The binary and [`Cluster`](crate::Cluster) both use this path.
 
 use crate::description::Description;
-use crate::recover::replaced::has_successor;
 use crate::serve::{self, Encryption, Listeners, Started};
-use crate::{dependencies, notices, start_line, startup};
+use crate::{bootstrap, dependencies, notices, start_line, startup};
 use detcd_flags::{CONFIG_FILE_BYTES_MAX, Settings};
-use detcd_member::disk::{Disk, DiskError};
+use detcd_member::disk::Disk;
 use detcd_member::handle::MemberHandle;
 use detcd_member::member::{Member, MemberError};
 use detcd_member::metrics::Metrics;
 use detcd_member::peer::grpc::PeerService;
 use detcd_member::timekeeper::Timekeeper;
 use detcd_member::{doctor, scrub};
-use futures_util::future::{BoxFuture, select};
+use futures_util::future::{BoxFuture, FutureExt, select};
 use std::error::Error;
 use std::fs::File;
 use std::io::{self, Read};
-use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::oneshot;
@@ -27,7 +25,6 @@ pub use serve::Host;
 
 /// How often a member that is not ready logs what it waits for.
 const WAITING_LOG_INTERVAL: Duration = Duration::from_secs(5);
-const DIRECTORY_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// How long saving the times of revisions may delay the transfer of leadership at a stop.
 const SAVE_TIMEOUT: Duration = Duration::from_millis(500);
 
@@ -86,8 +83,7 @@ impl Launch {
         let listeners = Listeners::bind(&settings).await?;
         let encryption = Encryption::of(&settings)?;
         let (member, dialer) =
-            startup::start(&mut settings, Arc::clone(&disk), metrics, &encryption.peers, &listeners.peers)
-                .await?;
+            startup::start(&mut settings, disk, metrics, &encryption.peers, &listeners.peers).await?;
         let handle = member.handle();
         let sides = [&encryption.clients, &encryption.peers].map(Arc::clone);
         doctor::attach(
@@ -104,11 +100,9 @@ impl Launch {
             }
             interval_ms => scrub::damage_found(handle.clone(), member.files_at_rest(), interval_ms),
         };
-        let moved = Box::pin(directory_moved(disk, settings.server.data_dir.join("member/wal")));
+        let moved = Box::pin(member.files_at_rest().moved().map(MemberError::from));
         let fault = Box::pin(async { select(corrupt, moved).await.factor_first().0 });
-        let (me, rejoins, config, peers) =
-            (handle.member_id(), settings.rejoins, settings.server.clone(), Arc::clone(&dialer));
-        let rejoins = Box::pin(async move { rejoins && has_successor(me, &config, &peers).await });
+        let rejoins = Box::pin(bootstrap::may_return(&settings, handle.member_id(), Arc::clone(&dialer)));
         let supervisor =
             tokio::spawn(supervise(member, fault, rejoins, stop_requested, tell_removed, tell_failure));
         let started = Started {
@@ -125,16 +119,6 @@ impl Launch {
             },
         };
         Box::pin(serve::serve(&settings, listeners, encryption, started, host)).await
-    }
-}
-
-/// A write finds this by itself, but an idle member must not stay ready either.
-async fn directory_moved(disk: Arc<dyn Disk>, path: PathBuf) -> MemberError {
-    loop {
-        tokio::time::sleep(DIRECTORY_CHECK_INTERVAL).await;
-        if let Err(cause) = disk.pin(&path).await {
-            return DiskError { operation: "use", path, cause }.into();
-        }
     }
 }
 

@@ -1,14 +1,14 @@
 //! Starts a member from its data directory.
 
-use crate::bootstrap::first_start;
 use crate::dependencies::{dependencies, seed};
-use crate::recover::{replaced, standalone};
-use crate::{initial_flags, restore};
+use crate::recover::standalone;
+use crate::{bootstrap, initial_flags, restore};
 use detcd_flags::{FirstMembers, Settings};
 use detcd_frontend::peers::serve_repair;
 use detcd_member::disk::wal::SEGMENT_BYTES;
 use detcd_member::disk::{Disk, log_dir};
-use detcd_member::member::{Deps, Member, Options, StartError};
+use detcd_member::member::bootstrap::examine;
+use detcd_member::member::{Deps, Member, Options};
 use detcd_member::metrics::Metrics;
 use detcd_net::dial::DialPeers;
 use detcd_net::listen::Bound;
@@ -86,34 +86,24 @@ async fn restart_or_bootstrap(
     dialer: &DialPeers,
     peer_listeners: &[Bound],
 ) -> Result<Member, Box<dyn Error>> {
-    Box::pin(replaced::rejoin(settings, &deps, dialer)).await?;
-    let (engine, data_dir) = (settings.server.engine(), settings.server.data_dir.clone());
-    let options = member_options(settings);
-    let started = match settings.is_survivor {
-        false => options.restart(engine, data_dir, SEGMENT_BYTES, deps.clone(), seed()).await,
-        true => options.survive(engine, data_dir, SEGMENT_BYTES, deps.clone(), seed()).await,
-    };
-    match started {
-        Err(StartError::NotBegun { dir }) => {
-            if settings.is_survivor {
-                warn!(data_dir = %dir.display(), "--force-new-cluster is ignored: the data directory is empty");
-            }
-            match Box::pin(first_start(settings, options, deps.clone(), dialer, peer_listeners, seed()))
-                .await?
-            {
-                Some(member) => Ok(member),
-                None => {
-                    warn!(data_dir = %dir.display(), "a data directory has appeared; mount its volume before starting the member");
-                    Box::pin(restart_or_bootstrap(settings, deps, dialer, peer_listeners)).await
-                }
-            }
-        }
-        restarted => {
-            let restarted = restarted?;
-            if matches!(settings.first_members, FirstMembers::Registered(_)) {
-                warn!("discovery token is ignored since cluster already initialized; valid logs are found");
-            }
-            Ok(restarted)
+    let (config, options) = (&settings.server, member_options(settings));
+    while let Some(directory) = examine(&*deps.disk, &config.data_dir).await? {
+        let started = bootstrap::start(settings, directory, (options, deps.clone()), dialer, peer_listeners);
+        if let Some(member) = Box::pin(started).await? {
+            return Ok(member);
         }
     }
+    let (engine, data_dir) = (config.engine(), config.data_dir.clone());
+    let member = match settings.is_survivor {
+        false => options.restart(engine, data_dir, SEGMENT_BYTES, deps, seed()).await?,
+        true => options.survive(engine, data_dir, SEGMENT_BYTES, deps, seed()).await?,
+    };
+    if let Err(error) = bootstrap::check_owner(settings, &member) {
+        member.stop().await;
+        return Err(error.into());
+    }
+    if matches!(settings.first_members, FirstMembers::Registered(_)) {
+        warn!("discovery token is ignored since cluster already initialized; valid logs are found");
+    }
+    Ok(member)
 }

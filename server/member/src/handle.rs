@@ -385,10 +385,13 @@ impl MemberHandle {
     /// serializable reads are not stale after a restart. etcd gets the same effect from an entry that it proposes at startup.
     pub async fn serves(&self) -> bool {
         let of_the_process = self.on_behalf_of(Proof::OfTheProcess);
-        while self.reaches(|status| status.is_ready).await {
+        while self.reaches(|status| status.is_ready || self.has_conflict()).await {
             let latest = Request::MemberList { linearizable: true };
-            if of_the_process.request(latest, false).await.is_ok() {
-                return true;
+            match of_the_process.request(latest, false).await {
+                // A member that has met a second history rejects every request, which its clients must learn.
+                Ok(_) | Err(RequestError::Corrupt) => return true,
+                Err(RequestError::Stopped) => break,
+                Err(_) => {}
             }
         }
         false

@@ -1,5 +1,7 @@
 //! A running member: recovers the engine, starts the tasks and shuts them down in order.
 
+#[doc(hidden)]
+pub mod bootstrap;
 mod initialize;
 #[doc(hidden)]
 pub mod offline;

@@ -39,7 +39,7 @@ pub async fn peer_at(url: Url, dialer: &DialPeers) -> Result<Peer, Box<dyn Error
         return Ok(Peer::Empty);
     }
     let cluster = read(&headers, &body).ok_or("the response is not a member list")?;
-    Ok(Peer::Runs { cluster, has_data: headers.contains_key(HAS_DATA) })
+    Ok(Peer::Runs { cluster, has_data: headers.contains_key(HAS_DATA), listed_as: None })
 }
 
 fn read(headers: &HeaderMap, body: &[u8]) -> Option<InitialCluster> {

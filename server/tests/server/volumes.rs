@@ -188,6 +188,8 @@ async fn the_intact_member_keeps_its_history_and_raises_an_alarm_in_the_other() 
         (intact.log().matches("so this member serves no requests").count() == 2).then_some(())
     })
     .await;
+    let refused = timeout(Duration::from_secs(5), intact.kv().range(local_range("k"))).await;
+    assert!(refused.expect("it responds").unwrap_err().message().contains("corrupt cluster"));
     intact.kill();
     recover(&cluster.members[0], "quorum").unwrap();
     cluster.members[0].start();
@@ -195,15 +197,68 @@ async fn the_intact_member_keeps_its_history_and_raises_an_alarm_in_the_other() 
     is_whole(&cluster, KEYS).await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
-async fn empty_members_fetch_the_data_of_a_restored_one() {
-    let mut cluster = three(&["--auto-rejoin"]).await;
+/// Stops all members, wipes them, and restores the first with the flags that they were founded with.
+async fn restore_first(flags: &[&str]) -> Cluster {
+    let mut cluster = three(flags).await;
     fill(&cluster.members[0]).await;
     let file = save(&cluster.members[0]);
     cluster.members.iter_mut().for_each(wipe);
     let is_shared =
         |flag: &&String| ["--name", "--data-dir", "--initial-"].iter().any(|name| flag.starts_with(name));
     run(detcd().args(["restore", &file]).args(cluster.members[0].flags.iter().filter(is_shared))).unwrap();
+    cluster
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn empty_members_fetch_the_data_of_a_restored_one() {
+    let mut cluster = restore_first(&["--auto-rejoin"]).await;
     cluster.start_all();
     is_whole(&cluster, KEYS).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_member_that_was_founded_before_a_restored_one_started_fetches_its_data() {
+    let mut cluster = restore_first(&[]).await;
+    cluster.members[1].start();
+    eventually("the directory", async || cluster.members[1].data_dir.join("member").exists().then_some(()))
+        .await;
+    cluster.members[0].start();
+    write(&cluster.members[1], "other").await;
+    cluster.members[2].start();
+    is_whole(&cluster, KEYS).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_copy_of_another_members_volume_is_refused() {
+    let mut cluster = three(&[]).await;
+    fill(&cluster.members[0]).await;
+    let [_, original, member] = &mut cluster.members[..] else { unreachable!() };
+    take_image(original).await;
+    unmount(member);
+    fs::rename(volume(original), &member.data_dir).unwrap();
+    member.start();
+    assert!(!member.ended().await.success() && member.log().contains("attach this machine's own volume"));
+    mount(member);
+    member.start();
+    is_whole(&cluster, KEYS).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_replaced_directory_waits_for_its_peers_before_it_gives_up() {
+    let mut cluster = three(&["--auto-rejoin"]).await;
+    unmount(&mut cluster.members[1]);
+    cluster.members[1].start();
+    fill(&cluster.members[1]).await;
+    is_whole(&cluster, KEYS).await;
+    cluster.members.iter_mut().for_each(Process::kill);
+    let member = &mut cluster.members[1];
+    mount(member);
+    // As a member leaves it that has learned of its removal.
+    fs::write(member.data_dir.join("member/removed"), "").unwrap();
+    member.start();
+    member.has_logged("failed to get cluster response").await;
+    cluster.members[0].start();
+    cluster.members[2].start();
+    is_whole(&cluster, KEYS).await;
+    assert_eq!(replaced(&cluster.members[1]).len(), 1);
 }

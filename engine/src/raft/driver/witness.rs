@@ -19,6 +19,11 @@ const WINDOW_ENTRIES: u64 = 4096;
 /// Scheduling alone can delay a heartbeat response by a tick.
 const PATIENCE_TICKS_MIN: usize = 3;
 
+/// I25: the last entry that a witness may get. `on_any` is the highest index that is durable on a data voter.
+pub fn witness_limit(completes_quorum: bool, on_any: u64, committed: u64) -> u64 {
+    if completes_quorum { on_any } else { committed }
+}
+
 /// Lasts while the term and the role stay the same, except for `silent_ticks`.
 #[derive(Debug, Default)]
 pub(super) struct Witnesses {
@@ -181,7 +186,7 @@ impl Driver {
             // A leader that hears nobody would put the witness ahead of its successor.
             let is_heard = self.witnesses.silence(to) < PATIENCE_TICKS_MIN - 1;
             let completes_quorum = is_needed && is_heard && !self.witnesses.is_suspended;
-            let last = if completes_quorum { on_any } else { self.committed() };
+            let last = witness_limit(completes_quorum, on_any, self.committed());
             let mut feed = self.take_feed(to);
             if !feed.is_snapshot_in_flight && (is_tick || completes_quorum && feed.sent < last) {
                 self.feed(to, &mut feed, (last, is_tick), output);

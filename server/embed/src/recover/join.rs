@@ -3,8 +3,8 @@
 use super::survey::Survey;
 use super::swap::Swap;
 use super::{DRY_RUN, Outcome, Recovery};
-use crate::bootstrap::place_in;
 use crate::dependencies::{for_offline_use, seed};
+use crate::founders::place_in;
 use crate::restore::found;
 use detcd_engine::ids::MemberId;
 use detcd_engine::membership::{InitialCluster, Member};

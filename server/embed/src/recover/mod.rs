@@ -6,7 +6,7 @@
 
 mod join;
 mod quorum;
-pub(crate) mod replaced;
+mod replaced;
 mod restore;
 pub(crate) mod standalone;
 mod survey;
@@ -14,8 +14,10 @@ mod swap;
 
 pub use restore::Backup;
 
-use crate::bootstrap::place_in;
+pub(crate) use replaced::replace_directory;
+
 use crate::dependencies::{dialer, for_offline_use};
+use crate::founders::place_in;
 use crate::owner::Owner;
 use crate::serve::Encryption;
 use detcd_engine::replacement::final_urls;

@@ -2,8 +2,8 @@
 
 use super::swap::Swap;
 use super::{DRY_RUN, Outcome, Recovery};
-use crate::bootstrap::first_cluster;
 use crate::dependencies::seed;
+use crate::founders::first_cluster;
 use crate::restore::{first_state, found, read};
 use detcd_engine::membership::InitialCluster;
 use detcd_engine::replacement::final_urls;

@@ -1,6 +1,6 @@
 //! Asks the other members, at their peer URLs, which cluster they run.
 
-use crate::bootstrap::ask;
+use crate::founders::ask;
 use detcd_engine::cluster::start;
 use detcd_engine::membership::InitialCluster;
 use detcd_member::peer::grpc::Dial;

@@ -11,7 +11,7 @@ use crate::log_task::LogJob;
 use crate::query::Fate;
 use crate::reads::{LargeEvents, MaybeLoaded, event_count};
 use crate::replies::Answer;
-use crate::storage::data_dir::Defect;
+use detcd_engine::cluster::start::Defect;
 use detcd_engine::effects::{CompactionStep, Effects, SnapshotVerdict};
 use detcd_engine::engine::Status;
 use detcd_engine::ids::RequestId;

@@ -118,6 +118,7 @@ pub(super) async fn found(
     let made = match (data_dir.read_meta().await?, &opening.first) {
         (None, Some(first)) => {
             let term_min = if first.is_joining() { 0 } else { recovery_term() };
+            let first = &first.clone().with_own_position();
             first_start(opening, (first, values), term_min, disk, &data_dir, seed).await.map(|_| ())
         }
         _ => Err(StartError::IsBegun { dir: opening.data_dir.clone() }),

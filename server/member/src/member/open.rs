@@ -8,11 +8,12 @@ use crate::disk::{DiskError, is_media_error};
 use crate::metrics::Metrics;
 use crate::repair::Peers;
 use crate::storage::checkpoint::is_cleanup_due;
-use crate::storage::data_dir::{DataDir, DataDirError, Defect, Meta};
+use crate::storage::data_dir::{DataDir, DataDirError, Meta};
 use crate::storage::snapshot_file::{self, ReadError, SnapshotName};
 use crate::storage::upgrade::upgrade;
 use crate::storage::value_store::{OnCorruption, ValueStore};
 use crate::storage::wal::{self, OpenError, Opened, RereadError, Wal};
+use detcd_engine::cluster::start::{self, Defect, Directory, Flags, Repair, Start};
 use detcd_engine::config::Config;
 use detcd_engine::engine::{Recovered, Replayed, StateReplay, StateReplayError};
 use detcd_engine::legacy;
@@ -26,8 +27,6 @@ use futures_util::future::BoxFuture;
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-
-const LOST_ENTRIES: &str = "a part of the WAL that this member acknowledged";
 
 /// What a member starts with.
 pub(super) struct Recovery {
@@ -68,9 +67,8 @@ pub(super) async fn open(opening: &Opening, deps: &Deps, seed: u64) -> Result<Re
         peers: &peers,
         release: opening.engine.release,
     };
-    let defect = data_dir.defect().await?;
-    let read = read_or_repair(opening, &files, (&data_dir, &mut meta), defect, &deps.metrics).await;
-    let ReadFiles { name, damaged, mut wal, mut recovered, replayed, checkpoints_wanted } = read?;
+    let (read, has_conflict) = read_or_repair(opening, &files, (&data_dir, &mut meta), &deps.metrics).await?;
+    let ReadFiles { name, damaged, mut wal, mut recovered, replayed, checkpoints_wanted } = read;
     wal.remove_skipped().await?;
     for damaged in damaged {
         let file = damaged.path(&snap);
@@ -93,8 +91,7 @@ pub(super) async fn open(opening: &Opening, deps: &Deps, seed: u64) -> Result<Re
             (snapshot, replayed) = (recovered.meta.index, None);
         }
     }
-    let has_conflict = defect == Some(Defect::Conflict) && !opening.is_survivor;
-    if let Some(cured) = defect.filter(|defect| *defect != Defect::CompactedValue && !has_conflict) {
+    while !has_conflict && let Some(cured) = data_dir.defect().await? {
         data_dir.clear(cured).await?;
     }
     recovered.state.forget_provided();
@@ -115,31 +112,35 @@ pub(super) async fn open(opening: &Opening, deps: &Deps, seed: u64) -> Result<Re
     })
 }
 
+/// Returns the files, and whether the member must stay out of its cluster.
 async fn read_or_repair(
     opening: &Opening,
     files: &Refetch<'_>,
     (data_dir, meta): (&DataDir, &mut Meta),
-    defect: Option<Defect>,
     metrics: &Metrics,
-) -> Result<ReadFiles, StartError> {
+) -> Result<(ReadFiles, bool), StartError> {
+    let defect = data_dir.defect().await?;
     if defect == Some(Defect::CompactedValue) {
         data_dir.clear(Defect::CompactedValue).await?;
     }
-    // An operator who chooses this member as the survivor accepts what it lacks.
-    let defect = defect.filter(|_| !opening.is_survivor);
     let read = read_files(opening, files).await;
-    if defect == Some(Defect::Conflict)
-        || !read.as_ref().map_or_else(is_corruption, |_| defect.is_some())
-            && !has_corrupt_version(files, read.as_ref().err()).await
-    {
-        return read;
-    }
-    let mut error = read.err();
-    if defect == Some(Defect::LostEntries) {
-        error =
-            Some(DataDirError::Incomplete { dir: opening.data_dir.clone(), missing: LOST_ENTRIES }.into());
-    }
-    Box::pin(repair(opening, files, (data_dir, meta), error, metrics)).await
+    let is_corrupt =
+        read.as_ref().is_err_and(is_corruption) || has_corrupt_version(files, read.as_ref().err()).await;
+    let read = match read {
+        // No peer can help, for example with a failing disk or with files of a later release.
+        Err(error) if !is_corrupt => return Err(error),
+        read => read,
+    };
+    let flags = Flags { is_survivor: opening.is_survivor, ..Flags::default() };
+    let read = match start::decide(&flags, Directory::Read { is_corrupt, defect }, &[]) {
+        Some(Start::Isolate) => return Ok((read?, true)),
+        Some(Start::Resume) => read?,
+        Some(Start::Repair(needed)) => {
+            Box::pin(repair(opening, files, (data_dir, meta), (needed, read.err()), metrics)).await?
+        }
+        other => unreachable!("{other:?} is not about a member's files"),
+    };
+    Ok((read, false))
 }
 
 /// This also raises the directory's format, which must precede the first manifest.
@@ -254,12 +255,12 @@ async fn has_corrupt_version(files: &Refetch<'_>, error: Option<&StartError>) ->
         if wal::has_corrupt_version(&**files.disk, path).await)
 }
 
-/// Repairs the files and reads them again. `error` is `None` if they are readable, but the last run requested a refetch.
+/// Repairs the files and reads them again. `error` is `None` if they are readable.
 async fn repair(
     opening: &Opening,
     files: &Refetch<'_>,
     (data_dir, meta): (&DataDir, &mut Meta),
-    mut error: Option<StartError>,
+    (needed, mut error): (Repair, Option<StartError>),
     metrics: &Metrics,
 ) -> Result<ReadFiles, StartError> {
     let names = snapshot_file::list(&**files.disk, files.snap).await?;
@@ -268,7 +269,9 @@ async fn repair(
     if !matches!(&error, Some(StartError::Wal(error)) if error.is_broken_chain()) {
         log = wal::read_fragments(&**files.disk, files.wal, log).await?;
     }
-    if matches!(error, Some(StartError::DataDir(DataDirError::Incomplete { missing: LOST_ENTRIES, .. }))) {
+    if needed == Repair::Log {
+        let missing = "a part of the WAL that this member acknowledged";
+        error = Some(DataDirError::Incomplete { dir: opening.data_dir.clone(), missing }.into());
         log.skip_gap();
     }
     let members = if opening.is_survivor {

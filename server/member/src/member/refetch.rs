@@ -1,15 +1,7 @@
 //! Repairs corrupt index runs, manifests and WAL segments from peers, before the member starts.
 //!
-//! If the end of its log and its vote are intact, the member has forgotten no promise. It rewrites a corrupt WAL with
-//! entries from any member (`detcd_engine::wal::repair`). If that is not enough, any peer's state that the log continues
-//! will do, like a snapshot from a leader.
-//!
-//! I24: otherwise it may have lost acknowledged entries and a vote. It stays down, and so cannot vote, until it
-//! has a state that makes both harmless:
-//!
-//! - The state comes from a leader that a quorum of the other members has confirmed, and includes that leader's whole
-//!   log. Any entry that this member acknowledged is in it, or can never be committed.
-//! - The vote may be unknown, so the member asks every other voter for its term (`detcd_engine::cluster::recovery`).
+//! A corrupt WAL is rewritten with entries from any member (`detcd_engine::wal::repair`). If that is not enough, the member
+//! fetches a peer's state (`detcd_engine::cluster::recovery`). I24: it stays down until then, and so cannot vote.
 
 use crate::disk::{Disk, DiskError};
 use crate::peer::pb::fetch_request::Wanted;
@@ -19,12 +11,12 @@ use crate::storage::checkpoint::write_manifest;
 use crate::storage::snapshot_file::{self, SnapshotName};
 use crate::storage::value_store::{StateError, ValueStore};
 use crate::storage::wal::{self, OldSegments, WalConfig};
-use detcd_engine::cluster::recovery;
+use detcd_engine::cluster::recovery::{self, Remains, Report};
 use detcd_engine::engine::Recovered;
 use detcd_engine::ids::MemberId;
 use detcd_engine::membership::Member;
 use detcd_engine::probe;
-use detcd_engine::raft::{HardState, RecoveredLog, SnapshotMeta};
+use detcd_engine::raft::{RecoveredLog, SnapshotMeta};
 use detcd_engine::release::Release;
 use detcd_engine::snapshot::{Checkpoint, meta_of};
 use detcd_engine::state::State;
@@ -112,12 +104,12 @@ impl Refetch<'_> {
         members: &mut Vec<Member>,
         log: &Fragments,
     ) -> Result<Replacement, RefetchError> {
-        let (me, mut failures, mut statuses) = (self.peers.me.member, Vec::new(), Vec::<PeerStatus>::new());
+        let (me, mut failures, mut reports) = (self.peers.me.member, Vec::new(), Vec::new());
         let responses =
             join_all(members.iter().map(|peer| self.peers.ask(peer, Wanted::Status(Done {})))).await;
         for (peer, response) in members.iter().zip(responses) {
             match response {
-                Ok(response) => statuses.extend(response.status),
+                Ok(response) => reports.extend(response.status.map(report)),
                 Err(error) => failures.push(format!("{}: {error}", peer.peer_urls.join(","))),
             }
         }
@@ -126,37 +118,28 @@ impl Refetch<'_> {
                 if failures.is_empty() { String::new() } else { format!(" ({})", failures.join("; ")) };
             RefetchError::Peers(format!("{problem}{causes}"))
         };
-        let with_data = statuses.iter().filter(|status| !MemberId(status.member).is_witness());
-        let newest = with_data.max_by_key(|status| status.applied_index);
-        let newest = newest.ok_or_else(|| refusal("no other member is running"))?;
-        let others = newest.members.iter().filter(|member| member.id != me.0);
-        let current: Vec<Member> = others.map(Member::from).collect();
-        // That member may lag, so the next attempt asks the others too.
-        members.retain(|known| known.id != MemberId(0) && current.iter().all(|member| member.id != known.id));
-        members.extend(current.iter().cloned());
-        let leader = statuses.iter().filter(|status| status.is_leader).max_by_key(|status| status.term);
-        let terms = statuses.iter().map(|status| (MemberId(status.member), status.term)).collect();
-        let hard_state = recovery::hard_state(me, log.hard_state(), &current, &terms).ok_or_else(|| {
-            refusal("this member may have lost its vote, so every other voter must respond")
-        })?;
+        if let Some(newest) = recovery::newest(&reports) {
+            // That member may lag, so the next attempt asks the others too.
+            let current = newest.members.iter().filter(|member| member.id != me);
+            members.retain(|known| {
+                known.id != MemberId(0) && current.clone().all(|member| member.id != known.id)
+            });
+            members.extend(current.cloned());
+        }
         let suffix = log.suffix();
-        let is_continued = suffix.as_ref().is_some_and(|suffix| newest.applied_index >= suffix.base.0);
-        let source = if is_continued { Some(newest) } else { leader };
-        let source = source.ok_or_else(|| refusal("the other members have no leader"))?;
-        let source = current.iter().find(|member| member.id.0 == source.member);
-        let source = source.ok_or_else(|| refusal("the source is no longer a member"))?;
-        let (meta, state) = self.import(source, !is_continued).await?;
+        let remains =
+            Remains { hard_state: log.hard_state(), base_index: suffix.as_ref().map(|suffix| suffix.base.0) };
+        let plan =
+            recovery::plan(me, remains, &reports).map_err(|obstacle| refusal(&obstacle.to_string()))?;
+        let (meta, state) = self.import(plan.source, plan.index_min.is_none()).await?;
         // The source may have restarted since it reported its status.
-        if is_continued && meta.index < newest.applied_index {
+        if plan.index_min.is_some_and(|index| meta.index < index) {
             return Err(refusal("the source is behind this member"));
         }
         probe!("state_fetched_after_losing_vote", log.hard_state().is_none());
         let base = (meta.index, meta.term);
         let entries = suffix.as_ref().and_then(|suffix| suffix.after(base)).unwrap_or_default().to_vec();
-        let hard_state = HardState {
-            commit: hard_state.commit.max(meta.index),
-            ..recovery::raised_to(hard_state, meta.term)
-        };
+        let hard_state = plan.hard_state(meta.index, meta.term);
         let recovered = Recovered { state, meta, log: RecoveredLog { hard_state, entries } };
         recovered.check_release(me, self.release).map_err(|cause| refusal(&cause.to_string()))?;
         Ok(Replacement {
@@ -205,4 +188,9 @@ impl Refetch<'_> {
         tracing::info!(snapshot_index = name.index, "replaced the corrupt files with another member's state");
         snapshot_file::keep_only(&**self.disk, self.snap, name).await
     }
+}
+
+fn report(PeerStatus { member, term, is_leader, applied_index, members }: PeerStatus) -> Report {
+    let members = members.iter().map(Member::from).collect();
+    Report { member: MemberId(member), term, is_leader, applied_index, members }
 }

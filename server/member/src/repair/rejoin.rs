@@ -9,10 +9,10 @@ use crate::clock::Clock;
 use crate::peer::pb::fetch_request::Wanted;
 use crate::peer::pb::{Application, FetchRequest, FetchResponse, PeerMember, Placement};
 use crate::peer::{Donor, Fetched, Transport};
+use detcd_engine::cluster::rejoin::{self, Placement as Decision};
 use detcd_engine::ids::{ClusterId, MemberId};
 use detcd_engine::membership::{InitialCluster, Member};
 use detcd_engine::probe;
-use detcd_engine::state::StateView;
 use futures_util::stream::{self, FuturesUnordered, StreamExt};
 use std::io;
 use std::sync::Arc;
@@ -96,10 +96,6 @@ impl Applicant {
     }
 }
 
-fn registered_at<'a>(state: &'a StateView, peer_urls: &[String]) -> Option<&'a Member> {
-    state.members().values().find(|member| member.peer_urls.iter().any(|url| peer_urls.contains(url)))
-}
-
 impl Repairer {
     pub(super) async fn place(&self, application: Application) -> io::Result<Placement> {
         let Application { peer_urls, nonce, old_member } = application;
@@ -108,7 +104,7 @@ impl Repairer {
         // The second voter of a cluster is needed for its quorum.
         let is_second_voter = state.members().values().filter(|member| !member.is_learner).count() == 2
             && !state.is_joining()
-            && registered_at(&state, &peer_urls)
+            && rejoin::registered_at(state.replacements(), &peer_urls)
                 .is_some_and(|found| !found.is_learner && found.incarnation.is_none());
         match member.current_state().await {
             Ok(current) => state = current,
@@ -119,37 +115,35 @@ impl Repairer {
                 )));
             }
         }
-        let found = registered_at(&state, &peer_urls).ok_or_else(|| {
-            io::Error::other(
+        let placement = |found: &Member| Placement {
+            cluster: member.cluster.0,
+            old_member: found.id.0,
+            ..Placement::default()
+        };
+        match rejoin::decide(state.replacements(), &peer_urls, MemberId(old_member)) {
+            Decision::Unregistered => Err(io::Error::other(
                 "no member has the URLs of --initial-advertise-peer-urls; correct them, or run `member add`",
-            )
-        })?;
-        let mut placement =
-            Placement { cluster: member.cluster.0, old_member: found.id.0, ..Placement::default() };
-        let replaced = state.replacements().of_new(found.id).map(|replacement| replacement.old);
-        if replaced.is_some_and(|old| state.members().contains_key(&old)) {
-            return Err(io::Error::other("the old member has not been removed yet"));
+            )),
+            Decision::Premature => Err(io::Error::other("the old member has not been removed yet")),
+            Decision::Grant(found) => {
+                let members = state.members().values().map(PeerMember::from).collect();
+                Ok(Placement { member: found.id.0, members, ..placement(found) })
+            }
+            Decision::Name(found) => Ok(placement(found)),
+            Decision::Replace(found) => {
+                self.peers.ask(found, Wanted::ApplicantNonce(nonce)).await.map_err(|error| {
+                    let urls = found.peer_urls.join(",");
+                    io::Error::other(format!(
+                        "member {} is not replaced, because the applicant does not respond at {urls}: {error}",
+                        found.id
+                    ))
+                })?;
+                let new = member.begin_replacement(&state, found, found.peer_urls.clone()).await;
+                let new = new.map_err(io::Error::other)?;
+                probe!("wiped_member_replaced");
+                tracing::warn!(old_member_id = %found.id, new_member_id = %new, "replacing a member that has lost its data");
+                Ok(placement(found))
+            }
         }
-        // An earlier process may have used the new ID, unless this one saw the old member: that is removed before any start.
-        let is_unused = replaced.is_none_or(|old| old.0 == old_member);
-        if found.incarnation.is_none() && is_unused {
-            placement.member = found.id.0;
-            placement.members = state.members().values().map(PeerMember::from).collect();
-        } else if found.id.0 == old_member && state.replacements().of_old(found.id).is_none() {
-            self.peers.ask(found, Wanted::ApplicantNonce(nonce)).await.map_err(|error| {
-                let urls = found.peer_urls.join(",");
-                io::Error::other(format!(
-                    "member {} is not replaced, because the applicant does not respond at {urls}: {error}",
-                    found.id
-                ))
-            })?;
-            let new = member
-                .begin_replacement(&state, found, found.peer_urls.clone())
-                .await
-                .map_err(io::Error::other)?;
-            probe!("wiped_member_replaced");
-            tracing::warn!(old_member_id = %found.id, new_member_id = %new, "replacing a member that has lost its data");
-        }
-        Ok(placement)
     }
 }

@@ -17,6 +17,7 @@ use std::sync::Arc;
 
 /// Between two pieces: a hundred megabytes a second at most.
 const REST_MS: u64 = 10;
+const PATH_CHECK_INTERVAL_MS: u64 = 1000;
 
 /// A member's files.
 #[derive(Clone, Debug)]
@@ -39,6 +40,17 @@ pub struct DamagedFile {
 }
 
 impl FilesAtRest {
+    /// Returns once the path leads to another directory. A write finds that by itself, but an idle member must not stay ready either.
+    #[doc(hidden)]
+    pub async fn moved(self) -> DiskError {
+        loop {
+            self.clock.sleep_until(self.clock.now().plus_ms(PATH_CHECK_INTERVAL_MS)).await;
+            if let Err(error) = self.disk.pin(&self.wal.dir).await.context("use", &self.wal.dir) {
+                return error;
+            }
+        }
+    }
+
     /// Reads all of them. Those that are removed meanwhile are no loss.
     ///
     /// # Errors

@@ -20,6 +20,7 @@ use crate::clock::BoxFuture;
 use crate::disk::{
     Context, DirLock, Disk, DiskError, NEXT_STEP_OF_A_LOSS, is_media_error, read_all, replace,
 };
+use detcd_engine::cluster::start::Defect;
 use detcd_engine::ids::{ClusterId, Incarnation, MemberId};
 use detcd_engine::probe;
 use std::io;
@@ -112,6 +113,11 @@ impl DataDir {
         Ok(list(disk, &dir.join("member")).await?.is_some())
     }
 
+    /// Whether the directory's member has recorded its removal, without locking it. `None` if no member ever started in it.
+    pub(crate) async fn is_removed(disk: &dyn Disk, dir: &Path) -> Result<Option<bool>, DataDirError> {
+        Ok(list(disk, &dir.join("member")).await?.map(|names| names.iter().any(|name| name == "removed")))
+    }
+
     /// The member that a directory belongs to, without locking it. `None` if that cannot be read.
     pub(crate) async fn owner(disk: &dyn Disk, dir: &Path) -> Option<MemberId> {
         Some(parse(&read_all(disk, &dir.join("member/meta")).await.ok()?).ok()?.ok()?.member)
@@ -131,6 +137,8 @@ impl DataDir {
             }
             other => other.context("lock", dir)?,
         };
+        // Otherwise a mount could pair this directory's identity with another one's files.
+        disk.pin(dir).await.context("use", dir)?;
         Ok(DataDir { disk: Arc::clone(disk), dir: dir.to_owned(), lock: Some(lock) })
     }
 
@@ -197,19 +205,19 @@ impl DataDir {
 
     /// Whether `retire` was called.
     pub async fn is_retired(&self) -> Result<bool, DataDirError> {
-        Ok(self.list("member").await?.is_some_and(|names| names.iter().any(|name| name == "removed")))
+        Ok(DataDir::is_removed(&*self.disk, &self.dir).await? == Some(true))
     }
 
     /// The most serious one that an earlier run has recorded.
     pub(crate) async fn defect(&self) -> Result<Option<Defect>, DataDirError> {
         let names = self.list("member").await?.unwrap_or_default();
         let mut defects = [Defect::Conflict, Defect::LostEntries, Defect::CompactedValue].into_iter();
-        Ok(defects.find(|defect| names.iter().any(|name| name == defect.file_name())))
+        Ok(defects.find(|defect| names.iter().any(|name| name == marker_name(*defect))))
     }
 
     pub(crate) async fn clear(&self, defect: Defect) -> Result<(), DiskError> {
         let dir = self.dir.join("member");
-        let path = dir.join(defect.file_name());
+        let path = dir.join(marker_name(defect));
         self.disk.remove(&path).await.context("remove", &path)?;
         self.disk.sync_dir(&dir).await.context("sync", &dir)
     }
@@ -289,24 +297,11 @@ impl Drop for DataDir {
     }
 }
 
-/// What is wrong with a directory whose files are readable. Each has an empty marker file.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Defect {
-    /// The peers have compacted a value that is corrupt here. A start that ignores this finds the cause again.
-    CompactedValue,
-    /// I28: the WAL lacks entries that this member acknowledged. The proof may never come again.
-    LostEntries,
-    /// The cluster has a second history, which must not replace this one.
-    Conflict,
-}
-
-impl Defect {
-    fn file_name(self) -> &'static str {
-        match self {
-            Defect::CompactedValue => "refetch",
-            Defect::LostEntries => "lost-entries",
-            Defect::Conflict => "conflict",
-        }
+fn marker_name(defect: Defect) -> &'static str {
+    match defect {
+        Defect::CompactedValue => "refetch",
+        Defect::LostEntries => "lost-entries",
+        Defect::Conflict => "conflict",
     }
 }
 
@@ -315,7 +310,7 @@ pub(crate) async fn record_defect(
     member_dir: &Path,
     defect: Defect,
 ) -> Result<(), DiskError> {
-    replace(disk, member_dir, defect.file_name(), Vec::new()).await
+    replace(disk, member_dir, marker_name(defect), Vec::new()).await
 }
 
 /// Rewrites the `meta` file of a running member if it is corrupt or missing, and returns whether it was.

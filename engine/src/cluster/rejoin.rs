@@ -1,0 +1,69 @@
+//! I27: which ID a running member gives to an applicant, which has no data and is known only by its peer URLs.
+
+use crate::ids::MemberId;
+use crate::membership::Member;
+use crate::replacement::Replacements;
+
+/// The response to an applicant, about the member that is registered at its URLs.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Placement<'a> {
+    /// No member is, so one that was removed stays out.
+    Unregistered,
+    /// That member's predecessor has yet to be removed.
+    Premature,
+    /// The applicant takes that member's ID.
+    Grant(&'a Member),
+    /// The applicant is told whom it replaces, and asks again.
+    Name(&'a Member),
+    /// The replacement of that member begins, if the applicant responds at its URLs.
+    Replace(&'a Member),
+}
+
+/// The member that has one of these URLs. Unlike a reserved URL, it can be called.
+pub fn registered_at<'a>(cluster: Replacements<'a>, peer_urls: &[String]) -> Option<&'a Member> {
+    cluster.members.values().find(|member| member.peer_urls.iter().any(|url| peer_urls.contains(url)))
+}
+
+/// `cluster` must be current. `named` is the member that this process of the applicant was last told of.
+pub fn decide<'a>(cluster: Replacements<'a>, peer_urls: &[String], named: MemberId) -> Placement<'a> {
+    let Some(found) = registered_at(cluster, peer_urls) else { return Placement::Unregistered };
+    let predecessor = cluster.of_new(found.id).map(|replacement| replacement.old);
+    if predecessor.is_some_and(|old| cluster.members.contains_key(&old)) {
+        return Placement::Premature;
+    }
+    // An earlier process may have used the new ID, unless this one saw the old member: that is removed before any start.
+    let is_unused = predecessor.is_none_or(|old| old == named);
+    if found.incarnation.is_none() && is_unused {
+        Placement::Grant(found)
+    } else if found.id == named && cluster.of_old(found.id).is_none() {
+        Placement::Replace(found)
+    } else {
+        Placement::Name(found)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::ids::Incarnation;
+    use std::collections::{BTreeMap, BTreeSet};
+
+    #[test]
+    fn an_id_is_granted_only_to_the_process_that_saw_its_predecessor() {
+        let (urls, nobody) = (vec!["own".to_owned()], MemberId(0));
+        let old =
+            Member { incarnation: Some(Incarnation(1)), ..Member::new(MemberId(1), urls.clone(), false) };
+        let (members, removed) = (BTreeMap::from([(old.id, old.clone())]), BTreeSet::new());
+        let before = Replacements::of(&members, &removed);
+        assert_eq!(decide(before, &["other".to_owned()], nobody), Placement::Unregistered);
+        assert_eq!(decide(before, &urls, nobody), Placement::Name(&old));
+        assert_eq!(decide(before, &urls, old.id), Placement::Replace(&old));
+
+        let new = Member::new(before.begin(&old, urls.clone()).member(), urls.clone(), true);
+        let (members, removed) = (BTreeMap::from([(new.id, new.clone())]), BTreeSet::from([old.id]));
+        let after = Replacements::of(&members, &removed);
+        assert_eq!(decide(after, &urls, old.id), Placement::Grant(&new));
+        assert_eq!(decide(after, &urls, nobody), Placement::Name(&new));
+        assert_eq!(decide(after, &urls, new.id), Placement::Replace(&new));
+    }
+}
