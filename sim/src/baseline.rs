@@ -35,6 +35,8 @@ impl Case {
             skips_pre_votes: false,
             witness: false,
             rejoins: false,
+            priorities: Vec::new(),
+            older_peer: None,
             small_sizes: Vec::new(),
             network: baseline_network(),
             disk: baseline_disk(),
@@ -63,6 +65,7 @@ impl Swarm {
         self.load = Load { clients, ..baseline_load() };
         (self.uneven, self.clocks, self.rates) = (Vec::new(), Vec::new(), Rates::default());
         (self.busy_turn_us, self.scrub_interval_ms, self.skips_pre_votes) = (0, 0, false);
+        (self.priorities, self.older_peer) = (Vec::new(), None);
         self.small_sizes.clear();
         self.tier.reset_to_baseline();
     }

@@ -3,6 +3,7 @@
 mod failure;
 mod many;
 mod mutants;
+mod pairs;
 mod probes;
 mod progress;
 mod seeded_build;
@@ -133,6 +134,9 @@ fn many_command() -> Command {
             "all-probes",
             "Fail unless every probe is reached by a seed or a saved case, or has a directed test",
         ),
+        flag("pairs", "Print how many runs combined each feature with each class of faults"),
+        flag("all-pairs", "Like --pairs, and fail if a pair has neither run nor a stated reason"),
+        flag("keep-going", "List every failing seed instead of stopping at the first"),
         flag("save-rare", "Save a case in sim/corpus/probes for each probe that few seeds reach"),
         flag("no-shrink", "Do not minimize a failing case"),
         tier(),
@@ -207,6 +211,9 @@ fn done(matches: &ArgMatches) -> Result<(), String> {
             twice: matches.get_flag("twice"),
             hashes: matches.get_flag("hashes"),
             needs_all_probes: matches.get_flag("all-probes"),
+            prints_pairs: matches.get_flag("pairs") || matches.get_flag("all-pairs"),
+            needs_all_pairs: matches.get_flag("all-pairs"),
+            keeps_going: matches.get_flag("keep-going"),
             saves_rare: matches.get_flag("save-rare"),
             shrinks: !matches.get_flag("no-shrink"),
             tier: named_tier(matches),

@@ -1,14 +1,13 @@
 //! Members as `server_sim` runs them, each on a machine with a disk, a clock and a place in the network of its own.
-//! They are started, killed and stopped here; `nemesis` decides which and when. One that ends by itself is
-//! checked and started again by `supervise`. One whose disk was wiped is not started again, but another may be started
-//! under its name: `imposter`.
+//! They are started, killed and stopped here; `nemesis` decides which and when. A process gets its identity from its flags,
+//! its directory and its peers (`launch`). One that ends by itself is checked and started again by `supervise`.
 
+mod accidents;
 mod backups;
 mod boot;
-mod imposter;
 mod intruder;
+mod launch;
 mod memory_damage;
-mod rejoin;
 mod releases;
 mod replace;
 mod salvage;
@@ -24,13 +23,13 @@ use crate::saved_file::SavedFile;
 use crate::served::{Links, Serving, Tier};
 use crate::swarm::{Knobs, SizeGroup, Swarm};
 use crate::trace::Trace;
+use accidents::Accident;
 pub use backups::Restoration;
 use detcd_engine::ids::MemberId;
-use detcd_engine::membership::InitialCluster;
+use detcd_engine::membership::{InitialCluster, Member};
 use detcd_engine::release::Release;
 pub use intruder::Intruder;
 use madsim::runtime::{Handle, NodeHandle};
-use rejoin::Application;
 use releases::Releases;
 use replace::Replacement;
 use server_sim::handle::MemberHandle;
@@ -96,25 +95,29 @@ struct Slot {
     release: Release,
     /// Of the machine's clock; a million is true.
     micros_per_second: u32,
-    /// Its disk is damaged or gone: it is not started again.
+    /// It has refused to start, or has no disk.
     is_lost: bool,
     /// Its history is no longer the others', so the checkers ignore it.
     is_salvaged: bool,
+    /// Its volume is that of a member of the cluster before a restore.
+    is_survivor: bool,
     /// Kept down for now.
     is_held: bool,
     /// Its memory may be damaged: no client calls it for now.
     is_secluded: bool,
     replacement: Replacement,
-    application: Option<Application>,
+    accident: Option<Accident>,
     priority: u64,
-    /// How many members were here before.
+    /// The members that have started here, in order.
+    ids: Vec<MemberId>,
+    /// How many members an operator has added here.
     generation: u32,
     /// How often an operator has said that the member is reached elsewhere.
     moves: u32,
-    /// The members as this one was told of them, where it joined later.
-    joins: Option<InitialCluster>,
+    /// The last boot that ended with a clean stop.
+    stopped_boot: u32,
     /// Those of a start that failed. A member can fail thousands of times in a run, and creating them is most of that cost.
-    spare_metrics: Option<(MemberId, Metrics)>,
+    spare_metrics: Option<Metrics>,
     /// Of the boot that is up.
     up: Option<Up>,
 }
@@ -131,15 +134,29 @@ impl Slot {
             micros_per_second,
             is_lost: false,
             is_salvaged: false,
+            is_survivor: false,
             is_held: false,
             is_secluded: false,
             replacement: Replacement::None,
-            application: None,
+            accident: None,
             priority: 0,
+            ids: vec![id],
             generation: 0,
             moves: 0,
-            joins: None,
+            stopped_boot: 0,
             up: None,
+        }
+    }
+
+    /// A member's name in the trace, on this machine.
+    fn name_of(&mut self, id: MemberId) -> String {
+        if !self.ids.contains(&id) {
+            self.ids.push(id);
+        }
+        let first = self.name.split('.').next().unwrap_or_default();
+        match self.ids.iter().position(|known| *known == id) {
+            Some(0) | None => first.to_owned(),
+            Some(number) => format!("{first}.{number}"),
         }
     }
 }
@@ -147,12 +164,30 @@ impl Slot {
 struct Up {
     node: Arc<NodeHandle>,
     clock: SimClock,
+    /// It tells other founders that it has no data.
+    is_announcing: bool,
     /// Once it has started.
-    handle: Option<MemberHandle>,
+    member: Option<MemberHandle>,
+    /// Clients can call the member.
+    is_found: bool,
     /// Its gRPC, once it is ready.
     serving: Option<Serving>,
     /// Asks it to stop in order.
     stop: Option<oneshot::Sender<()>>,
+}
+
+impl Up {
+    fn new(node: Arc<NodeHandle>, clock: SimClock, stop: oneshot::Sender<()>) -> Up {
+        Up {
+            node,
+            clock,
+            is_announcing: false,
+            member: None,
+            is_found: false,
+            serving: None,
+            stop: Some(stop),
+        }
+    }
 }
 
 impl Cluster {
@@ -161,9 +196,10 @@ impl Cluster {
         Cluster::founded("sim", 'm', None, swarm, trace)
     }
 
-    /// As `new`, but that each member begins with what is in a backup.
+    /// As `new`, but some or all members begin with what is in a backup.
     pub fn restored(restoration: Restoration, swarm: &Swarm, trace: &Trace) -> Cluster {
-        Cluster::founded("restored", 'r', Some(restoration), swarm, trace)
+        let token = if restoration.keeps_token { "sim" } else { "restored" };
+        Cluster::founded(token, 'r', Some(restoration), swarm, trace)
     }
 
     fn founded(
@@ -186,18 +222,23 @@ impl Cluster {
             let name = format!("{letter}{place}");
             let stream = seed.stream(&format!("disk/{place}"));
             let machine = Machine::new(name.clone(), swarm.disk, stream, trace.clone());
-            Slot::new(*id, name, machine, swarm.clocks.get(place).copied().unwrap_or(1_000_000))
+            let slot = Slot::new(*id, name, machine, swarm.clocks.get(place).copied().unwrap_or(1_000_000));
+            Slot { priority: swarm.priorities.get(place).copied().unwrap_or(0), ..slot }
         };
         let slots: Vec<Slot> = ids.iter().enumerate().map(slot).collect();
         let names = slots.iter().map(|slot| (slot.id, slot.name.clone()));
         let network =
             Network::new(initial.id, names, swarm.network.clone(), seed.stream("network"), trace.clone());
+        for (place, id) in ids.iter().enumerate() {
+            network.register(&initial.members[id].peer_urls, place);
+            network.set_older(place, swarm.older_peer == Some(place) && !id.is_witness());
+        }
         let links = match &swarm.tier {
             Tier::Server(served) => Some(Links::new(served, swarm.load.clients.len(), trace)),
             Tier::Members => None,
         };
         let agreement = ReplicasAgree::default();
-        agreement.raft().founded_by(&initial);
+        agreement.founded_by(&initial);
         let (ends, ended) = mpsc::unbounded_channel();
         let cluster = Cluster(Arc::new(Inner {
             seed,
@@ -259,7 +300,27 @@ impl Cluster {
 
     /// For operators and checkers, whom auth does not hold back; `None` while the member is down or starts.
     pub fn handle(&self, place: usize) -> Option<MemberHandle> {
-        self.slot(place).up.as_ref()?.handle.clone()
+        self.slot(place).up.as_ref().filter(|up| up.is_found)?.member.clone()
+    }
+
+    /// As `handle`, from the moment that the member has started.
+    pub(crate) fn member(&self, place: usize) -> Option<MemberHandle> {
+        self.slot(place).up.as_ref()?.member.clone()
+    }
+
+    /// The member that the newest membership has on this machine. Of a member and its replacement, the older.
+    pub(crate) fn registered_at(&self, place: usize) -> Option<Member> {
+        let all = self.0.agreement.membership();
+        let here = all.newest().iter().filter(|member| self.0.network.place_of(member) == Some(place));
+        here.min_by_key(|member| member.is_learner).cloned()
+    }
+
+    /// Attaches the volume that this machine had in another cluster, whose members are all down.
+    pub(crate) fn keep_volume_of(&self, old: &Cluster, place: usize) {
+        self.machine(place).exchange(old.machine(place).image());
+        let mut slot = self.slot(place);
+        self.0.agreement.raft().survives(slot.id);
+        (slot.is_survivor, slot.release) = (true, old.slot(place).release);
     }
 
     /// As `handle`, for clients.
@@ -334,8 +395,8 @@ impl Cluster {
         let Some(up) = slot.up.take() else { return false };
         self.0.trace.begins(&slot.name, "down", format_args!("loses power"));
         slot.machine.lose_power();
-        self.0.network.loses_power(slot.id);
-        self.0.network.down(slot.id);
+        self.0.network.loses_power(place);
+        self.0.network.down(place);
         Handle::current().kill(up.node.id());
         true
     }
@@ -346,7 +407,7 @@ impl Cluster {
         let Some(up) = slot.up.take() else { return false };
         self.0.trace.begins(&slot.name, "down", format_args!("ends at once"));
         slot.machine.process_ends();
-        self.0.network.process_ends(slot.id);
+        self.0.network.process_ends(place);
         Handle::current().kill(up.node.id());
         true
     }
@@ -362,7 +423,7 @@ impl Cluster {
         self.slot(place).is_held = false;
     }
 
-    /// The machine loses power, and its disk is gone: the member is not started again.
+    /// The machine loses power, and its disk is gone. `start` leaves it down.
     pub fn wipe(&self, place: usize) {
         self.kill(place);
         let mut slot = self.slot(place);
@@ -371,7 +432,7 @@ impl Cluster {
         slot.is_lost = true;
     }
 
-    /// Whether the member is not started again.
+    /// Whether the machine has refused to start, or has lost its disk.
     pub fn is_lost(&self, place: usize) -> bool {
         self.slot(place).is_lost
     }
@@ -389,7 +450,7 @@ impl Cluster {
     /// Asks a member to stop in order. Whether it was up and had not been asked before.
     pub fn stop(&self, place: usize) -> bool {
         let mut slot = self.slot(place);
-        let stop = slot.up.as_mut().filter(|up| up.handle.is_some()).and_then(|up| up.stop.take());
+        let stop = slot.up.as_mut().filter(|up| up.is_found).and_then(|up| up.stop.take());
         // A member that ended meanwhile cannot be asked.
         stop.is_some_and(|stop| stop.send(()).is_ok())
     }

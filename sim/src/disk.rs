@@ -4,7 +4,7 @@
 //! closed when the power fails. A call to a closed handle never completes, as no caller is left.
 //!
 //! What fails while the power is on is in `faults`: errors, no room, slowness. Damage to what was durable is in
-//! `rot`.
+//! `rot`, and mounts are in `volume`.
 
 mod faults;
 mod filesystem;
@@ -12,11 +12,13 @@ mod handle;
 mod image;
 mod rot;
 mod snapshot_check;
+mod volume;
 
 pub use faults::OperationKind;
 pub use handle::SimDisk;
+pub(crate) use rot::Flaw;
 pub use rot::{Damage, DamagedFile};
-pub(crate) use rot::{DiskImage, Flaw};
+pub(crate) use volume::{Volume, VolumeId};
 
 use crate::random::{Seed, Stream};
 use crate::trace::Trace;
@@ -27,6 +29,7 @@ use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
+use volume::Mounts;
 
 /// No sync takes longer by chance. Well beyond any election timeout, and well within the time that members have to
 /// come to rest.
@@ -66,7 +69,9 @@ pub struct Machine(Arc<Mutex<State>>);
 #[derive(Debug)]
 struct State {
     name: String,
+    /// The volume that the data directory's path leads to.
     filesystem: SimFilesystem,
+    mounts: Mounts,
     profile: DiskProfile,
     /// Decides what failures leave behind.
     stream: Stream,
@@ -88,8 +93,6 @@ struct State {
     faults: DiskFaults,
     /// Files that do not hold what was written to them.
     damaged: Vec<PathBuf>,
-    /// The WAL has lost acknowledged records, and no checksum shows it.
-    has_forgotten: bool,
     /// Temporary files from which a snapshot was checked in this boot.
     checked_snapshots: BTreeSet<PathBuf>,
 }
@@ -112,6 +115,7 @@ impl Machine {
         let state = State {
             name,
             filesystem: SimFilesystem::new(),
+            mounts: Mounts::new(seed.stream("volumes")),
             profile,
             stream,
             snapshot_latency: seed.stream("snapshots"),
@@ -126,7 +130,6 @@ impl Machine {
             operations: 0,
             faults: DiskFaults::default(),
             damaged: Vec::new(),
-            has_forgotten: false,
             checked_snapshots: BTreeSet::new(),
         };
         Machine(Arc::new(Mutex::new(state)))
@@ -151,6 +154,7 @@ impl Machine {
         state.is_closed = false;
         state.boot += 1;
         state.faults.begin_boot();
+        state.mounts.begin_boot();
         state.checked_snapshots.clear();
         SimDisk::new(self.clone(), state.boot)
     }
@@ -159,8 +163,9 @@ impl Machine {
     pub fn lose_power(&self) {
         let mut state = self.lock();
         state.go_down();
-        let State { filesystem, stream, .. } = &mut *state;
+        let State { filesystem, mounts, stream, .. } = &mut *state;
         filesystem.lose_power(stream);
+        mounts.lose_power(stream);
     }
 
     /// The member's process ended; the machine stays up, and nothing is lost.
@@ -200,6 +205,10 @@ impl Machine {
         if !state.faults_ended {
             state.operations_left = Some(operations);
         }
+    }
+
+    pub(crate) fn have_faults_ended(&self) -> bool {
+        self.lock().faults_ended
     }
 
     /// Like `fail_after`, but also after the faults have ended.

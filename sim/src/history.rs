@@ -154,6 +154,21 @@ pub(crate) enum ServiceResult {
     Observed(Vec<(i64, KeyValue)>),
 }
 
+impl ServiceResult {
+    /// The newest that it refers to.
+    fn revision(&self) -> i64 {
+        match self {
+            ServiceResult::Locked { revision, .. }
+            | ServiceResult::Unlocked { revision, .. }
+            | ServiceResult::Elected { by_revision: revision, .. }
+            | ServiceResult::Proclaimed { revision, .. }
+            | ServiceResult::Resigned { revision, .. }
+            | ServiceResult::Leader { revision, .. } => *revision,
+            ServiceResult::Observed(responses) => responses.last().map_or(0, |(revision, _)| *revision),
+        }
+    }
+}
+
 /// How the requests of one client ended, and what came on its watch streams.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct ClientCounts {
@@ -304,6 +319,32 @@ impl History {
     /// Whether a client was refused after a moment because too many requests wait.
     pub fn was_sent_away(&self, client: usize, after: Moment) -> bool {
         self.lock().sent_away.get(&client).is_some_and(|at| *at > after)
+    }
+
+    /// The history as it was just before this time. The results of services have no time, so they end at `revision`.
+    pub(crate) fn before(&self, time: Duration, revision: i64) -> History {
+        let Inner { events, operations, streams, claims, service_results, .. } = &*self.lock();
+        let operation = |operation: &Operation| match operation.answered {
+            Some(answered) if answered.at < time => operation.clone(),
+            _ => Operation { answered: None, outcome: Outcome::Unknown, ..operation.clone() },
+        };
+        let stream = |stream: &StreamLog| {
+            let mut stream = StreamLog { is_open: false, ..stream.clone() };
+            stream.received.retain(|(moment, _)| moment.at < time);
+            stream
+        };
+        History(Arc::new(Mutex::new(Inner {
+            events: *events,
+            operations: operations.iter().map(operation).collect(),
+            streams: streams.iter().map(stream).collect(),
+            claims: claims.iter().filter(|(_, moment, _)| moment.at < time).cloned().collect(),
+            service_results: service_results
+                .iter()
+                .filter(|(_, it)| it.revision() <= revision)
+                .cloned()
+                .collect(),
+            sent_away: BTreeMap::new(),
+        })))
     }
 
     /// All operations, in the order in which they were asked.

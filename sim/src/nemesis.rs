@@ -10,6 +10,7 @@ use crate::trace::Trace;
 use detcd_engine::request::Request;
 use detcd_engine::simulation::memory;
 use madsim::runtime::Handle;
+use madsim::task::spawn;
 use madsim::time::sleep;
 use std::time::Duration;
 
@@ -60,9 +61,14 @@ pub fn heal(cluster: &Cluster) {
             // It failed in the middle of an operation, which no task has noticed yet.
             cluster.kill(place);
         }
-        cluster.start(place);
+        cluster.end_accident(place);
+        if cluster.network().is_older(place) {
+            cluster.network().set_older(place, false);
+            cluster.abort(place);
+        }
+        cluster.revive(place);
         if cluster.is_secluded(place) {
-            madsim::task::spawn(cluster.clone().memory_is_renewed(place));
+            spawn(cluster.clone().memory_is_renewed(place));
         }
     }
 }
@@ -80,19 +86,17 @@ pub fn inject(cluster: &Cluster, fault: Fault) {
         }
         Fault::KillAtOperation { member, operations, down_ms } => {
             cluster.machine(member).fail_after(operations);
-            madsim::task::spawn(kill_when_down(cluster.clone(), member, down_ms));
+            spawn(kill_when_down(cluster.clone(), member, down_ms));
         }
         Fault::Abort { member, down_ms } => {
             if cluster.abort(member) {
                 start_after(cluster, member, down_ms);
             }
         }
-        Fault::Storm { member, operations } => {
-            drop(madsim::task::spawn(storm(cluster.clone(), member, operations)))
-        }
+        Fault::Storm { member, operations } => drop(spawn(storm(cluster.clone(), member, operations))),
         Fault::StopInOrder { member } => {
             if cluster.stop(member) {
-                madsim::task::spawn(start_when_stopped(cluster.clone(), member));
+                spawn(cluster.clone().start_when_stopped(member));
             }
         }
         Fault::Pause { member, for_ms } => pause(cluster, member, for_ms),
@@ -115,7 +119,7 @@ pub fn inject(cluster: &Cluster, fault: Fault) {
         }
         Fault::FailDisk { member, operation, after } => {
             cluster.machine(member).fail(operation, after);
-            madsim::task::spawn(ends_when_its_log_fails(cluster.clone(), member));
+            spawn(ends_when_its_log_fails(cluster.clone(), member));
         }
         Fault::FullDisk { member, for_ms } => cluster.machine(member).fill(until(for_ms)),
         Fault::Rot { member, file, damage, at_per_million, kills } => {
@@ -124,16 +128,22 @@ pub fn inject(cluster: &Cluster, fault: Fault) {
             }
         }
         Fault::Wipe { member, stranger_after_ms } => {
-            cluster.wipe(member);
-            if let Some(after_ms) = stranger_after_ms {
-                madsim::task::spawn(cluster.clone().imposter_starts(member, Duration::from_millis(after_ms)));
-            }
+            spawn(cluster.clone().lose_disk(member, stranger_after_ms.map(Duration::from_millis)));
+        }
+        Fault::Unmount { member, reboots, returns_live, for_ms } => {
+            spawn(cluster.clone().unmount(member, reboots, returns_live, Duration::from_millis(for_ms)));
+        }
+        Fault::Misplace { member, from, is_copy, for_ms } => {
+            spawn(cluster.clone().misplace(member, from, is_copy, Duration::from_millis(for_ms)));
+        }
+        Fault::Forget { member, loss, span_ms, outage } => {
+            spawn(cluster.clone().forget(member, loss, Duration::from_millis(span_ms), outage));
         }
         Fault::SendSnapshot { member, from, overhears, pieces, sent_per_million, down_ms } => {
             let sent = pieces * usize::try_from(sent_per_million).expect("a number of 32 bits") / 1_000_000;
             let intruder = Intruder { member, from, overhears, pieces, sent };
             let cluster = cluster.clone();
-            madsim::task::spawn(async move {
+            spawn(async move {
                 cluster.clone().snapshot_is_sent(intruder).await;
                 if let Some(down_ms) = down_ms {
                     kill(&cluster, member, down_ms);
@@ -153,23 +163,23 @@ pub fn inject(cluster: &Cluster, fault: Fault) {
         }
         Fault::Replace { member, as_learner, lingers_ms } => {
             let lingers = Duration::from_millis(lingers_ms);
-            madsim::task::spawn(cluster.clone().replace(member, as_learner, lingers));
+            spawn(cluster.clone().replace(member, as_learner, lingers));
         }
-        Fault::Upgrade { goes_back } => drop(madsim::task::spawn(cluster.clone().upgrade(goes_back))),
+        Fault::Upgrade { goes_back } => drop(spawn(cluster.clone().upgrade(goes_back))),
         Fault::MoveLeader { member } => {
             if let Some(leader) = cluster.leader().and_then(|(place, _)| cluster.handle(place)) {
                 let to = Request::MoveLeader(cluster.id(member));
                 // It may be refused, or take too long: another leader is all that is wanted.
-                madsim::task::spawn(async move { drop(leader.request(to, false).await) });
+                spawn(async move { drop(leader.request(to, false).await) });
             }
         }
-        Fault::MoveMember { member } => drop(madsim::task::spawn(cluster.clone().move_member(member))),
+        Fault::MoveMember { member } => drop(spawn(cluster.clone().move_member(member))),
         Fault::DamageMemory { member, at_per_million } => {
             if cluster.is_secluded(member) {
                 memory::damage(cluster.id(member).0, at_per_million);
             }
         }
-        Fault::BackUp { member } => drop(madsim::task::spawn(cluster.clone().back_up(member))),
+        Fault::BackUp { member } => drop(spawn(cluster.clone().back_up(member))),
         Fault::ClockStall { member, for_ms } => {
             if let Some(clock) = cluster.clock(member) {
                 clock.stall(until(for_ms));
@@ -211,7 +221,7 @@ fn repeat_answers(cluster: &Cluster, each: Duration, until: Duration) {
 fn swizzle(cluster: &Cluster, clogs: &[Clog]) {
     for Clog { link: Link { from, to }, after_ms, for_ms } in clogs.iter().copied() {
         let cluster = cluster.clone();
-        madsim::task::spawn(async move {
+        spawn(async move {
             sleep(Duration::from_millis(after_ms)).await;
             let until = simulated_now() + Duration::from_millis(for_ms);
             cluster.network().clog(cluster.id(from), cluster.id(to), until);
@@ -224,7 +234,7 @@ fn pause(cluster: &Cluster, member: usize, for_ms: u64) {
     let (name, trace) = (format!("m{member}"), cluster.trace().clone());
     trace.begins(&name, "paused", format_args!("is paused"));
     Handle::current().pause(node.id());
-    madsim::task::spawn(async move {
+    spawn(async move {
         sleep(Duration::from_millis(for_ms)).await;
         trace.ends(&name, "paused", format_args!("resumes"));
         Handle::current().resume(node.id());
@@ -239,7 +249,7 @@ fn kill(cluster: &Cluster, member: usize, down_ms: u64) {
 
 fn start_after(cluster: &Cluster, member: usize, down_ms: u64) {
     let cluster = cluster.clone();
-    madsim::task::spawn(async move {
+    spawn(async move {
         sleep(Duration::from_millis(down_ms)).await;
         cluster.start(member);
     });
@@ -298,11 +308,4 @@ async fn ends_when_its_log_fails(cluster: Cluster, member: usize) {
         let how = || format!("member {member} got the error at {since:?} and is up at {now:?}");
         assert!(now < since + ENDS_WITHIN, "{}", Promise::EndsWithItsDisk.broken(how()));
     }
-}
-
-async fn start_when_stopped(cluster: Cluster, member: usize) {
-    while !cluster.machine(member).is_down() {
-        sleep(Duration::from_millis(1)).await;
-    }
-    cluster.start(member);
 }

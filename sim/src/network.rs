@@ -21,10 +21,11 @@ use crate::random::{Seed, Stream};
 use crate::trace::Trace;
 use bytes::Bytes;
 use detcd_engine::ids::{ClusterId, MemberId};
+use detcd_engine::membership::Member;
 use madsim::runtime::NodeHandle;
 use madsim::time::sleep;
 use server_sim::peer::PeerInbox;
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::fmt;
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
@@ -46,26 +47,30 @@ struct State {
     frame_streams: BTreeMap<Flow, Stream>,
     frame_seed: Seed,
     trace: Trace,
-    /// The members by place; a member that is down has no inbox.
-    members: BTreeMap<MemberId, Attached>,
-    links: BTreeMap<(MemberId, MemberId), LinkState>,
+    machines: Vec<Attached>,
+    /// Where frames for a member go, whoever runs there now.
+    homes: BTreeMap<MemberId, Address>,
+    urls: BTreeMap<String, Address>,
+    links: BTreeMap<(Address, Address), LinkState>,
     /// Frames in flight, by arrival time and order.
     in_flight: BTreeMap<(Duration, i64), Packet>,
     /// Wakes `deliver_all`: a frame arrives earlier than all others.
     earlier: Arc<Notify>,
     sent: i64,
     counts: FrameCounts,
-    /// Members in whose place an imposter was started.
-    imposters: BTreeSet<MemberId>,
-    /// The former ID of the machine that last applied to rejoin. Its URLs may be registered under an ID that has never started.
-    applicant: MemberId,
 }
 
-/// Sender, addressee and kind of a frame.
-type Flow = (MemberId, MemberId, FrameKind);
+/// A machine's place in the cluster.
+type Address = usize;
+/// Sender, receiver and kind of a frame.
+type Flow = (Address, Address, FrameKind);
 
 struct Attached {
     name: String,
+    /// The member that runs here, or last ran here.
+    member: MemberId,
+    /// It runs a release that knows neither the health messages nor the Repair service.
+    is_older: bool,
     boot: u32,
     /// The node on which arriving frames are handled.
     node: Option<Arc<NodeHandle>>,
@@ -90,7 +95,7 @@ struct LinkState {
     /// When the last frame arrives.
     last_arrives: Duration,
     /// The last answer to a heartbeat that confirms reads.
-    last_answer: Option<Bytes>,
+    last_answer: Option<(MemberId, Bytes)>,
 }
 
 impl LinkState {
@@ -109,9 +114,10 @@ impl LinkState {
 }
 
 struct Packet {
-    from: MemberId,
-    /// The member at which it arrives; not always its addressee.
-    to: MemberId,
+    from: Address,
+    /// Where it arrives, which is not always its addressee's home.
+    to: Address,
+    addressee: MemberId,
     frame: Bytes,
     /// What is wrong with it, if anything.
     corruption: Option<Corruption>,
@@ -155,9 +161,18 @@ impl Network {
         mut stream: Stream,
         trace: Trace,
     ) -> Network {
-        let down = |name| Attached { name, boot: 0, node: None, inbox: None, donor: None };
-        let members: BTreeMap<_, _> = members.into_iter().map(|(id, name)| (id, down(name))).collect();
-        let links = links(&members.keys().copied().collect::<Vec<_>>(), &profile);
+        let down = |(member, name)| Attached {
+            name,
+            member,
+            is_older: false,
+            boot: 0,
+            node: None,
+            inbox: None,
+            donor: None,
+        };
+        let machines: Vec<Attached> = members.into_iter().map(down).collect();
+        let homes = machines.iter().map(|machine| machine.member).zip(0..).collect();
+        let links = links(machines.len(), &profile);
         Network(Arc::new(Mutex::new(State {
             cluster,
             profile,
@@ -165,73 +180,86 @@ impl Network {
             frame_seed: Seed(stream.any()),
             stream,
             trace,
-            members,
+            machines,
+            homes,
+            urls: BTreeMap::new(),
             links,
             in_flight: BTreeMap::new(),
             earlier: Arc::new(Notify::new()),
             sent: 0,
             counts: FrameCounts::default(),
-            imposters: BTreeSet::new(),
-            applicant: MemberId(0),
         })))
     }
 
-    /// A member boots on this node: its transport to the others.
-    pub fn boot(&self, member: MemberId, node: Arc<NodeHandle>) -> SimTransport {
+    /// A process starts on this node: its transport to the others.
+    pub(crate) fn boot(&self, place: usize, node: Arc<NodeHandle>) -> SimTransport {
         let mut state = self.lock();
-        let attached = state.members.get_mut(&member).expect("a member of the cluster");
-        attached.boot += 1;
-        attached.node = Some(node);
-        let boot = attached.boot;
+        let machine = &mut state.machines[place];
+        machine.boot += 1;
+        machine.node = Some(node);
+        let boot = machine.boot;
         if boot > 1 {
-            state.half_open(member);
+            state.half_open(place);
         }
         drop(state);
-        SimTransport::new(self.clone(), member, boot)
+        SimTransport::new(self.clone(), place, boot)
     }
 
-    /// A new member comes in the place of one that was removed, over links of the same kind. What the old one sent is
-    /// still in flight, and what is sent to it is lost.
-    pub fn replace_member(&self, old: MemberId, new: MemberId, name: &str) {
+    /// The process on this machine is that member. Returns whether frames for it come here: a member's first machine stays its home.
+    pub(crate) fn identify(&self, place: usize, member: MemberId, name: &str) -> bool {
         let mut state = self.lock();
-        let ids: Vec<MemberId> = state.members.keys().copied().collect();
-        for other in ids {
-            for (like, link) in [((old, other), (new, other)), ((other, old), (other, new))] {
-                let like = state.links.get(&like).cloned().unwrap_or_else(LinkState::whole);
-                // An answer that was sent to the old one is not the new one's.
-                state.links.insert(link, LinkState { last_answer: None, ..like });
-            }
-        }
-        state
-            .members
-            .insert(new, Attached { name: name.to_owned(), boot: 0, node: None, inbox: None, donor: None });
+        let machine = &mut state.machines[place];
+        (machine.member, machine.name) = (member, name.to_owned());
+        *state.homes.entry(member).or_insert(place) == place
     }
 
-    pub(crate) fn set_applicant(&self, member: MemberId) {
-        self.lock().applicant = member;
+    pub(crate) fn home_of(&self, member: MemberId) -> Option<usize> {
+        self.lock().homes.get(&member).copied()
     }
 
-    /// A member is down: what arrives for it is lost. What it sent before is still in flight.
-    pub fn down(&self, member: MemberId) {
-        let mut state = self.lock();
-        let attached = state.members.get_mut(&member).expect("a member of the cluster");
-        (attached.node, attached.inbox, attached.donor) = (None, None, None);
+    /// From now on, these peer URLs lead to that machine.
+    pub(crate) fn register(&self, peer_urls: &[String], place: usize) {
+        self.lock().urls.extend(peer_urls.iter().map(|url| (url.clone(), place)));
+    }
+
+    /// The machine that a member's peer URLs lead to.
+    pub(crate) fn place_of(&self, member: &Member) -> Option<usize> {
+        self.lock().place_of(member)
+    }
+
+    pub(crate) fn set_older(&self, place: usize, is_older: bool) {
+        self.lock().machines[place].is_older = is_older;
+    }
+
+    pub(crate) fn is_older(&self, place: usize) -> bool {
+        self.lock().machines[place].is_older
+    }
+
+    /// Drops the frames that are on their way to a machine.
+    pub(crate) fn close_connections_to(&self, place: usize) {
+        self.lock().drop_in_flight(|packet| packet.to == place);
+    }
+
+    /// A machine is down: what arrives for it is lost. What it sent before is still in flight.
+    pub(crate) fn down(&self, place: usize) {
+        let machine = &mut self.lock().machines[place];
+        (machine.node, machine.inbox, machine.donor) = (None, None, None);
     }
 
     /// Like `down`, on a machine that stays up. It resets the member's connections and refuses new ones, which the members
     /// that can reach it learn after its last frames.
-    pub(crate) fn process_ends(&self, member: MemberId) {
-        self.down(member);
+    pub(crate) fn process_ends(&self, place: usize) {
+        self.down(place);
         let state = self.lock();
-        let now = crate::clock::simulated_now();
-        for (&(_, other), link) in state.links.iter().filter(|((from, _), _)| *from == member) {
-            if now < link.cut_until.max(state.links[&(other, member)].cut_until) {
+        let (now, member) = (crate::clock::simulated_now(), state.machines[place].member);
+        for (&(_, other), link) in state.links.iter().filter(|((from, _), _)| *from == place) {
+            if now < link.cut_until.max(state.links[&(other, place)].cut_until) {
                 continue;
             }
             let redial = Duration::from_micros(3 * state.profile.usual.delay.median_us) * link.slowness;
             let (network, wait) = (self.clone(), link.last_arrives.saturating_sub(now) + redial);
             let (Some(node), Some(inbox)) =
-                (&state.members[&other].node, state.members[&other].inbox.clone())
+                (&state.machines[other].node, state.machines[other].inbox.clone())
             else {
                 continue;
             };
@@ -244,15 +272,13 @@ impl Network {
         }
     }
 
-    /// A member's machine loses power: the queues of its links are lost. A link of 20 bytes a millisecond would
+    /// A machine loses power: the queues of its links are lost. A link of 20 bytes a millisecond would
     /// otherwise deliver frames of a crashed leader for a minute.
-    pub fn loses_power(&self, member: MemberId) {
+    pub(crate) fn loses_power(&self, place: usize) {
         let mut state = self.lock();
         let now = crate::clock::simulated_now();
-        let before = state.in_flight.len();
-        state.in_flight.retain(|_, packet| packet.from != member || packet.leaves <= now);
-        state.counts.lost += (before - state.in_flight.len()) as u64;
-        for (_, link) in state.links.iter_mut().filter(|((from, _), _)| *from == member) {
+        state.drop_in_flight(|packet| packet.from == place && packet.leaves > now);
+        for (_, link) in state.links.iter_mut().filter(|((from, _), _)| *from == place) {
             link.busy_until = link.busy_until.min(now);
         }
     }
@@ -275,11 +301,15 @@ impl Network {
     /// The last answer to a heartbeat that confirms reads which was sent from one to the other, if any, arrives again
     /// each so often until then.
     pub fn repeat_answer(&self, from: MemberId, to: MemberId, each: Duration, until: Duration) {
-        self.lock().repeat_answer(from, to, each, until);
+        let mut state = self.lock();
+        let link = (state.homes[&from], state.homes[&to]);
+        state.repeat_answer(link, each, until);
     }
 
     fn link(&self, from: MemberId, to: MemberId, change: impl FnOnce(&mut LinkState)) {
-        if let Some(link) = self.lock().links.get_mut(&(from, to)) {
+        let mut state = self.lock();
+        let link = (state.homes[&from], state.homes[&to]);
+        if let Some(link) = state.links.get_mut(&link) {
             change(link);
         }
     }
@@ -321,17 +351,10 @@ impl Network {
         self.lock().counts.delivered
     }
 
-    /// An imposter starts in this member's place. Frames without an incarnation, which others sent before they knew it,
-    /// are not delivered to it: connections end with their machine.
-    pub fn imposter_starts(&self, member: MemberId) {
-        self.lock().imposters.insert(member);
-    }
-
     /// The inbox of a member and the node on which it runs; `None` while the member is down.
     pub(crate) fn inbox(&self, member: MemberId) -> Option<(Arc<NodeHandle>, PeerInbox)> {
         let state = self.lock();
-        let attached = state.members.get(&member)?;
-        Some((attached.node.clone()?, attached.inbox.clone()?))
+        state.inbox_at(*state.homes.get(&member)?)
     }
 
     /// What became of frames so far.
@@ -361,14 +384,14 @@ impl Network {
     }
 
     fn deliver(&self, packet: Packet, inbox: &PeerInbox) {
-        let Packet { from, to, frame, corruption, leaves: _ } = packet;
+        let Packet { from, to, addressee, frame, corruption, leaves: _ } = packet;
         let refused = inbox.deliver(frame).err();
         let mut state = self.lock();
         match (corruption, refused) {
             (None, None) => state.counts.delivered += 1,
             (Some(_), Some(_)) => {
                 state.counts.refused += 1;
-                state.close(from, to);
+                state.close(from, to, addressee);
             }
             (None, Some(reason)) => {
                 let (from, to) = (state.name(from).to_owned(), state.name(to).to_owned());
@@ -390,14 +413,12 @@ impl Network {
     }
 }
 
-fn links(ids: &[MemberId], profile: &NetworkProfile) -> BTreeMap<(MemberId, MemberId), LinkState> {
+fn links(size: usize, profile: &NetworkProfile) -> BTreeMap<(Address, Address), LinkState> {
     let mut links: BTreeMap<_, _> =
-        Link::all(ids.len()).map(|link| ((ids[link.from], ids[link.to]), LinkState::whole())).collect();
+        Link::all(size).map(|link| ((link.from, link.to), LinkState::whole())).collect();
     for SlowLink { link, times } in &profile.slow_links {
         // A case whose members were taken away may still name their links.
-        if let (Some(from), Some(to)) = (ids.get(link.from), ids.get(link.to)) {
-            links.get_mut(&(*from, *to)).expect("a link between two").slowness = *times;
-        }
+        links.entry((link.from, link.to)).and_modify(|link| link.slowness = *times);
     }
     links
 }

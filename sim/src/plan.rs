@@ -5,10 +5,8 @@
 //! others. Each is drawn from a stream of its own (its class and its ordinal in the class), so that one more class, or
 //! one fault less in another class, does not change it.
 //!
-//! **The fault atlas.** A member whose files are damaged or gone must not start again under its old name: votes and
-//! acknowledgements may be missing. So only members of one minority, drawn first (`fragile`), ever lose data, and the
-//! liveness phase keeps no other members failed: the rest is always a quorum. Where an operator replaces members, none is
-//! lost otherwise: those that are on their way are missing already. Nor where he replaces releases: that needs all members.
+//! Faults are drawn independently of each other and of the cluster's features, so they can add up to more than it survives.
+//! `run::tolerance` then waives progress, and only that.
 
 mod class;
 mod draw;
@@ -16,13 +14,12 @@ mod fault;
 mod liveness;
 
 pub use class::{FaultClass, Rates};
-pub use fault::{Clog, Fault, PlannedFault};
+pub use fault::{Clog, Fault, Loss, Outage, PlannedFault};
 pub use liveness::Liveness;
 
 use crate::random::Seed;
 use draw::Targets;
 use serde::{Deserialize, Serialize};
-use std::collections::BTreeSet;
 
 /// Faults begin until then; after that the cluster is healed and must recover.
 const FAULTS_MS: [u64; 4] = [5000, 20_000, 20_000, 30_000];
@@ -46,28 +43,18 @@ pub struct Plan {
 impl Plan {
     /// A plan for so many members.
     pub fn draw(seed: Seed, members: usize, rates: &Rates) -> Plan {
-        Plan::draw_for(seed, members, false, rates)
-    }
-
-    /// A witness is always among the fragile members, because during the faults the others may have one copy fewer.
-    pub(crate) fn draw_for(seed: Seed, members: usize, has_witness: bool, rates: &Rates) -> Plan {
         let mut places: Vec<usize> = (0..members).collect();
         seed.stream("plan/fragile").shuffle(&mut places);
-        places.sort_by_key(|place| has_witness && *place != members - 1);
         places.truncate((members - 1) / 2);
         let ends_ms = seed.stream("plan/ends").pick(&FAULTS_MS);
         let targets = Targets { members, fragile: places };
         let mut faults = Vec::new();
-        let replaces = members > 1 && rates.0.contains_key(&FaultClass::Replacements);
-        let needs_all = replaces || rates.0.contains_key(&FaultClass::Upgrades);
-        let is_on = |class: &FaultClass| !needs_all || !class.is_final();
-        for (class, count) in rates.0.iter().filter(|(class, _)| is_on(class)) {
+        for (class, count) in &rates.0 {
             faults.extend((0..*count).filter_map(|ordinal| targets.planned(*class, seed, ordinal, ends_ms)));
         }
         // Stable: of two at one time, the class that is named first.
         faults.sort_by_key(|planned| planned.at_ms);
-        let liveness = if needs_all { Liveness::default() } else { Liveness::draw(seed, &targets) };
-        Plan { faults, ends_ms, liveness }
+        Plan { faults, ends_ms, liveness: Liveness::draw(seed, &targets) }
     }
 
     /// For a cluster that is founded from a backup: machines fail as they begin, and a little later.
@@ -106,10 +93,8 @@ impl Plan {
     /// Whether it can be run with so many members.
     ///
     /// # Errors
-    /// The first fault, by its place, that names a member that does not exist; or more members that are lost for
-    /// good or kept failed than the others can do without.
+    /// The first fault, by its place, that names a member that does not exist, or replaces the only one.
     pub fn check(&self, members: usize) -> Result<(), String> {
-        let mut lost: BTreeSet<usize> = self.liveness.rest.iter().copied().collect();
         for (place, PlannedFault { fault, .. }) in self.faults.iter().enumerate() {
             let named = fault.members();
             if let Some(member) = named.iter().find(|member| **member >= members) {
@@ -118,9 +103,6 @@ impl Plan {
                     fault.name()
                 ));
             }
-            if fault.is_final() {
-                lost.extend(named);
-            }
         }
         self.liveness.check(members)?;
         let replaces = self.faults.iter().any(|planned| matches!(planned.fault, Fault::Replace { .. }));
@@ -128,17 +110,6 @@ impl Plan {
             return Err(
                 "plan: cannot replace the only member: a cluster does not remove its last voter".to_owned()
             );
-        }
-        let upgrades = self.faults.iter().any(|planned| matches!(planned.fault, Fault::Upgrade { .. }));
-        if (replaces || upgrades) && !lost.is_empty() {
-            return Err(format!(
-                "plan: members are replaced while {lost:?} are lost or kept down, so the rest may not be a quorum"
-            ));
-        }
-        if lost.len() > (members - 1) / 2 {
-            return Err(format!(
-                "plan: members {lost:?} of {members} are lost or kept down, and the rest are not a quorum"
-            ));
         }
         Ok(())
     }

@@ -8,7 +8,6 @@ mod corruption;
 mod directed;
 mod exhaustion;
 mod follower_reads;
-mod forgetting;
 mod given_back;
 mod lasting_fault;
 mod leader_churn;
@@ -17,10 +16,13 @@ mod loss;
 mod priority;
 mod restoration;
 mod settle;
+mod tolerance;
+mod two_histories;
 mod verdict;
 mod witness_loss;
 
 use crate::case::Case;
+use crate::check::Promise;
 use crate::check::event_log::{self, EventLog};
 use crate::client_transport::ClientTransport;
 use crate::client_transport::as_user::AsUser;
@@ -44,7 +46,7 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 /// A run in which every promise was kept.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Report {
     /// Two runs of a seed have the same.
     pub trace: u128,
@@ -56,7 +58,7 @@ pub struct Report {
     pub calls: usize,
     /// Of these, those whose outcome is known.
     pub answered: usize,
-    /// Faults.
+    /// The faults of the plan that were injected.
     pub faults: usize,
     /// States of one member compared with another's.
     pub compared: u64,
@@ -124,44 +126,31 @@ pub(crate) async fn execute(case: Case, trace: Trace, handles: RunHandles) -> Re
     }
     let (event_log, phase) = (EventLog::default(), Phase::default());
     let run = Run { swarm, cluster, history, event_log, phase, trace };
-    for member in 0..run.cluster.data_members() {
-        let (transport, event_log, phase) =
-            (run.client_transport("reader", None), run.event_log.clone(), run.phase.clone());
-        let home = run.cluster.links().map(Links::readers);
-        spawn_at(home, event_log::read(transport, member, event_log, phase));
-    }
-    let (watchers, clients) = run.start_clients(calls_max);
+    let readers = run.start_readers();
+    let (mut watchers, mut clients) = run.start_clients(calls_max);
     if let Some(links) = run.cluster.links() {
         madsim::task::spawn(links.clone().run());
     }
     let rot = run.start_value_rot();
-    nemesis::run(run.cluster.clone(), run.swarm.plan.clone(), run.trace.clone()).await;
-    rot.inspect(JoinHandle::abort);
-    if let Some(links) = run.cluster.links() {
-        links.heal();
-    }
-    retune(Tunable::ApplySliceMs, None);
-    run.phase.recover();
-    run.all_progress().await?;
-    nemesis::end_liveness(&run.cluster, &run.trace);
-    run.phase.quiet();
-    end(clients).await;
-    run.all_are_replaced().await?;
-    run.all_are_upgraded().await?;
-    run.settle().await?;
-    run.phase.end();
-    end(watchers).await;
-    run.all_is_given_back().await?;
-    run.verdict().await?;
-    if let Some(restored) = run.restored()? {
-        handles.0.lock().expect("no panic while it is held").restored = Some(restored.cluster().clone());
-        // The first one is lost; what was to start a member of it again finds it held.
-        for place in 0..run.cluster.size() {
-            run.cluster.hold(place);
-        }
-        restored.goes_on().await?;
+    let ending = tokio::select! {
+        biased;
+        () = run.cluster.agreement().raft().waived() => Ending::Forked,
+        ending = run.faults_and_recovery(&mut clients, &mut watchers, rot.as_ref()) => ending?,
+    };
+    let ended_ms = u64::try_from(crate::clock::simulated_now().as_millis()).expect("a run is short");
+    if ending == Ending::AtRest {
+        run.all_is_given_back().await?;
+        run.verdict().await?;
+        run.restore_or_last_phases(&handles).await?;
     } else {
-        run.last_phases().await?;
+        run.phase.end();
+        [readers, watchers, clients].iter().flatten().chain(&rot).for_each(JoinHandle::abort);
+        run.verdict_so_far()?;
+    }
+    if ending == Ending::Forked {
+        let cause = run.cluster.agreement().raft().waiver().unwrap_or_default();
+        run.trace.event("nemesis", format_args!("the history may fork: {cause}"), &[]);
+        run.one_history_is_served().await?;
     }
     let Run { swarm, cluster, history, trace, .. } = run;
     let operations = history.operations();
@@ -174,16 +163,27 @@ pub(crate) async fn execute(case: Case, trace: Trace, handles: RunHandles) -> Re
         simulated: crate::clock::simulated_now(),
         calls: operations.len(),
         answered: answered.count(),
-        faults: swarm.plan.faults.len(),
+        faults: swarm.plan.faults.partition_point(|planned| planned.at_ms <= ended_ms),
         compared: cluster.agreement().compared(),
         frames: cluster.network().delivered(),
         probes: take_probes(),
     })
 }
 
-async fn end(clients: Vec<JoinHandle<()>>) {
-    for client in clients {
+/// How the faults of a run and the recovery from them have ended.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Ending {
+    AtRest,
+    /// The faults have exceeded what the cluster can survive.
+    Stalled,
+    /// A loss was undetectable.
+    Forked,
+}
+
+async fn end(clients: &mut Vec<JoinHandle<()>>) {
+    while let Some(client) = clients.last_mut() {
         client.await.expect("a client that panics ends the run");
+        clients.pop();
     }
 }
 
@@ -196,8 +196,63 @@ fn spawn_at(home: Option<&NodeHandle>, work: impl Future<Output = ()> + Send + '
 }
 
 impl Run {
+    async fn faults_and_recovery(
+        &self,
+        clients: &mut Vec<JoinHandle<()>>,
+        watchers: &mut Vec<JoinHandle<()>>,
+        rot: Option<&JoinHandle<()>>,
+    ) -> Result<Ending, String> {
+        nemesis::run(self.cluster.clone(), self.swarm.plan.clone(), self.trace.clone()).await;
+        rot.inspect(|rot| rot.abort());
+        if let Some(links) = self.cluster.links() {
+            links.heal();
+        }
+        retune(Tunable::ApplySliceMs, None);
+        self.phase.recover();
+        let failed = &self.swarm.plan.liveness.rest;
+        let was_waived = self.is_waived(self.all_progress(), failed, false).await?;
+        nemesis::end_liveness(&self.cluster, &self.trace);
+        if was_waived && (failed.is_empty() || self.is_waived(self.all_progress(), &[], false).await?) {
+            return Ok(Ending::Stalled);
+        }
+        self.phase.quiet();
+        end(clients).await;
+        if self.is_waived(self.operator_finishes(), &[], true).await?
+            || self.is_waived(self.settle(), &[], false).await?
+        {
+            return Ok(Ending::Stalled);
+        }
+        self.phase.end();
+        end(watchers).await;
+        Ok(Ending::AtRest)
+    }
+
+    async fn restore_or_last_phases(&self, handles: &RunHandles) -> Result<(), String> {
+        let Some(restored) = self.restored()? else { return self.last_phases().await };
+        handles.0.lock().expect("no panic while it is held").restored = Some(restored.cluster().clone());
+        restored.goes_on().await
+    }
+
+    /// The readers of the event log.
+    fn start_readers(&self) -> Vec<JoinHandle<()>> {
+        let start = |member| {
+            let (transport, home) =
+                (self.client_transport("reader", None), self.cluster.links().map(Links::readers));
+            spawn_at(home, event_log::read(transport, member, self.event_log.clone(), self.phase.clone()))
+        };
+        (0..self.cluster.data_members()).map(start).collect()
+    }
+
     /// Each is drawn for some of the runs. Nothing can follow a lasting fault, a limited disk or a salvage.
     async fn last_phases(&self) -> Result<(), String> {
+        // Their bounds on elections leave no room for moves to a preferred member.
+        for place in (0..self.cluster.size()).filter(|place| self.swarm.priorities.get(*place) > Some(&0)) {
+            self.cluster.set_priority(place, 0);
+            self.restart(place);
+        }
+        if !self.swarm.priorities.is_empty() {
+            self.until(Promise::Converges, || self.diverging()).await?;
+        }
         self.leases_survive_busy_apply().await?;
         self.absent_member_needs_no_snapshot().await?;
         let is_over = self.majority_outlasts_a_fault().await?
@@ -209,7 +264,6 @@ impl Run {
         if is_over || !self.can_lose_a_member() {
             return Ok(());
         }
-        self.forgetful_member_does_not_vote().await?;
         let mut stream = self.swarm.seed.stream("last phase");
         match stream.index(6) {
             0 => self.live_member_stays().await,

@@ -4,7 +4,7 @@
 //! It is made of the case, the counts of the run, and the events of its trace, which must have been kept.
 
 mod settings;
-mod table;
+pub(crate) mod table;
 
 use crate::case::Case;
 use crate::history::ClientCounts;

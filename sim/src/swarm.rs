@@ -44,9 +44,15 @@ pub struct Swarm {
     /// The last of at least three members is a witness.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub witness: bool,
-    /// `--auto-rejoin`: a `Replace` fault only wipes the member's disk.
+    /// `--auto-rejoin`.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub rejoins: bool,
+    /// Each member's `--leader-priority`; 0 for those that are not listed.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub priorities: Vec<u64>,
+    /// Until the faults end, this data member ignores what bfecb36e does not know: the health messages and repair calls.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub older_peer: Option<usize>,
     /// The engine's constants that are small in this run. All others have their shipped values.
     #[serde(default = "SizeGroup::original")]
     pub small_sizes: Vec<SizeGroup>,
@@ -78,7 +84,7 @@ impl Swarm {
         let rates = Rates::draw(seed);
         let mut knobs = Knobs::draw(&mut seed.stream("swarm/knobs"));
         let witness = members >= 3 && seed.stream("swarm/witness").happens(180_000);
-        let (mut load, plan) = (Load::draw(seed), Plan::draw_for(seed, members, witness, &rates));
+        let (mut load, plan) = (Load::draw(seed), Plan::draw(seed, members, &rates));
         let mut uneven = uneven(seed, members, &knobs);
         if let Some(quota_bytes) = scarce_space(seed) {
             knobs.quota_bytes = quota_bytes;
@@ -106,6 +112,8 @@ impl Swarm {
             scrub_interval_ms: seed.stream("swarm/scrub").pick(&[0, 0, 700, 4000]),
             witness,
             rejoins: seed.stream("swarm/rejoins").happens(400_000),
+            priorities: priorities(seed, members),
+            older_peer: older_peer(seed, members),
             small_sizes,
             network: NetworkProfile::draw(seed, members),
             disk: DiskProfile::draw(seed),
@@ -118,6 +126,11 @@ impl Swarm {
 
     pub(crate) fn has_witness(&self) -> bool {
         self.witness && self.members >= 3
+    }
+
+    /// Whether the value files of one member keep rotting during the faults.
+    pub(crate) fn has_value_rot(&self) -> bool {
+        self.seed.stream("value rot").happens(120_000) && self.members >= 3
     }
 
     /// A member's knobs.
@@ -171,6 +184,17 @@ fn uneven(seed: Seed, members: usize, common: &Knobs) -> Vec<Knobs> {
         return Vec::new();
     }
     (0..members).map(|_| Knobs::draw(&mut stream).with_elections_of(common)).collect()
+}
+
+fn priorities(seed: Seed, members: usize) -> Vec<u64> {
+    let mut stream = seed.stream("swarm/priorities");
+    let count = if stream.happens(150_000) { members } else { 0 };
+    (0..count).map(|_| stream.within(0..3)).collect()
+}
+
+fn older_peer(seed: Seed, members: usize) -> Option<usize> {
+    let mut stream = seed.stream("swarm/older peer");
+    (members > 1 && stream.happens(120_000)).then(|| stream.index(members))
 }
 
 /// In one run of sixteen the store outgrows its quota, again and again: clients compact and disarm.

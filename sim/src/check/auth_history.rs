@@ -110,6 +110,11 @@ impl AuthStates {
         &self.states.last().expect("there is a first one").auth
     }
 
+    /// When any member first had a later revision than this one.
+    pub(crate) fn first_after(&self, revision: i64) -> Option<Duration> {
+        self.newest.iter().find(|(_, newest)| *newest > revision).map(|(at, _)| *at)
+    }
+
     /// An entry made a new one.
     pub(super) fn add(&mut self, index: u64, since: Duration, auth: Auth) {
         self.states.push(AuthState { index, since, auth });

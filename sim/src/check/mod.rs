@@ -14,6 +14,7 @@ pub mod fencing;
 mod fixtures;
 pub mod leases;
 mod matching;
+mod membership;
 pub mod permissions;
 mod promise;
 pub mod raft;

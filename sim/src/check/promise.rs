@@ -77,6 +77,9 @@ promises! {
     WitnessHasNoData "witness_has_no_data" "no user data reaches a witness";
     WitnessNeverLeads "witness_never_leads" "a witness never campaigns";
     LiveMemberStays "live_member_stays" "a running member is not replaced";
+    OwnDirectory "own_directory" "a member changes only the directory that it has locked";
+    NoVoteAfterLoss "no_vote_after_loss" "a member that knows that it lacks entries does not vote";
+    OneHistory "one_history" "members that reach each other serve one history";
 }
 
 impl Promise {

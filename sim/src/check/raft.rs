@@ -4,6 +4,10 @@
 //! Votes and acknowledgements count once they are sent to others. Whether they were on the disk by then shows when the
 //! member restarts after a crash: it must know its term, and have the entry.
 
+mod forgetting;
+
+pub(crate) use forgetting::{Directory, LogEnd};
+
 use super::promise::Promise;
 use super::witness;
 use crate::disk::Machine;
@@ -14,6 +18,7 @@ use detcd_engine::membership::{InitialCluster, Member};
 use detcd_engine::peer_message::{PeerBody, PeerMessage};
 use detcd_engine::raft::{LogRecord, RaftMessage, RaftMessageKind};
 use detcd_engine::simulation::memory;
+use forgetting::Forgetting;
 use server_sim::clock::BoxFuture;
 use server_sim::peer::pb::fetch_request::Wanted;
 use server_sim::peer::pb::{FetchRequest, SnapshotAck, SnapshotChunk};
@@ -43,8 +48,7 @@ struct Inner {
     /// member that has applied none.
     voters: BTreeMap<String, [BTreeSet<MemberId>; 2]>,
     founders: BTreeSet<MemberId>,
-    /// Members whose next start is from an old image.
-    rolled_back: BTreeSet<MemberId>,
+    forgetting: Forgetting,
     /// Of a member that leads: its term, and what was committed as it began.
     leads: BTreeMap<String, (u64, u64)>,
     /// By leader and member: the leader's term, and up to where it knows that the member has its log.
@@ -57,17 +61,12 @@ impl Raft {
         self.with(|inner| inner.founders = cluster.members.keys().copied().collect());
     }
 
-    /// Exempts the member's next start from `recovers`, because it cannot know what it lacks. Its votes are still checked.
-    pub(crate) fn rolled_back(&self, member: MemberId) {
-        self.with(|inner| inner.rolled_back.insert(member));
-    }
-
     /// A boot's first turn: what the member read from its disk.
     ///
     /// # Panics
     /// Something that it had sent to others is missing.
     pub fn recovers(&self, member: MemberId, name: &str, status: &Status) {
-        if self.with(|inner| inner.rolled_back.remove(&member)) {
+        if self.with(|inner| inner.forgetting.is_unaware(member)) {
             return;
         }
         let (term, last) = (status.term, status.last_index);
@@ -115,7 +114,10 @@ impl Raft {
 
     /// A member sends a frame.
     fn sends(&self, message: &PeerMessage) {
-        let PeerBody::Raft(raft) = &message.body else { return };
+        let (true, PeerBody::Raft(raft)) = (self.with(|inner| inner.admits_frame(message)), &message.body)
+        else {
+            return;
+        };
         let (from, to, term) = (message.from, message.to, raft.term);
         let vote_for = match raft.kind {
             RaftMessageKind::Vote => Some(from),
@@ -280,6 +282,7 @@ impl<T: Transport> Transport for CheckedTransport<T> {
 
     fn fetch(&self, from: &Member, request: FetchRequest) -> Fetched {
         let is_explained = self.disk.as_ref().is_none_or(|disk| disk.is_damaged() || disk.has_failed())
+            || self.raft.waiver().is_some()
             || memory::is_damaged(request.from)
             || matches!(request.wanted, Some(Wanted::ApplicantNonce(_)));
         let promise = if matches!(request.wanted, Some(Wanted::Values(_))) {

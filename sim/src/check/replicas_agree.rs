@@ -5,13 +5,17 @@
 
 use super::auth_history::AuthHistory;
 use super::leases::Clocks;
+use super::membership::Memberships;
 use super::promise::Promise;
-use super::raft::Raft;
+use super::raft::{Directory, Raft};
 use super::witness;
 use crate::trace::Trace;
 use detcd_engine::effects::Effects;
 use detcd_engine::engine::Status;
 use detcd_engine::ids::MemberId;
+use detcd_engine::membership::InitialCluster;
+use detcd_engine::peer_message::{PeerBody, PeerMessage};
+use detcd_engine::raft::RaftMessageKind;
 use detcd_engine::time::Time;
 use server_sim::member::Observer;
 use std::collections::{BTreeMap, BTreeSet};
@@ -33,6 +37,7 @@ struct Inner {
     states: BTreeMap<u64, (u128, String)>,
     /// The leader of each term.
     leaders: BTreeMap<u64, String>,
+    memberships: Memberships,
     compared: u64,
     snapshots_sent: usize,
     /// Hashes of states that an intruder made up.
@@ -40,6 +45,15 @@ struct Inner {
 }
 
 impl ReplicasAgree {
+    pub(crate) fn founded_by(&self, cluster: &InitialCluster) {
+        self.raft.founded_by(cluster);
+        self.lock().memberships.report(0, &Vec::from_iter(cluster.members.values().cloned()));
+    }
+
+    pub(crate) fn membership(&self) -> Memberships {
+        self.lock().memberships.clone()
+    }
+
     /// The checks of raft.
     pub fn raft(&self) -> &Raft {
         &self.raft
@@ -115,6 +129,7 @@ pub struct MemberObserver {
     member: String,
     agreement: ReplicasAgree,
     trace: Trace,
+    directory: Option<Directory>,
     last: Mutex<Option<Last>>,
 }
 
@@ -125,6 +140,8 @@ struct Last {
     committed: u64,
     applied: u64,
     is_leader: bool,
+    /// A leader has proved to this process that it lacks entries.
+    knows_of_loss: bool,
     /// What its clock showed when true time was zero, in milliseconds, as far as was noticed.
     clock_offset_ms: i64,
 }
@@ -141,7 +158,23 @@ impl MemberObserver {
         agreement: ReplicasAgree,
         trace: Trace,
     ) -> MemberObserver {
-        MemberObserver { id, place, member, agreement, trace, last: Mutex::default() }
+        MemberObserver { id, place, member, agreement, trace, directory: None, last: Mutex::default() }
+    }
+
+    pub(crate) fn in_directory(self, directory: Directory) -> MemberObserver {
+        MemberObserver { directory: Some(directory), ..self }
+    }
+
+    /// I28.
+    fn require_no_vote(&self, effects: &Effects) {
+        let is_vote = |message: &&PeerMessage| {
+            matches!(&message.body, PeerBody::Raft(raft)
+                if !raft.reject && [RaftMessageKind::Vote, RaftMessageKind::VoteResponse].contains(&raft.kind))
+        };
+        let after_writes = effects.persist.iter().flat_map(|persist| &persist.then_send);
+        if let Some(vote) = effects.send.iter().chain(after_writes).find(is_vote) {
+            panic!("{}", Promise::NoVoteAfterLoss.broken(format!("{} sent {vote:?}", self.member)));
+        }
     }
 
     /// The clock's offset to go on with. What it ran ahead since the last turn is recorded for the checker of leases.
@@ -161,6 +194,23 @@ impl MemberObserver {
 
 impl Observer for MemberObserver {
     fn turn(&self, now: Time, effects: &Effects, status: &Status) {
+        let mut last = self.last.lock().expect("no panic while it is held");
+        if let (None, Some(directory)) = (&*last, self.directory) {
+            self.agreement.raft().opens(self.id, directory);
+        }
+        witness::check_turn(self.id, effects, status);
+        if !self.agreement.raft().admits_turn(self.id, self.directory, status) {
+            return;
+        }
+        let knew_of_loss = last.is_some_and(|last| last.knows_of_loss);
+        if knew_of_loss {
+            self.require_no_vote(effects);
+        }
+        if let Some(members) =
+            effects.members.as_ref().filter(|_| !self.id.is_witness() && status.applied > 0)
+        {
+            self.agreement.lock().memberships.report(status.applied, members);
+        }
         for (index, hash) in &effects.applied {
             self.trace.event(&self.member, format_args!("has applied {index}: {hash:032x}"), &[]);
             self.agreement.report_state(&self.member, *index, *hash);
@@ -170,19 +220,18 @@ impl Observer for MemberObserver {
         if status.is_leader {
             self.agreement.leads(&self.member, status.term);
         }
-        let mut last = self.last.lock().expect("no panic while it is held");
         if last.is_none() {
             // Before its turn is looked at: one that votes alone may lead in it already, and take commands.
             self.agreement.raft().recovers(self.id, &self.member, status);
         }
-        witness::check_turn(self.id, effects, status);
         if !self.id.is_witness() {
             self.agreement.raft().turn(&self.member, effects, status);
             self.agreement.auth().turn(self.place, effects, status);
         }
         let Status { term, committed, applied, is_leader, .. } = *status;
         let clock_offset_ms = self.update_clock_offset(now, last.map(|last| last.clock_offset_ms));
-        let is = Last { term, committed, applied, is_leader, clock_offset_ms };
+        let knows_of_loss = knew_of_loss || effects.log_lost.is_some();
+        let is = Last { term, committed, applied, is_leader, knows_of_loss, clock_offset_ms };
         let was = last.replace(is).unwrap_or_default();
         match (was.is_leader, is_leader) {
             (false, true) => self.trace.begins(&self.member, "leads", format_args!("leads in term {term}")),

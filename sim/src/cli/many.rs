@@ -1,6 +1,7 @@
 //! Many seeds, on all cores: one run a thread. Ends at the first that breaks a promise.
 
 use super::failure::{self, Shrinks, Source};
+use super::pairs::Pairs;
 use super::progress::{Progress, Sum};
 use crate::run::Report;
 use crate::runner::{Broken, Failure, run_case, run_twice};
@@ -27,6 +28,9 @@ pub(super) struct Many {
     pub(super) twice: bool,
     pub(super) hashes: bool,
     pub(super) needs_all_probes: bool,
+    pub(super) prints_pairs: bool,
+    pub(super) needs_all_pairs: bool,
+    pub(super) keeps_going: bool,
     pub(super) saves_rare: bool,
     /// Whether a failing case is made small.
     pub(super) shrinks: bool,
@@ -47,7 +51,7 @@ type Outcome = (u64, Result<Report, Broken>);
 
 pub(super) fn run(asked: &Many) -> Result<(), String> {
     let mut progress = Progress::new(asked.count);
-    let (mut sum, mut hashes) = (Sum::default(), BTreeMap::new());
+    let (mut sum, mut pairs, mut hashes) = (Sum::default(), Pairs::default(), BTreeMap::new());
     let work =
         Work { asked, started: Instant::now(), next: AtomicU64::new(asked.first), running: Mutex::default() };
     let broken = std::thread::scope(|scope| {
@@ -62,10 +66,14 @@ pub(super) fn run(asked: &Many) -> Result<(), String> {
             match outcomes.recv_timeout(LOOKS_EVERY) {
                 Ok((seed, Ok(report))) => {
                     sum.add(seed, &report, if asked.twice { 2 } else { 1 });
+                    pairs.add(&super::drawn(seed, asked.tier.as_deref()), &report);
                     hashes.insert(seed, report.trace);
                 }
                 Ok((seed, Err(broken))) => {
-                    work.stop();
+                    match asked.keeps_going {
+                        true => println!("seed {seed} failed: {}", broken.text),
+                        false => work.stop(),
+                    }
                     if first_broken.as_ref().is_none_or(|(first, _)| seed < *first) {
                         first_broken = Some((seed, broken));
                     }
@@ -80,6 +88,9 @@ pub(super) fn run(asked: &Many) -> Result<(), String> {
     if asked.hashes {
         hashes.iter().for_each(|(seed, hash)| println!("seed {seed} trace {hash:032x}"));
     }
+    if asked.prints_pairs {
+        println!("{pairs}");
+    }
     let twice = if asked.twice { ", each twice" } else { "" };
     let mut done =
         format!("{} seeds{twice}, {}\n{}\n{}", sum.seeds, sum.pace(progress.wall()), sum.work(), sum.reached);
@@ -90,6 +101,9 @@ pub(super) fn run(asked: &Many) -> Result<(), String> {
         println!("all invariants held: {done}");
         if asked.saves_rare {
             sum.reached.save_rare(|seed| super::drawn(seed, asked.tier.as_deref()))?;
+        }
+        if asked.needs_all_pairs {
+            pairs.require_all()?;
         }
         return if asked.needs_all_probes { sum.reached.reach_missing() } else { Ok(()) };
     };

@@ -18,6 +18,8 @@ pub(super) struct Sum {
     calls: usize,
     answered: usize,
     faults: usize,
+    /// Seeds whose progress or safety was waived.
+    waived: [u64; 2],
     compared: u64,
     events: u64,
     pub(super) reached: Reached,
@@ -32,6 +34,9 @@ impl Sum {
         self.calls += report.calls;
         self.answered += report.answered;
         self.faults += report.faults;
+        for (count, probe) in self.waived.iter_mut().zip(["progress_waived", "undetectable_loss"]) {
+            *count += u64::from(report.probes.contains_key(probe));
+        }
         self.compared += report.compared;
         self.events += report.events;
         self.reached.add(seed, report.probes.keys().copied());
@@ -50,9 +55,10 @@ impl Sum {
 
     /// What was done.
     pub(super) fn work(&self) -> String {
-        let Sum { calls, answered, faults, compared, events, .. } = self;
+        let Sum { calls, answered, faults, compared, events, waived: [progress, safety], .. } = self;
         format!(
-            "{calls} calls ({answered} answered), {faults} faults, {compared} states compared, {events} events"
+            "{calls} calls ({answered} answered), {faults} faults, {compared} states compared, {events} events\n\
+             waived: progress in {progress} seeds, safety in {safety}"
         )
     }
 }

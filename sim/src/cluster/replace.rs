@@ -2,12 +2,11 @@
 //! an empty disk is added in its place, as a voter or as a learner that is promoted. Whoever is asked may fail meanwhile, and
 //! an answer that got lost leaves it open whether the change was made: so each is asked for until the answer settles it.
 //!
-//! Several replacements may go on at once. Plans that have any lose no member for good: of three members two may be on
-//! their way.
+//! Several replacements may go on at once, also while the same machine rejoins by itself.
 
 use super::Cluster;
 use detcd_engine::ids::MemberId;
-use detcd_engine::membership::{InitialCluster, Member};
+use detcd_engine::membership::Member;
 use detcd_engine::request::{MembershipChange, Request, Response};
 use madsim::time::{sleep, timeout};
 use server_sim::handle::MemberHandle;
@@ -35,9 +34,6 @@ pub(super) enum Replacement {
 impl Cluster {
     /// Replaces the member at this place, unless that is being done.
     pub(crate) async fn replace(self, place: usize, as_learner: bool, lingers: Duration) {
-        if self.0.rejoins {
-            return self.wipe_and_rejoin(place, as_learner.then_some(lingers)).await;
-        }
         {
             let mut slot = self.slot(place);
             if slot.replacement != Replacement::None {
@@ -45,14 +41,16 @@ impl Cluster {
             }
             slot.replacement = Replacement::Leaves;
         }
-        let old = self.id(place);
-        self.change(MembershipChange::Remove(old)).await;
+        self.remove_all_at(place).await;
         sleep(lingers).await;
         self.retire(place);
+        self.remove_all_at(place).await;
         let (new, peer_urls) = self.next_member(place);
-        let add = MembershipChange::Add { id: new, peer_urls, is_learner: as_learner };
-        let members = self.change(add).await;
-        self.join(place, new, members);
+        self.network().register(&peer_urls, place);
+        self.change(MembershipChange::Add { id: new, peer_urls, is_learner: as_learner }).await;
+        self.slot(place).replacement = Replacement::Comes;
+        self.choose_release(place);
+        self.revive(place);
         if as_learner {
             self.change(MembershipChange::Promote(new)).await;
         }
@@ -64,14 +62,28 @@ impl Cluster {
     pub(crate) async fn move_member(self, place: usize) {
         let (id, peer_urls) = {
             let mut slot = self.slot(place);
-            // A member that rejoins is found by its URLs.
-            if slot.replacement != Replacement::None || self.0.rejoins {
+            if slot.replacement != Replacement::None {
                 return;
             }
             slot.moves += 1;
             (slot.id, vec![format!("http://10.0.{}.{}:2380", slot.moves, place + 1)])
         };
+        self.network().register(&peer_urls, place);
         self.change(MembershipChange::Update { id, peer_urls }).await;
+        // A process that is still looking for its place needs the new flags.
+        if self.member(place).is_none() && self.abort(place) {
+            self.start(place);
+        }
+    }
+
+    /// A rejoin may have registered a second member there.
+    async fn remove_all_at(&self, place: usize) {
+        while let Some(Member { id, .. }) = self.registered_at(place) {
+            self.change(MembershipChange::Remove(id)).await;
+            if self.registered_at(place).is_some() {
+                sleep(RETRY).await;
+            }
+        }
     }
 
     /// Allows the member to exit because it was removed.
@@ -84,9 +96,9 @@ impl Cluster {
         (0..self.size()).filter(|place| self.slot(*place).replacement != Replacement::None).collect()
     }
 
-    /// Asks one member after another until the change is made; then who the members are. What is refused may have been
+    /// Asks one member after another until the change is made. What is refused may have been
     /// done by the attempt before, so the members are looked at first.
-    async fn change(&self, change: MembershipChange) -> Vec<Member> {
+    async fn change(&self, change: MembershipChange) {
         let list = Request::MemberList { linearizable: true };
         let asks = [list, Request::Membership(change.clone())];
         let twice_each = (0..self.data_members()).flat_map(|place| [place, place]);
@@ -105,11 +117,10 @@ impl Cluster {
                 members = self.ask_for_members(place, &member, as_it_knows).await;
             }
             match members {
-                Some(members) if is_made(&change, &members) => return members,
+                Some(members) if is_made(&change, &members) => return,
                 _ => sleep(RETRY).await,
             }
         }
-        unreachable!("a cluster has places")
     }
 
     async fn ask_for_members(
@@ -141,21 +152,6 @@ impl Cluster {
         let id = self.0.seed.stream(&format!("member/{place}/{}", slot.generation)).any();
         let id = if slot.id.is_witness() { MemberId(id).to_witness() } else { MemberId(id) };
         (id, vec![format!("http://10.{}.0.{}:2380", slot.generation, place + 1)])
-    }
-
-    /// The new member's machine starts, with the members as it was told of them.
-    pub(super) fn join(&self, place: usize, id: MemberId, members: Vec<Member>) {
-        let unstarted = |member: Member| (member.id, Member { incarnation: None, ..member });
-        let members = members.into_iter().map(unstarted).collect();
-        let mut slot = self.slot(place);
-        let name = format!("m{place}.{}", slot.generation);
-        self.network().replace_member(slot.id, id, &name);
-        (slot.id, slot.name) = (id, name);
-        slot.joins = Some(InitialCluster { members, id: self.0.initial.id });
-        slot.replacement = Replacement::Comes;
-        drop(slot);
-        self.choose_release(place);
-        self.start(place);
     }
 }
 

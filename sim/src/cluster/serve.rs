@@ -58,11 +58,7 @@ impl Cluster {
         let service = service(handle, config);
         let address = SocketAddr::new(ip(place, boot), PORT);
         let serving = serve(service, address).await.expect("the address is used once");
-        let mut slot = self.slot(place);
-        let is_current = slot.boots == boot;
-        if let Some(up) = slot.up.as_mut().filter(|_| is_current) {
-            up.serving = Some(serving);
-        }
+        self.update_up(place, boot, |up| up.serving = Some(serving));
     }
 
     /// The services answer what is left: the member has stopped, and says so.

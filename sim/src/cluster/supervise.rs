@@ -1,9 +1,11 @@
 //! A process supervisor: a member that ends by itself is started again. First its error is checked: a member may end
-//! only if its disk failed, and may refuse to start only if its disk was damaged.
+//! only if its disk failed, and may refuse to start only if its disk was damaged or exchanged.
 
 use super::Cluster;
 use super::replace::Replacement;
 use crate::check::Promise;
+use detcd_engine::cluster::start::Refusal;
+use detcd_engine::ids::MemberId;
 use detcd_engine::simulation::memory;
 use madsim::runtime::Handle;
 use madsim::time::sleep;
@@ -11,6 +13,7 @@ use server_sim::disk::data_dir::DataDirError;
 use server_sim::disk::snapshot_file::ReadError;
 use server_sim::disk::wal::OpenError;
 use server_sim::member::{MemberError, StartError};
+use std::fmt;
 use tokio::sync::mpsc;
 
 /// A member ended by itself.
@@ -25,14 +28,37 @@ pub(super) struct Ended {
 /// How.
 #[derive(Debug)]
 pub(super) enum End {
+    Refused(Refusal),
     NotStarted(StartError),
     Failed(MemberError),
+    /// Unless it restarts itself, it exits with success.
+    Removed {
+        member: MemberId,
+        restarts: bool,
+    },
+}
+
+impl From<StartError> for End {
+    fn from(error: StartError) -> End {
+        End::NotStarted(error)
+    }
+}
+
+impl fmt::Display for End {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            End::NotStarted(error) => error.fmt(f),
+            End::Failed(error) => error.fmt(f),
+            End::Refused(_) | End::Removed { .. } => write!(f, "{self:?}"),
+        }
+    }
 }
 
 /// What follows.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Verdict {
     Restart,
+    /// Until its volume changes or the faults end.
     StaysDown,
     /// It was removed; another comes in its place.
     Leaves,
@@ -50,16 +76,22 @@ impl Cluster {
             if !is_current || self.machine(place).is_down() {
                 continue;
             }
-            let verdict = self.check_end(place, &end);
+            let verdict = self.check_end(place, &end).unwrap_or_else(|promise| {
+                let how =
+                    format!("member {place} exited without a disk failure or a named corrupt file: {end}");
+                let is_checked = self.0.agreement.raft().waiver().is_none() && !self.slot(place).is_survivor;
+                assert!(!is_checked, "{}", promise.broken(how));
+                Verdict::StaysDown
+            });
             let node = {
                 let mut slot = self.slot(place);
-                self.0.trace.begins(&slot.name, "down", format_args!("ends, {verdict:?}: {}", text(&end)));
+                self.0.trace.begins(&slot.name, "down", format_args!("ends, {verdict:?}: {end}"));
                 slot.machine.process_ends();
                 slot.is_lost |= verdict == Verdict::StaysDown;
                 if verdict == Verdict::Leaves {
                     slot.replacement = Replacement::Vacant;
                 }
-                self.0.network.process_ends(slot.id);
+                self.0.network.process_ends(place);
                 slot.up.take().expect("it is current").node
             };
             Handle::current().kill(node.id());
@@ -71,41 +103,70 @@ impl Cluster {
         }
     }
 
-    fn check_end(&self, place: usize, end: &End) -> Verdict {
-        let was_removed =
-            matches!(end, End::Failed(MemberError::Removed) | End::NotStarted(StartError::Removed { .. }));
-        if was_removed && self.slot(place).replacement == Replacement::Leaves {
-            return Verdict::Leaves;
-        }
-        if matches!(end, End::Failed(MemberError::MemoryDamaged(_))) && memory::is_damaged(self.id(place).0) {
-            return Verdict::Restart;
-        }
+    /// The error is the invariant that forbids this end.
+    fn check_end(&self, place: usize, end: &End) -> Result<Verdict, Promise> {
         let machine = self.machine(place);
-        if machine.has_forgotten() && matches!(end, End::Failed(MemberError::LogLost(_))) {
-            return Verdict::Restart;
+        let allow = |is_allowed: bool, verdict, promise| is_allowed.then_some(verdict).ok_or(promise);
+        match end {
+            _ if machine.has_moved() => Ok(Verdict::Restart),
+            End::Removed { member, restarts } => self.check_removal(place, *member, *restarts),
+            End::Refused(Refusal::Removed(member)) | End::NotStarted(StartError::Removed { member, .. }) => {
+                let has_successor = self.0.rejoins && self.registered_at(place).is_some();
+                // A peer that lags may not know of the successor yet.
+                self.check_removal(place, *member, has_successor)
+            }
+            End::Refused(Refusal::Unlisted) => Ok(Verdict::Restart),
+            End::Refused(Refusal::HasStarted(_) | Refusal::OtherMember { .. }) => {
+                let is_explained = machine.has_changed_volume() || self.0.restoration.is_some();
+                allow(is_explained, Verdict::StaysDown, Promise::Starts)
+            }
+            End::Failed(MemberError::MemoryDamaged(_)) => {
+                allow(memory::is_damaged(self.id(place).0), Verdict::Restart, Promise::StaysUp)
+            }
+            End::Failed(MemberError::LogLost(_)) => allow(
+                self.0.agreement.raft().has_recorded_loss(self.id(place)),
+                Verdict::Restart,
+                Promise::StaysUp,
+            ),
+            End::Failed(MemberError::Disk(error)) => {
+                // It lagged, and its peers have compacted a value that is corrupt here.
+                let refetches =
+                    machine.is_damaged() && error.to_string().contains("the next start fetches their state");
+                allow(machine.has_failed() || refetches, Verdict::Restart, Promise::StaysUp)
+            }
+            // A directory from before a downgrade needs the later release.
+            End::Failed(MemberError::TooNew(_)) | End::NotStarted(StartError::TooNew { .. }) => {
+                allow(machine.has_changed_volume(), Verdict::StaysDown, Promise::StaysUp)
+            }
+            End::Failed(_) => Err(Promise::StaysUp),
+            End::NotStarted(error) if is_of_disk(error) && machine.has_failed() => Ok(Verdict::Restart),
+            End::NotStarted(error) => {
+                let lacks_entries = matches!(error, StartError::DataDir(DataDirError::Incomplete { .. }))
+                    && self.0.agreement.raft().has_lost_entries(machine.owner().map(|(owner, _)| owner));
+                // That repair must succeed if every other member responds.
+                let are_all_up = (0..self.size()).all(|other| other == place || self.member(other).is_some());
+                let verdict = if lacks_entries && are_all_up && !self.is_stray(place) {
+                    Verdict::Restart
+                } else {
+                    Verdict::StaysDown
+                };
+                allow(lacks_entries || machine.explains(&error.to_string()), verdict, Promise::Starts)
+            }
         }
-        let (is_of_disk, promise) = match end {
-            End::NotStarted(error) => (is_of_disk(error), Promise::Starts),
-            End::Failed(error) => (matches!(error, MemberError::Disk(_)), Promise::StaysUp),
-        };
-        if is_of_disk && machine.has_failed() {
-            return Verdict::Restart;
+    }
+
+    fn check_removal(&self, place: usize, member: MemberId, restarts: bool) -> Result<Verdict, Promise> {
+        let is_own = self.0.network.home_of(member) == Some(place) && member == self.id(place);
+        let replacement = self.slot(place).replacement;
+        match replacement {
+            Replacement::Leaves if is_own => Ok(Verdict::Leaves),
+            // A restore with the old token uses IDs that the old cluster may have removed.
+            _ if (0..self.size()).any(|other| self.slot(other).is_survivor) => Ok(Verdict::StaysDown),
+            _ if !self.0.agreement.membership().was_removed(member) => Err(Promise::StaysUp),
+            _ if !self.machine(place).has_changed_volume() => Err(Promise::LiveMemberStays),
+            _ if restarts => Ok(Verdict::Restart),
+            _ => Ok(Verdict::StaysDown),
         }
-        let text = text(end);
-        // It lagged, and its peers have compacted a value that is corrupt here.
-        if is_of_disk && machine.is_damaged() && text.contains("the next start fetches their state") {
-            return Verdict::Restart;
-        }
-        let is_start = matches!(end, End::NotStarted(_));
-        assert!(
-            is_start && !is_of_disk && machine.explains(&text),
-            "{}",
-            promise.broken(format!(
-                "member {place} exited without a disk failure or a named corrupt file: {text}"
-            ))
-        );
-        // The member that remembers may be down for longer than a start waits.
-        if machine.has_forgotten() { Verdict::Restart } else { Verdict::StaysDown }
     }
 }
 
@@ -117,11 +178,4 @@ fn is_of_disk(error: &StartError) -> bool {
             | StartError::Wal(OpenError::Disk(_))
             | StartError::Snapshot(ReadError::Disk(_))
     )
-}
-
-fn text(end: &End) -> String {
-    match end {
-        End::NotStarted(error) => error.to_string(),
-        End::Failed(error) => error.to_string(),
-    }
 }

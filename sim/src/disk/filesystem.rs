@@ -110,6 +110,10 @@ impl SimFilesystem {
         let inode = self.find(from)?;
         let ((from_dir, from), (to_dir, to)) = (self.parent(from)?, self.parent(to)?);
         assert_eq!(from_dir, to_dir, "a rename from one directory to another is outside the model");
+        let replaced = self.dir(to_dir)?.live.get(&to).copied();
+        if replaced.is_some_and(|replaced| self.dir(replaced).is_ok_and(|dir| !dir.live.is_empty())) {
+            return Err(io::ErrorKind::DirectoryNotEmpty.into());
+        }
         self.dir(from_dir)?.change(Change::Rename(from, to, inode));
         Ok(())
     }

@@ -3,7 +3,7 @@
 use super::faults::OperationKind;
 use super::filesystem::Inode;
 use super::image::SyncPoint;
-use super::{Admission, Machine, State};
+use super::{Admission, Machine, State, VolumeId};
 use madsim::time::sleep;
 use server_sim::clock::BoxFuture;
 use server_sim::disk::{DirLock, Disk, File, closed};
@@ -104,18 +104,30 @@ impl SimDisk {
         !state.is_down && state.boot == self.boot
     }
 
-    /// Whether the power has not failed since.
-    fn finish_sync(&self, inode: Inode, point: SyncPoint) -> bool {
-        let is_up = self.is_up();
-        if is_up {
-            self.machine.lock().filesystem.finish_sync(inode, point);
+    /// As `now`, for an operation that a pinned path guards.
+    fn change<T: Send + 'static>(
+        &self,
+        asked: Asked<'_>,
+        operation: impl FnOnce(&mut State) -> io::Result<T>,
+    ) -> BoxFuture<'static, io::Result<T>> {
+        if self.is_up() {
+            self.machine.require_own_volume(asked.path);
         }
-        is_up
+        self.now(asked, |state| {
+            state.check_pin()?;
+            operation(state)
+        })
     }
 
     fn file(&self, path: &Path, inode: Inode, state: &mut State) -> Arc<dyn File> {
         let _open = state.filesystem.keep_open(inode);
-        Arc::new(SimFile { disk: self.clone(), path: path.to_owned(), inode, _open })
+        Arc::new(SimFile {
+            disk: self.clone(),
+            path: path.to_owned(),
+            volume: state.mounts.visible(),
+            inode,
+            _open,
+        })
     }
 }
 
@@ -136,7 +148,7 @@ impl Drop for Locked {
 
 impl Disk for SimDisk {
     fn create_dir(&self, path: &Path) -> BoxFuture<'static, io::Result<()>> {
-        self.now(Asked::create("create_dir", path), |state| state.filesystem.create_dir(path))
+        self.change(Asked::create("create_dir", path), |state| state.filesystem.create_dir(path))
     }
 
     fn lock(&self, dir: &Path) -> BoxFuture<'static, io::Result<DirLock>> {
@@ -144,6 +156,7 @@ impl Disk for SimDisk {
             if !state.locked.insert(dir.to_owned()) {
                 return Err(io::ErrorKind::WouldBlock.into());
             }
+            state.mounts.note_lock();
             Ok(Box::new(Locked { disk: self.clone(), dir: dir.to_owned() }) as DirLock)
         })
     }
@@ -153,30 +166,37 @@ impl Disk for SimDisk {
     }
 
     fn create(&self, path: &Path) -> BoxFuture<'static, io::Result<Arc<dyn File>>> {
-        self.now(Asked::create("create", path), |state| {
+        self.change(Asked::create("create", path), |state| {
             Ok(self.file(path, state.filesystem.create(path)?, state))
         })
     }
 
     fn open(&self, path: &Path) -> BoxFuture<'static, io::Result<Arc<dyn File>>> {
-        self.now(Asked::read("open", path), |state| Ok(self.file(path, state.filesystem.open(path)?, state)))
+        self.change(Asked::read("open", path), |state| {
+            Ok(self.file(path, state.filesystem.open(path)?, state))
+        })
     }
 
     fn rename(&self, from: &Path, to: &Path) -> BoxFuture<'static, io::Result<()>> {
-        if self.is_up() {
+        if self.is_up() && !self.machine.has_moved() {
             self.machine.check_snapshot(from, to);
         }
-        self.now(Asked::write("rename to", to), |state| state.filesystem.rename(from, to))
+        self.change(Asked::write("rename to", to), |state| state.filesystem.rename(from, to))
     }
 
     fn remove(&self, path: &Path) -> BoxFuture<'static, io::Result<()>> {
-        self.now(Asked::write("remove", path), |state| state.filesystem.remove(path))
+        self.change(Asked::write("remove", path), |state| state.filesystem.remove(path))
     }
 
     fn sync_dir(&self, dir: &Path) -> BoxFuture<'static, io::Result<()>> {
         let asked = Asked { kind: OperationKind::Sync, doing: "sync_dir", path: dir, needed_bytes: 0 };
         // Names are in the file system's journal: after a failure they are as little durable as before.
-        self.now(asked, |state| state.filesystem.sync_dir(dir))
+        self.change(asked, |state| state.filesystem.sync_dir(dir))
+    }
+
+    /// The whole file system is one volume, so all paths move together.
+    fn pin(&self, _dir: &Path) -> BoxFuture<'static, io::Result<()>> {
+        Box::pin(std::future::ready(self.machine.lock().pin(self.boot)))
     }
 
     fn free_bytes(&self, _dir: &Path) -> BoxFuture<'static, io::Result<Option<u64>>> {
@@ -199,13 +219,14 @@ impl Disk for SimDisk {
 struct SimFile {
     disk: SimDisk,
     path: PathBuf,
+    volume: VolumeId,
     inode: Inode,
     _open: Arc<()>,
 }
 
 impl SimFile {
     fn growth_bytes(&self, new_length: u64) -> u64 {
-        let length = self.disk.machine.lock().filesystem.file(self.inode).map_or(0, |image| image.length());
+        let length = self.disk.machine.lock().file(self.volume, self.inode).map_or(0, |image| image.length());
         new_length.saturating_sub(length as u64)
     }
 }
@@ -218,7 +239,7 @@ impl File for SimFile {
             asked,
             |state| {
                 state.trace.event(&state.name, format_args!("at {offset}: {}", bytes.len()), &bytes);
-                state.filesystem.file(self.inode).map(|image| image.write(place(offset), &bytes))
+                state.file(self.volume, self.inode).map(|image| image.write(place(offset), &bytes))
             },
             |state| {
                 let fitting_bytes = bytes.len()
@@ -228,8 +249,7 @@ impl File for SimFile {
                             .min(bytes.len() as u64),
                     );
                 let written = state.stream.index(fitting_bytes + 1);
-                let State { filesystem, .. } = state;
-                if let Ok(image) = filesystem.file(self.inode) {
+                if let Ok(image) = state.file(self.volume, self.inode) {
                     image.write(place(offset), &bytes[..written]);
                 }
             },
@@ -240,7 +260,7 @@ impl File for SimFile {
         let asked = Asked::read("read", &self.path);
         self.disk.now(asked, |state| {
             let (image, range) =
-                (state.filesystem.file(self.inode)?, place(offset)..place(offset).saturating_add(length));
+                (state.file(self.volume, self.inode)?, place(offset)..place(offset).saturating_add(length));
             if image.unreadable.iter().any(|at| range.contains(at)) {
                 return Err(io::Error::from_raw_os_error(EIO));
             }
@@ -255,7 +275,7 @@ impl File for SimFile {
             Admission::Closed => return Box::pin(std::future::ready(Err(closed()))),
             Admission::Last | Admission::Dead => return Box::pin(std::future::pending()),
         }
-        let point: SyncPoint = match state.filesystem.file(self.inode) {
+        let point: SyncPoint = match state.file(self.volume, self.inode) {
             Ok(image) => image.begin_sync(),
             Err(error) => return Box::pin(std::future::ready(Err(error))),
         };
@@ -263,13 +283,10 @@ impl File for SimFile {
         state.trace.event(&state.name, format_args!("disk sync {} in {takes:?}", self.path.display()), &[]);
         let error = state.fails(OperationKind::Sync, 0, &self.path);
         if error.is_some() {
-            let State { filesystem, stream, .. } = &mut *state;
-            if let Ok(image) = filesystem.file(self.inode) {
-                image.fail_sync(point, stream);
-            }
+            state.fail_sync(self.volume, self.inode, point);
         }
         drop(state);
-        let (disk, inode) = (self.disk.clone(), self.inode);
+        let (disk, volume, inode) = (self.disk.clone(), self.volume, self.inode);
         Box::pin(async move {
             if !takes.is_zero() {
                 sleep(takes).await;
@@ -277,8 +294,7 @@ impl File for SimFile {
             match error {
                 _ if !disk.is_up() => std::future::pending().await,
                 Some(error) => Err(error),
-                None if disk.finish_sync(inode, point) => Ok(()),
-                None => std::future::pending().await,
+                None => disk.machine.lock().finish_sync(volume, inode, point),
             }
         })
     }
@@ -289,14 +305,14 @@ impl File for SimFile {
             ..Asked::write("preallocate", &self.path)
         };
         self.disk.now(asked, |state| {
-            state.filesystem.file(self.inode)?.extend(place(length));
+            state.file(self.volume, self.inode)?.extend(place(length));
             Ok(())
         })
     }
 
     fn length(&self) -> BoxFuture<'static, io::Result<u64>> {
         let asked = Asked::read("length", &self.path);
-        self.disk.now(asked, |state| Ok(state.filesystem.file(self.inode)?.length() as u64))
+        self.disk.now(asked, |state| Ok(state.file(self.volume, self.inode)?.length() as u64))
     }
 }
 

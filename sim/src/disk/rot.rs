@@ -54,26 +54,12 @@ impl Flaw {
     pub(crate) const ALL: [Flaw; 2] = [Flaw::FlippedBit, Flaw::Unreadable];
 }
 
-/// A copy of a whole disk.
-pub(crate) struct DiskImage(SimFilesystem);
-
 impl Machine {
-    pub(crate) fn image(&self) -> DiskImage {
-        DiskImage(self.lock().filesystem.clone())
-    }
-
-    pub(crate) fn roll_back(&self, image: DiskImage) {
-        let mut state = self.lock();
-        assert!(state.is_down, "{} is rolled back while it is up", state.name);
-        state.trace.event(&state.name, format_args!("is rolled back to an old image"), &[]);
-        (state.filesystem, state.has_forgotten) = (image.0, true);
-        state.damaged.push("/data".into());
-    }
-
     /// Overwrites the last records together with their closing record. Only a clean stop makes that detectable.
-    pub(crate) fn overwrite_wal_tail(&self, size_bytes: usize, filler: u8) {
+    /// Returns whether there is a WAL.
+    pub(crate) fn overwrite_wal_tail(&self, size_bytes: usize, filler: u8) -> bool {
         let mut state = self.lock();
-        let path = state.filesystem.with_extension("wal").into_iter().max().expect("a WAL has a segment");
+        let Some(path) = state.filesystem.with_extension("wal").into_iter().max() else { return false };
         let inode = state.filesystem.open(&path).expect("it was listed");
         let image = state.filesystem.file(inode).expect("it is a file");
         let end = image.read(0, image.length()).iter().rposition(|byte| *byte != 0).map_or(0, |at| at + 1);
@@ -83,12 +69,8 @@ impl Machine {
             format_args!("loses the last {size_bytes} bytes of {}", path.display()),
             &[],
         );
-        state.has_forgotten = true;
         state.damaged.push(path);
-    }
-
-    pub(crate) fn has_forgotten(&self) -> bool {
-        self.lock().has_forgotten
+        true
     }
 
     /// Damages a file at a place, in millionths of what can be damaged of it. The file; `None` where there is
@@ -155,13 +137,6 @@ impl Machine {
         !self.lock().filesystem.find_copies("val", pattern).is_empty()
     }
 
-    /// Removes all files.
-    pub fn wipe(&self) {
-        let mut state = self.lock();
-        assert!(state.is_down, "{} is wiped while it is up", state.name);
-        state.filesystem = SimFilesystem::new();
-    }
-
     /// Whether an error at a start reports damage that was done: it names a damaged file, or for the log one that
     /// follows from it.
     pub fn explains(&self, error: &str) -> bool {
@@ -172,9 +147,10 @@ impl Machine {
         })
     }
 
-    /// Whether anything on this disk was damaged, ever.
+    /// Whether anything on this disk was ever damaged or exchanged.
     pub fn is_damaged(&self) -> bool {
-        !self.lock().damaged.is_empty()
+        let state = self.lock();
+        !state.damaged.is_empty() || state.mounts.has_changed()
     }
 }
 

@@ -1,6 +1,6 @@
 //! The delivery of frames: each is lost, or in flight until some time, perhaps twice, perhaps with other bytes.
 
-use super::{Corruption, DeliveryProfile, Flow, LinkState, NetworkProfile, Order, Packet, State};
+use super::{Address, Corruption, DeliveryProfile, Flow, LinkState, NetworkProfile, Order, Packet, State};
 use crate::clock::simulated_now;
 use crate::network::FrameKind;
 use crate::random::Stream;
@@ -8,14 +8,39 @@ use crate::timeline::words::FrameWords;
 use bytes::Bytes;
 use detcd_engine::frame;
 use detcd_engine::ids::{ClusterId, MemberId};
+use detcd_engine::membership::Member;
 use detcd_engine::peer_message::{PeerBody, PeerMessage};
 use detcd_engine::raft::RaftMessageKind;
+use detcd_engine::replacement::final_urls;
+use madsim::runtime::NodeHandle;
 use server_sim::peer::PeerInbox;
+use std::sync::Arc;
 use std::time::Duration;
 
 impl State {
-    pub(super) fn name(&self, member: MemberId) -> &str {
-        &self.members[&member].name
+    pub(super) fn name(&self, place: Address) -> &str {
+        &self.machines[place].name
+    }
+
+    pub(super) fn place_of(&self, member: &Member) -> Option<Address> {
+        let by_url = final_urls(member).iter().find_map(|url| self.urls.get(url).copied());
+        by_url.or_else(|| self.homes.get(&member.id).copied())
+    }
+
+    pub(super) fn inbox_at(&self, place: Address) -> Option<(Arc<NodeHandle>, PeerInbox)> {
+        let machine = &self.machines[place];
+        Some((machine.node.clone()?, machine.inbox.clone()?))
+    }
+
+    /// `None` for a member that has never started, and for a copy that calls its own machine.
+    pub(super) fn route(&self, from: Address, to: MemberId) -> Option<Address> {
+        self.homes.get(&to).copied().filter(|to| *to != from)
+    }
+
+    pub(super) fn drop_in_flight(&mut self, is_lost: impl Fn(&Packet) -> bool) {
+        let before = self.in_flight.len();
+        self.in_flight.retain(|_, packet| !is_lost(packet));
+        self.counts.lost += (before - self.in_flight.len()) as u64;
     }
 
     fn stream_of(&mut self, flow: Flow) -> &mut Stream {
@@ -25,9 +50,10 @@ impl State {
             .or_insert_with(|| self.frame_seed.stream(&format!("{from}/{to}/{kind:?}")))
     }
 
-    pub(super) fn send(&mut self, message: &PeerMessage) {
-        let (from, to) = (message.from, message.to);
-        if !self.members.contains_key(&to) {
+    pub(super) fn send(&mut self, from: Address, message: &PeerMessage) {
+        let addressee = message.to;
+        let Some(to) = self.route(from, addressee) else { return };
+        if message.body.is_health() && (self.machines[from].is_older || self.machines[to].is_older) {
             return;
         }
         let frame = Bytes::from(frame::encode(message, self.cluster));
@@ -41,43 +67,44 @@ impl State {
             (false, None) => ", no room",
             _ => "",
         };
-        let words = FrameWords { frame: &frame, cluster: self.cluster, to };
+        let words = FrameWords { frame: &frame, cluster: self.cluster, to: addressee };
         self.trace.sent(self.name(from), self.name(to), &format_args!("{words}{fate}"), &frame);
         let Some(waits) = waits else {
             self.counts.lost += u64::from(is_lost);
             self.counts.overflowed += u64::from(!is_lost);
-            self.report_loss((from, to, kind));
+            self.report_loss((from, to, kind), addressee);
             return;
         };
         if is_answer_for_reads(&message.body) {
             let link = self.links.get_mut(&(from, to)).expect("a link between two");
-            link.last_answer = Some(frame.clone());
+            link.last_answer = Some((addressee, frame.clone()));
         }
         let flow = (from, to, kind);
-        let (frame, to, corruption) = self.corruption(flow, message, frame);
-        let slowness = self.links[&(from, message.to)].slowness;
+        let (frame, arrives_at, corruption) = self.corruption(flow, message, frame);
+        let slowness = self.links[&(from, to)].slowness;
         let leaves = now + waits;
         let first = leaves + delivery.delay.draw(self.stream_of(flow)) * slowness;
+        let packet = |frame| Packet { from, to: arrives_at, addressee, frame, corruption, leaves };
         if self.stream_of(flow).happens(delivery.duplicates_per_million) {
             let second = first + delivery.duplicate_delay.draw(self.stream_of(flow));
-            self.send_over(second, message.to, Packet { from, to, frame: frame.clone(), corruption, leaves });
+            self.send_over(second, to, packet(frame.clone()));
         }
-        self.send_over(first, message.to, Packet { from, to, frame, corruption, leaves });
+        self.send_over(first, to, packet(frame));
     }
 
-    pub(super) fn repeat_answer(&mut self, from: MemberId, to: MemberId, each: Duration, until: Duration) {
-        let Some(frame) = self.links[&(from, to)].last_answer.clone() else { return };
+    pub(super) fn repeat_answer(&mut self, (from, to): (Address, Address), each: Duration, until: Duration) {
+        let Some((addressee, frame)) = self.links[&(from, to)].last_answer.clone() else { return };
         let now = simulated_now();
         let mut arrives = now + each;
         while arrives < until {
             self.sent += 1;
-            let packet = Packet { from, to, frame: frame.clone(), corruption: None, leaves: now };
+            let packet = Packet { from, to, addressee, frame: frame.clone(), corruption: None, leaves: now };
             self.insert(arrives, self.sent, packet);
             arrives += each;
         }
     }
 
-    fn is_lost(&mut self, from: MemberId, to: MemberId, kind: FrameKind, delivery: DeliveryProfile) -> bool {
+    fn is_lost(&mut self, from: Address, to: Address, kind: FrameKind, delivery: DeliveryProfile) -> bool {
         let now = simulated_now();
         let link = &self.links[&(from, to)];
         let extra = link.losses.iter().filter(|(lost, _, until)| *lost == kind && now < *until);
@@ -90,7 +117,7 @@ impl State {
     }
 
     /// How long a frame waits in the queue of its link; `None` where the queue is full.
-    fn waits(&mut self, from: MemberId, to: MemberId, bytes: usize) -> Option<Duration> {
+    fn waits(&mut self, from: Address, to: Address, bytes: usize) -> Option<Duration> {
         let (bytes_per_ms, queue_bytes) = (self.profile.bytes_per_ms, self.profile.queue_bytes);
         if bytes_per_ms == 0 {
             return Some(Duration::ZERO);
@@ -113,8 +140,8 @@ impl State {
         flow: Flow,
         message: &PeerMessage,
         frame: Bytes,
-    ) -> (Bytes, MemberId, Option<Corruption>) {
-        let to = message.to;
+    ) -> (Bytes, Address, Option<Corruption>) {
+        let (from, to, _) = flow;
         let NetworkProfile { corrupts_per_million, foreign_per_million, cross_wires_per_million, .. } =
             self.profile;
         if self.stream_of(flow).happens(corrupts_per_million) {
@@ -125,8 +152,8 @@ impl State {
             return (frame.into(), to, Some(Corruption::Foreign));
         }
         if self.stream_of(flow).happens(cross_wires_per_million) {
-            let others: Vec<MemberId> =
-                self.members.keys().copied().filter(|other| *other != to && *other != message.from).collect();
+            let others: Vec<Address> =
+                (0..self.machines.len()).filter(|other| ![from, to].contains(other)).collect();
             if !others.is_empty() {
                 return (frame, self.stream_of(flow).pick(&others), Some(Corruption::CrossWired));
             }
@@ -135,7 +162,7 @@ impl State {
     }
 
     /// Sends a frame over the link to `by`. It may arrive at another member.
-    fn send_over(&mut self, arrives: Duration, by: MemberId, packet: Packet) {
+    fn send_over(&mut self, arrives: Duration, by: Address, packet: Packet) {
         let link: &mut LinkState = self.links.get_mut(&(packet.from, by)).expect("a link between two");
         self.sent += 1;
         let (arrives, order) = match self.profile.order {
@@ -173,14 +200,16 @@ impl State {
                 self.insert(until, order, packet);
                 continue;
             }
-            if now < link.cut_until || self.misses_imposter(packet.to, &packet.frame) {
+            // Another member at the addressee's home rejects the connection, and a copy elsewhere is not misrouted to.
+            let is_misrouted = packet.corruption == Some(Corruption::CrossWired);
+            if now < link.cut_until || (self.machines[packet.to].member == packet.addressee) == is_misrouted {
                 self.counts.lost += 1;
                 continue;
             }
-            if let Some(inbox) = self.members[&packet.to].inbox.clone() {
+            if let Some(inbox) = self.machines[packet.to].inbox.clone() {
                 let corruption =
                     packet.corruption.map_or(String::new(), |corruption| format!(", {corruption:?}"));
-                let words = FrameWords { frame: &packet.frame, cluster: self.cluster, to: packet.to };
+                let words = FrameWords { frame: &packet.frame, cluster: self.cluster, to: packet.addressee };
                 let (from, to) = (self.name(packet.from), self.name(packet.to));
                 self.trace.received(to, from, &format_args!("{words}{corruption}"), &packet.frame);
                 return Some((packet, inbox));
@@ -189,47 +218,37 @@ impl State {
         None
     }
 
-    /// Whether a frame has no incarnation, and an imposter was started in its addressee's place.
-    pub(super) fn misses_imposter(&self, to: MemberId, frame: &Bytes) -> bool {
-        self.imposters.contains(&to)
-            && frame::decode(frame.clone(), self.cluster, to)
-                .is_ok_and(|message| message.to_incarnation.is_none())
-    }
-
     /// A receiver refused a frame: its connection closes, and all frames in flight on it are lost.
-    pub(super) fn close(&mut self, from: MemberId, to: MemberId) {
-        let before = self.in_flight.len();
-        self.in_flight.retain(|_, packet| (packet.from, packet.to) != (from, to));
-        self.counts.lost += (before - self.in_flight.len()) as u64;
-        if let Some(inbox) = &self.members[&from].inbox {
-            inbox.unreachable(to);
+    pub(super) fn close(&mut self, from: Address, to: Address, addressee: MemberId) {
+        self.drop_in_flight(|packet| (packet.from, packet.to) == (from, to));
+        if let Some(inbox) = &self.machines[from].inbox {
+            inbox.unreachable(addressee);
         }
     }
 
-    fn report_loss(&mut self, flow: Flow) {
-        let ((from, to, _), per_million) = (flow, self.profile.reported_losses_per_million);
+    fn report_loss(&mut self, flow: Flow, addressee: MemberId) {
+        let ((from, ..), per_million) = (flow, self.profile.reported_losses_per_million);
         if self.stream_of(flow).happens(per_million)
-            && let Some(inbox) = &self.members[&from].inbox
+            && let Some(inbox) = &self.machines[from].inbox
         {
-            inbox.unreachable(to);
+            inbox.unreachable(addressee);
         }
     }
 
-    /// A member has started again: others may not have noticed that its connections are dead.
-    pub(super) fn half_open(&mut self, member: MemberId) {
+    /// A process has started again: others may not have noticed that its connections are dead.
+    pub(super) fn half_open(&mut self, place: Address) {
         let now = simulated_now();
-        let others: Vec<MemberId> = self.members.keys().copied().filter(|other| *other != member).collect();
-        for other in others {
+        for other in (0..self.machines.len()).filter(|other| *other != place) {
             if self.stream.happens(self.profile.half_open_per_million) {
                 let for_ms = self.stream.within(0..self.profile.half_open_ms_max + 1);
-                let link = self.links.get_mut(&(other, member)).expect("a link between two");
+                let link = self.links.get_mut(&(other, place)).expect("a link between two");
                 link.cut_until = link.cut_until.max(now + Duration::from_millis(for_ms));
             }
         }
     }
 
     /// How long a piece of a snapshot, or its answer, takes one way; `None` where it is lost.
-    pub(super) fn piece_takes(&mut self, from: MemberId, to: MemberId, bytes: usize) -> Option<Duration> {
+    pub(super) fn piece_takes(&mut self, from: Address, to: Address, bytes: usize) -> Option<Duration> {
         let delivery = self.profile.delivery(FrameKind::Piece);
         if self.is_lost(from, to, FrameKind::Piece, delivery) {
             self.counts.lost += 1;
@@ -243,7 +262,7 @@ impl State {
     }
 
     /// The bytes of a piece as they arrive: their number does not change, as the transport checks it.
-    pub(super) fn piece_arrives(&mut self, from: MemberId, to: MemberId, piece: Bytes) -> Bytes {
+    pub(super) fn piece_arrives(&mut self, from: Address, to: Address, piece: Bytes) -> Bytes {
         let per_million = self.profile.corrupts_per_million;
         let stream = self.stream_of((from, to, FrameKind::Piece));
         if !piece.is_empty() && stream.happens(per_million) {

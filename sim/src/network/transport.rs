@@ -1,6 +1,6 @@
 //! `server_sim::peer::Transport` over the simulated network.
 
-use super::{Network, State};
+use super::{Address, Network, State};
 use detcd_engine::ids::MemberId;
 use detcd_engine::membership::Member;
 use detcd_engine::peer_message::PeerMessage;
@@ -20,18 +20,30 @@ const RETRANSMISSION_DELAY: Duration = Duration::from_millis(100);
 #[derive(Clone, Debug)]
 pub struct SimTransport {
     network: Network,
-    member: MemberId,
+    place: Address,
     boot: u32,
 }
 
 impl SimTransport {
-    pub(super) fn new(network: Network, member: MemberId, boot: u32) -> SimTransport {
-        SimTransport { network, member, boot }
+    pub(super) fn new(network: Network, place: Address, boot: u32) -> SimTransport {
+        SimTransport { network, place, boot }
+    }
+
+    /// Makes a call outside the peer protocol. `respond` gets the place of the machine that it reaches.
+    pub(crate) async fn call<T, F: Future<Output = T>>(
+        &self,
+        peer: &Member,
+        respond: impl FnOnce(usize) -> F,
+    ) -> io::Result<T> {
+        let to = self.network.place_of(peer).ok_or(io::ErrorKind::HostUnreachable)?;
+        transmit(&self.network, self.place, to, 64).await?;
+        let response = respond(to).await;
+        transmit(&self.network, to, self.place, 64).await.map(|()| response)
     }
 
     /// Whether this boot is the one that is up.
     fn is_current(&self, state: &State) -> bool {
-        state.members[&self.member].boot == self.boot && state.members[&self.member].node.is_some()
+        state.machines[self.place].boot == self.boot && state.machines[self.place].node.is_some()
     }
 }
 
@@ -39,7 +51,7 @@ impl Transport for SimTransport {
     fn attach(&self, inbox: PeerInbox) {
         let mut state = self.network.lock();
         if self.is_current(&state) {
-            state.members.get_mut(&self.member).expect("a member of the cluster").inbox = Some(inbox);
+            state.machines[self.place].inbox = Some(inbox);
         }
     }
 
@@ -49,20 +61,20 @@ impl Transport for SimTransport {
     fn send(&self, message: PeerMessage) {
         let mut state = self.network.lock();
         if self.is_current(&state) {
-            state.send(&message);
+            state.send(self.place, &message);
         }
     }
 
     fn send_chunk(&self, to: MemberId, chunk: SnapshotChunk) -> BoxFuture<'static, Option<SnapshotAck>> {
         // A task of its own: a piece whose sender has given up waiting still arrives.
-        let carried = madsim::task::spawn(carry_chunk(self.network.clone(), self.member, to, chunk));
+        let carried = madsim::task::spawn(carry_chunk(self.network.clone(), self.place, to, chunk));
         Box::pin(async move { carried.await.ok()? })
     }
 
     fn fetch(&self, from: &Member, request: FetchRequest) -> Fetched {
-        let (network, me, state) = (self.network.clone(), self.member, self.network.lock());
-        let peer = if state.members.contains_key(&from.id) { from.id } else { state.applicant };
+        let (network, me, peer) = (self.network.clone(), self.place, self.network.place_of(from));
         let call = async move {
+            let peer = peer.ok_or(io::ErrorKind::HostUnreachable)?;
             transmit(&network, me, peer, 64).await?;
             let responses = serve(&network, peer, request).await?;
             io::Result::Ok(responses.and_then(move |response| {
@@ -76,27 +88,32 @@ impl Transport for SimTransport {
     fn offer(&self, donor: Weak<dyn Donor>) {
         let mut state = self.network.lock();
         if self.is_current(&state) {
-            state.members.get_mut(&self.member).expect("a member of the cluster").donor = Some(donor);
+            state.machines[self.place].donor = Some(donor);
         }
     }
 
     fn configured_peers(&self) -> Vec<Member> {
-        let others =
-            self.network.lock().members.keys().copied().filter(|id| *id != self.member).collect::<Vec<_>>();
-        others.into_iter().map(|id| Member::new(id, Vec::new(), false)).collect()
+        let state = self.network.lock();
+        let others = (0..state.machines.len()).filter(|place| *place != self.place);
+        let url = |place| state.urls.iter().find(|(_, at)| **at == place).map(|(url, _)| url.clone());
+        others.map(|place| Member::new(MemberId(0), Vec::from_iter(url(place)), false)).collect()
     }
 
     fn detach(&self) {
         let mut state = self.network.lock();
         if self.is_current(&state) {
-            state.members.get_mut(&self.member).expect("a member of the cluster").inbox = None;
+            state.machines[self.place].inbox = None;
         }
     }
 }
 
-async fn serve(network: &Network, peer: MemberId, request: FetchRequest) -> io::Result<Fetched> {
-    let Some((node, inbox)) = network.inbox(peer) else {
-        let donor = network.lock().members.get(&peer).and_then(|starting| starting.donor.as_ref()?.upgrade());
+async fn serve(network: &Network, peer: Address, request: FetchRequest) -> io::Result<Fetched> {
+    if network.is_older(peer) {
+        return Err(io::ErrorKind::Unsupported.into());
+    }
+    let running = network.lock().inbox_at(peer);
+    let Some((node, inbox)) = running else {
+        let donor = network.lock().machines[peer].donor.as_ref().and_then(Weak::upgrade);
         return Ok(donor.ok_or(io::ErrorKind::ConnectionRefused)?.serve(request));
     };
     // On the peer's node, so that the call ends with the peer.
@@ -106,7 +123,7 @@ async fn serve(network: &Network, peer: MemberId, request: FetchRequest) -> io::
 }
 
 /// One message of a call. As with TCP, a lost one is retransmitted for a while.
-async fn transmit(network: &Network, from: MemberId, to: MemberId, bytes: usize) -> io::Result<()> {
+async fn transmit(network: &Network, from: Address, to: Address, bytes: usize) -> io::Result<()> {
     for _ in 0..RETRANSMISSIONS_MAX {
         let takes = {
             let mut state = network.lock();
@@ -122,10 +139,11 @@ async fn transmit(network: &Network, from: MemberId, to: MemberId, bytes: usize)
 
 async fn carry_chunk(
     network: Network,
-    me: MemberId,
-    to: MemberId,
+    me: Address,
+    addressee: MemberId,
     mut chunk: SnapshotChunk,
 ) -> Option<SnapshotAck> {
+    let to = network.lock().route(me, addressee)?;
     let there = {
         let mut state = network.lock();
         let words = format_args!("piece at {} of a snapshot", chunk.offset);
@@ -138,13 +156,9 @@ async fn carry_chunk(
     sleep(there).await;
     let (node, inbox) = {
         let state = network.lock();
-        if state.misses_imposter(to, &chunk.announcement) {
-            return None;
-        }
-        let other = state.members.get(&to)?;
-        let (node, inbox) = (other.node.clone()?, other.inbox.clone()?);
+        let (node, inbox) = state.inbox_at(to).filter(|_| state.machines[to].member == addressee)?;
         let words = format_args!("piece at {} of a snapshot", chunk.offset);
-        state.trace.received(&other.name, state.name(me), &words, &chunk.piece);
+        state.trace.received(state.name(to), state.name(me), &words, &chunk.piece);
         (node, inbox)
     };
     // On the receiver's node: it does not end with the sender, but with the receiver.

@@ -39,6 +39,10 @@ pub enum FaultClass {
     Upgrades,
     Backups,
     DamagedMemory,
+    Unmounts,
+    Misplacements,
+    OldImages,
+    LostWalTails,
 }
 
 /// How many faults of each class a run has. A class that is not there is off.
@@ -47,7 +51,7 @@ pub enum FaultClass {
 pub struct Rates(pub BTreeMap<FaultClass, u64>);
 
 /// Of each class: its name, never changed, as streams are seeded by it; and how many a run has at most.
-const CLASSES: [(FaultClass, &str, u64); 29] = [
+const CLASSES: [(FaultClass, &str, u64); 33] = [
     (FaultClass::Kills, "kills", 8),
     (FaultClass::KillsAtOperation, "kills_at_operation", 8),
     (FaultClass::KillsOfAll, "kills_of_all", 3),
@@ -65,7 +69,7 @@ const CLASSES: [(FaultClass, &str, u64); 29] = [
     (FaultClass::DiskErrors, "disk_errors", 8),
     (FaultClass::FullDisks, "full_disks", 3),
     (FaultClass::Rot, "rot", 3),
-    (FaultClass::Wipes, "wipes", 1),
+    (FaultClass::Wipes, "wipes", 2),
     (FaultClass::SentSnapshots, "sent_snapshots", 6),
     (FaultClass::LeftSnapshots, "left_snapshots", 3),
     (FaultClass::ClockRates, "clock_rates", 4),
@@ -77,6 +81,10 @@ const CLASSES: [(FaultClass, &str, u64); 29] = [
     (FaultClass::Upgrades, "upgrades", 3),
     (FaultClass::Backups, "backups", 3),
     (FaultClass::DamagedMemory, "damaged_memory", 2),
+    (FaultClass::Unmounts, "unmounts", 3),
+    (FaultClass::Misplacements, "misplacements", 2),
+    (FaultClass::OldImages, "old_images", 2),
+    (FaultClass::LostWalTails, "lost_wal_tails", 1),
 ];
 
 impl Rates {
@@ -85,7 +93,9 @@ impl Rates {
         let on_per_million = seed.stream("swarm/rates").pick(&[100_000, 250_000, 500_000]);
         let draw = |(class, name, most): &(FaultClass, &str, u64)| {
             let mut stream = seed.stream(&format!("swarm/rates/{name}"));
-            let is_on = stream.happens(on_per_million);
+            // Each of these can take a member out for the rest of the run, which would leave few runs for the last phases.
+            let share = if *class >= FaultClass::Unmounts { 3 } else { 1 };
+            let is_on = stream.happens(on_per_million / share);
             is_on.then(|| (*class, stream.within(1..most + 1)))
         };
         Rates(CLASSES.iter().filter_map(draw).collect())
@@ -96,11 +106,6 @@ impl FaultClass {
     /// All of them.
     pub fn all() -> impl Iterator<Item = FaultClass> {
         CLASSES.iter().map(|(class, ..)| *class)
-    }
-
-    /// Whether its members may not start again, or not serve.
-    pub(super) fn is_final(self) -> bool {
-        matches!(self, FaultClass::Rot | FaultClass::Wipes | FaultClass::DamagedMemory)
     }
 
     /// Its name.

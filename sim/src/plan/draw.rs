@@ -1,16 +1,18 @@
 //! One fault of a class, with everything about it drawn.
 
 use super::class::FaultClass;
-use super::fault::{Clog, Fault, PlannedFault};
+use super::fault::{Clog, Fault, Loss, Outage, PlannedFault};
 use crate::disk::{Damage, DamagedFile, OperationKind};
 use crate::network::{FrameKind, Link};
 use crate::random::{Seed, Stream};
+
+const ANY_MEMBER_PER_MILLION: u32 = 200_000;
 
 /// The members that faults can be drawn for.
 #[derive(Clone, Debug)]
 pub(super) struct Targets {
     pub(super) members: usize,
-    /// Those that may be lost for good: never a majority.
+    /// A minority that gets most of the faults that destroy data, so that most runs keep a quorum.
     pub(super) fragile: Vec<usize>,
 }
 
@@ -105,6 +107,26 @@ impl Targets {
                 let comes = stream.happens(700_000);
                 Fault::Wipe { member, stranger_after_ms: comes.then(|| stream.within(1..2000)) }
             }
+            // Alone, it would found a new cluster, which nothing can detect.
+            FaultClass::Unmounts | FaultClass::Misplacements if members == 1 => return None,
+            FaultClass::Unmounts => Fault::Unmount {
+                member,
+                reboots: stream.happens(800_000),
+                returns_live: stream.happens(500_000),
+                for_ms: if stream.happens(500_000) { while_ms(stream) } else { stream.within(3000..9000) },
+            },
+            FaultClass::Misplacements => Fault::Misplace {
+                member,
+                from: (member + 1 + stream.index(members - 1)) % members,
+                is_copy: stream.happens(500_000),
+                for_ms: while_ms(stream),
+            },
+            FaultClass::OldImages => self.forget(Loss::OldImage, stream)?,
+            FaultClass::LostWalTails => {
+                let loss =
+                    Loss::WalTail { size_bytes: stream.pick(&[100, 4096]), filler: stream.pick(&[0, 0xa5]) };
+                self.forget(loss, stream)?
+            }
             FaultClass::SentSnapshots => Fault::SendSnapshot {
                 member,
                 from: stream.index(members),
@@ -146,7 +168,19 @@ impl Targets {
     }
 
     fn fragile(&self, stream: &mut Stream) -> Option<usize> {
-        (!self.fragile.is_empty()).then(|| stream.pick(&self.fragile))
+        let member = (!self.fragile.is_empty()).then(|| stream.pick(&self.fragile))?;
+        Some(if stream.happens(ANY_MEMBER_PER_MILLION) { stream.index(self.members) } else { member })
+    }
+
+    fn forget(&self, loss: Loss, stream: &mut Stream) -> Option<Fault> {
+        let member = self.fragile(stream)?;
+        let mut lagging = Vec::from_iter((0..self.members).filter(|other| *other != member));
+        stream.shuffle(&mut lagging);
+        lagging.truncate(self.members / 2);
+        let outage =
+            Outage { lagging, after_ms: stream.pick(&[0, 300, 1500]), for_ms: stream.within(500..6000) };
+        let outage = stream.happens(600_000).then_some(outage);
+        Some(Fault::Forget { member, loss, span_ms: stream.within(50..4000), outage })
     }
 }
 

@@ -1,5 +1,6 @@
 //! A fault. Its name in a case file is the variant's, in snake case, and is never changed.
 
+use super::class::FaultClass;
 use crate::disk::{Damage, DamagedFile, OperationKind};
 use crate::network::{FrameKind, Link};
 use serde::{Deserialize, Serialize};
@@ -13,6 +14,33 @@ pub struct Clog {
     /// Since the fault.
     pub after_ms: u64,
     /// For so long.
+    pub for_ms: u64,
+}
+
+/// How a member forgets.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case", deny_unknown_fields)]
+pub enum Loss {
+    /// Its volume is rolled back.
+    OldImage,
+    /// After a clean stop, the last records of its WAL are overwritten together with their closing record.
+    WalTail {
+        /// How much.
+        size_bytes: usize,
+        /// With what.
+        filler: u8,
+    },
+}
+
+/// All machines lose power after a member has forgotten something. It returns first, with the members that never had that.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct Outage {
+    /// They get no entries from the beginning of the fault until the outage.
+    pub lagging: Vec<usize>,
+    /// Since the loss.
+    pub after_ms: u64,
+    /// The others return so much later.
     pub for_ms: u64,
 }
 
@@ -154,14 +182,46 @@ pub enum Fault {
         /// The machine loses power as well, so that the member comes to read it.
         kills: bool,
     },
-    /// The machine loses power and its disk is empty. The member does not come back.
+    /// The machine loses power and its disk is empty.
     Wipe {
         /// Whose.
         member: usize,
-        /// After so long an imposter is started under its name, once the others have applied its incarnation; `None`
-        /// for never.
+        /// It starts again with its flags after so long; with `None`, when the faults end.
         #[serde(default)]
         stranger_after_ms: Option<u64>,
+    },
+    /// The data volume is absent for a while, so the path leads to the root file system.
+    Unmount {
+        /// Whose.
+        member: usize,
+        /// The machine boots without it. Otherwise it disappears under the process.
+        reboots: bool,
+        /// It is mounted under the running process. Otherwise the machine reboots with it.
+        returns_live: bool,
+        /// For so long.
+        for_ms: u64,
+    },
+    /// The machine boots with another machine's volume for a while.
+    Misplace {
+        /// Which.
+        member: usize,
+        /// Whose.
+        from: usize,
+        /// It gets a copy. Otherwise the two volumes are swapped.
+        is_copy: bool,
+        /// For so long.
+        for_ms: u64,
+    },
+    /// A member loses what it has acknowledged, and no checksum shows it.
+    Forget {
+        /// Which.
+        member: usize,
+        /// How.
+        loss: Loss,
+        /// The loss comes this much later. An image is that old.
+        span_ms: u64,
+        /// What makes its vote decisive.
+        outage: Option<Outage>,
     },
     /// An intruder on the peer port sends a member a snapshot of a state that no member had: see `cluster/intruder.rs`.
     SendSnapshot {
@@ -260,42 +320,54 @@ pub struct PlannedFault {
 impl Fault {
     /// Its name in a case file.
     pub fn name(&self) -> &'static str {
+        self.name_and_class().0
+    }
+
+    pub(crate) fn class(&self) -> FaultClass {
+        self.name_and_class().1
+    }
+
+    fn name_and_class(&self) -> (&'static str, FaultClass) {
         match self {
-            Fault::Kill { .. } => "kill",
-            Fault::KillAtOperation { .. } => "kill_at_operation",
-            Fault::KillAll { .. } => "kill_all",
-            Fault::Abort { .. } => "abort",
-            Fault::Storm { .. } => "storm",
-            Fault::StopInOrder { .. } => "stop_in_order",
-            Fault::Pause { .. } => "pause",
-            Fault::Cut { .. } => "cut",
-            Fault::CutOffLeader { .. } => "cut_off_leader",
-            Fault::RepeatAnswers { .. } => "repeat_answers",
-            Fault::Swizzle { .. } => "swizzle",
-            Fault::Lose { .. } => "lose",
-            Fault::SlowSyncs { .. } => "slow_syncs",
-            Fault::SlowSnapshots { .. } => "slow_snapshots",
-            Fault::FailDisk { .. } => "fail_disk",
-            Fault::FullDisk { .. } => "full_disk",
-            Fault::Rot { .. } => "rot",
-            Fault::Wipe { .. } => "wipe",
-            Fault::SendSnapshot { .. } => "send_snapshot",
-            Fault::LeaveSnapshot { .. } => "leave_snapshot",
-            Fault::ClockStall { .. } => "clock_stall",
-            Fault::ClockRate { .. } => "clock_rate",
-            Fault::ClockJump { .. } => "clock_jump",
-            Fault::Replace { .. } => "replace",
-            Fault::Upgrade { .. } => "upgrade",
-            Fault::MoveLeader { .. } => "move_leader",
-            Fault::MoveMember { .. } => "move_member",
-            Fault::DamageMemory { .. } => "damage_memory",
-            Fault::BackUp { .. } => "back_up",
+            Fault::Kill { .. } => ("kill", FaultClass::Kills),
+            Fault::KillAtOperation { .. } => ("kill_at_operation", FaultClass::KillsAtOperation),
+            Fault::KillAll { .. } => ("kill_all", FaultClass::KillsOfAll),
+            Fault::Abort { .. } => ("abort", FaultClass::Aborts),
+            Fault::Storm { .. } => ("storm", FaultClass::Storms),
+            Fault::StopInOrder { .. } => ("stop_in_order", FaultClass::Stops),
+            Fault::Pause { .. } => ("pause", FaultClass::Pauses),
+            Fault::Cut { .. } => ("cut", FaultClass::Cuts),
+            Fault::CutOffLeader { .. } => ("cut_off_leader", FaultClass::CutOffLeaders),
+            Fault::RepeatAnswers { .. } => ("repeat_answers", FaultClass::RepeatedAnswers),
+            Fault::Swizzle { .. } => ("swizzle", FaultClass::Swizzles),
+            Fault::Lose { .. } => ("lose", FaultClass::Losses),
+            Fault::SlowSyncs { .. } => ("slow_syncs", FaultClass::SlowSyncs),
+            Fault::SlowSnapshots { .. } => ("slow_snapshots", FaultClass::SlowSnapshots),
+            Fault::FailDisk { .. } => ("fail_disk", FaultClass::DiskErrors),
+            Fault::FullDisk { .. } => ("full_disk", FaultClass::FullDisks),
+            Fault::Rot { .. } => ("rot", FaultClass::Rot),
+            Fault::Wipe { .. } => ("wipe", FaultClass::Wipes),
+            Fault::Unmount { .. } => ("unmount", FaultClass::Unmounts),
+            Fault::Misplace { .. } => ("misplace", FaultClass::Misplacements),
+            Fault::Forget { loss: Loss::OldImage, .. } => ("forget", FaultClass::OldImages),
+            Fault::Forget { .. } => ("forget", FaultClass::LostWalTails),
+            Fault::SendSnapshot { .. } => ("send_snapshot", FaultClass::SentSnapshots),
+            Fault::LeaveSnapshot { .. } => ("leave_snapshot", FaultClass::LeftSnapshots),
+            Fault::ClockStall { .. } => ("clock_stall", FaultClass::ClockStalls),
+            Fault::ClockRate { .. } => ("clock_rate", FaultClass::ClockRates),
+            Fault::ClockJump { .. } => ("clock_jump", FaultClass::ClockJumps),
+            Fault::Replace { .. } => ("replace", FaultClass::Replacements),
+            Fault::Upgrade { .. } => ("upgrade", FaultClass::Upgrades),
+            Fault::MoveLeader { .. } => ("move_leader", FaultClass::MovedLeaders),
+            Fault::MoveMember { .. } => ("move_member", FaultClass::MovedMembers),
+            Fault::DamageMemory { .. } => ("damage_memory", FaultClass::DamagedMemory),
+            Fault::BackUp { .. } => ("back_up", FaultClass::Backups),
         }
     }
 
-    /// Whether the member may not start again after it, or not serve: so few are chosen for it that the others are a quorum.
-    pub fn is_final(&self) -> bool {
-        matches!(self, Fault::Rot { .. } | Fault::Wipe { .. } | Fault::DamageMemory { .. })
+    /// Whether it can leave corruption that shows only at a later start.
+    pub(crate) fn is_latent(&self) -> bool {
+        matches!(self, Fault::Rot { .. } | Fault::DamageMemory { .. })
     }
 
     /// The members it names.
@@ -316,6 +388,7 @@ impl Fault {
             | Fault::FullDisk { member, .. }
             | Fault::Rot { member, .. }
             | Fault::Wipe { member, .. }
+            | Fault::Unmount { member, .. }
             | Fault::DamageMemory { member, .. }
             | Fault::SendSnapshot { member, .. }
             | Fault::LeaveSnapshot { member, .. }
@@ -327,6 +400,10 @@ impl Fault {
             | Fault::MoveLeader { member }
             | Fault::MoveMember { member }
             | Fault::BackUp { member } => vec![*member],
+            Fault::Misplace { member, from, .. } => vec![*member, *from],
+            Fault::Forget { member, outage, .. } => {
+                outage.iter().flat_map(|outage| &outage.lagging).chain([member]).copied().collect()
+            }
             Fault::Cut { links, .. } | Fault::Lose { links, .. } => {
                 links.iter().flat_map(|link| [link.from, link.to]).collect()
             }

@@ -1,4 +1,5 @@
 use super::*;
+use std::collections::BTreeSet;
 
 fn rates(each: u64) -> Rates {
     Rates(FaultClass::all().map(|class| (class, each)).collect())
@@ -32,12 +33,8 @@ fn every_plan_can_be_run_and_is_the_same_after_a_file() {
 
 #[test]
 fn every_class_is_drawn() {
-    // Where members are replaced, or their releases, none is lost for good.
-    let mut lasting = rates(1);
-    lasting.0.retain(|class, _| !matches!(class, FaultClass::Replacements | FaultClass::Upgrades));
-    let plans = [rates(1), lasting].map(|rates| Plan::draw(Seed(1), 5, &rates));
-    let faults = plans.iter().flat_map(|plan| &plan.faults);
-    let drawn: BTreeSet<&str> = faults.map(|planned| planned.fault.name()).collect();
+    let faults = Plan::draw(Seed(1), 5, &rates(1)).faults;
+    let drawn = BTreeSet::from_iter(faults.iter().map(|planned| planned.fault.class()));
     assert_eq!(drawn.len(), FaultClass::all().count());
 }
 
@@ -73,14 +70,9 @@ fn a_plan_that_cannot_be_run_says_why() {
         kill.check(3).unwrap_err(),
         "plan.faults[0] (kill): member 3 does not exist in a cluster of 3 (members count from 0)"
     );
-    let wipe = |member| fault(Fault::Wipe { member, stranger_after_ms: None });
-    let wipes = plan(vec![wipe(0), wipe(1)]);
-    assert_eq!(wipes.check(5), Ok(()));
-    assert!(wipes.check(3).unwrap_err().contains("are not a quorum"));
     let replace = || fault(Fault::Replace { member: 0, as_learner: false, lingers_ms: 0 });
     assert_eq!(plan(vec![replace()]).check(3), Ok(()));
     assert!(plan(vec![replace()]).check(1).unwrap_err().contains("does not remove its last voter"));
-    assert!(plan(vec![replace(), wipe(1)]).check(5).unwrap_err().contains("members are replaced"));
     let liveness = Liveness { rest: vec![1], down: vec![2], cut: Vec::new() };
     let plan = Plan { liveness, ..plan(Vec::new()) };
     assert_eq!(plan.check(3).unwrap_err(), "plan.aftermath.down: member 2 is not in rest, [1]");

@@ -6,7 +6,6 @@
 use super::Run;
 use crate::check::Promise;
 use crate::disk::Flaw;
-use crate::plan::Fault;
 use crate::workload::client::put;
 use bytes::Bytes;
 use detcd_engine::key_range::KeyRange;
@@ -17,7 +16,6 @@ use server_sim::handle::MemberHandle;
 use std::time::Duration;
 
 const RUNS_PER_MILLION: u32 = 150_000;
-const ROTTING_RUNS_PER_MILLION: u32 = 120_000;
 const ROT_INTERVAL: Duration = Duration::from_millis(500);
 pub(super) const KEYS: usize = 6;
 /// Enough to fill any write buffer of a run with a small budget.
@@ -33,35 +31,16 @@ pub(super) fn value(number: usize) -> Bytes {
 }
 
 impl Run {
-    /// Not if a member stays down, loses its data or is replaced, because it may have the only good copy.
-    pub(super) fn has_value_rot(&self) -> bool {
-        let plan = &self.swarm.plan;
-        self.swarm.seed.stream("value rot").happens(ROTTING_RUNS_PER_MILLION)
-            && self.cluster.size() >= 3
-            && plan.liveness.rest.is_empty()
-            && !plan
-                .faults
-                .iter()
-                .any(|planned| planned.fault.is_final() || matches!(planned.fault, Fault::Replace { .. }))
-    }
-
     pub(super) fn start_value_rot(&self) -> Option<JoinHandle<()>> {
         let mut stream = self.swarm.seed.stream("rotting values");
-        let (cluster, place) = (self.cluster.clone(), stream.index(self.cluster.size()));
-        let machine = cluster.machine(place);
+        let machine = self.cluster.machine(stream.index(self.cluster.size()));
         let rot = async move {
             loop {
                 sleep(stream.delay(ROT_INTERVAL)).await;
-                // One of two data members may have the only copy of what it committed with the witness.
-                let applied = |place| cluster.handle(place).map(|member| member.status().applied);
-                if cluster.data_members() > 2
-                    || applied(place).is_some() && applied(0).min(applied(1)) >= applied(place)
-                {
-                    machine.corrupt_any_value(&mut stream);
-                }
+                machine.corrupt_any_value(&mut stream);
             }
         };
-        self.has_value_rot().then(|| madsim::task::spawn(rot))
+        self.swarm.has_value_rot().then(|| madsim::task::spawn(rot))
     }
 
     pub(super) async fn write_marked_values(&self) -> Result<(), String> {

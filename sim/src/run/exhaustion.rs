@@ -16,6 +16,7 @@ use detcd_engine::simulation::{Tunable, retune};
 use detcd_engine::watch::{WatchCreate, WatchInput};
 use madsim::time::sleep;
 use server_sim::handle::WatchStream;
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 const RUNS_PER_MILLION: u32 = 80_000;
@@ -54,12 +55,24 @@ impl Run {
         let first_revision =
             self.must_succeed(place, Request::Put(put(&"space".into(), Bytes::new()))).await?.revision;
         self.fill(place, is_disk_limited).await?;
-        self.rescue_stuck_members().await?;
+        let mut rescued = BTreeSet::new();
+        self.rescue_stuck_members(&mut rescued).await?;
         if stream.happens(300_000) {
             self.restart(stream.index(size));
         }
         let _stalled = if stream.happens(500_000) { self.stalled_watch(place, first_revision) } else { None };
-        self.apply_remedy(stream.index(size)).await?;
+        // A WAL that the last put has just filled shows only when the deletes do not fit.
+        let rescue = async {
+            loop {
+                self.rescue_stuck_members(&mut rescued).await?;
+            }
+        };
+        tokio::select! {
+            biased;
+            applied = self.apply_remedy(stream.index(size)) => applied?,
+            failed = rescue => return failed,
+        }
+        self.rescue_stuck_members(&mut rescued).await?;
         for _ in 0..2 {
             for place in 0..size {
                 self.must_succeed(place, Request::Put(put(&"space".into(), vec![b'v'; PUT_BYTES].into())))
@@ -91,18 +104,19 @@ impl Run {
     }
 
     /// A member whose WAL filled up while a quorum had room cannot receive the deletes. Its documented remedy is more space.
-    async fn rescue_stuck_members(&self) -> Result<(), String> {
+    async fn rescue_stuck_members(&self, rescued: &mut BTreeSet<usize>) -> Result<(), String> {
+        let (size, newest) = (self.cluster.size(), self.cluster.agreement().newest());
         sleep(CATCH_UP_TIME).await;
-        let (size, newest) = (self.cluster.data_members(), self.cluster.agreement().newest());
         let is_stuck = |place: &usize| {
-            self.cluster.handle(*place).is_some_and(|member| member.status().applied < newest)
+            self.cluster.machine(*place).has_failed()
+                && self.cluster.handle(*place).is_some_and(|member| member.status().applied < newest)
         };
-        let stuck: Vec<usize> = (0..size).filter(is_stuck).collect();
-        if size - stuck.len() <= size / 2 {
+        rescued.extend((0..self.cluster.data_members()).filter(is_stuck));
+        if size - rescued.len() <= size / 2 {
             return Err(Promise::Progress
-                .broken(format!("puts filled the WAL of members {stuck:?}, so no quorum can delete")));
+                .broken(format!("puts filled the WAL of members {rescued:?}, so no quorum can delete")));
         }
-        stuck.into_iter().for_each(|place| self.cluster.machine(place).limit_free_space(u64::from(u32::MAX)));
+        rescued.iter().for_each(|place| self.cluster.machine(*place).limit_free_space(u64::from(u32::MAX)));
         Ok(())
     }
 

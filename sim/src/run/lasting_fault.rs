@@ -196,13 +196,16 @@ impl Run {
     pub(super) fn is_intact(&self) -> bool {
         let size = self.cluster.size();
         // Corruption may show only at the next start.
-        let is_damaged = self.swarm.plan.faults.iter().any(|planned| planned.fault.is_final());
+        let is_damaged = self.swarm.plan.faults.iter().any(|planned| planned.fault.is_latent())
+            || (0..size).any(|place| self.cluster.is_lost(place));
         // Shrinking can reset the common settings and leave those of single members.
         let is_usual = |knobs: Knobs| {
             knobs.quota_bytes >= QUOTA_BYTES_MIN
                 && knobs.election_timeout() == self.swarm.knobs.election_timeout()
         };
-        !is_damaged && !self.has_value_rot() && (0..size).all(|place| is_usual(self.swarm.knobs_of(place)))
+        !is_damaged
+            && !self.swarm.has_value_rot()
+            && (0..size).all(|place| is_usual(self.swarm.knobs_of(place)))
     }
 
     /// The time that is not measured, the longest outage after it, and the most elections.

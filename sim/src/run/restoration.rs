@@ -1,5 +1,8 @@
 //! What a backup is for: a new cluster is founded from the last file that an operator saved, and its machines fail as they
 //! begin. It has what was saved, at every revision that can be read, its leases end, and it goes on from there.
+//!
+//! In some runs the file is restored on one machine only, and the others start empty with the old cluster's flags. One of
+//! those may still have its old volume.
 
 use super::Run;
 use crate::check::reference_history::ReferenceHistory;
@@ -15,6 +18,7 @@ use crate::served::Tier;
 use crate::swarm::Swarm;
 use crate::workload::client::put;
 use bytes::Bytes;
+use detcd_engine::probe;
 use detcd_engine::request::{Request, RequestError};
 use detcd_proptests::reference::KeyRange;
 use madsim::time::sleep;
@@ -30,6 +34,8 @@ pub(super) struct Restored {
     run: Run,
     /// What the first cluster did.
     reference: ReferenceHistory,
+    /// A machine has kept its old volume.
+    has_survivor: bool,
     /// The newest revision in the file.
     saved: i64,
     /// By how much revisions were moved on.
@@ -49,6 +55,10 @@ impl Run {
         let Some((saved, file)) = last else { return Ok(None) };
         let mut stream = self.swarm.seed.stream("restoration");
         let (seed, members, bump) = (Seed(stream.any()), stream.pick(&[1, 3]), stream.pick(&[0, 0, 1000]));
+        let keeps_token = self.swarm.members >= 3 && stream.happens(500_000);
+        let members = if keeps_token { self.swarm.members } else { members };
+        let places = Vec::from_iter(0..if keeps_token { 1 } else { members });
+        let survivor = (keeps_token && stream.happens(400_000)).then(|| 1 + stream.index(members - 1));
         let swarm = Swarm {
             seed,
             members,
@@ -57,11 +67,15 @@ impl Run {
             network: NetworkProfile::draw(seed, members),
             plan: Plan::of_restoration(seed, members),
             tier: Tier::Members,
-            witness: false,
+            witness: keeps_token && self.swarm.witness,
+            priorities: Vec::new(),
+            older_peer: None,
             ..self.swarm.clone()
         };
         self.trace.event("operator", format_args!("restores revision {saved} to {members} members"), &[]);
-        let cluster = Cluster::restored(Restoration { file, bump }, &swarm, &self.trace);
+        let cluster = Cluster::restored(Restoration { file, bump, places, keeps_token }, &swarm, &self.trace);
+        (0..self.cluster.size()).for_each(|place| self.cluster.hold(place));
+        survivor.inspect(|place| cluster.keep_volume_of(&self.cluster, *place));
         let run = Run {
             cluster,
             swarm,
@@ -70,7 +84,14 @@ impl Run {
             event_log: Default::default(),
             phase: Default::default(),
         };
-        Ok(Some(Restored { run, reference, saved, bump, ttl_secs: self.longest_ttl_secs() }))
+        Ok(Some(Restored {
+            run,
+            reference,
+            has_survivor: survivor.is_some(),
+            saved,
+            bump,
+            ttl_secs: self.longest_ttl_secs(),
+        }))
     }
 }
 
@@ -87,10 +108,13 @@ impl Restored {
             cluster.start(place);
         }
         nemesis::run(cluster.clone(), swarm.plan.clone(), trace.clone()).await;
+        if self.has_survivor {
+            return self.nobody_serves_other_data().await;
+        }
         let leaderless = || cluster.leader().is_none().then(|| "a restored cluster has no leader".to_owned());
         self.run.until(Promise::Progress, leaderless).await?;
         self.run.until(Promise::Converges, || self.run.diverging()).await?;
-        for member in 0..cluster.size() {
+        for member in 0..cluster.data_members() {
             self.has_what_was_saved(member).await?;
         }
         self.run.leases_end(self.ttl_secs).await?;
@@ -98,11 +122,30 @@ impl Restored {
         let everything = KeyRange::all();
         let without_lease = self.reference.at(&everything, self.saved).filter(|is| is.lease == 0);
         let without_lease: Vec<&KeyValue> = without_lease.collect();
-        for member in 0..cluster.size() {
+        for member in 0..cluster.data_members() {
             let found = self.run.keys_at(member, 0).await?;
             self.compare(member, "once its leases have ended", &found, &without_lease)?;
         }
         self.takes_a_put().await
+    }
+
+    /// The empty members may wait, refuse or fetch the restored state.
+    async fn nobody_serves_other_data(&self) -> Result<(), String> {
+        let cluster = &self.run.cluster;
+        sleep(self.run.recovery()).await;
+        if cluster.agreement().raft().waiver().is_some() {
+            return self.run.one_history_is_served().await;
+        }
+        for (place, member) in
+            (0..cluster.data_members()).filter_map(|place| Some((place, cluster.handle(place)?)))
+        {
+            if member.request(Request::MemberList { linearizable: true }, true).await.is_err() {
+                continue;
+            }
+            probe!("restored_beside_a_survivor");
+            self.has_what_was_saved(place).await?;
+        }
+        Ok(())
     }
 
     async fn has_what_was_saved(&self, member: usize) -> Result<(), String> {

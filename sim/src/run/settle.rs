@@ -64,9 +64,14 @@ impl Run {
         Duration::from_micros(write_us + on_its_way_us) * pieces * 2
     }
 
+    pub(super) async fn operator_finishes(&self) -> Result<(), String> {
+        self.all_are_replaced().await?;
+        self.all_are_upgraded().await
+    }
+
     /// Every replacement of a member that was begun comes to its end. A learner may have to wait for clients to be quiet
     /// before it is near the end of the log, and for the learner before it: each has the time of a recovery.
-    pub(super) async fn all_are_replaced(&self) -> Result<(), String> {
+    async fn all_are_replaced(&self) -> Result<(), String> {
         let mut left = self.cluster.replacing();
         while let Some(place) = left.first() {
             self.until(Promise::Progress, || {
@@ -81,7 +86,7 @@ impl Run {
     }
 
     /// Every change of releases that was begun comes to its end: each member is started twice at most.
-    pub(super) async fn all_are_upgraded(&self) -> Result<(), String> {
+    async fn all_are_upgraded(&self) -> Result<(), String> {
         self.until(Promise::Progress, || {
             let is_done = !self.cluster.is_upgrading();
             (!is_done)
@@ -118,6 +123,11 @@ impl Run {
         let on_its_way = self.cluster.network().last_arrival().saturating_sub(simulated_now());
         sleep(on_its_way + self.swarm.knobs.election_timeout()).await;
         self.until(Promise::Converges, || self.diverging()).await?;
+        self.until(Promise::Progress, || self.unfinished_rejoin()).await?;
+        self.until(Promise::Converges, || self.diverging()).await?;
+        if self.swarm.has_value_rot() {
+            self.until_none_is_damaged().await?;
+        }
         self.churn_leaders().await?;
         self.leases_end(self.longest_ttl_secs()).await?;
         self.until(Promise::Converges, || self.diverging()).await?;
@@ -138,6 +148,14 @@ impl Run {
         .await
     }
 
+    /// With `--auto-rejoin`, every machine that runs must become a voter again.
+    fn unfinished_rejoin(&self) -> Option<String> {
+        let is_voter =
+            |place: &usize| self.cluster.registered_at(*place).is_some_and(|member| !member.is_learner);
+        let mut places = (0..self.cluster.size()).filter(|place| !self.cluster.is_lost(*place));
+        places.find(|place| !is_voter(place)).map(|place| format!("member {place} has not become a voter"))
+    }
+
     /// Waits until nothing is missing, for the time of recovery at most.
     pub(super) async fn until(
         &self,
@@ -150,6 +168,7 @@ impl Run {
                 return Err(promise.broken(how));
             }
             sleep(CHECK_EVERY).await;
+            (0..self.cluster.size()).for_each(|place| self.cluster.stop_stray(place));
         }
         Ok(())
     }

@@ -5,12 +5,13 @@ use crate::check::reference_history::ReferenceHistory;
 use crate::check::{
     Promise, compaction, fencing, leases, permissions, real_time, serialization, services, watches,
 };
-use crate::history::{KeyValue, key_value};
+use crate::history::{History, KeyValue, Outcome, key_value};
 use crate::workload::keys::everything;
 use detcd_engine::request::{RangeRequest, Request, RequestError, Response};
 use detcd_proptests::reference::KeyRange;
 use server_sim::handle::MemberHandle;
 use server_sim::{grpc, pb};
+use std::time::Duration;
 
 /// Of the revisions that are still readable, so many are read back at each member.
 const SAMPLES: i64 = 8;
@@ -22,20 +23,36 @@ impl Run {
         for member in self.cluster.living() {
             self.reads_back(member, &reference).await?;
         }
-        if self.has_value_rot() {
-            self.until_none_is_damaged().await?;
+        self.check_history(&self.history, &reference)
+    }
+
+    /// The verdict on a run that cannot come to rest, up to the last revision that the event log has.
+    pub(super) fn verdict_so_far(&self) -> Result<(), String> {
+        let (head, mut revisions) = (self.event_log.head(), self.event_log.revisions());
+        revisions.retain(|revision, _| *revision <= head);
+        let time = self.cluster.agreement().auth().states().first_after(head).unwrap_or(Duration::MAX);
+        self.check_history(&self.history.before(time, head), &ReferenceHistory::new(revisions)?)
+    }
+
+    fn check_history(&self, history: &History, reference: &ReferenceHistory) -> Result<(), String> {
+        let mut operations = history.operations();
+        for operation in
+            operations.iter_mut().filter(|it| it.outcome == Outcome::Refused(RequestError::Corrupt))
+        {
+            if self.may_lack_values() {
+                (operation.outcome, operation.answered) = (Outcome::Unknown, None);
+            }
         }
-        let operations = self.history.operations();
-        let places = serialization::check(&operations, &reference)?;
+        let places = serialization::check(&operations, reference)?;
         real_time::check(&operations, &places.unknown)?;
         compaction::check(&operations)?;
-        let (streams, load) = (self.history.streams(), &self.swarm.load);
+        let (streams, load) = (history.streams(), &self.swarm.load);
         let auth_states = self.cluster.agreement().auth().states();
-        permissions::check(&operations, &streams, load, &auth_states, &reference, &places)?;
-        watches::check(&streams, &operations, &reference)?;
-        leases::check(&operations, &reference, &places, self.cluster.agreement().clocks())?;
-        services::check(&self.history.service_results(), &reference)?;
-        fencing::check(&self.history.claims(), &reference)
+        permissions::check(&operations, &streams, load, &auth_states, reference, &places)?;
+        watches::check(&streams, &operations, reference)?;
+        leases::check(&operations, reference, &places, self.cluster.agreement().clocks())?;
+        services::check(&history.service_results(), reference)?;
+        fencing::check(&history.claims(), reference)
     }
 
     /// Compares a member's store with the event log, at its newest revision and at some before.

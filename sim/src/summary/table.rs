@@ -4,7 +4,7 @@ use comfy_table::presets::NOTHING;
 use comfy_table::{CellAlignment, Table};
 
 /// One line per row, without trailing spaces. Columns beyond `alignments` are aligned left.
-pub(super) fn render(mut table: Table, alignments: &[CellAlignment], indent: &str) -> String {
+pub(crate) fn render(mut table: Table, alignments: &[CellAlignment], indent: &str) -> String {
     table.load_style(NOTHING);
     for (index, column) in table.column_iter_mut().enumerate() {
         column.set_padding((0, 2));

@@ -281,9 +281,11 @@ fn another_cluster_neither_writes_nor_deletes() {
             let Restore { file, revision, .. } =
                 restore(&world.frozen(objects.clone()), Target::Latest).await.unwrap();
             let recreated = Swarm { seed: Seed(!swarm.seed.0), ..swarm.clone() };
+            let restoration =
+                Restoration { file, bump: 0, places: (0..swarm.members).collect(), keeps_token: false };
             // With the same seed, the members have the same data directories, as after a rollback.
             for (cluster, puts, problem) in [
-                (Cluster::restored(Restoration { file, bump: 0 }, &recreated, &trace), 1, "not to cluster"),
+                (Cluster::restored(restoration, &recreated, &trace), 1, "not to cluster"),
                 (Cluster::new(&recreated, &trace), revision, "restored or recreated"),
                 (Cluster::new(swarm, &trace), 0, "has gone back"),
                 (Cluster::new(swarm, &trace), revision, "differ at revision"),

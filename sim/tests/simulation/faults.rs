@@ -118,16 +118,12 @@ fn a_member_with_a_corrupt_wal_stays_down_while_the_others_have_no_quorum() {
 }
 
 #[test]
-fn an_imposter_starts_under_the_name_of_a_wiped_member_and_stops_when_another_starts() {
+fn a_wiped_member_that_founds_its_cluster_again_cannot_take_part() {
     in_cluster(quiet(), |cluster| async move {
         inject(&cluster, Fault::Wipe { member: 0, stranger_after_ms: Some(100) }).await;
-        assert!(cluster.is_lost(0) && cluster.node(0).is_some());
+        assert!(cluster.node(0).is_some() && !cluster.machine(0).names("/data/member".as_ref()).is_empty());
         assert!(cluster.handle(0).is_none(), "no client finds it");
         assert!(serves(&cluster, 1) && serves(&cluster, 2));
-        cluster.kill(1);
-        assert!(cluster.node(0).is_some());
-        cluster.start(1);
-        assert!(cluster.node(0).is_none());
     });
 }
 

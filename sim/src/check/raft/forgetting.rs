@@ -1,0 +1,226 @@
+//! The only waiver of safety: a loss that no protocol can detect (docs/disaster-recovery.md#volumes-and-disk-images).
+//!
+//! A member that starts from another volume than its last one is *unaware* of what it has forgotten, until a leader proves the loss
+//! or brings it up to date. If it breaks one of its forgotten promises meanwhile, the history may fork. Every invariant holds up
+//! to that moment, and in every run that has no such moment.
+
+use super::{Inner, Raft};
+use crate::check::Promise;
+use crate::disk::VolumeId;
+use detcd_engine::engine::Status;
+use detcd_engine::ids::{Incarnation, MemberId};
+use detcd_engine::peer_message::{PeerBody, PeerMessage};
+use detcd_engine::probe;
+use detcd_engine::raft::RaftMessageKind;
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use tokio::sync::Notify;
+
+/// The term and the index of a log's last entry, which compare as in an election.
+pub(crate) type LogEnd = (u64, u64);
+
+/// The data directory of one process.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Directory {
+    pub(crate) volume: VolumeId,
+    pub(crate) incarnation: Incarnation,
+    /// `Raft::frames` when it was opened.
+    pub(crate) opened_at: u64,
+}
+
+#[derive(Debug, Default)]
+pub(super) struct Forgetting {
+    /// The one that each member last ran on.
+    volumes: BTreeMap<MemberId, VolumeId>,
+    /// Of each member's first directory.
+    incarnations: BTreeMap<MemberId, Incarnation>,
+    /// With the highest term that each had promised anything in.
+    unaware: BTreeMap<MemberId, u64>,
+    /// Members that have ever ended because a leader proved a loss.
+    proven: BTreeSet<MemberId>,
+    /// The newest entry that each member has acknowledged in that entry's term. It may have been committed.
+    promised: BTreeMap<MemberId, LogEnd>,
+    /// By candidate and term.
+    candidacies: BTreeMap<(MemberId, u64), LogEnd>,
+    /// It has a directory from before the cluster was restored.
+    survivor: Option<MemberId>,
+    frames: u64,
+    /// The number of the last frame to each member, by the incarnation that its sender expected.
+    addressed: BTreeMap<(MemberId, Option<Incarnation>), u64>,
+    waiver: Option<String>,
+    waived: Arc<Notify>,
+}
+
+impl Raft {
+    /// The forgotten promise that was broken. Nothing is checked from then on.
+    pub(crate) fn waiver(&self) -> Option<String> {
+        self.with(|inner| inner.forgetting.waiver.clone())
+    }
+
+    /// This member's directory is from before the cluster was restored. It gets votes only from members that it never knew.
+    pub(crate) fn survives(&self, member: MemberId) {
+        self.with(|inner| inner.forgetting.survivor = Some(member));
+    }
+
+    /// How many frames members have sent.
+    pub(crate) fn frames(&self) -> u64 {
+        self.with(|inner| inner.forgetting.frames)
+    }
+
+    /// Returns once there is a waiver.
+    pub(crate) async fn waived(&self) {
+        self.with(|inner| Arc::clone(&inner.forgetting.waived)).notified().await;
+    }
+
+    /// A member has ended because its WAL lacks entries, and is aware from now on. Returns whether it can have lost any.
+    pub(crate) fn has_recorded_loss(&self, member: MemberId) -> bool {
+        self.with(|inner| {
+            probe!("old_image_noticed");
+            inner.forgetting.proven.insert(member);
+            inner.forgetting.unaware.remove(&member).is_some()
+        })
+    }
+
+    pub(crate) fn has_lost_entries(&self, member: Option<MemberId>) -> bool {
+        let is_among =
+            |all: &Forgetting, member| all.proven.contains(&member) || all.unaware.contains_key(&member);
+        self.with(|inner| member.is_some_and(|member| is_among(&inner.forgetting, member)))
+    }
+
+    pub(crate) fn promised_log(&self, member: MemberId) -> LogEnd {
+        self.with(|inner| inner.forgetting.promised.get(&member).copied().unwrap_or_default())
+    }
+
+    /// The incarnation that the cluster has recorded for a member.
+    pub(crate) fn recorded_incarnation(&self, member: MemberId) -> Option<Incarnation> {
+        self.with(|inner| inner.forgetting.recorded_incarnation(member))
+    }
+
+    /// The recorded one, or else the first, which an entry that is not applied yet may name.
+    pub(crate) fn expected_incarnation(&self, member: MemberId) -> Option<Incarnation> {
+        self.recorded_incarnation(member)
+            .or_else(|| self.with(|inner| inner.forgetting.incarnations.get(&member).copied()))
+    }
+
+    /// A process of this member takes its first turn.
+    pub(crate) fn opens(&self, member: MemberId, directory: Directory) {
+        self.with(|inner| {
+            let Forgetting { volumes, incarnations, unaware, .. } = &mut inner.forgetting;
+            incarnations.entry(member).or_insert(directory.incarnation);
+            if volumes.insert(member, directory.volume).is_some_and(|last| last != directory.volume) {
+                unaware.insert(member, inner.sent.get(&member).copied().unwrap_or_default());
+            }
+        });
+    }
+
+    /// Precedes the other checks of a turn. Returns whether they apply.
+    ///
+    /// # Panics
+    /// A member with a replaced directory follows a leader, although all its peers knew the old one.
+    pub(crate) fn admits_turn(
+        &self,
+        member: MemberId,
+        directory: Option<Directory>,
+        status: &Status,
+    ) -> bool {
+        let (is_imposter, is_checked) = self.with(|inner| {
+            let all = &mut inner.forgetting;
+            if status.is_leader {
+                all.leads(member, status, inner.entries.contains_key(&(status.committed, status.term)));
+            }
+            let follows = status.leader.is_some() && !status.is_leader && all.unaware.contains_key(&member);
+            (follows && directory.is_some_and(|own| !all.was_addressed(member, own)), all.waiver.is_none())
+        });
+        let how = || format!("member {member} follows {:?} in term {}", status.leader, status.term);
+        assert!(!is_imposter || !is_checked, "{}", Promise::Imposters.broken(how()));
+        is_checked
+    }
+}
+
+impl Forgetting {
+    pub(super) fn is_unaware(&self, member: MemberId) -> bool {
+        self.unaware.contains_key(&member)
+    }
+
+    fn recorded_incarnation(&self, member: MemberId) -> Option<Incarnation> {
+        self.addressed
+            .range((member, None)..)
+            .take_while(|((to, _), _)| *to == member)
+            .find_map(|((_, it), _)| *it)
+    }
+
+    fn was_addressed(&self, member: MemberId, own: Directory) -> bool {
+        let times = [None, Some(own.incarnation)].map(|expected| self.addressed.get(&(member, expected)));
+        times.into_iter().flatten().any(|at| *at > own.opened_at)
+    }
+
+    fn leads(&mut self, member: MemberId, status: &Status, has_committed_in_term: bool) {
+        if let Some(&spoken) = self.unaware.get(&member) {
+            let log = self.candidacies.get(&(member, status.term)).copied().unwrap_or_default();
+            if status.term <= spoken || Some(&log) < self.promised.get(&member) {
+                return self
+                    .waive(format!("member {member} leads in term {} with a log to {log:?}", status.term));
+            }
+            self.unaware.remove(&member);
+        }
+        if has_committed_in_term {
+            self.promise(member, (status.term, status.committed));
+        }
+    }
+
+    fn promise(&mut self, member: MemberId, log: LogEnd) {
+        let promised = self.promised.entry(member).or_default();
+        *promised = log.max(*promised);
+    }
+
+    fn waive(&mut self, cause: String) {
+        probe!("undetectable_loss");
+        self.waiver.get_or_insert(cause);
+        self.waived.notify_one();
+    }
+}
+
+impl Inner {
+    /// Precedes the other checks of a frame. Returns whether they apply.
+    pub(super) fn admits_frame(&mut self, message: &PeerMessage) -> bool {
+        let (from, all) = (message.from, &mut self.forgetting);
+        all.frames += 1;
+        all.addressed.insert((message.to, message.to_incarnation), all.frames);
+        let spoken = all.unaware.get(&from).copied();
+        let is_stale = |term| spoken.is_some_and(|spoken| term < spoken);
+        let PeerBody::Raft(raft) = &message.body else {
+            if message.body.as_read_index_in_term().is_some_and(|(_, term)| is_stale(term)) {
+                all.waive(format!("member {from} confirms a read in an old term"));
+            }
+            return all.waiver.is_none();
+        };
+        let is_broken = match raft.kind {
+            _ if raft.reject => false,
+            RaftMessageKind::Vote => {
+                all.candidacies.insert((from, raft.term), (raft.log_term, raft.index));
+                // Its vote for itself counts only if it wins.
+                return spoken.is_none() && all.waiver.is_none();
+            }
+            RaftMessageKind::VoteResponse if all.survivor == Some(message.to) => true,
+            RaftMessageKind::VoteResponse if spoken.is_some() => {
+                is_stale(raft.term)
+                    || self.votes.get(&(from, raft.term)).is_some_and(|first| *first != message.to)
+                    || all.candidacies.get(&(message.to, raft.term)) < all.promised.get(&from)
+            }
+            RaftMessageKind::AppendResponse if self.entries.contains_key(&(raft.index, raft.term)) => {
+                all.promise(from, (raft.term, raft.index));
+                // It has everything that was committed before this term.
+                if spoken.is_some_and(|spoken| raft.term > spoken) {
+                    all.unaware.remove(&from);
+                }
+                is_stale(raft.term)
+            }
+            RaftMessageKind::AppendResponse | RaftMessageKind::HeartbeatResponse => is_stale(raft.term),
+            _ => false,
+        };
+        if is_broken {
+            all.waive(format!("member {from} sends {} a {:?} in term {}", message.to, raft.kind, raft.term));
+        }
+        all.waiver.is_none()
+    }
+}

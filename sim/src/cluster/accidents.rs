@@ -1,0 +1,220 @@
+//! Accidents with volumes and disk images. A machine has one at a time, and each is undone when the faults end.
+
+use super::Cluster;
+use crate::clock::simulated_now;
+use crate::disk::Volume;
+use crate::network::FrameKind;
+use crate::plan::{Loss, Outage};
+use detcd_engine::probe;
+use madsim::time::sleep;
+use std::time::Duration;
+
+const POLL_INTERVAL: Duration = Duration::from_millis(1);
+/// A member that does not stop within this is paused, or its disk is slow.
+const STOP_TIMEOUT: Duration = Duration::from_secs(5);
+/// Longer than a start waits for a peer's member list.
+const UNASKED: Duration = Duration::from_millis(2500);
+
+/// What has to be undone on a machine.
+#[derive(Debug)]
+pub(super) enum Accident {
+    Unmounted {
+        returns_live: bool,
+    },
+    /// It has a copy of another machine's volume, and this is its own.
+    Copied(Box<Volume>),
+    Swapped {
+        with: usize,
+    },
+    /// Nothing: an image or the other half of a swap is in use.
+    Busy,
+}
+
+impl Cluster {
+    /// The machine loses power and its disk. It starts again with an empty one after `delay`, or when the faults end.
+    pub(crate) async fn lose_disk(self, place: usize, delay: Option<Duration>) {
+        self.wipe(place);
+        let Some(delay) = delay else { return };
+        sleep(delay).await;
+        if !self.0.rejoins && !self.machine(place).have_faults_ended() {
+            // Peers that do not respond in time let it found the cluster again, under its old ID.
+            for other in (0..self.size()).filter(|other| *other != place) {
+                let (from, to, until) = (self.id(other), self.id(place), simulated_now() + UNASKED);
+                self.network().lose(from, to, FrameKind::Piece, 1_000_000, until);
+            }
+        }
+        self.revive(place);
+    }
+
+    /// The data directory's path leads to the root file system for a while.
+    pub(crate) async fn unmount(self, place: usize, reboots: bool, returns_live: bool, duration: Duration) {
+        if !self.begin_accident(place, Accident::Unmounted { returns_live }) {
+            return;
+        }
+        self.toggle_mount(place, reboots);
+        sleep(duration).await;
+        self.end_accident(place);
+    }
+
+    /// A machine reboots with the volume of another, which gets this one's in exchange unless `is_copy`.
+    pub(crate) async fn misplace(self, place: usize, from: usize, is_copy: bool, duration: Duration) {
+        if place == from || self.slot(from).accident.is_some() || !self.begin_accident(place, Accident::Busy)
+        {
+            return;
+        }
+        let accident = if is_copy {
+            self.kill(place);
+            Accident::Copied(Box::new(self.machine(place).exchange(self.machine(from).image())))
+        } else {
+            self.begin_accident(from, Accident::Busy);
+            self.swap_volumes(place, from);
+            Accident::Swapped { with: from }
+        };
+        self.slot(place).accident = Some(accident);
+        self.revive(place);
+        sleep(duration).await;
+        self.end_accident(place);
+    }
+
+    /// A member forgets what it acknowledges during `span`, while the `lagging` ones get no entries.
+    pub(crate) async fn forget(self, place: usize, loss: Loss, span: Duration, outage: Option<Outage>) {
+        if !self.begin_accident(place, Accident::Busy) {
+            return;
+        }
+        let (machine, image) = (self.machine(place), self.machine(place).image());
+        let delay = Duration::from_millis(outage.as_ref().map_or(0, |outage| outage.after_ms));
+        let lagging = outage.iter().flat_map(|outage| outage.lagging.iter().copied());
+        for (from, to) in lagging.flat_map(|to| (0..self.size()).map(move |from| (from, to))) {
+            for kind in [FrameKind::Append, FrameKind::Piece] {
+                self.network().lose(
+                    self.id(from),
+                    self.id(to),
+                    kind,
+                    1_000_000,
+                    simulated_now() + span + delay,
+                );
+            }
+        }
+        sleep(span).await;
+        let has_forgotten = match loss {
+            _ if machine.have_faults_ended() => false,
+            Loss::OldImage => {
+                self.kill(place);
+                machine.exchange(image);
+                true
+            }
+            Loss::WalTail { size_bytes, filler } => {
+                let has_stopped = self.stop_cleanly(place).await;
+                probe!("wal_tail_lost_after_clean_stop", has_stopped);
+                has_stopped && machine.overwrite_wal_tail(size_bytes, filler)
+            }
+        };
+        self.slot(place).accident = None;
+        self.revive(place);
+        let Some(Outage { lagging, for_ms, .. }) = outage.filter(|_| has_forgotten) else { return };
+        sleep(delay).await;
+        if machine.have_faults_ended() {
+            return;
+        }
+        // Those that may remember return last.
+        let stopped = Vec::from_iter((0..self.size()).filter(|place| self.kill(*place)));
+        lagging.iter().chain([&place]).for_each(|place| self.start(*place));
+        sleep(Duration::from_millis(for_ms)).await;
+        stopped.into_iter().for_each(|place| self.start(place));
+    }
+
+    /// Puts the machine's own volume back.
+    pub(crate) fn end_accident(&self, place: usize) {
+        let accident = self.slot(place).accident.take_if(|accident| !matches!(accident, Accident::Busy));
+        match accident {
+            None | Some(Accident::Busy) => {}
+            Some(Accident::Unmounted { returns_live }) => self.toggle_mount(place, !returns_live),
+            Some(Accident::Copied(own)) => {
+                self.kill(place);
+                self.machine(place).exchange(*own);
+                self.revive(place);
+            }
+            Some(Accident::Swapped { with }) => {
+                self.slot(with).accident = None;
+                self.swap_volumes(place, with);
+                self.revive(place);
+            }
+        }
+    }
+
+    /// Starts a machine even if it has refused to.
+    pub(crate) fn revive(&self, place: usize) {
+        self.slot(place).is_lost = false;
+        self.start(place);
+    }
+
+    /// Stops a process that can never take part.
+    pub(crate) fn stop_stray(&self, place: usize) {
+        if self.member(place).is_some() && self.is_stray(place) {
+            self.kill(place);
+            self.slot(place).is_lost = true;
+        }
+    }
+
+    /// Whether the cluster knows the member of this machine's directory on another machine, or with another directory.
+    pub(super) fn is_stray(&self, place: usize) -> bool {
+        let machine = self.machine(place);
+        let is_suspect = machine.has_changed_volume() && !self.slot(place).is_survivor;
+        is_suspect
+            && machine.owner().is_some_and(|(id, incarnation)| {
+                self.network().home_of(id) != Some(place)
+                    || self
+                        .agreement()
+                        .raft()
+                        .recorded_incarnation(id)
+                        .is_some_and(|known| known != incarnation)
+            })
+    }
+
+    fn begin_accident(&self, place: usize, accident: Accident) -> bool {
+        let mut slot = self.slot(place);
+        let is_free = slot.accident.is_none();
+        slot.accident.get_or_insert(accident);
+        is_free
+    }
+
+    fn toggle_mount(&self, place: usize, reboots: bool) {
+        if reboots {
+            self.kill(place);
+        }
+        probe!("volume_changed_under_a_member", self.member(place).is_some());
+        self.machine(place).toggle_mount();
+        self.revive(place);
+    }
+
+    fn swap_volumes(&self, one: usize, other: usize) {
+        self.kill(one);
+        self.kill(other);
+        let volume = self.machine(other).exchange(self.machine(one).detach());
+        self.machine(one).exchange(volume);
+        self.revive(other);
+    }
+
+    /// Returns whether the member is down after a clean stop, in which its disk did not fail.
+    async fn stop_cleanly(&self, place: usize) -> bool {
+        let (boot, deadline) = (self.boots(place), simulated_now() + STOP_TIMEOUT);
+        if !self.stop(place) {
+            return false;
+        }
+        while self.boots(place) == boot && self.node(place).is_some() && simulated_now() < deadline {
+            sleep(POLL_INTERVAL).await;
+        }
+        let slot = self.slot(place);
+        if slot.boots == boot && slot.up.is_some() {
+            madsim::task::spawn(self.clone().start_when_stopped(place));
+        }
+        (slot.boots, slot.stopped_boot) == (boot, boot) && !slot.machine.has_failed()
+    }
+
+    pub(crate) async fn start_when_stopped(self, place: usize) {
+        while !self.machine(place).is_down() {
+            sleep(POLL_INTERVAL).await;
+        }
+        self.start(place);
+    }
+}

@@ -1,0 +1,234 @@
+//! From a process's flags and directory to a running member, as in `server/embed/src/startup.rs`. The decisions are the product's.
+
+use super::Cluster;
+use super::boot::Process;
+use super::supervise::End;
+use crate::check::Promise;
+use crate::check::raft::{CheckedTransport, Directory as Seen};
+use crate::check::replicas_agree::MemberObserver;
+use detcd_engine::cluster::start::{self, Directory, Flags, Peer, Start};
+use detcd_engine::config::Config;
+use detcd_engine::ids::{Incarnation, MemberId};
+use detcd_engine::membership::{self, InitialCluster};
+use detcd_engine::probe;
+use detcd_engine::replacement::final_urls;
+use detcd_engine::simulation::memory;
+use madsim::time::timeout;
+use server_sim::callers::{Callers, PlainPasswords, Proof, TOKEN_TTL_SECS};
+use server_sim::disk::{Disk, DiskError};
+use server_sim::member::bootstrap::{Bootstrap, Place, examine};
+use server_sim::member::{Deps, Member, MemberConfig, Options, StartError};
+use server_sim::peer::Transport;
+use server_sim::readers::OnTheSpot;
+use server_sim::wire;
+use std::path::Path;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+const DATA_DIR: &str = "/data";
+/// For a peer's member list.
+const ASK_TIMEOUT: Duration = Duration::from_secs(2);
+
+impl Cluster {
+    pub(super) async fn launch(&self, process: &Process, disk: Arc<dyn Disk>) -> Result<Member, End> {
+        let (place, bootstrap) = (process.place, self.bootstrap(process));
+        let deps = self.deps(process, self.restore(process, disk).await?);
+        let metrics = deps.metrics.clone();
+        let started = self.start_member(process, &bootstrap, deps).await;
+        let member = started.inspect_err(|_| self.slot(place).spare_metrics = Some(metrics))?;
+        let handle = member.handle();
+        let replayed = Directory::Replayed(handle.member_id(), member.membership());
+        if let Some(Start::Refuse(refusal)) = start::decide(&bootstrap.flags, replayed, &[]) {
+            probe!("other_members_directory_refused");
+            member.stop().await;
+            return Err(End::Refused(refusal));
+        }
+        self.update_up(place, process.boot, |up| up.member = Some(handle.on_behalf_of(Proof::OfTheProcess)));
+        Ok(member)
+    }
+
+    pub(super) async fn may_return(&self, process: &Process, me: MemberId) -> bool {
+        self.bootstrap(process).may_return(me, |peer| self.ask(process, peer)).await
+    }
+
+    async fn start_member(
+        &self,
+        process: &Process,
+        bootstrap: &Bootstrap,
+        deps: Deps,
+    ) -> Result<Member, End> {
+        let Process { place, boot, seed, .. } = *process;
+        let options = self.options(place);
+        while let Some(directory) =
+            examine(&*deps.disk, Path::new(DATA_DIR)).await.map_err(StartError::from)?
+        {
+            let used =
+                Some(self.id(place)).filter(|id| self.agreement().raft().recorded_incarnation(*id).is_some());
+            let announce = async {
+                self.update_up(place, boot, |up| up.is_announcing = true);
+                std::future::pending().await
+            };
+            let found =
+                bootstrap.find_place(directory, &deps, |peer| self.ask(process, peer), announce).await;
+            self.update_up(place, boot, |up| up.is_announcing = false);
+            let Some(Place { cluster, me, is_founder, is_granted }) = found.map_err(End::Refused)? else {
+                continue;
+            };
+            let is_reused = is_granted && used == Some(me) && self.agreement().raft().waiver().is_none();
+            assert!(
+                !is_reused,
+                "{}",
+                Promise::Imposters.broken(format!("member {me} rejoined under its old ID"))
+            );
+            if directory != Directory::Empty {
+                probe!("replaced_directory_set_aside");
+                set_aside(&*deps.disk).await.map_err(StartError::from)?;
+            }
+            let (config, deps) = (self.config(place, me, cluster), self.checked(process, me, deps));
+            let started = match is_founder {
+                true => options.start(config, deps, seed).await,
+                false => options.join(config, deps, seed).await,
+            };
+            return Ok(started?);
+        }
+        let me = self.id(place);
+        let MemberConfig { engine, data_dir, wal_segment_bytes, .. } =
+            self.config(place, me, self.0.initial.clone());
+        Ok(options
+            .restart(engine, data_dir, wal_segment_bytes, self.checked(process, me, deps), seed)
+            .await?)
+    }
+
+    /// Runs `detcd restore` first, on a machine that is to be restored. Returns the disk for the server.
+    async fn restore(&self, process: &Process, disk: Arc<dyn Disk>) -> Result<Arc<dyn Disk>, StartError> {
+        let place = process.place;
+        let Some(restoration) = self.0.restoration.as_ref().filter(|all| all.places.contains(&place)) else {
+            return Ok(disk);
+        };
+        restoration
+            .found(self.config(place, self.id(place), self.0.initial.clone()), disk, !process.seed)
+            .await?;
+        Ok(Arc::new(self.machine(place).next_process()))
+    }
+
+    /// The operator keeps a machine's flags in step with the peer URLs that the cluster has for it.
+    fn bootstrap(&self, process: &Process) -> Bootstrap {
+        let (place, initial) = (process.place, &self.0.initial);
+        let mut founders = initial.members.values();
+        let founder =
+            founders.find(|member| self.0.network.place_of(member) == Some(place)).expect("each has one");
+        let peer_urls =
+            self.registered_at(place).map_or(founder.peer_urls.clone(), |member| final_urls(&member));
+        let flags = Flags {
+            name: machine_name(place),
+            founds: (peer_urls == founder.peer_urls).then(|| (initial.clone(), founder.id)),
+            peer_urls,
+            is_strict: self.0.rejoins || self.0.restoration.is_some(),
+            rejoins: self.0.rejoins,
+            is_survivor: false,
+        };
+        Bootstrap {
+            flags,
+            peers: process.transport.configured_peers(),
+            data_dir: DATA_DIR.into(),
+            request_timeout_ms: self.0.knobs[place].request_timeout_ms,
+            nonce: process.seed,
+        }
+    }
+
+    /// `GET /members`.
+    async fn ask(&self, process: &Process, peer: membership::Member) -> Peer {
+        let respond = async |place: usize| {
+            let Some(member) = self.member(place) else {
+                let is_empty = self.slot(place).up.as_ref().is_some_and(|up| up.is_announcing);
+                return if is_empty { Peer::Empty } else { Peer::Unreachable };
+            };
+            let Some(mut members) = member.members().await else { return Peer::Unreachable };
+            members.values_mut().for_each(|member| member.incarnation = None);
+            let cluster = InitialCluster { members, id: member.cluster_id() };
+            let listed_as =
+                start::member_at(&cluster, &self.bootstrap(process).flags.peer_urls).map(|me| me.id);
+            let has_data = !self.0.network.is_older(place) && !member.is_unused().await;
+            Peer::Runs { cluster, has_data, listed_as }
+        };
+        let response = timeout(ASK_TIMEOUT, process.transport.call(&peer, respond)).await;
+        response.ok().and_then(Result::ok).unwrap_or(Peer::Unreachable)
+    }
+
+    fn options(&self, place: usize) -> Options {
+        let mut options = Options::default();
+        options.catch_up_entries = self.0.limits_catch_up.then(|| self.0.knobs[place].catch_up_entries());
+        options.memory_budget_bytes =
+            self.0.sizes.get().map(|sizes| sizes.memory_budget_bytes).or(self.0.memory_budget_bytes);
+        options.is_on_standby = self.0.is_on_standby.load(Ordering::Relaxed);
+        options.leader_priority = self.slot(place).priority;
+        options
+    }
+
+    fn config(&self, place: usize, me: MemberId, cluster: InitialCluster) -> MemberConfig {
+        let (knobs, release, pre_vote) =
+            (self.0.knobs[place], self.slot(place).release, !self.0.skips_pre_votes);
+        let name = machine_name(place);
+        MemberConfig {
+            engine: knobs.apply(Config { name, release, pre_vote, ..Config::new(me, cluster.id) }),
+            data_dir: DATA_DIR.into(),
+            initial_cluster: cluster,
+            wal_segment_bytes: self
+                .0
+                .sizes
+                .get()
+                .map_or(knobs.wal_segment_bytes, |sizes| sizes.wal_segment_bytes),
+        }
+    }
+
+    fn deps(&self, process: &Process, disk: Arc<dyn Disk>) -> Deps {
+        let clock = Arc::new(process.clock.clone());
+        let passwords = Arc::new(PlainPasswords::counting_from(self.id(process.place).0));
+        Deps {
+            disk,
+            clock: clock.clone(),
+            transport: Arc::new(process.transport.clone()),
+            encode_events: wire::encode_batch,
+            readers: Arc::new(OnTheSpot),
+            metrics: self.slot(process.place).spare_metrics.take().unwrap_or_default(),
+            callers: Arc::new(Callers::new(clock, passwords, TOKEN_TTL_SECS, None)),
+            observer: None,
+        }
+    }
+
+    /// Connects the checkers to the member that is about to start: the directory's, or else `new`.
+    fn checked(&self, process: &Process, new: MemberId, deps: Deps) -> Deps {
+        let (place, machine) = (process.place, self.machine(process.place));
+        let (id, incarnation) = machine.owner().unwrap_or((new, Incarnation(process.seed.max(1))));
+        let mut slot = self.slot(place);
+        let name = slot.name_of(id);
+        // Nothing reaches a member on another machine, so it can promise nothing.
+        if !self.0.network.identify(place, id, &name) || slot.is_salvaged {
+            return deps;
+        }
+        memory::renew(id.0);
+        (slot.id, slot.name) = (id, name.clone());
+        let (agreement, trace) = (self.0.agreement.clone(), self.0.trace.clone());
+        let directory = Seen { volume: machine.volume(), incarnation, opened_at: process.frames };
+        let transport = CheckedTransport::new(process.transport.clone(), agreement.raft().clone());
+        let observer = MemberObserver::new(id, place, name, agreement, trace).in_directory(directory);
+        Deps {
+            transport: Arc::new(transport.with_disk(machine)),
+            observer: (!slot.is_survivor).then(|| Arc::new(observer) as _),
+            ..deps
+        }
+    }
+}
+
+fn machine_name(place: usize) -> String {
+    format!("machine-{place}")
+}
+
+/// The server keeps the old files. Here they are removed, so that no later fault mistakes them for the member's.
+async fn set_aside(disk: &dyn Disk) -> Result<(), DiskError> {
+    let dir = Path::new(DATA_DIR);
+    let failed = |cause| DiskError { operation: "set aside", path: dir.to_owned(), cause };
+    disk.remove(&dir.join("member")).await.map_err(failed)?;
+    disk.sync_dir(dir).await.map_err(failed)
+}

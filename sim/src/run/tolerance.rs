@@ -1,0 +1,181 @@
+//! The only waiver of progress: the faults of a run, which are drawn independently, may add up to more than a cluster survives.
+//!
+//! It judges what the faults have left, and not whether the members claim to be healthy.
+
+use super::Run;
+use crate::check::Promise;
+use crate::check::raft::LogEnd;
+use detcd_engine::ids::MemberId;
+use detcd_engine::membership::Member;
+use detcd_engine::probe;
+use madsim::time::sleep;
+use std::time::Duration;
+
+/// An excess that lasts longer than a start waits for a repair ends a wait early. Stalled clients would cost most of a run's time.
+const LASTING_SECS: u32 = 20;
+
+/// What the faults have left of one machine.
+#[derive(Clone, Copy, Debug, Default)]
+struct Remains {
+    /// It may run, and reach the others that may.
+    is_available: bool,
+    /// The member whose files it has in full: the cluster knows that directory, and it needs no repair in order to start.
+    holds: Option<MemberId>,
+    /// It is empty, and its member has never started.
+    awaits: Option<MemberId>,
+    /// Some of its values are corrupt.
+    is_damaged: bool,
+    log: LogEnd,
+    applied: u64,
+}
+
+/// Why a cluster is not required to make progress.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Excess {
+    /// Half of the voters or more are lost, down or in need of a repair.
+    NoQuorum,
+    /// With a witness, the newest entries had one copy.
+    NewestLogLost,
+    /// A corrupt value has no second copy on an available member.
+    ValueLost,
+    /// A membership change or a downgrade needs a member that is lost.
+    OperatorBlocked,
+}
+
+/// `memberships` are those that the machines go by. `is_operating`: only an operator's work is outstanding.
+fn excess(machines: &[Remains], memberships: &[&[Member]], is_operating: bool) -> Option<Excess> {
+    let available = || machines.iter().filter(|machine| machine.is_available);
+    // A strict bootstrap waits for every machine, and one that applies for a new ID does not respond.
+    let may_found = available().filter(|at| at.holds.or(at.awaits).is_some()).count() == machines.len();
+    let machine_of = |voter: &Member| {
+        available().find(|at| at.holds == Some(voter.id) || may_found && at.awaits == Some(voter.id))
+    };
+    for members in memberships {
+        let voters = || members.iter().filter(|member| !member.is_learner);
+        let is_quorum = |count: usize| count > voters().count() / 2;
+        let sound = Vec::from_iter(voters().filter_map(|voter| Some((voter.id, machine_of(voter)?.log))));
+        if !is_quorum(sound.len()) {
+            return Some(Excess::NoQuorum);
+        }
+        let is_electable = |log| is_quorum(sound.iter().filter(|(_, other)| *other <= log).count());
+        if sound.len() < voters().count()
+            && !sound.iter().any(|(id, log)| !id.is_witness() && is_electable(*log))
+        {
+            return Some(Excess::NewestLogLost);
+        }
+    }
+    let has_data = |machine: &&Remains| machine.holds.is_some_and(|id| !id.is_witness());
+    let has_donor = |damaged: &Remains| {
+        available().filter(has_data).any(|other| !other.is_damaged && other.applied >= damaged.applied)
+    };
+    if available().any(|machine| machine.is_damaged && !has_donor(machine)) {
+        return Some(Excess::ValueLost);
+    }
+    (is_operating && available().count() < machines.len()).then_some(Excess::OperatorBlocked)
+}
+
+impl Run {
+    /// Returns whether `wait` has failed because the cluster cannot make progress. Any other failure is an error.
+    ///
+    /// `failed` are the machines that the liveness phase keeps down or cut off.
+    pub(super) async fn is_waived(
+        &self,
+        wait: impl Future<Output = Result<(), String>>,
+        failed: &[usize],
+        is_operating: bool,
+    ) -> Result<bool, String> {
+        let lasts = async {
+            let mut secs = 0;
+            while secs < LASTING_SECS {
+                sleep(Duration::from_secs(1)).await;
+                secs = if self.excess(failed, is_operating).is_some() { secs + 1 } else { 0 };
+            }
+        };
+        let broken = tokio::select! {
+            biased;
+            waited = wait => match waited {
+                Ok(()) => return Ok(false),
+                Err(broken) if matches!(Promise::of(&broken), Some(Promise::Progress | Promise::Converges)) => broken,
+                Err(broken) => return Err(broken),
+            },
+            () = lasts => String::new(),
+        };
+        let excess = self.excess(failed, is_operating).ok_or(broken)?;
+        probe!("progress_waived_for_a_failed_minority", !failed.is_empty());
+        probe!("progress_waived", failed.is_empty());
+        self.trace.event("nemesis", format_args!("progress is waived: {excess:?}"), &[]);
+        Ok(true)
+    }
+
+    fn excess(&self, failed: &[usize], is_operating: bool) -> Option<Excess> {
+        let all = self.cluster.agreement().membership();
+        let remains = |place| self.remains(place, all.newest(), failed.contains(&place));
+        let machines = Vec::from_iter((0..self.cluster.size()).map(remains));
+        // The newest membership may be known only to a member that is gone.
+        let known = machines.iter().filter(|machine| machine.is_available && machine.holds.is_some());
+        let applied = known.map(|machine| machine.applied).max().unwrap_or(0);
+        excess(&machines, &[all.newest(), all.at(applied)], is_operating)
+    }
+
+    /// Whether a corrupt value can have been the only copy for a while, so that a read of it had to fail.
+    pub(super) fn may_lack_values(&self) -> bool {
+        let damaged = (0..self.cluster.size()).filter(|place| self.cluster.machine(*place).is_damaged());
+        self.swarm.has_value_rot() && (damaged.count() > 1 || self.cluster.data_members() == 2)
+    }
+
+    fn remains(&self, place: usize, members: &[Member], has_failed: bool) -> Remains {
+        let (cluster, raft, machine) =
+            (&self.cluster, self.cluster.agreement().raft(), self.cluster.machine(place));
+        let (owner, member) = (machine.owner(), cluster.member(place));
+        let holds = owner.filter(|(id, incarnation)| {
+            let is_known = raft.expected_incarnation(*id).is_none_or(|known| known == *incarnation);
+            is_known
+                && cluster.network().home_of(*id) == Some(place)
+                && (member.is_some() || !machine.is_damaged())
+        });
+        let registered = members.iter().find(|member| cluster.network().place_of(member) == Some(place));
+        Remains {
+            is_available: !has_failed && !cluster.is_lost(place),
+            holds: holds.map(|(id, _)| id),
+            awaits: registered
+                .map(|it| it.id)
+                .filter(|id| owner.is_none() && raft.expected_incarnation(*id).is_none()),
+            is_damaged: member.as_ref().is_some_and(|member| member.damaged_values() > 0),
+            log: holds.map(|(id, _)| raft.promised_log(id)).unwrap_or_default(),
+            applied: member.map_or(0, |member| member.status().applied),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn progress_is_waived_only_beyond_what_the_manual_promises() {
+        let ids = [MemberId(1), MemberId(2), MemberId(3), MemberId(3).to_witness()];
+        let sound = |place: usize, index| {
+            let (holds, log) = (Some(ids[place]), (1, index));
+            Remains { is_available: true, holds, log, applied: index, ..Remains::default() }
+        };
+        let (lost, wiped) = (Remains::default(), Remains { is_available: true, ..Remains::default() });
+        let empty = |place: usize| Remains { awaits: Some(ids[place]), ..wiped };
+        let damaged = |place, index| Remains { is_damaged: true, ..sound(place, index) };
+        for (third, machines, is_operating, expected) in [
+            (2, [sound(0, 5), sound(1, 9), lost], false, None),
+            (2, [sound(0, 5), sound(1, 9), lost], true, Some(Excess::OperatorBlocked)),
+            (2, [sound(0, 5), sound(1, 9), wiped], true, None),
+            (2, [sound(0, 5), wiped, wiped], false, Some(Excess::NoQuorum)),
+            (2, [empty(0), empty(1), empty(2)], false, None),
+            (2, [empty(0), empty(1), lost], false, Some(Excess::NoQuorum)),
+            (2, [damaged(0, 9), sound(1, 9), lost], false, None),
+            (2, [damaged(0, 9), sound(1, 5), lost], false, Some(Excess::ValueLost)),
+            (3, [sound(0, 9), lost, sound(3, 9)], false, None),
+            (3, [sound(0, 5), lost, sound(3, 9)], false, Some(Excess::NewestLogLost)),
+            (3, [sound(0, 5), sound(1, 5), sound(3, 9)], false, None),
+        ] {
+            let members = [0, 1, third].map(|place| Member::new(ids[place], Vec::new(), false));
+            assert_eq!(excess(&machines, &[&members], is_operating), expected, "{machines:?}");
+        }
+    }
+}
