@@ -53,6 +53,11 @@ impl Cluster {
         self.revive(place);
         if as_learner {
             self.change(MembershipChange::Promote(new)).await;
+            // A learner that has rejoined meanwhile is a learner again, under another ID.
+            while let Some(Member { id, .. }) = self.registered_at(place).filter(|member| member.is_learner) {
+                sleep(RETRY).await;
+                self.change(MembershipChange::Promote(id)).await;
+            }
         }
         self.slot(place).replacement = Replacement::None;
     }
@@ -159,7 +164,7 @@ fn is_made(change: &MembershipChange, members: &[Member]) -> bool {
     let member = members.iter().find(|member| member.id == change.member());
     match change {
         MembershipChange::Remove(_) => member.is_none(),
-        MembershipChange::Promote(_) => member.is_some_and(|member| !member.is_learner),
+        MembershipChange::Promote(_) => member.is_none_or(|member| !member.is_learner),
         MembershipChange::Add { .. } => member.is_some(),
         MembershipChange::Update { peer_urls, .. } => {
             member.is_none_or(|member| member.peer_urls == *peer_urls)
