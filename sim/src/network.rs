@@ -48,7 +48,7 @@ struct State {
     frame_seed: Seed,
     trace: Trace,
     machines: Vec<Attached>,
-    /// Where frames for a member go, whoever runs there now.
+    /// The machine that receives the frames for each member, even if another member runs there now.
     homes: BTreeMap<MemberId, Address>,
     urls: BTreeMap<String, Address>,
     links: BTreeMap<(Address, Address), LinkState>,

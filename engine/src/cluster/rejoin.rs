@@ -13,7 +13,7 @@ pub enum Placement<'a> {
     Premature,
     /// The applicant takes that member's ID.
     Grant(&'a Member),
-    /// The applicant is told whom it replaces, and asks again.
+    /// The response names the member to replace, and the applicant asks again.
     Name(&'a Member),
     /// The replacement of that member begins, if the applicant responds at its URLs.
     Replace(&'a Member),

@@ -111,7 +111,7 @@ async fn discover(settings: &Settings, dialer: &DialPeers) -> Result<ServerConfi
     if let FirstMembers::InDns { domain, .. } = &settings.first_members
         && settings.peer_tls.settings.trusted_ca.is_none()
     {
-        // Whoever could forge the records could show a good certificate of their own host.
+        // An attacker who forges the records could present a valid certificate for another host.
         dialer.tls().expect_name(domain.trim_end_matches('.'));
     }
     Ok(config)
