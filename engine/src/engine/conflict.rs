@@ -6,10 +6,14 @@
 use super::Engine;
 use crate::command::Command;
 use crate::ids::MemberId;
+use crate::mvcc::{RecordRef, Store};
 use crate::peer_message::PeerBody;
 use crate::raft::{RaftMessage, RaftMessageKind};
 use crate::request::{Alarm, AlarmKind, Caller};
 use crate::state::State;
+
+/// How many of this member's recent changes are looked up in a snapshot, on the main loop. A fork loses the newest ones.
+const COMPARED_CHANGES_MAX: usize = 1024;
 
 #[derive(Debug)]
 pub(super) struct Conflict {
@@ -58,18 +62,20 @@ impl Engine {
         Err(reason)
     }
 
-    /// A later state has this member's last change, unless it has compacted it.
+    /// A snapshot has no log to compare, so its state must be one that this member's can lead to.
     pub(super) fn compare_snapshot(&mut self, from: MemberId, later: &State) {
-        let revision = self.state.mvcc.revision();
-        let change = |state: &State| state.mvcc.history_from(revision).next().map(|record| record.hash());
-        let is_kept = [&self.state, later].iter().all(|state| state.mvcc.compacted_revision() < revision);
-        let differs = || change(&self.state).is_some_and(|own| Some(own) != change(later));
-        // I19
-        if later.mvcc.revision() < revision || is_kept && differs() {
-            self.begin_conflict(&format!(
-                "the snapshot from leader {from} lacks this member's revision {revision}"
-            ));
-        }
+        let (own, revision) = (&self.state, self.state.mvcc.revision());
+        let lacks_command = |member: &&MemberId| {
+            !later.removed().contains(member) && later.window.latest(**member) < own.window.latest(**member)
+        };
+        let missing = if !may_continue(&own.mvcc, &later.mvcc) {
+            format!("this member's revision {revision}")
+        } else if let Some(member) = own.members().keys().find(lacks_command) {
+            format!("a write through member {member} that this member has applied")
+        } else {
+            return;
+        };
+        self.begin_conflict(&format!("the snapshot from leader {from} lacks {missing}"));
     }
 
     /// A follower has committed more than this leader has. It may be of a release that does not notice.
@@ -78,4 +84,30 @@ impl Engine {
             self.propose_own(Command::AlarmActivate(Alarm { kind: AlarmKind::Corrupt, member }));
         }
     }
+}
+
+/// False if no sequence of writes and compactions turns `own` into `later`.
+fn may_continue(own: &Store, later: &Store) -> bool {
+    let revision = own.revision();
+    let last_change = |store: &Store| store.history_from(revision).next().map(RecordRef::hash);
+    let is_kept = own.compacted_revision().max(later.compacted_revision()) < revision;
+    // I19
+    if later.revision() < revision
+        || is_kept && last_change(own).is_some_and(|it| Some(it) != last_change(later))
+    {
+        return false;
+    }
+    // A compaction keeps the live version of each key, which says when the key was created and last changed.
+    let agrees = |key: &[u8]| match later.get(key) {
+        Some(theirs) if theirs.mod_revision() <= revision => {
+            own.get(key).is_some_and(|it| it.hash() == theirs.hash())
+        }
+        Some(theirs) if theirs.create_revision() <= revision => {
+            own.get(key).is_some_and(|it| it.create_revision() == theirs.create_revision())
+        }
+        _ => true,
+    };
+    let changes_of = |at| own.history_from(at).take_while(move |change| change.mod_revision() == at);
+    let newest_first = (1..=revision).rev().take(COMPARED_CHANGES_MAX).flat_map(changes_of);
+    newest_first.take(COMPARED_CHANGES_MAX).all(|change| agrees(change.key()))
 }
