@@ -17,9 +17,35 @@ use std::ops::Bound::{Excluded, Included, Unbounded};
 /// of them runs.
 pub fn check(txn: Txn, ops_max: usize) -> Result<Txn, RequestError> {
     check_sizes(&txn, ops_max, 0)?;
-    writes_of(&txn.success)?;
-    writes_of(&txn.failure)?;
+    for branch in [&txn.success, &txn.failure] {
+        if may_overlap(branch) {
+            writes_of(branch)?;
+        }
+    }
     Ok(txn)
+}
+
+/// False for a branch that deletes nothing and puts distinct keys. One sort is cheaper than merging the keys of every level.
+fn may_overlap(branch: &[TxnOp]) -> bool {
+    let mut keys = Vec::new();
+    if !collect_puts(branch, &mut keys) {
+        return true;
+    }
+    keys.sort_unstable();
+    keys.windows(2).any(|pair| pair[0] == pair[1])
+}
+
+/// Returns false at the first delete.
+fn collect_puts<'a>(ops: &'a [TxnOp], keys: &mut Vec<&'a [u8]>) -> bool {
+    ops.iter().all(|op| match op {
+        TxnOp::Put(put) => {
+            keys.push(&put.key);
+            true
+        }
+        TxnOp::Txn(nested) => collect_puts(&nested.success, keys) && collect_puts(&nested.failure, keys),
+        TxnOp::Range(_) => true,
+        TxnOp::DeleteRange(_) => false,
+    })
 }
 
 fn check_sizes(txn: &Txn, ops_max: usize, depth: usize) -> Result<(), RequestError> {
