@@ -1,4 +1,4 @@
-//! Lists the probes in the sources, so that `many` can name those that no seed reached, and passes on the profile.
+//! Lists the probes in the sources, so that `many` can name those that no seed reached, and passes on the profile and this directory.
 
 use std::collections::BTreeSet;
 use std::io;
@@ -7,10 +7,13 @@ use std::path::Path;
 const SOURCES: [&str; 4] = ["../engine/src", "../server/member/src", "src", "tests/simulation/standby.rs"];
 
 fn main() -> io::Result<()> {
+    // The package in unit-tests/ shares this script.
+    let package = std::env::current_dir()?;
+    let sim = package.ancestors().find(|dir| dir.join("build.rs").exists()).expect("this script is in sim/");
+    println!("cargo:rustc-env=SIM_DIR={}", sim.display());
     let mut code = String::new();
     for path in SOURCES {
-        println!("cargo:rerun-if-changed={path}");
-        collect(Path::new(path), &mut code)?;
+        collect(&sim.join(path), &mut code)?;
     }
     println!("cargo:rustc-env=PROFILE={}", std::env::var("PROFILE").expect("cargo sets it"));
     let out_dir = std::env::var_os("OUT_DIR").expect("cargo sets it");
@@ -27,6 +30,8 @@ fn collect(path: &Path, code: &mut String) -> io::Result<()> {
     if path.is_dir() {
         std::fs::read_dir(path)?.try_for_each(|entry| collect(&entry?.path(), code))?;
     } else if path.extension().is_some_and(|extension| extension == "rs") {
+        // Not the directories, because their golden scripts change. A new module also changes its parent.
+        println!("cargo:rerun-if-changed={}", path.display());
         code.extend(
             std::fs::read_to_string(path)?.lines().filter(|line| !line.trim_start().starts_with("//")),
         );

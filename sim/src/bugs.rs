@@ -26,7 +26,7 @@ pub struct Bug {
 
 /// The directory of the patches and of what builds them.
 pub(crate) fn directory() -> PathBuf {
-    Path::new(env!("CARGO_MANIFEST_DIR")).join("seeded-bugs")
+    Path::new(env!("SIM_DIR")).join("seeded-bugs")
 }
 
 /// The parsed patches.

@@ -62,7 +62,7 @@ pub fn target_directory() -> PathBuf {
     let executable = std::env::current_exe().unwrap_or_default();
     let is_profile = |path: &&Path| path.ends_with("debug") || path.ends_with("release");
     let target = executable.ancestors().find(is_profile).and_then(Path::parent);
-    target.map_or_else(|| Path::new(env!("CARGO_MANIFEST_DIR")).join("../target"), Path::to_owned)
+    target.map_or_else(|| Path::new(env!("SIM_DIR")).join("../target"), Path::to_owned)
 }
 
 fn command() -> Command {

@@ -10,7 +10,7 @@ use std::path::{Path, PathBuf};
 
 /// The directory of the cases.
 pub fn directory() -> PathBuf {
-    Path::new(env!("CARGO_MANIFEST_DIR")).join("corpus")
+    Path::new(env!("SIM_DIR")).join("corpus")
 }
 
 /// Every case file, sorted by name.

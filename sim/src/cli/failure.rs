@@ -131,7 +131,7 @@ fn scratch() -> PathBuf {
 /// Of the sources, where git knows it.
 fn commit() -> String {
     let described = Command::new("git")
-        .args(["-C", env!("CARGO_MANIFEST_DIR"), "describe", "--always", "--dirty", "--tags"])
+        .args(["-C", env!("SIM_DIR"), "describe", "--always", "--dirty", "--tags"])
         .output();
     match described {
         Ok(output) if output.status.success() => String::from_utf8_lossy(&output.stdout).trim().to_owned(),

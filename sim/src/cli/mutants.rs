@@ -12,7 +12,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 
 /// A directed plan is made small within so many runs.
 const SHRINK_RUNS: u64 = 120;
-const TABLE_IN: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/simulation-bugs.md");
+const TABLE_IN: &str = concat!(env!("SIM_DIR"), "/../docs/simulation-bugs.md");
 
 /// What is asked.
 #[derive(Debug)]

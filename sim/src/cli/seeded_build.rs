@@ -21,7 +21,7 @@ pub(super) fn delegate() -> Result<ExitCode, String> {
 }
 
 fn build() -> Result<PathBuf, String> {
-    let root = Path::new(env!("CARGO_MANIFEST_DIR")).parent().expect("sim/ is in the repository");
+    let root = Path::new(env!("SIM_DIR")).parent().expect("sim/ is in the repository");
     let target = super::target_directory();
     let sources = target.join("seeded-bugs");
     patch(root, &sources)?;

@@ -33,7 +33,7 @@ pub struct Hunts(BTreeMap<String, Found>);
 
 /// Where directed plans and hunts are.
 pub fn directory() -> PathBuf {
-    Path::new(env!("CARGO_MANIFEST_DIR")).join("corpus/bugs")
+    Path::new(env!("SIM_DIR")).join("corpus/bugs")
 }
 
 /// A bug's directed plan.
