@@ -60,6 +60,13 @@ pub enum Defect {
     Conflict,
 }
 
+impl Defect {
+    /// Whether a member with this defect must stay out of Raft.
+    pub fn is_quarantine(self) -> bool {
+        self != Defect::CompactedValue
+    }
+}
+
 /// What is known of another configured member.
 #[derive(Clone, Debug)]
 pub enum Peer {

@@ -59,6 +59,22 @@ stop() {
   pids=()
 }
 
+# Leaves the third member with the proof that it has lost entries. It cannot repair itself while the second is frozen.
+roll_back_third() {
+  local command
+  "$etcdctl" --endpoints=127.0.0.1:10411,127.0.0.1:10412,127.0.0.1:10413 move-leader "$(ctl member list | awk -F ', ' '$3 == "m1" { print $1 }')"
+  "$etcdctl" --endpoints=127.0.0.1:10413 get a
+  mapfile -d '' command <"/proc/${pids[2]}/cmdline"
+  kill -KILL "${pids[2]}"
+  wait "${pids[2]}" || true
+  rm -r m3
+  mv ../image m3
+  kill -STOP "${pids[1]}"
+  "${command[@]}" &
+  pids[2]=$!
+  timeout 10 sh -c 'until grep -qx "format 4" m3/member/meta; do sleep 0.1; done'
+}
+
 # record NAME SIZE SIGNAL
 record() {
   local revision queries=("lease list" "alarm list" "member list") query
@@ -67,6 +83,7 @@ record() {
   start "$2" 2
   write early
   stop TERM
+  [ "$2" = 1 ] || cp -a m3 ../image
   start "$2" 10000
   write late
   if head -c 1000000 /dev/zero | ctl put over-quota; then exit 1; fi
@@ -80,6 +97,7 @@ record() {
     # shellcheck disable=SC2086
     ctl $query 2>&1 || true
   done | grep -v '^{' >expected
+  if [ "$2" = 3 ] && [ "$release" = format-4 ]; then roll_back_third; fi
   stop "$3"
 }
 

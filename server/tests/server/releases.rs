@@ -80,7 +80,7 @@ async fn opens(release: &str, name: &str, size: usize) {
 
 #[tokio::test]
 async fn one_member_of_each_release_opens() {
-    for release in ["b3f1ceb", "1cb1e23", "format-2", "format-3"] {
+    for release in ["b3f1ceb", "1cb1e23", "format-2", "format-3", "format-4"] {
         opens(release, "stopped", 1).await;
         opens(release, "killed", 1).await;
     }
@@ -95,6 +95,8 @@ async fn three_members_of_each_release_open_and_agree() {
     opens("1cb1e23", "three", 3).await;
     opens("format-2", "three", 3).await;
     opens("format-3", "three", 3).await;
+    // Its third member has lost entries, and must repair itself.
+    opens("format-4", "three", 3).await;
 }
 
 /// If this fails, a layout changed. Give it a new version and record a new fixture.

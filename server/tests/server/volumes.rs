@@ -42,6 +42,11 @@ async fn take_image(member: &mut Process) {
     write(member, "other").await;
 }
 
+/// Earlier releases would ignore the markers, so they must refuse the directory for exactly as long as it has one.
+fn opens_in_c29e6e2c(member: &Process) -> bool {
+    fs::read_to_string(member.data_dir.join("member/meta")).unwrap().contains("format 3\n")
+}
+
 async fn fill(member: &Process) {
     for key in 0..KEYS {
         eventually("a put", async || member.kv().put(put(format!("k{key}"), vec![1; 200])).await.ok()).await;
@@ -64,6 +69,7 @@ async fn keys_survive(mut cluster: Cluster) {
     cluster.members[0].start();
     write(&cluster.members[1], "other").await;
     is_whole(&cluster, KEYS).await;
+    assert!(cluster.members.iter().all(opens_in_c29e6e2c));
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -138,7 +144,10 @@ async fn an_old_image_remembers_that_it_lacks_entries() {
     member.has_logged("acknowledged entries are missing").await;
     leader.kill();
     member.kill();
-    assert!(member.data_dir.join("member/lost-entries").exists());
+    assert!(member.data_dir.join("member/lost-entries").exists() && !opens_in_c29e6e2c(member));
+    let refused =
+        run(detcd().args(["convert", "--to-format=2", "--data-dir"]).arg(&member.data_dir)).unwrap_err();
+    assert!(refused.contains("lacks acknowledged entries"), "{refused}");
     member.start();
     keys_survive(cluster).await;
 }
@@ -191,7 +200,9 @@ async fn the_intact_member_keeps_its_history_and_raises_an_alarm_in_the_other() 
     let refused = timeout(Duration::from_secs(5), intact.kv().range(local_range("k"))).await;
     assert!(refused.expect("it responds").unwrap_err().message().contains("corrupt cluster"));
     intact.kill();
-    recover(&cluster.members[0], "quorum").unwrap();
+    assert!(!opens_in_c29e6e2c(intact));
+    recover(intact, "quorum").unwrap();
+    assert!(opens_in_c29e6e2c(intact));
     cluster.members[0].start();
     cluster.members[1..].iter_mut().for_each(join);
     is_whole(&cluster, KEYS).await;

@@ -249,7 +249,7 @@ impl Salvage {
         if losses.is_meta_corrupt {
             data_dir.count_boot(meta).await?;
         }
-        if let Some(defect) = data_dir.defect().await? {
+        while let Some(defect) = data_dir.defect().await? {
             data_dir.clear(defect).await?;
         }
         data_dir.release().await;

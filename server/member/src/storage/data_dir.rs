@@ -29,6 +29,8 @@ use std::sync::Arc;
 
 /// The layout of the directory, the log and the snapshots in it. Earlier formats are converted.
 pub const FORMAT: u32 = 3;
+/// `FORMAT` with a marker that keeps the member out of Raft. Earlier releases would ignore the marker, and refuse this format.
+const QUARANTINE_FORMAT: u32 = 4;
 const TITLE: &str = "detcd data directory";
 
 /// What the directory says of the member it belongs to.
@@ -81,7 +83,7 @@ pub enum DataDirError {
         problem: String,
     },
     /// Of a later release, or damaged just there.
-    #[error("{} has unsupported format {found}: this release reads formats 1 to {FORMAT}; start the release of detcd that \
+    #[error("{} has unsupported format {found}: this release reads formats 1 to {QUARANTINE_FORMAT}; start the release of detcd that \
          wrote it",
             path.display())]
     Format {
@@ -210,16 +212,15 @@ impl DataDir {
 
     /// The most serious one that an earlier run has recorded.
     pub(crate) async fn defect(&self) -> Result<Option<Defect>, DataDirError> {
-        let names = self.list("member").await?.unwrap_or_default();
-        let mut defects = [Defect::Conflict, Defect::LostEntries, Defect::CompactedValue].into_iter();
-        Ok(defects.find(|defect| names.iter().any(|name| name == marker_name(*defect))))
+        Ok(worst_defect(&self.list("member").await?.unwrap_or_default()))
     }
 
     pub(crate) async fn clear(&self, defect: Defect) -> Result<(), DiskError> {
         let dir = self.dir.join("member");
         let path = dir.join(marker_name(defect));
         self.disk.remove(&path).await.context("remove", &path)?;
-        self.disk.sync_dir(&dir).await.context("sync", &dir)
+        self.disk.sync_dir(&dir).await.context("sync", &dir)?;
+        update_format(&*self.disk, &dir, defect).await
     }
 
     /// From now on, the disk fails instead of writing to whatever else appears at these paths.
@@ -243,7 +244,7 @@ impl DataDir {
     /// Counts a start, durably: request ids of two starts must differ.
     pub async fn count_boot(&self, mut meta: Meta) -> Result<Meta, DataDirError> {
         meta.boot = meta.boot.checked_add(1).expect("nobody starts a member four billion times");
-        replace(&*self.disk, &self.dir.join("member"), "meta", format(&meta)).await?;
+        write_meta(&*self.disk, &self.dir.join("member"), &meta).await?;
         Ok(meta)
     }
 
@@ -270,7 +271,7 @@ impl DataDir {
             let dir = tmp.join(part);
             self.disk.sync_dir(&dir).await.context("sync", &dir)?;
         }
-        replace(&*self.disk, &tmp, "meta", format(meta)).await?;
+        replace(&*self.disk, &tmp, "meta", format_as(meta, FORMAT)).await?;
         let member = self.dir.join("member");
         self.disk.rename(&tmp, &member).await.context("rename into place", &member)?;
         let synced = self.sync_name().await;
@@ -310,7 +311,33 @@ pub(crate) async fn record_defect(
     member_dir: &Path,
     defect: Defect,
 ) -> Result<(), DiskError> {
-    replace(disk, member_dir, marker_name(defect), Vec::new()).await
+    // The marker comes first, because it is the proof, and needs no free block.
+    replace(disk, member_dir, marker_name(defect), Vec::new()).await?;
+    update_format(disk, member_dir, defect).await
+}
+
+fn worst_defect(names: &[String]) -> Option<Defect> {
+    let mut defects = [Defect::Conflict, Defect::LostEntries, Defect::CompactedValue].into_iter();
+    defects.find(|defect| names.iter().any(|name| name == marker_name(*defect)))
+}
+
+/// Follows the creation or the removal of a marker. If `meta` is corrupt or the disk is full, its next write does this.
+async fn update_format(disk: &dyn Disk, member_dir: &Path, changed: Defect) -> Result<(), DiskError> {
+    if changed.is_quarantine()
+        && let Ok(bytes) = read_all(disk, &member_dir.join("meta")).await
+        && let Ok(Ok(meta)) = parse(&bytes)
+        && let Err(error) = write_meta(disk, member_dir, &meta).await
+        && !error.is_no_room()
+    {
+        return Err(error);
+    }
+    Ok(())
+}
+
+async fn write_meta(disk: &dyn Disk, member_dir: &Path, meta: &Meta) -> Result<(), DiskError> {
+    let defect = worst_defect(&disk.list(member_dir).await.context("list", member_dir)?);
+    let format = if defect.is_some_and(Defect::is_quarantine) { QUARANTINE_FORMAT } else { FORMAT };
+    replace(disk, member_dir, "meta", format_as(meta, format)).await
 }
 
 /// Rewrites the `meta` file of a running member if it is corrupt or missing, and returns whether it was.
@@ -319,7 +346,7 @@ pub(super) async fn repair_meta(disk: &dyn Disk, member_dir: &Path, meta: &Meta)
         // Another valid file means that the directory was replaced, and is no longer this member's.
         Ok(found) if matches!(parse(&found), Ok(Ok(_))) => Ok(false),
         Err(error) if !error.is_corruption() && !is_media_error(&error) => Err(error),
-        _ => replace(disk, member_dir, "meta", format(meta)).await.map(|()| true),
+        _ => write_meta(disk, member_dir, meta).await.map(|()| true),
     }
 }
 
@@ -361,10 +388,6 @@ async fn list(disk: &dyn Disk, dir: &Path) -> Result<Option<Vec<String>>, DataDi
     }
 }
 
-fn format(meta: &Meta) -> Vec<u8> {
-    format_as(meta, FORMAT)
-}
-
 fn format_as(meta: &Meta, format: u32) -> Vec<u8> {
     let Meta { cluster, member, incarnation, boot } = meta;
     let mut text = format!(
@@ -388,7 +411,7 @@ fn parse(bytes: &[u8]) -> Result<Result<Meta, u32>, String> {
     let format = value("format")?.parse();
     probe!("data_dir_format_not_a_number", format.is_err());
     let format = format.map_err(|_| "the format version is not a number".to_owned())?;
-    if !(1..=FORMAT).contains(&format) {
+    if !(1..=QUARANTINE_FORMAT).contains(&format) {
         return Ok(Err(format));
     }
     let hex =

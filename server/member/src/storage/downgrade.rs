@@ -42,6 +42,10 @@ pub enum DowngradeError {
     /// An earlier release would send data to the witness, or let it lead.
     #[error("{} belongs to a cluster with a witness, which earlier releases do not support; start the member, remove the witness, and convert again", .0.display())]
     Witness(PathBuf),
+    /// An earlier release would let the member vote.
+    #[error("{} lacks acknowledged entries or has met a second history, which earlier releases ignore; recover the member with this \
+         release, and convert again; see docs/disaster-recovery.md#volumes-and-disk-images", .0.display())]
+    Quarantined(PathBuf),
     /// The disk is too small for the snapshot.
     #[error(
         "converting {} needs {needed_bytes} bytes of free space, but {free_bytes} are available; free some space and \
@@ -104,6 +108,9 @@ async fn convert(
     let data_dir = DataDir::lock(disk, dir).await?;
     let converted = async {
         let meta = data_dir.read_meta().await?.ok_or_else(uninitialized)?;
+        if data_dir.defect().await?.is_some_and(|defect| defect.is_quarantine()) {
+            return Err(DowngradeError::Quarantined(dir.to_owned()));
+        }
         let snap = data_dir.snap();
         snapshot_file::sync_names(&**disk, &snap).await?;
         let names = snapshot_file::list(&**disk, &snap).await?;

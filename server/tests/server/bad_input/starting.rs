@@ -86,7 +86,7 @@ async fn a_data_directory_of_another_format_ends_the_process_with_1() {
     std::fs::write(&meta, ours.replace("format 3\n", "format 9\n")).unwrap();
     let output = run(&flags);
     assert_eq!(output.status.code(), Some(1), "{}", text(&output));
-    let expected = format!("{shown}/member/meta has unsupported format 9: this release reads formats 1 to 3");
+    let expected = format!("{shown}/member/meta has unsupported format 9: this release reads formats 1 to 4");
     assert!(text(&output).contains(&expected), "{}", text(&output));
 
     // None of that did any harm.
