@@ -86,6 +86,13 @@ impl<'a> Replacements<'a> {
         MembershipChange::Add { id, peer_urls, is_learner: true }
     }
 
+    /// Whether the old member has left a URL that the new one has reserved. Going on would undo that `member update`.
+    pub(crate) fn has_moved(&self, Replacement { old, new, .. }: Replacement) -> bool {
+        let mut reserved =
+            self.members[&new].peer_urls.iter().filter_map(|url| url.strip_suffix(RESERVED_SUFFIX));
+        reserved.any(|url| self.members[&old].peer_urls.iter().all(|own| own != url))
+    }
+
     /// Step 2 or 3, which must precede the new member's start.
     pub fn next_preparation(&self, Replacement { old, new, .. }: Replacement) -> Option<MembershipChange> {
         if self.members.contains_key(&old) {
@@ -130,6 +137,17 @@ mod tests {
                 (first.new, !is_learner),
                 "it lost its data as a learner"
             );
+        }
+    }
+
+    #[test]
+    fn only_a_reserved_url_ties_the_new_member_to_the_old_address() {
+        for (url, has_moved) in [("http://a:1/", false), ("http://b:1", false), ("http://b:1/", true)] {
+            let old = member(MemberId(7), false);
+            let begun = begin(&old, &[]);
+            let members =
+                [(old.id, old), (begun.new, Member::new(begun.new, vec![url.to_owned()], true))].into();
+            assert_eq!(Replacements::of(&members, &BTreeSet::new()).has_moved(begun), has_moved, "{url}");
         }
     }
 

@@ -115,18 +115,19 @@ impl Engine {
         }
         // With a witness, the leader may have the only copy of the newest writes. Only a successor can remove it.
         let is_own_removal = *change == MembershipChange::Remove(self.config.member);
-        if is_own_removal && self.has_witness() {
-            let successor =
-                self.successor().filter(|to| self.is_heard(*to) && !self.leadership.was_handed_over);
-            return successor.map_or(Verdict::Refuse(LeaderRefusal::Unhealthy), Verdict::HandOver);
-        }
-        if self.state.keeps_quorum(change, *rules).is_err() {
+        let needs_successor = is_own_removal && self.has_witness();
+        if !needs_successor && self.state.keeps_quorum(change, *rules).is_err() {
             // Refused where it is applied, by all members alike.
             return Verdict::Propose;
         }
         if rules.is_strict && !self.stays_healthy(change) {
             let knows_all = self.leadership.since.plus_ms(self.config.election_timeout_ms) <= self.now;
             return if knows_all { Verdict::Refuse(LeaderRefusal::Unhealthy) } else { Verdict::Later };
+        }
+        if needs_successor {
+            let successor =
+                self.successor().filter(|to| self.is_heard(*to) && !self.leadership.was_handed_over);
+            return successor.map_or(Verdict::Refuse(LeaderRefusal::Unhealthy), Verdict::HandOver);
         }
         match self.successor() {
             Some(to) if is_own_removal && !self.leadership.was_handed_over => Verdict::HandOver(to),

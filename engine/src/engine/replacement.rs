@@ -54,7 +54,9 @@ impl Engine {
     fn next_step(&self, replacement: Replacement) -> Option<MembershipChange> {
         let Replacement { old, new, is_promoted } = replacement;
         match self.state.replacements().next_preparation(replacement) {
-            Some(MembershipChange::Remove(_)) if self.is_heard(old) => {
+            Some(MembershipChange::Remove(_))
+                if self.is_heard(old) || self.state.replacements().has_moved(replacement) =>
+            {
                 probe!("replacement_cancelled");
                 Some(MembershipChange::Remove(new))
             }
