@@ -176,9 +176,13 @@ fn found(flags: &Flags, first: &InitialCluster, me: MemberId, peers: &[Peer]) ->
     if clusters(peers).any(|cluster| must_join(flags, (first.id, me), cluster)) {
         return join(flags, peers);
     }
-    let is_awaited =
-        |peer: &Peer| matches!((peer, flags.is_strict), (Peer::Pending, _) | (Peer::Unreachable, true));
-    let is_complete = !peers.iter().any(is_awaited);
+    // A founder that the cluster has removed never responds.
+    let removed = |cluster: &InitialCluster| {
+        first.members.keys().filter(|id| !cluster.members.contains_key(id)).count()
+    };
+    let unreachable = peers.iter().filter(|peer| matches!(peer, Peer::Unreachable)).count();
+    let is_complete = !is_pending(peers)
+        && (!flags.is_strict || unreachable <= clusters(peers).map(removed).max().unwrap_or(0));
     let with_data = peers.iter().find_map(|peer| match peer {
         Peer::Runs { cluster, has_data: true, .. } if cluster.id == first.id => Some(cluster),
         _ => None,

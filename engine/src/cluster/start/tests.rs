@@ -55,6 +55,15 @@ fn an_empty_member_founds_only_a_cluster_that_has_no_data_and_does_not_know_it()
 }
 
 #[test]
+fn a_strict_bootstrap_does_not_wait_for_a_removed_founder() {
+    let (first, later) = (cluster(7, [(1, ""), (2, "")]), cluster(7, [(1, ""), (3, "c")]));
+    let flags = Flags { founds: Some((first, ME)), is_strict: true, ..flags() };
+    let peers = [runs(&later, true), Unreachable, Unreachable];
+    assert_eq!(decide(&flags, Directory::Empty, &peers[..2]), Some(Start::Join(later, ME)));
+    assert_eq!(decide(&flags, Directory::Empty, &peers), None);
+}
+
+#[test]
 fn an_added_member_takes_its_id_only_if_no_peer_has_seen_it_start() {
     let (added, started) = (cluster(7, [(1, ""), (2, "b")]), cluster(7, [(1, "a"), (2, "b")]));
     let lagging = runs(&without(1, added.clone()), true);
