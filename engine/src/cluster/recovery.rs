@@ -6,7 +6,8 @@
 //! - The state must come from a leader that a quorum of the other members has confirmed, and include that leader's whole log. Any
 //!   entry that this member acknowledged is then in it, or can never be committed.
 //! - A candidate persists its term before it asks for votes. A lost vote is therefore in a term that some other voter has reached,
-//!   and the member spends its vote in the highest on itself.
+//!   and the member spends its vote in the highest on itself. A voter that is in repair too counts no votes, and a majority knows
+//!   of any term that it has won.
 
 use crate::ids::MemberId;
 use crate::membership::Member;
@@ -61,13 +62,24 @@ pub fn newest(reports: &[Report]) -> Option<&Report> {
     reports.iter().filter(|report| !report.member.is_witness()).max_by_key(|report| report.applied_index)
 }
 
+/// `repairing` are the peers that respond, but cannot start either.
+///
 /// # Errors
 /// The reports do not suffice yet.
-pub fn plan(me: MemberId, remains: Remains, reports: &[Report]) -> Result<Plan<'_>, Obstacle> {
+pub fn plan<'a>(
+    me: MemberId,
+    remains: Remains,
+    reports: &'a [Report],
+    repairing: &[MemberId],
+) -> Result<Plan<'a>, Obstacle> {
     let newest = newest(reports).ok_or(Obstacle::NoPeer)?;
     let mut others = newest.members.iter().filter(|member| member.id != me);
-    let is_silent =
-        |other: &Member| !other.is_learner && reports.iter().all(|report| report.member != other.id);
+    let has_reported = |member: &Member| reports.iter().any(|report| report.member == member.id);
+    let voters = newest.members.iter().filter(|member| !member.is_learner);
+    let has_majority = 2 * voters.clone().filter(|voter| has_reported(voter)).count() > voters.count();
+    let is_silent = |other: &Member| {
+        !(other.is_learner || has_reported(other) || has_majority && repairing.contains(&other.id))
+    };
     let term = reports.iter().map(|report| report.term).max().unwrap_or(0);
     let hard_state = match remains.hard_state {
         Some(stored) => raised_to(stored, term),
@@ -121,8 +133,23 @@ mod tests {
             (Some(state(5, 3, 9)), &[(2, 6)], Ok(state(6, 0, 9))),
         ] {
             let reports = reports(terms);
-            let planned = plan(MemberId(1), Remains { hard_state, base_index: None }, &reports);
+            let planned = plan(MemberId(1), Remains { hard_state, base_index: None }, &reports, &[]);
             assert_eq!(planned.map(|plan| plan.hard_state(8, 4)), expected, "{hard_state:?} with {terms:?}");
+        }
+    }
+
+    #[test]
+    fn voters_in_repair_need_not_report_if_a_majority_does() {
+        for (terms, repairing, expected) in [
+            (&[(2, 5), (3, 6), (4, 5)][..], &[MemberId(5)][..], Ok(state(6, 1, 8))),
+            (&[(2, 5), (3, 6), (4, 5)], &[], Err(Obstacle::SilentVoter)),
+            (&[(2, 5), (3, 6)], &[MemberId(4), MemberId(5)], Err(Obstacle::SilentVoter)),
+        ] {
+            let five = Vec::from_iter((1..=5).map(|id| Member::new(MemberId(id), Vec::new(), false)));
+            let mut reports = reports(terms);
+            reports.iter_mut().for_each(|report| report.members.clone_from(&five));
+            let planned = plan(MemberId(1), Remains::default(), &reports, repairing);
+            assert_eq!(planned.map(|plan| plan.hard_state(8, 4)), expected, "{terms:?} and {repairing:?}");
         }
     }
 
@@ -137,7 +164,8 @@ mod tests {
         ] {
             let (remains, reports) =
                 (Remains { hard_state: Some(state(5, 3, 9)), base_index }, reports(terms));
-            let planned = plan(MemberId(1), remains, &reports).map(|plan| (plan.source.id.0, plan.index_min));
+            let planned =
+                plan(MemberId(1), remains, &reports, &[]).map(|plan| (plan.source.id.0, plan.index_min));
             assert_eq!(planned, expected, "{base_index:?} with {terms:?}");
         }
     }

@@ -134,7 +134,7 @@ impl Cluster {
             let status = Status { term: node.term, is_leader: node.is_leader(), commit: node.commit };
             (responding & 1 << place != 0).then_some(status)
         });
-        recovery::plan(self.ids[me], remains, &self.reports(state, &statuses)).ok()?;
+        recovery::plan(self.ids[me], remains, &self.reports(state, &statuses), &[]).ok()?;
         state.victim = Victim::Damaged(damage, Some(statuses));
         Some(())
     }
@@ -158,7 +158,7 @@ impl Cluster {
     fn fetch(&self, state: &mut State, damage: Damage, statuses: &Statuses) -> Option<()> {
         let (me, reports) = (self.scenario.victim, self.reports(state, statuses));
         let remains = self.remains(&state.nodes[me], damage)?;
-        let plan = recovery::plan(self.ids[me], remains, &reports).ok()?;
+        let plan = recovery::plan(self.ids[me], remains, &reports, &[]).ok()?;
         let source = self.place_of(plan.source.id)?;
         let Node { log, commit, .. } = state.nodes[source];
         match plan.index_min {

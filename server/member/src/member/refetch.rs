@@ -41,8 +41,8 @@ pub(super) enum RefetchError {
     )]
     Alone,
     #[error(
-        "{0}; start this member again while the other members are running, or replace it; if most members cannot start, \
-         run `detcd util salvage --force-new-cluster` on the one that loses least"
+        "{0}; start this member again while the other members are running, or replace it; if they have no quorum without it, \
+         run `detcd recover quorum` on an intact member; if most members cannot start, run `detcd util salvage --force-new-cluster` on the one that loses least"
     )]
     Peers(String),
 }
@@ -105,10 +105,15 @@ impl Refetch<'_> {
         log: &Fragments,
     ) -> Result<Replacement, RefetchError> {
         let (me, mut failures, mut reports) = (self.peers.me.member, Vec::new(), Vec::new());
+        let mut repairing = Vec::new();
         let responses =
             join_all(members.iter().map(|peer| self.peers.ask(peer, Wanted::Status(Done {})))).await;
         for (peer, response) in members.iter().zip(responses) {
             match response {
+                Ok(response) if response.repairing_member != 0 => {
+                    repairing.push(MemberId(response.repairing_member));
+                    failures.push(format!("{}: it has corrupt files too", peer.peer_urls.join(",")));
+                }
                 Ok(response) => reports.extend(response.status.map(report)),
                 Err(error) => failures.push(format!("{}: {error}", peer.peer_urls.join(","))),
             }
@@ -129,8 +134,8 @@ impl Refetch<'_> {
         let suffix = log.suffix();
         let remains =
             Remains { hard_state: log.hard_state(), base_index: suffix.as_ref().map(|suffix| suffix.base.0) };
-        let plan =
-            recovery::plan(me, remains, &reports).map_err(|obstacle| refusal(&obstacle.to_string()))?;
+        let plan = recovery::plan(me, remains, &reports, &repairing)
+            .map_err(|obstacle| refusal(&obstacle.to_string()))?;
         let (meta, state) = self.import(plan.source, plan.index_min.is_none()).await?;
         // The source may have restarted since it reported its status.
         if plan.index_min.is_some_and(|index| meta.index < index) {

@@ -22,6 +22,7 @@ const RESPONSE_BYTES: usize = 256 * 1024;
 #[derive(Debug)]
 pub(crate) struct Offer {
     cluster: ClusterId,
+    member: MemberId,
     callers: BTreeMap<MemberId, Incarnation>,
     /// In the order of their indexes.
     entries: Vec<LinkedEntry>,
@@ -35,6 +36,11 @@ impl Donor for Offer {
             Some(Wanted::Entries(wanted)) if is_known => {
                 probe!("entries_served_before_start");
                 return stream::iter(responses(self.entries.clone(), wanted).map(Ok)).boxed();
+            }
+            // An old image may not know the caller, and IDs are public.
+            Some(Wanted::Status(_)) if request.cluster == self.cluster.0 => {
+                let response = FetchResponse { repairing_member: self.member.0, ..FetchResponse::default() };
+                return stream::iter([Ok(response)]).boxed();
             }
             Some(Wanted::Entries(_)) => UNKNOWN_CALLER,
             _ => "it has corrupt files too",
@@ -69,7 +75,7 @@ impl Peers {
         let members = members.iter().filter(|member| !member.id.is_witness() && !self.me.member.is_witness());
         let callers = members.filter_map(|member| Some((member.id, member.incarnation?))).collect();
         let entries = log.entries().cloned().collect();
-        let offer = Arc::new(Offer { cluster: self.me.cluster, callers, entries });
+        let offer = Arc::new(Offer { cluster: self.me.cluster, member: self.me.member, callers, entries });
         self.transport.offer(Arc::<Offer>::downgrade(&offer));
         offer
     }
@@ -109,7 +115,7 @@ mod tests {
         let entries: Vec<_> =
             (1..9).map(|index| LinkedEntry { entry: entry(index), previous_term: None }).collect();
         let callers = [(MemberId(2), Incarnation(3))].into();
-        let offer = Arc::new(Offer { cluster: ClusterId(1), callers, entries });
+        let offer = Arc::new(Offer { cluster: ClusterId(1), member: MemberId(1), callers, entries });
         let call = async |(cluster, from, incarnation)| {
             let wanted = Some(Wanted::Entries(WantedEntries { first_index: 3, last_index: 5 }));
             Arc::clone(&offer)
