@@ -72,7 +72,12 @@ fn serve(settings: Settings, level: LeastLevel) -> Result<(), Box<dyn std::error
         Ok(()) => Ok(()),
         Err(RunError::Serve(error)) => Err(error),
         Err(RunError::Fatal(failure @ (MemberError::LogLost(_) | MemberError::Removed))) => {
-            error!(%failure, "restarting to fetch the data from the other members");
+            match failure {
+                MemberError::Removed => {
+                    info!("this member was removed or replaced; restarting to rejoin (--auto-rejoin)")
+                }
+                _ => error!(%failure, "restarting to fetch the data from the other members"),
+            }
             logging::finish();
             eprintln!("cannot restart detcd: {}; start it again", restart());
             std::process::exit(1);

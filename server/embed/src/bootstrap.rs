@@ -45,19 +45,23 @@ pub(crate) async fn start(
     let survey = Survey::new(&bootstrap.flags, config, dialer);
     let announce = peers::serve_bootstrap(listeners, dialer.tls());
     let found = Box::pin(bootstrap.find_place(directory, &deps, |peer| survey.ask(peer), announce)).await;
-    let Some(Place { cluster, me, is_founder, .. }) = found.map_err(|refusal| survey.explain(refusal))?
+    let Some(Place { cluster, me, is_founder, is_granted }) =
+        found.map_err(|refusal| survey.explain(refusal))?
     else {
         warn!(data_dir = %config.data_dir.display(), "a data directory has appeared; mount its volume before starting the member");
         return Ok(None);
     };
-    if !is_empty {
-        return Box::pin(replace_directory(config, cluster, me)).await.map(|()| None);
-    }
-    if settings.initial_witness.as_ref() == Some(&config.name) && !me.is_witness() {
+    if is_empty && settings.initial_witness.as_ref() == Some(&config.name) && !me.is_witness() {
         return Err(format!(
             "--initial-cluster-witness names this member, but the cluster has it as data member {me}; remove that, and run \
              `detcd ctl member add --witness`"
         ).into());
+    }
+    // The old member's WAL outlives the loss of its data directory.
+    let has_wal =
+        config.wal_dir.iter().any(|dir| dir.read_dir().is_ok_and(|mut names| names.next().is_some()));
+    if !is_empty || is_granted && has_wal {
+        return Box::pin(replace_directory(config, cluster, me)).await.map(|()| None);
     }
     let config = MemberConfig {
         engine: Config { member: me, cluster: cluster.id, ..config.engine() },

@@ -30,6 +30,7 @@ use tokio::sync::{mpsc, oneshot};
 use tokio::task::JoinHandle;
 
 const LOAD_RETRY_MS: u64 = 200;
+const RECORD_RETRY_MS: u64 = 1000;
 
 /// Starts the tasks, each with what it needs of the member.
 #[derive(Debug)]
@@ -214,8 +215,20 @@ impl Background {
     pub(crate) fn record(&mut self, defect: Defect, failure: Option<MemberError>) {
         let (disk, member_dir, failed) =
             (Arc::clone(&self.disk), self.snap_dir.with_file_name(""), self.failed.clone());
+        let (store, clock) = (Arc::clone(&self.store), Arc::clone(&self.clock));
         self.spawn_fallible(async move {
-            data_dir::record_defect(&*disk, &member_dir, defect).await?;
+            let mut released = None;
+            // Only this process knows of the defect, so a full disk must not end it.
+            while let Err(error) = data_dir::record_defect(&*disk, &member_dir, defect).await {
+                if !error.is_no_room() {
+                    return Err(error.into());
+                } else if released.is_none() {
+                    released = Some(store.reserve.release().await?);
+                } else {
+                    tracing::error!(%error, "cannot record that this member must not vote; free some space, and do not restart it");
+                    clock.sleep_until(clock.now().plus_ms(RECORD_RETRY_MS)).await;
+                }
+            }
             failure.into_iter().for_each(|failure| drop(failed.send(failure)));
             Ok(())
         });

@@ -19,7 +19,11 @@ pub(crate) async fn replace_directory(
 ) -> Result<(), Box<dyn Error>> {
     let (swap, state) = (Swap::begin(config)?, State::joining(&cluster));
     found(&swap.staged, (cluster, me), (state, None), seed()).await?;
-    let kept = swap.commit(Owner::of([&config.data_dir]))?.unwrap_or_default();
-    warn!(moved_to = %kept.display(), "set aside the replaced member's data; delete it once the cluster is healthy");
+    match swap.commit(Owner::of([&config.data_dir]))? {
+        Some(kept) => {
+            warn!(moved_to = %kept.display(), "set aside the replaced member's data; keep it until you know that the cluster lacks none");
+        }
+        None => warn!("--wal-dir is not empty; keeping its files, and writing the new WAL to a subdirectory"),
+    }
     Ok(())
 }

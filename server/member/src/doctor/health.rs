@@ -112,7 +112,7 @@ fn alarms(report: &MemberReport) -> Option<Finding> {
     let (cause, remedy) = if report.has_corrupt_alarm {
         (
             "CORRUPT: the members' data differs, and writes are rejected",
-            "see docs/disaster-recovery.md#state-divergence",
+            "delete no data, and see docs/disaster-recovery.md#corrupt-alarm",
         )
     } else if report.has_nospace_alarm {
         (

@@ -139,7 +139,11 @@ impl Bootstrap {
 
     async fn apply(&self, directory: Directory<'static>, deps: &Deps) -> (InitialCluster, MemberId) {
         if let Directory::Removed(member) = directory {
-            tracing::info!(%member, "the data directory belongs to a replaced member; asking for a new place (--auto-rejoin)");
+            tracing::info!(
+                %member,
+                "the data directory belongs to a replaced member; asking for a new place (--auto-rejoin); if the others have no \
+                 quorum, restart this member without its volume, which may hide its successor's directory"
+            );
         } else {
             tracing::info!(
                 "the data directory is empty; asking the other members for a place in their cluster (--auto-rejoin)"

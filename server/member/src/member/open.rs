@@ -4,7 +4,7 @@ use super::initialize::{Opening, lock, wal_config};
 use super::refetch::{Refetch, RefetchError};
 use super::start_error::StartError;
 use super::{Deps, survivor};
-use crate::disk::{DiskError, is_media_error};
+use crate::disk::{DiskError, NEXT_STEP_OF_A_LOSS, is_media_error};
 use crate::metrics::Metrics;
 use crate::repair::Peers;
 use crate::storage::checkpoint::is_cleanup_due;
@@ -282,7 +282,11 @@ async fn repair(
     let _offer = (!members.is_empty()).then(|| files.peers.offer(&members, &log));
     let mut needs_state = !matches!(error, Some(StartError::Wal(_)));
     loop {
-        error.iter().for_each(|error| tracing::error!(%error, "corrupt data files; trying to repair them"));
+        if let Some(error) = &error {
+            // That remedy applies only once the repair has failed.
+            let error = error.to_string().replace(&format!("; {NEXT_STEP_OF_A_LOSS}"), "");
+            tracing::error!(%error, "corrupt data files; trying to repair them");
+        }
         let replacement = match files.fetch(members.clone(), &mut log, needs_state).await {
             Ok(replacement) => replacement,
             Err(RefetchError::Disk(error)) => return Err(error.into()),

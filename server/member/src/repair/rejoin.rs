@@ -111,7 +111,8 @@ impl Repairer {
             Err(_) if is_second_voter => {}
             Err(error) => {
                 return Err(io::Error::other(format!(
-                    "{error}; a majority of the members must be running; see docs/disaster-recovery.md#quorum-loss"
+                    "{error}; a majority of the members must be running; see docs/disaster-recovery.md#volumes-and-disk-images \
+                     if they only lack the volumes that they last used, and otherwise docs/disaster-recovery.md#quorum-loss"
                 )));
             }
         }

@@ -45,8 +45,11 @@ impl FilesAtRest {
     pub async fn moved(self) -> DiskError {
         loop {
             self.clock.sleep_until(self.clock.now().plus_ms(PATH_CHECK_INTERVAL_MS)).await;
-            if let Err(error) = self.disk.pin(&self.wal.dir).await.context("use", &self.wal.dir) {
-                return error;
+            // With `--wal-dir`, a copy of the member's directory leads to the same WAL.
+            for dir in self.wal.dir.ancestors().take(2) {
+                if let Err(error) = self.disk.pin(dir).await.context("use", dir) {
+                    return error;
+                }
             }
         }
     }
