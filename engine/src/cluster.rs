@@ -9,3 +9,13 @@
 pub mod recovery;
 pub mod rejoin;
 pub mod start;
+
+use crate::ids::MemberId;
+use crate::request::{Alarm, AlarmKind};
+
+/// Accompanies a CORRUPT alarm when members have committed different data, and stops linearizable reads too. Any other CORRUPT
+/// alarm allows them, as in etcd. It is told apart by a reserved ID, because etcd's API has no further alarm type.
+pub const TWO_HISTORIES: Alarm = Alarm { kind: AlarmKind::Corrupt, member: MemberId(u64::MAX) };
+
+/// How far a recovery from quorum loss advances the index, the revision and the auth revision.
+pub(crate) const RECOVERY_JUMP: u32 = 1_000_000_000;

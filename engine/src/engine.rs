@@ -63,7 +63,6 @@ use crate::watch::{DRAINED_BYTES_DUE, Hub, WatchInput};
 use auto_compaction::AutoCompactor;
 use backlog::Backlog;
 use checkpoints::Checkpoints;
-use conflict::Conflict;
 use divergence::ToldHashes;
 use health::Health;
 use leadership::Leadership;
@@ -132,7 +131,8 @@ pub struct Engine {
     has_log_room: bool,
     /// A write through another member exceeded this member's quota, and NOSPACE is not raised yet.
     needs_quota_alarm: bool,
-    conflict: Option<Conflict>,
+    /// Why this member stays out of Raft, once it has met a second history.
+    conflict: Option<String>,
     told_hashes: ToldHashes,
     leadership: Leadership,
     health: Health,
@@ -167,6 +167,10 @@ struct Backoff {
     quota: Time,
     /// Proposing a step of a member's replacement.
     replacement: Time,
+    /// Checking whether an unknown sender is of a second history.
+    unknown_sender: Time,
+    /// The latest term of a second history's leader, and how many of its messages were rejected.
+    other_leader: (u64, u64),
 }
 
 /// The server's interface (`crate::interface`).

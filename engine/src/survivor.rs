@@ -27,7 +27,7 @@ use std::collections::BTreeMap;
 
 /// What etcd advises for a snapshot that is restored: more than a cluster writes in a week, at 1,500 writes a second. A
 /// member that is further behind than that is no survivor that anybody chooses.
-pub const SKIPPED: u32 = 1_000_000_000;
+pub const SKIPPED: u32 = crate::cluster::RECOVERY_JUMP;
 
 /// Why a member cannot be all that is left of its cluster.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]

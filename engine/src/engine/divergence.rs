@@ -6,15 +6,14 @@
 //! knows whose state is right: the leader raises the CORRUPT alarm, and nothing is written until an operator has decided
 //! (etcd's answer to the same).
 //!
-//! Hashes are kept for a while, so that it does not matter who comes to an entry first. Only members of one release are
-//! compared: what the hash is made of may change with a release.
+//! Hashes are kept for a while, so that it does not matter who comes to an entry first. Members that are known to run different
+//! releases are not compared, because a release may change what the hash covers.
 
 use super::Engine;
-use crate::command::Command;
 use crate::effects::Diverged;
 use crate::ids::MemberId;
 use crate::peer_message::PeerBody;
-use crate::request::{Alarm, AlarmKind};
+use crate::request::AlarmKind;
 use crate::snapshot::meta_of;
 use crate::state::FIRST_INDEX;
 use crate::time::Time;
@@ -61,6 +60,9 @@ impl Engine {
         if is_quiet && index > FIRST_INDEX && told.newest.is_none_or(|(newest, _)| newest < index) {
             self.keep_own_hash(index);
         }
+        if is_quiet && index == self.raft.committed() {
+            self.record_commit();
+        }
     }
 
     fn keep_own_hash(&mut self, index: u64) {
@@ -95,7 +97,9 @@ impl Engine {
 
     fn is_compared(&self, member: MemberId) -> bool {
         let member = self.state.members().get(&member);
-        member.is_some_and(|member| member.release == Some(self.config.release) && !member.id.is_witness())
+        // Two histories may each lack the entry in which the other's member published its release.
+        let is_alike = |release| release == self.config.release;
+        member.is_some_and(|member| member.release.is_none_or(is_alike) && !member.id.is_witness())
             && !self.is_witness()
     }
 
@@ -160,8 +164,7 @@ impl Engine {
                 ),
             );
             // Whose state is wrong is not known: etcd names member 0 then.
-            let alarm = Alarm { kind: AlarmKind::Corrupt, member: MemberId(0) };
-            self.propose_own(Command::AlarmActivate(alarm));
+            self.raise_alarm_for(MemberId(0));
         }
     }
 }

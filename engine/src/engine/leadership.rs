@@ -94,6 +94,7 @@ impl Engine {
             match read {
                 WaitingRead::Member { from, attempt } => self.answer_read_index(from, attempt, None),
                 WaitingRead::Lease(asker, ..) => self.tell_about_lease(asker, Err(RequestError::NotLeader)),
+                WaitingRead::UnknownSender(_) => {}
                 WaitingRead::Query(..)
                 | WaitingRead::Leases(_)
                 | WaitingRead::Members(_)
@@ -125,6 +126,7 @@ impl Engine {
 
     /// Begins to transfer leadership to the best of the others, if this member leads and there is one.
     pub(super) fn transfer_leadership(&mut self) {
+        self.record_commit();
         let until = match self.successor() {
             Some(to) => {
                 probe!("leadership_transferred_on_stop");

@@ -26,7 +26,12 @@ impl Engine {
             return;
         }
         if let Err(reason) = self.check_sender(&message) {
-            if self.state.removed().contains(&from) && message.body != PeerBody::Removed {
+            if let Some(reason) = self.examine_rejected(&message) {
+                return self.refuse(from, reason);
+            }
+            // After a restart, a hash precedes the pre-vote, which may show that the sender must stay.
+            let is_answered = !matches!(message.body, PeerBody::Removed | PeerBody::StateHash { .. });
+            if self.state.removed().contains(&from) && is_answered {
                 let told = self.address(from, PeerBody::Removed);
                 self.effects.send.push(told);
             }
@@ -95,7 +100,10 @@ impl Engine {
                     self.raft.quarantine();
                     self.effects.log_lost = Some(LogLost { leader, acknowledged, last_index });
                 }
-                StepRefused::AckBeyondLog { .. } => self.raise_alarm_for(from),
+                // The follower may be of a release that does not notice a second history.
+                StepRefused::AckBeyondLog { .. } if self.leadership.committed_in_term => {
+                    self.raise_alarm_for(from)
+                }
                 _ => {}
             }
             self.refuse(from, refused.to_string());

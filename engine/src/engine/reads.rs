@@ -9,6 +9,7 @@
 //! without a round: both were still in that term after the read began, so no later leader had been elected before it.
 
 use super::Engine;
+use crate::cluster::TWO_HISTORIES;
 use crate::effects::ReadQuery;
 use crate::ids::{LeaseId, MemberId, RequestId};
 use crate::peer_message::{LeaseRequest, PeerBody};
@@ -49,6 +50,8 @@ pub(super) enum WaitingRead {
     Auth(RequestId, AuthRead),
     /// A question about a lease, on the leader: by a client of its own or by another member for one of its.
     Lease(Asker, Caller, LeaseRequest),
+    /// The leader's check whether this sender of a message was ever a member.
+    UnknownSender(MemberId),
     /// Another member's question, on the leader.
     Member {
         /// Who asks.
@@ -168,7 +171,7 @@ impl WaitingRead {
 
 fn is_for_leader(read: &WaitingRead) -> bool {
     match read {
-        WaitingRead::Lease(..) | WaitingRead::Member { .. } => true,
+        WaitingRead::Lease(..) | WaitingRead::Member { .. } | WaitingRead::UnknownSender(_) => true,
         WaitingRead::Query(..)
         | WaitingRead::Leases(_)
         | WaitingRead::Members(_)
@@ -340,6 +343,9 @@ impl Engine {
             WaitingRead::Query(id, query) => {
                 let Some(caller) = self.pending.reader(id) else { return };
                 match self.authorize_query(&caller, &query) {
+                    Ok(()) if self.state.alarms.contains(&TWO_HISTORIES) => {
+                        self.reply(id, Err(RequestError::Corrupt))
+                    }
                     Ok(()) if self.pending.finish(id) => self.hand_out(id, query),
                     Ok(()) => {}
                     Err(refusal) => self.reply(id, Err(refusal)),
@@ -367,6 +373,7 @@ impl Engine {
                 self.answer_reader(id, |engine, caller| engine.read_auth(caller, &read));
             }
             WaitingRead::Lease(asker, caller, request) => self.answer_about_lease(asker, &caller, request),
+            WaitingRead::UnknownSender(from) => self.check_unknown_sender(from),
             WaitingRead::Member { .. } => {
                 unreachable!("another member's question is answered when it is confirmed")
             }

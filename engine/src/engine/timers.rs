@@ -40,6 +40,9 @@ impl Engine {
         self.tell_own_hash();
         let has_leader = self.raft.leader().is_some() && !self.is_left_behind();
         self.watches.leader_seen(self.now, has_leader, self.config.election_timeout_ms);
+        if self.conflict.is_some() {
+            self.watches.end_streams();
+        }
         let compact_to = self.auto_compaction.due(self.now, self.state.mvcc.revision());
         if let Some(revision) = compact_to
             && self.leadership.committed_in_term

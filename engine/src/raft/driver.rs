@@ -14,7 +14,7 @@
 //! What leaves when:
 //! - A leader whose term is persisted sends at once, side by side with its own write. Votes and acknowledgements
 //!   leave in `then_send`, behind every record handed out before them. Heartbeat responses do not wait (`backpressure`).
-//! - A commit index alone is not worth an fsync (raft §5.1 does not ask for it): it waits for the next record. After
+//! - A commit index alone is not worth an fsync (raft §5.1 does not ask for it): it waits for the next record, or for `record_commit`. After
 //!   a crash it may therefore be behind the applied state; `recover` raises it (raft-rs panics on that).
 //!
 //! Here is what goes in; `output` is what comes out, `queries` what can be asked, `recover` how it begins.
@@ -119,6 +119,8 @@ pub struct Driver {
     held: Vec<LogEntry>,
     /// A hard state that only moved its commit: goes with the next record.
     waiting_hard_state: Option<HardState>,
+    /// It is written without waiting for a record.
+    is_commit_due: bool,
     /// The last one handed to the disk.
     last_hard_state: HardState,
     /// The last entry of the log that changes members, as far as it is not replaced.

@@ -142,6 +142,11 @@ impl Hub {
         self.ready.responses.push((id, response));
     }
 
+    /// For a member that will never have a leader again.
+    pub(crate) fn end_streams(&mut self) {
+        Vec::from_iter(self.streams.keys().copied()).into_iter().for_each(|id| self.end_leaderless(id));
+    }
+
     /// Ends a stream; *no leader* is all it is sent.
     pub(super) fn end_leaderless(&mut self, id: StreamId) {
         self.close(id);

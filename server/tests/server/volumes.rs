@@ -53,6 +53,14 @@ async fn fill(member: &Process) {
     }
 }
 
+async fn refuses_reads(member: &Process) {
+    let read = async || member.kv().range(RangeRequest { serializable: false, ..local_range("k") }).await;
+    eventually("the alarm", async || {
+        read().await.err().filter(|error| error.message().contains("corrupt cluster"))
+    })
+    .await;
+}
+
 /// The leader comes first.
 async fn three(flags: &[&str]) -> Cluster {
     let mut cluster = Cluster::of_three(flags).await;
@@ -168,6 +176,7 @@ async fn the_intact_member_keeps_its_history_and_raises_an_alarm_in_the_other() 
     write(member, "other").await;
 
     intact.start();
+    refuses_reads(member).await;
     let is_rejected = async || {
         lagging
             .kv()
@@ -206,6 +215,74 @@ async fn the_intact_member_keeps_its_history_and_raises_an_alarm_in_the_other() 
     cluster.members[0].start();
     cluster.members[1..].iter_mut().for_each(join);
     is_whole(&cluster, KEYS).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_cluster_that_was_founded_again_stops_when_one_volume_returns() {
+    let mut cluster = three(&["--auto-rejoin"]).await;
+    fill(&cluster.members[0]).await;
+    cluster.members.iter_mut().for_each(unmount);
+    cluster.start_all();
+    is_whole(&cluster, 0).await;
+    for place in 0..3 {
+        cluster.members[place].kill();
+        mount(&cluster.members[place]);
+        cluster.members[place].start();
+        if place == 0 {
+            refuses_reads(&cluster.members[1]).await;
+            cluster.members[0].has_logged("so a majority has lost its data").await;
+        }
+    }
+    write(&cluster.members[2], "other").await;
+    is_whole(&cluster, KEYS).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_first_member_of_a_grown_cluster_serves_nothing_without_its_volume() {
+    let mut cluster = Cluster::alone(&[]).await;
+    let mut second = cluster.newcomer("m2", &[]);
+    ctl(&cluster, &format!("member add m2 --peer-urls={}", second.peer_url)).unwrap();
+    second.start();
+    fill(&second).await;
+    unmount(&mut cluster.members[0]);
+    cluster.members[0].start();
+    refuses_reads(&cluster.members[0]).await;
+    cluster.members[0].has_logged("no record of its addition").await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_separate_wal_survives_a_rejoin_and_does_not_hide_a_mount() {
+    let mut cluster = Cluster::of(3, &["--auto-rejoin"]);
+    let wal = cluster.members[1].data_dir.with_extension("wal");
+    cluster.members[1].add_flag(&format!("--wal-dir={}", wal.display()));
+    cluster.start_all();
+    fill(&cluster.members[1]).await;
+    is_whole(&cluster, KEYS).await;
+    wipe(&mut cluster.members[1]);
+    cluster.members[1].start();
+    is_whole(&cluster, KEYS).await;
+    assert!(wal.join("0000000000000001.wal").exists());
+
+    let member = &mut cluster.members[1];
+    take_image(member).await;
+    mount(member);
+    assert!(!member.ended().await.success() && member.log().contains(MOVED));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn two_of_five_members_are_repaired_at_once() {
+    let mut cluster = Cluster::of(5, &[]);
+    cluster.start_all();
+    for member in &mut cluster.members[..2] {
+        fill(member).await;
+        member.kill();
+        fs::write(member.data_dir.join("member/lost-entries"), "").unwrap();
+    }
+    cluster.members[..2].iter_mut().for_each(Process::start);
+    for member in &cluster.members[..2] {
+        write(member, "other").await;
+        assert_eq!(member.kv().range(local_range("k")).await.unwrap().into_inner().count, KEYS);
+    }
 }
 
 /// Stops all members, wipes them, and restores the first with the flags that they were founded with.

@@ -34,7 +34,7 @@ const ENGINE: &[Layer] = &[
         "ids codec key_range release membership replacement mvcc request lease auth command dedup_window txn",
     ),
     ("raft", "time random ids codec config"),
-    ("cluster", "ids membership replacement raft"),
+    ("cluster", "ids membership replacement request raft"),
     ("peer_message", "ids request raft"),
     (
         "snapshot",
@@ -52,9 +52,9 @@ const ENGINE: &[Layer] = &[
     ("interface", "ids state raft storage input effects"),
     (
         "engine",
-        "simulation time random ids codec key_range release membership replacement config mvcc request lease command txn state raft peer_message snapshot storage wal watch input effects interface",
+        "simulation time random ids codec key_range release membership replacement config mvcc request lease command txn state raft cluster peer_message snapshot storage wal watch input effects interface",
     ),
-    ("survivor", "ids codec key_range release membership replacement state engine"),
+    ("survivor", "ids codec key_range release membership replacement state cluster engine"),
     (
         "memory_member",
         "time ids membership config mvcc request state raft peer_message snapshot storage wal frame input effects interface engine survivor",

@@ -9,7 +9,7 @@ use crate::workload::client::put;
 use crate::workload::keys::everything;
 use bytes::Bytes;
 use detcd_engine::probe;
-use detcd_engine::request::{AlarmKind, RangeRequest, Reply, Request, Response};
+use detcd_engine::request::{RangeRequest, Reply, Request, Response};
 use futures_util::future::join_all;
 use madsim::time::{sleep, timeout};
 use std::path::Path;
@@ -79,13 +79,9 @@ impl Run {
             return Ok(());
         }
         probe!("second_history_met");
-        let has_alarm = |other: usize| {
-            let alarms = self.cluster.member(other).map(|member| member.status().alarms);
-            alarms.is_none_or(|alarms| alarms.iter().any(|alarm| alarm.kind == AlarmKind::Corrupt))
-        };
-        match serving.find(|other| *other == place || !has_alarm(*other)) {
+        match serving.next() {
             Some(other) => Err(Promise::OneHistory.broken(format!(
-                "member {place} has met a second history, and member {other} serves without an alarm"
+                "member {place} has met a second history, and member {other} still serves reads"
             ))),
             None => Ok(()),
         }

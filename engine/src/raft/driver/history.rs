@@ -19,19 +19,27 @@ impl Driver {
             (RaftMessageKind::Snapshot, Some(meta)) => (meta.index, meta.term),
             _ => return None,
         };
-        let term_at = |index| self.raw.raft.raft_log.term(index).ok().filter(|term| *term > 0);
-        let (committed, committed_term) = (self.committed(), term_at(self.committed())?);
-        // Terms never decrease along a log, which also covers compacted entries.
-        let conflicts = |&(index, term): &(u64, u64)| match index > committed {
-            true => term < committed_term,
-            false => term_at(index).map_or(term > committed_term, |own| own != term),
-        };
         let mut positions =
             [first].into_iter().chain(message.entries.iter().map(|entry| (entry.index, entry.term)));
         positions
-            .find(conflicts)
+            .find(|&(index, term)| self.contradicts_commit(index, term))
             .or_else(|| self.other_entry(&message.entries))
             .filter(|_| check_shape(self.me, from, message).is_ok())
+    }
+
+    /// Whether no log can have both this entry and those that are committed here.
+    pub(crate) fn contradicts_commit(&self, index: u64, term: u64) -> bool {
+        let term_at = |index| self.raw.raft.raft_log.term(index).ok().filter(|term| *term > 0);
+        // Terms never decrease along a log, which also covers compacted entries.
+        term_at(self.committed()).is_some_and(|committed_term| match index > self.committed() {
+            true => term < committed_term,
+            false => term_at(index).map_or(term > committed_term, |own| own != term),
+        })
+    }
+
+    /// The next output writes the commit index, which otherwise waits for the next entry.
+    pub(crate) fn record_commit(&mut self) {
+        self.is_commit_due = self.waiting_hard_state.is_some();
     }
 
     /// A member that has forgotten its vote can elect a second leader of one term, whose entries differ only in their data.

@@ -65,7 +65,7 @@ impl Driver {
             Output { reads_dropped: std::mem::take(&mut self.reads_dropped), ..Output::default() };
         let mut write = PersistRequest::default();
         let mut has_log = false;
-        let mut last_ready = 0;
+        let mut last_ready = self.in_flight.back().map_or(0, |write| write.ready);
         while self.raw.has_ready() {
             let ready = self.raw.ready();
             last_ready = ready.number();
@@ -73,6 +73,9 @@ impl Driver {
             self.take_ready(ready, &mut output, &mut write);
         }
         self.hold_changes(&mut output, &mut write);
+        if std::mem::take(&mut self.is_commit_due) && self.waiting_hard_state.is_some() {
+            self.write_hard_state(&mut write);
+        }
         if !write.records.is_empty() || !write.then_send.is_empty() {
             self.last_persist = PersistId(self.last_persist.0 + 1);
             write.id = self.last_persist;
@@ -200,14 +203,18 @@ impl Driver {
             |entry: &LogEntry| entry.kind == EntryKind::Membership && entry.index > self.persisted_commit;
         if let Some(place) = committed.iter().position(is_held) {
             if self.last_hard_state.commit < committed[place].index {
-                let hard_state = hard_state_from_raft(&self.raw.raft.hard_state());
-                self.check_hard_state(hard_state);
-                self.waiting_hard_state = None;
-                write.records.push(LogRecord::Append { hard_state: Some(hard_state), entries: Vec::new() });
+                self.write_hard_state(write);
             }
             self.held = committed.split_off(place);
         }
         output.committed = committed;
+    }
+
+    fn write_hard_state(&mut self, write: &mut PersistRequest) {
+        let hard_state = hard_state_from_raft(&self.raw.raft.hard_state());
+        self.check_hard_state(hard_state);
+        self.waiting_hard_state = None;
+        write.records.push(LogRecord::Append { hard_state: Some(hard_state), entries: Vec::new() });
     }
 
     /// I4: a vote, or an acknowledgement, that leaves at once speaks of nothing that is not persisted here.

@@ -64,6 +64,7 @@ impl Driver {
             persisted_term: found.term,
             persisted_commit: found.commit,
             held: Vec::new(),
+            is_commit_due: false,
             waiting_hard_state: (hard_state != found).then_some(hard_state),
             last_hard_state: found,
             last_change,
