@@ -192,6 +192,19 @@ impl MemberObserver {
     }
 }
 
+/// Observes a process on a copy of another machine's volume.
+#[derive(Debug)]
+pub(crate) struct CopyObserver(pub(crate) ReplicasAgree);
+
+impl Observer for CopyObserver {
+    fn turn(&self, _: Time, effects: &Effects, status: &Status) {
+        let voters = || self.0.membership().at(status.applied).iter().filter(|it| !it.is_learner).count();
+        if status.is_leader && !effects.send.is_empty() && voters() == 1 {
+            self.0.raft().copy_leads(status.term);
+        }
+    }
+}
+
 impl Observer for MemberObserver {
     fn turn(&self, now: Time, effects: &Effects, status: &Status) {
         let mut last = self.last.lock().expect("no panic while it is held");

@@ -7,6 +7,7 @@ use crate::check::Promise;
 use crate::clock::SimClock;
 use crate::network::SimTransport;
 use detcd_engine::probe;
+use detcd_engine::simulation::memory;
 use server_sim::handle::MemberHandle;
 use server_sim::member::{Member, MemberError};
 use server_sim::scrub;
@@ -35,6 +36,8 @@ impl Cluster {
             return;
         }
         slot.boots += 1;
+        // A process without a directory may wait for long before it has a member.
+        memory::renew(slot.id.0);
         probe!(
             "first_start_begun_again",
             slot.machine.names(Path::new("/data")).iter().any(|name| name == "member.tmp")

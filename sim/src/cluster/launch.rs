@@ -1,11 +1,12 @@
 //! From a process's flags and directory to a running member, as in `server/embed/src/startup.rs`. The decisions are the product's.
 
 use super::Cluster;
+use super::accidents::Accident;
 use super::boot::Process;
 use super::supervise::End;
 use crate::check::Promise;
 use crate::check::raft::{CheckedTransport, Directory as Seen};
-use crate::check::replicas_agree::MemberObserver;
+use crate::check::replicas_agree::{CopyObserver, MemberObserver};
 use detcd_engine::cluster::start::{self, Directory, Flags, Peer, Start};
 use detcd_engine::config::Config;
 use detcd_engine::ids::{Incarnation, MemberId};
@@ -203,9 +204,11 @@ impl Cluster {
         let (id, incarnation) = machine.owner().unwrap_or((new, Incarnation(process.seed.max(1))));
         let mut slot = self.slot(place);
         let name = slot.name_of(id);
-        // Nothing reaches a member on another machine, so it can promise nothing.
+        // Nothing reaches a member on another machine, so it can promise nothing unless it is a quorum by itself.
         if !self.0.network.identify(place, id, &name) || slot.is_salvaged {
-            return deps;
+            let is_copy = matches!(slot.accident, Some(Accident::Copied(_)));
+            let observer = is_copy.then(|| Arc::new(CopyObserver(self.0.agreement.clone())) as _);
+            return Deps { observer, ..deps };
         }
         memory::renew(id.0);
         (slot.id, slot.name) = (id, name.clone());

@@ -12,9 +12,8 @@ use std::time::Duration;
 
 /// Once the cluster is healed, every client is answered within so many election timeouts and so much besides.
 const RECOVERY: (u32, Duration) = (20, Duration::from_secs(15));
-/// As much again where a cluster can serve a few commands a second at best, and most calls of a client that waits for half a
-/// second come too late: no member takes more than one command into an entry; or a minority stays failed, so that every disk that
-/// is left counts, and those are so slow that some syncs outlast an election timeout, and depose one leader after the other.
+/// Extra time for a cluster that serves a few commands a second at best, so that most calls with a timeout of 500 ms fail. Either
+/// no member that can lead batches commands, or a minority stays failed and the other disks are slow enough to depose leaders.
 const SLOW_SERVICE: Duration = Duration::from_secs(60);
 /// An entry up to this leaves no room for a second command.
 const LONE_ENTRY_BYTES: usize = 256;
@@ -45,8 +44,10 @@ impl Run {
 
     fn slow_service(&self) -> Duration {
         let all = || (0..self.swarm.members).map(|place| self.swarm.knobs_of(place));
-        let is_lone =
-            all().all(|knobs| knobs.entry_bytes_max <= LONE_ENTRY_BYTES || knobs.entry_commands_max == 1);
+        let is_lone = (0..self.swarm.members)
+            .filter(|place| !self.swarm.plan.liveness.rest.contains(place))
+            .map(|place| self.swarm.knobs_of(place))
+            .all(|knobs| knobs.entry_bytes_max <= LONE_ENTRY_BYTES || knobs.entry_commands_max == 1);
         let sync = Duration::from_micros(self.swarm.disk.sync_us * LONGEST_DELAY);
         let all_count = !self.swarm.plan.liveness.rest.is_empty();
         let is_deposed = all_count && all().any(|knobs| knobs.election_timeout() <= sync);

@@ -25,6 +25,8 @@ struct Remains {
     awaits: Option<MemberId>,
     /// Some of its values are corrupt.
     is_damaged: bool,
+    /// It runs on an old image, whose log lacks entries that it has acknowledged.
+    has_forgotten: bool,
     log: LogEnd,
     applied: u64,
 }
@@ -58,7 +60,7 @@ fn excess(machines: &[Remains], memberships: &[&[Member]], is_operating: bool) -
             return Some(Excess::NoQuorum);
         }
         let is_electable = |log| is_quorum(sound.iter().filter(|(_, other)| *other <= log).count());
-        if sound.len() < voters().count()
+        if (sound.len() < voters().count() || available().any(|machine| machine.has_forgotten))
             && !sound.iter().any(|(id, log)| !id.is_witness() && is_electable(*log))
         {
             return Some(Excess::NewestLogLost);
@@ -134,6 +136,7 @@ impl Run {
                 && (member.is_some() || !machine.is_damaged())
         });
         let registered = members.iter().find(|member| cluster.network().place_of(member) == Some(place));
+        let shortened = holds.and_then(|(id, _)| raft.shortened_log(id));
         Remains {
             is_available: !has_failed && !cluster.is_lost(place),
             holds: holds.map(|(id, _)| id),
@@ -141,7 +144,8 @@ impl Run {
                 .map(|it| it.id)
                 .filter(|id| owner.is_none() && raft.expected_incarnation(*id).is_none()),
             is_damaged: member.as_ref().is_some_and(|member| member.damaged_values() > 0),
-            log: holds.map(|(id, _)| raft.promised_log(id)).unwrap_or_default(),
+            has_forgotten: shortened.is_some(),
+            log: shortened.or(holds.map(|(id, _)| raft.promised_log(id))).unwrap_or_default(),
             applied: member.map_or(0, |member| member.status().applied),
         }
     }
@@ -161,6 +165,7 @@ mod tests {
         let (lost, wiped) = (Remains::default(), Remains { is_available: true, ..Remains::default() });
         let empty = |place: usize| Remains { awaits: Some(ids[place]), ..wiped };
         let damaged = |place, index| Remains { is_damaged: true, ..sound(place, index) };
+        let old_image = Remains { has_forgotten: true, ..sound(1, 5) };
         for (third, machines, is_operating, expected) in [
             (2, [sound(0, 5), sound(1, 9), lost], false, None),
             (2, [sound(0, 5), sound(1, 9), lost], true, Some(Excess::OperatorBlocked)),
@@ -173,9 +178,13 @@ mod tests {
             (3, [sound(0, 9), lost, sound(3, 9)], false, None),
             (3, [sound(0, 5), lost, sound(3, 9)], false, Some(Excess::NewestLogLost)),
             (3, [sound(0, 5), sound(1, 5), sound(3, 9)], false, None),
+            (3, [sound(0, 5), old_image, sound(3, 9)], false, None),
         ] {
             let members = [0, 1, third].map(|place| Member::new(ids[place], Vec::new(), false));
             assert_eq!(excess(&machines, &[&members], is_operating), expected, "{machines:?}");
         }
+        let pair = [1, 3].map(|place| Member::new(ids[place], Vec::new(), false));
+        assert_eq!(excess(&[old_image, sound(3, 9)], &[&pair], false), Some(Excess::NewestLogLost));
+        assert_eq!(excess(&[sound(1, 5), sound(3, 9)], &[&pair], false), None);
     }
 }

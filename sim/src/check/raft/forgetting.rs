@@ -42,6 +42,8 @@ pub(super) struct Forgetting {
     promised: BTreeMap<MemberId, LogEnd>,
     /// By candidate and term.
     candidacies: BTreeMap<(MemberId, u64), LogEnd>,
+    /// The log with which each member's current process last asked for a vote or a pre-vote.
+    offered: BTreeMap<MemberId, LogEnd>,
     /// It has a directory from before the cluster was restored.
     survivor: Option<MemberId>,
     frames: u64,
@@ -60,6 +62,11 @@ impl Raft {
     /// This member's directory is from before the cluster was restored. It gets votes only from members that it never knew.
     pub(crate) fn survives(&self, member: MemberId) {
         self.with(|inner| inner.forgetting.survivor = Some(member));
+    }
+
+    /// A copy of the only voter's volume has elected itself, for which it asks nobody.
+    pub(crate) fn copy_leads(&self, term: u64) {
+        self.with(|inner| inner.forgetting.waive(format!("a copy of the only voter leads in term {term}")));
     }
 
     /// How many frames members have sent.
@@ -91,6 +98,14 @@ impl Raft {
         self.with(|inner| inner.forgetting.promised.get(&member).copied().unwrap_or_default())
     }
 
+    /// The log of an unaware member, if it campaigns with less than it has promised.
+    pub(crate) fn shortened_log(&self, member: MemberId) -> Option<LogEnd> {
+        let offered = self.with(|inner| {
+            inner.forgetting.offered.get(&member).copied().filter(|_| inner.forgetting.is_unaware(member))
+        });
+        offered.filter(|log| *log < self.promised_log(member))
+    }
+
     /// The incarnation that the cluster has recorded for a member.
     pub(crate) fn recorded_incarnation(&self, member: MemberId) -> Option<Incarnation> {
         self.with(|inner| inner.forgetting.recorded_incarnation(member))
@@ -105,7 +120,8 @@ impl Raft {
     /// A process of this member takes its first turn.
     pub(crate) fn opens(&self, member: MemberId, directory: Directory) {
         self.with(|inner| {
-            let Forgetting { volumes, incarnations, unaware, .. } = &mut inner.forgetting;
+            let Forgetting { volumes, incarnations, unaware, offered, .. } = &mut inner.forgetting;
+            offered.remove(&member);
             incarnations.entry(member).or_insert(directory.incarnation);
             if volumes.insert(member, directory.volume).is_some_and(|last| last != directory.volume) {
                 unaware.insert(member, inner.sent.get(&member).copied().unwrap_or_default());
@@ -185,7 +201,10 @@ impl Inner {
     pub(super) fn admits_frame(&mut self, message: &PeerMessage) -> bool {
         let (from, all) = (message.from, &mut self.forgetting);
         all.frames += 1;
-        all.addressed.insert((message.to, message.to_incarnation), all.frames);
+        // A survivor expects the directories of the cluster before the restore.
+        if all.survivor != Some(from) {
+            all.addressed.insert((message.to, message.to_incarnation), all.frames);
+        }
         let spoken = all.unaware.get(&from).copied();
         let is_stale = |term| spoken.is_some_and(|spoken| term < spoken);
         let PeerBody::Raft(raft) = &message.body else {
@@ -194,6 +213,9 @@ impl Inner {
             }
             return all.waiver.is_none();
         };
+        if matches!(raft.kind, RaftMessageKind::PreVote | RaftMessageKind::Vote) {
+            all.offered.insert(from, (raft.log_term, raft.index));
+        }
         let is_broken = match raft.kind {
             _ if raft.reject => false,
             RaftMessageKind::Vote => {
