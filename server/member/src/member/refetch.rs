@@ -5,7 +5,7 @@
 
 use crate::disk::{Disk, DiskError};
 use crate::peer::pb::fetch_request::Wanted;
-use crate::peer::pb::{Done, PeerStatus, WantedState};
+use crate::peer::pb::{Done, FetchResponse, PeerStatus, WantedState};
 use crate::repair::Peers;
 use crate::storage::checkpoint::write_manifest;
 use crate::storage::snapshot_file::{self, SnapshotName};
@@ -110,11 +110,11 @@ impl Refetch<'_> {
             join_all(members.iter().map(|peer| self.peers.ask(peer, Wanted::Status(Done {})))).await;
         for (peer, response) in members.iter().zip(responses) {
             match response {
-                Ok(response) if response.repairing_member != 0 => {
-                    repairing.push(MemberId(response.repairing_member));
+                Ok(FetchResponse { status: Some(status), .. }) => reports.push(report(status)),
+                Ok(FetchResponse { piece, .. }) => {
+                    repairing.extend(piece.first_chunk().map(|id| MemberId(u64::from_le_bytes(*id))));
                     failures.push(format!("{}: it has corrupt files too", peer.peer_urls.join(",")));
                 }
-                Ok(response) => reports.extend(response.status.map(report)),
                 Err(error) => failures.push(format!("{}: {error}", peer.peer_urls.join(","))),
             }
         }

@@ -39,7 +39,8 @@ impl Donor for Offer {
             }
             // An old image may not know the caller, and IDs are public.
             Some(Wanted::Status(_)) if request.cluster == self.cluster.0 => {
-                let response = FetchResponse { repairing_member: self.member.0, ..FetchResponse::default() };
+                let piece = self.member.0.to_le_bytes().to_vec().into();
+                let response = FetchResponse { piece, ..FetchResponse::default() };
                 return stream::iter([Ok(response)]).boxed();
             }
             Some(Wanted::Entries(_)) => UNKNOWN_CALLER,
