@@ -1,6 +1,6 @@
 //! The flags and the certificates in a member's reports to `detcd doctor`.
 
-use detcd_member::doctor::Describe;
+use detcd_member::observation::doctor::Describe;
 use detcd_member::pb::detcdpb::{CertificateExpiry, Configuration, Finding};
 use detcd_net::tls::Tls;
 use std::sync::Arc;

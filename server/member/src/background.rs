@@ -1,9 +1,11 @@
 //! Background work that the engine requests: checkpoints, loading values for apply, and sending snapshots to peers.
 
+pub(crate) mod log_task;
+
+use crate::background::log_task::LogJob;
 use crate::clock::{Clock, Stopwatch};
 use crate::disk::{Disk, DiskError};
 use crate::failure::MemberError;
-use crate::log_task::LogJob;
 use crate::metrics::Metrics;
 use crate::peer::{Transport, snapshot};
 use crate::readers::Readers;

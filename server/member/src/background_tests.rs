@@ -1,10 +1,10 @@
 //! Snapshots to the disk and to members, and what is told of them.
 
 use super::*;
+use crate::background::log_task::tests::run;
 use crate::clock::BoxFuture;
 use crate::clock::tests::Standing;
 use crate::disk::testing::power::{Kept, Machine, Tree};
-use crate::log_task::tests::run;
 use crate::peer::PeerInbox;
 use crate::peer::pb::{SnapshotAck, SnapshotChunk};
 use detcd_engine::ids::Incarnation;

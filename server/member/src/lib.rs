@@ -3,8 +3,6 @@
 //! The simulator compiles these sources too, so time, disk and network come in through traits.
 
 #[doc(hidden)]
-pub mod activity;
-#[doc(hidden)]
 pub mod admission;
 pub mod audit;
 mod background;
@@ -12,24 +10,19 @@ pub mod callers;
 pub mod clock;
 mod compaction_hashes;
 pub mod config;
-#[doc(hidden)]
-pub mod cost;
-mod diagnostics;
 pub mod disk;
-#[doc(hidden)]
-pub mod doctor;
 pub mod encoded_events;
 mod failure;
 pub mod grpc;
 pub mod handle;
-mod key_scan;
 pub mod line_limit;
 pub mod log_in;
-mod log_task;
 mod logging;
 mod main_loop;
 pub mod member;
 pub mod metrics;
+#[doc(hidden)]
+pub mod observation;
 pub mod pb;
 pub mod peer;
 mod query;
@@ -39,10 +32,8 @@ pub mod recipes;
 mod released;
 mod repair;
 mod replies;
-pub mod scrub;
 mod storage;
-#[doc(hidden)]
-pub mod timekeeper;
-mod timeline;
 pub mod url;
 pub mod wire;
+
+pub use repair::scrub;

@@ -21,12 +21,12 @@ mod turn;
 mod watch_output;
 
 use crate::background::Background;
+use crate::background::log_task::{LogJob, TakenSnapshot};
 use crate::callers::Callers;
 use crate::clock::{Clock, Stopwatch};
 use crate::compaction_hashes::CompactionHashes;
 use crate::failure::MemberError;
 use crate::handle::{Flags, RequestCall, SizedResponse, WatchCall};
-use crate::log_task::{LogJob, TakenSnapshot};
 use crate::logging::Logs;
 use crate::metrics::Metrics;
 use crate::peer::{Addresses, Delivered, Transport};

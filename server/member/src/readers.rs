@@ -1,7 +1,7 @@
 //! The reader threads, which evaluate long reads. On a client's thread these would delay all its other clients.
 
 use crate::clock::Stopwatch;
-use crate::cost;
+use crate::observation::cost;
 use detcd_engine::request::RequestError;
 use std::fmt;
 use std::pin::Pin;

@@ -16,6 +16,7 @@ mod members;
 mod peers;
 mod rejoin;
 mod reports;
+pub mod scrub;
 
 pub(crate) use peers::Peers;
 pub use rejoin::Applicant;

@@ -65,6 +65,9 @@ const ENGINE: &[Layer] = &[
     ),
 ];
 
+/// A folder whose modules have their own layers, because they observe different ones.
+const GROUP: &str = "observation";
+
 const SERVER: &[Layer] = &[
     ("clock", ""),
     ("url", ""),
@@ -84,8 +87,7 @@ const SERVER: &[Layer] = &[
     ("query", "storage"),
     ("diagnostics", "clock pb timeline activity storage"),
     ("peer", "clock config line_limit metrics readers disk failure storage query"),
-    ("log_task", "clock metrics disk failure storage query peer"),
-    ("background", "clock metrics readers disk failure storage peer log_task"),
+    ("background", "clock metrics readers disk failure storage query peer"),
     ("encoded_events", ""),
     ("audit", ""),
     ("admission", "clock"),
@@ -99,22 +101,21 @@ const SERVER: &[Layer] = &[
     ),
     ("timekeeper", "clock timeline disk storage callers handle"),
     ("doctor", "clock pb storage diagnostics callers handle"),
-    ("repair", "clock line_limit pb disk storage diagnostics peer callers handle doctor"),
-    ("scrub", "clock readers failure storage handle"),
+    ("repair", "clock line_limit pb readers disk failure storage diagnostics peer callers handle doctor"),
     ("log_in", "readers callers handle"),
     ("recipes", "wire handle"),
     (
         "grpc",
-        "clock pb metrics timeline readers key_scan activity replies encoded_events callers wire reads handle doctor log_in recipes",
+        "clock pb metrics timeline readers key_scan activity replies encoded_events callers wire reads peer handle doctor log_in recipes",
     ),
     ("logging", "clock line_limit metrics disk peer"),
     (
         "main_loop",
-        "clock metrics readers compaction_hashes failure storage query peer log_task background replies encoded_events callers reads handle logging",
+        "clock metrics readers compaction_hashes failure storage query peer background replies encoded_events callers reads handle logging",
     ),
     (
         "member",
-        "clock config metrics readers compaction_hashes disk failure storage peer log_task background replies admission callers handle repair logging main_loop",
+        "clock config metrics readers compaction_hashes disk failure storage peer background replies admission callers handle repair logging main_loop",
     ),
     ("released", "pb disk storage encoded_events wire reads grpc member"),
 ];
@@ -143,6 +144,7 @@ fn module(path: &Path) -> Vec<String> {
     if matches!(names.last().map(String::as_str), Some("mod" | "lib" | "main")) {
         names.pop();
     }
+    names.retain(|name| name != GROUP);
     names
 }
 
@@ -201,7 +203,7 @@ fn from_root(module: &[String], path: &str) -> Option<Vec<String>> {
     for name in names {
         if name == "super" {
             found.pop();
-        } else {
+        } else if name != GROUP {
             found.push(name);
         }
     }

@@ -21,8 +21,8 @@ pub use backup::Backup;
 #[doc(hidden)]
 pub use {crate::reads::Outgoing, lease::KeepAliveStream};
 
-use crate::activity::Activity;
 use crate::handle::MemberHandle;
+use crate::observation::activity::Activity;
 use crate::pb;
 use crate::recipes::Refusal;
 use crate::wire::{self, Headers};

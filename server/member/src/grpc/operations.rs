@@ -4,11 +4,11 @@ mod members;
 mod times;
 
 use super::{CallMetadata, Service};
-use crate::activity::{RECORDINGS_MAX, ROWS_MAX};
 use crate::clock::unix_ms;
-use crate::doctor;
-use crate::key_scan::history::HistoryScan;
-use crate::key_scan::usage::UsageScan;
+use crate::observation::activity::{RECORDINGS_MAX, ROWS_MAX};
+use crate::observation::doctor;
+use crate::observation::key_scan::history::HistoryScan;
+use crate::observation::key_scan::usage::UsageScan;
 use crate::pb::detcdpb::operations_server::Operations;
 use crate::pb::detcdpb::{
     AddWitnessRequest, AddWitnessResponse, BucketEntry, DiagnoseRequest, DiagnoseResponse, HistoryRequest,

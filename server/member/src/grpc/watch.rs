@@ -4,9 +4,9 @@
 //! event costs one wake-up. Watches continue if the client half-closes the stream.
 
 use super::Service;
-use crate::activity::WatchRegistration;
 use crate::encoded_events::EncodedEvents;
 use crate::handle::WatchStream;
+use crate::observation::activity::WatchRegistration;
 use crate::pb;
 use crate::reads::{Events, Outgoing, ReadError, StreamedResponse, revocable};
 use crate::wire::watch;

@@ -6,8 +6,8 @@
 
 use super::MainLoop;
 use super::watch_output::WatchOutput;
+use crate::background::log_task::LogJob;
 use crate::failure::MemberError;
-use crate::log_task::LogJob;
 use crate::query::Fate;
 use crate::reads::{LargeEvents, MaybeLoaded, event_count};
 use crate::replies::Answer;

@@ -3,8 +3,8 @@
 use super::error::ReadError;
 use super::load::{MaybeLoaded, Source};
 use crate::clock::Stopwatch;
-use crate::cost;
 use crate::metrics::{HeldView, Metrics};
+use crate::observation::cost;
 use crate::pb;
 use crate::readers::{KEYS_HERE_MAX, Readers, run_on};
 use crate::storage::value_store::ValueStore;

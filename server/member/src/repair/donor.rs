@@ -2,8 +2,8 @@
 
 use super::{Repairer, VALUES_MAX, entries};
 use crate::callers::Proof;
-use crate::diagnostics::UNKNOWN_CALLER;
-use crate::doctor;
+use crate::observation::diagnostics::UNKNOWN_CALLER;
+use crate::observation::doctor;
 use crate::peer::pb::fetch_request::Wanted;
 use crate::peer::pb::fetched_value::Outcome;
 use crate::peer::pb::{

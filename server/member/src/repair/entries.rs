@@ -2,7 +2,7 @@
 //! that it lacks, so that members whose WALs are all corrupt repair each other.
 
 use super::Peers;
-use crate::diagnostics::UNKNOWN_CALLER;
+use crate::observation::diagnostics::UNKNOWN_CALLER;
 use crate::peer::pb::fetch_request::Wanted;
 use crate::peer::pb::{FetchRequest, FetchResponse, WantedEntries};
 use crate::peer::{Donor, Fetched};

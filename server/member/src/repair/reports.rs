@@ -2,7 +2,7 @@
 
 use super::Repairer;
 use crate::clock::BoxFuture;
-use crate::diagnostics::Consult;
+use crate::observation::diagnostics::Consult;
 use crate::pb::detcdpb::MemberReport;
 use crate::peer::pb::fetch_request::Wanted;
 use detcd_engine::membership::Member;

@@ -6,10 +6,10 @@ use super::slow_request::Details;
 use crate::traces::{Span, Traces};
 use bytes::Bytes;
 use detcd_engine::time::Time;
-use detcd_member::activity::{Operation, Traffic};
 use detcd_member::grpc::Service;
 use detcd_member::line_limit::LineLimit;
 use detcd_member::metrics::Names;
+use detcd_member::observation::activity::{Operation, Traffic};
 use http::HeaderMap;
 use prometheus::{Histogram, HistogramOpts, HistogramVec, IntCounter, IntCounterVec, Registry};
 use std::collections::BTreeSet;
@@ -246,7 +246,7 @@ impl Call {
 
     /// Runs the call's handler, and notes how long its reads take to evaluate.
     pub fn metered<F: Future>(&self, handler: Pin<&mut F>) -> impl Future<Output = F::Output> {
-        detcd_member::cost::metered(handler, &self.evaluation_us)
+        detcd_member::observation::cost::metered(handler, &self.evaluation_us)
     }
 
     /// Keeps the request of a KV call, whose key is needed if the call is slow or sampled.

@@ -2,8 +2,8 @@
 //! on demand. Values and credentials are never included.
 
 use bytes::Bytes;
-use detcd_member::activity::Operation;
 use detcd_member::grpc::{CERTIFICATE_NAME, Service};
+use detcd_member::observation::activity::Operation;
 use http::{HeaderMap, HeaderValue};
 use prost::encoding::{DecodeContext, WireType, decode_key, decode_varint, skip_field};
 use std::fmt;

@@ -2,8 +2,8 @@
 
 use super::Service;
 use crate::clock::steady_ms;
+use crate::observation::timeline::is_precise;
 use crate::pb::detcdpb::Age;
-use crate::timeline::is_precise;
 use detcd_engine::mvcc::RecordRef;
 use tonic::Status;
 

@@ -5,7 +5,7 @@ use crate::ctl::failure::Failure;
 use crate::ctl::session::{Session, is_passing};
 use crate::ctl::tls_hints;
 use detcd_engine::request::RequestError;
-use detcd_member::doctor::{expiry, merge, split_between};
+use detcd_member::observation::doctor::{expiry, merge, split_between};
 use detcd_member::pb::detcdpb::{DiagnoseRequest, DiagnoseResponse, Finding};
 use detcd_member::url::{Place, Url};
 use detcd_net::client::reason;

@@ -12,7 +12,7 @@ use crate::ctl::global_flags;
 use crate::ctl::report::Report;
 use crate::ctl::session::Session;
 use bundle::Bundle;
-use detcd_member::doctor::{HEALTH_CHECKS, SAFETY_CHECKS};
+use detcd_member::observation::doctor::{HEALTH_CHECKS, SAFETY_CHECKS};
 use detcd_member::pb::detcdpb::DiagnoseRequest;
 
 /// Exit statuses, as monitoring plugins use them.

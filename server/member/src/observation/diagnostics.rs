@@ -1,10 +1,10 @@
 //! The state behind `top`, `history` and `doctor`, which a member's handles share. No other request depends on it.
 
-use crate::activity::Activity;
 use crate::clock::{BoxFuture, steady_ms};
+use crate::observation::activity::Activity;
+use crate::observation::timeline::Timeline;
 use crate::pb::detcdpb::{Configuration, MemberReport};
 use crate::storage::at_rest::FilesAtRest;
-use crate::timeline::Timeline;
 use detcd_engine::membership::Member;
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, Weak};
 use std::{fmt, io};

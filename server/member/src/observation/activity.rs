@@ -5,7 +5,7 @@
 
 mod heaviest;
 
-use crate::key_scan::group_of;
+use crate::observation::key_scan::group_of;
 use crate::pb::detcdpb::{ClientLoad, Load, PrefixLoad, TopRequest, TopResponse};
 use detcd_engine::ids::StreamId;
 use detcd_engine::random::Random;

@@ -1,7 +1,7 @@
 //! The checks for what makes the cluster slow or unavailable now.
 
 use super::finding::{count_voters, is_running, reports, size};
-use crate::diagnostics::UNKNOWN_CALLER;
+use crate::observation::diagnostics::UNKNOWN_CALLER;
 use crate::pb::detcdpb::{ExaminedMember, Finding, MemberReport, Timing};
 
 const SLOW_DISK_MS: u64 = 50;

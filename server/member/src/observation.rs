@@ -1,0 +1,9 @@
+//! What a member measures about itself and its keys, for operators. Nothing here affects the replicated state.
+
+pub mod activity;
+pub mod cost;
+pub(crate) mod diagnostics;
+pub mod doctor;
+pub(crate) mod key_scan;
+pub mod timekeeper;
+pub(crate) mod timeline;
