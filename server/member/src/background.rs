@@ -1,8 +1,7 @@
-//! Background work that the engine requests: checkpoints, loading values for apply, and sending snapshots to peers.
+//! Background work that the engine requests: WAL writes, checkpoints, loading values for apply, and sending snapshots to peers.
 
 pub(crate) mod log_task;
 
-use crate::background::log_task::LogJob;
 use crate::clock::{Clock, Stopwatch};
 use crate::disk::{Disk, DiskError};
 use crate::failure::MemberError;
@@ -24,6 +23,7 @@ use detcd_engine::raft::LogRead;
 use detcd_engine::snapshot::{Checkpoint, OutgoingSnapshot};
 use detcd_engine::state::StateView;
 use detcd_engine::storage::{CleanupPlan, Missing, Urgency};
+use log_task::LogJob;
 use std::collections::BTreeMap;
 use std::io;
 use std::path::PathBuf;
@@ -69,6 +69,10 @@ impl CheckpointTask {
     async fn run(self, mut checkpoint: Checkpoint, cleanup: Option<CleanupPlan>) -> Result<(), WriteError> {
         let (index, _held) = (checkpoint.meta.index, self.metrics.views.hold());
         let (mut is_disk_full, mut released) = (self.store.reserve.is_disk_full(), None);
+        if is_disk_full {
+            // Otherwise the same unused files would justify spending the reserve on one checkpoint after another.
+            self.store.collect(&self.store.unused()).await?;
+        }
         let (state, input) = loop {
             if is_disk_full && frees_space(&self.store, &checkpoint.state).await {
                 released = Some(self.store.reserve.release().await?);

@@ -54,7 +54,7 @@ pub(crate) async fn clean_up(
     urgency: Urgency,
     mut publish: impl FnMut(FilesUpdate),
 ) -> Result<(), WriteError> {
-    let file_bytes = store.limits().buffer_bytes;
+    let (file_bytes, is_disk_full) = (store.limits().buffer_bytes, urgency.is_disk_full);
     let mut rewrites = match Cleanup::begin(state.clone(), file_bytes, urgency) {
         Some(cleanup) => plan(cleanup, readers).await,
         None => Vec::new(),
@@ -62,8 +62,14 @@ pub(crate) async fn clean_up(
     // Files without kept values go first, because dropping them takes no space.
     rewrites.sort_by_key(|rewrite| !rewrite.stubs.is_empty());
     for rewrite in rewrites {
+        let takes_space = !rewrite.stubs.is_empty();
         match store.rewrite(rewrite).await {
-            Ok(update) => publish(update),
+            Ok(update) => {
+                if is_disk_full && takes_space {
+                    store.reserve.require_room_for_manifests().await?;
+                }
+                publish(update);
+            }
             // The other files can still be freed.
             Err(error) if error.cause.kind() == io::ErrorKind::InvalidData => {
                 tracing::error!(%error, "failed to rewrite a value file");
@@ -73,7 +79,11 @@ pub(crate) async fn clean_up(
     }
     if rewrites_index || NewIndex::is_due(&state, file_bytes) {
         probe!("index_rewritten");
-        publish(store.write_index(state).await?);
+        let update = store.write_index(state).await?;
+        if is_disk_full {
+            store.reserve.require_room_for_manifests().await?;
+        }
+        publish(update);
     }
     Ok(())
 }

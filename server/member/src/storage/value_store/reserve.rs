@@ -9,6 +9,7 @@ use crate::disk::{Context, Disk, DiskError};
 use detcd_engine::probe;
 use detcd_engine::state::StateView;
 use detcd_engine::storage::reserve_bytes;
+use std::io;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -86,6 +87,16 @@ impl Reserve {
             self.disk.open(&dir.join(newest)).await.ok()?.length().await.ok()
         };
         length.await.unwrap_or(0)
+    }
+
+    /// A rewritten file frees its predecessors only after two more manifests. If those do not fit, the caller must discard it.
+    pub(crate) async fn require_room_for_manifests(&self) -> Result<(), DiskError> {
+        let needed_bytes = (2 * self.manifest_bytes().await).saturating_sub(self.held_bytes());
+        match self.disk.free_bytes(&self.dir).await.context("measure", &self.dir)? {
+            Some(free_bytes) if free_bytes < needed_bytes => Err(io::Error::from(io::ErrorKind::StorageFull))
+                .context("leave space for a manifest beside", &self.dir),
+            _ => Ok(()),
+        }
     }
 
     /// Returns whether the reserve is complete. It does no I/O if nothing has changed.
