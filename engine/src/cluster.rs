@@ -1,14 +1,43 @@
-//! Decides on what terms a member takes part in its cluster. The server gathers the evidence and acts. Not a stable API.
+//! Decides on what terms a member takes part in its cluster. The engine and the server gather the evidence and act. Not a stable API.
 //!
-//! | Question | Decision |
+//! | In the life of a member | Decided by |
 //! | --- | --- |
-//! | Does this member found, join, resume, repair or refuse? | [`start::decide`] |
-//! | With whose state, and with which term and vote, does a repaired member return? | [`recovery::plan`] |
-//! | Which ID does a running member give to one that has no data? | [`rejoin::decide`] |
+//! | Does it found, join, resume, repair or refuse? | [`start`] |
+//! | Which ID does it get if it has no data? | [`rejoin`] |
+//! | With whose state, and with which term and vote, does it return from a repair? | [`recovery`] |
+//! | Is it ready to serve? | `condition` |
+//! | Are the others alive, and what do they support? | `peers`, from the messages that `coordinator` exchanges |
+//! | Should another member lead, and which? | `succession` |
+//!
+//! | Role or condition | Votes | Leads | Serves |
+//! | --- | --- | --- | --- |
+//! | voter | yes | yes | yes |
+//! | learner | no | no | serializable reads, if configured |
+//! | witness | yes | no | no data |
+//! | resting after a handover | yes | as a last resort | yes |
+//! | full disk | yes | as a last resort | whatever needs no space |
+//! | damaged, or hung disk | if it can write its WAL | as a last resort | what it can, but it is not ready |
+//! | lacks acknowledged entries, or has met a second history | no | no | no |
 
+mod condition;
+mod coordinator;
+mod latency;
+mod link;
+mod peers;
 pub mod recovery;
+mod rejection;
 pub mod rejoin;
+mod role;
+mod slow_disk;
 pub mod start;
+mod succession;
+mod timing;
+
+pub use condition::{DiskWork, Health};
+pub(crate) use coordinator::{Action, Coordinator};
+pub use rejection::Rejection;
+pub(crate) use role::Role;
+pub use succession::{Handover, HandoverCause};
 
 use crate::ids::MemberId;
 use crate::request::{Alarm, AlarmKind};

@@ -71,8 +71,9 @@ pub struct Effects {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error(
     "acknowledged entries are missing from this member's WAL: leader {leader} expects entry {acknowledged}, but \
-     the WAL ends at {last_index}; the data directory is an older copy, or the disk silently lost the end of \
-     the WAL"
+     the WAL {}; the data directory is an older copy, or the disk silently lost the end of \
+     the WAL",
+    crate::raft::describe_loss(*acknowledged, *last_index)
 )]
 pub struct LogLost {
     /// The leader whose heartbeats show the loss.

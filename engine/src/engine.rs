@@ -20,9 +20,9 @@ mod auth;
 mod auto_compaction;
 mod backlog;
 mod checkpoints;
+mod cluster;
 mod conflict;
 mod divergence;
-mod health;
 mod leadership;
 mod leases;
 mod measurements;
@@ -45,6 +45,7 @@ mod tests;
 mod timers;
 mod witness;
 
+use crate::cluster::{Coordinator, Handover, Rejection};
 use crate::config::Config;
 use crate::effects::Effects;
 use crate::ids::{MemberId, RequestId};
@@ -64,7 +65,6 @@ use auto_compaction::AutoCompactor;
 use backlog::Backlog;
 use checkpoints::Checkpoints;
 use divergence::ToldHashes;
-use health::Health;
 use leadership::Leadership;
 use leases::WaitingForClear;
 use membership::Departure;
@@ -73,7 +73,6 @@ use proposals::Proposals;
 use reads::Reads;
 use retention::CatchUpLimit;
 use standby::Standby;
-use std::collections::BTreeMap;
 use witness::Roster;
 
 pub use measurements::{Counters, LEASE_TTL_CLASSES, LeaseTtls, Measurements};
@@ -128,19 +127,16 @@ pub struct Engine {
     compactions_in_flight: Vec<i64>,
     /// Snapshots that Raft has not yet accepted or rejected, with their positions in `Effects::received`.
     received: Vec<(usize, ReceivedSnapshot)>,
-    has_log_room: bool,
     /// A write through another member exceeded this member's quota, and NOSPACE is not raised yet.
     needs_quota_alarm: bool,
     /// Why this member stays out of Raft, once it has met a second history.
     conflict: Option<String>,
     told_hashes: ToldHashes,
     leadership: Leadership,
-    health: Health,
+    cluster: Coordinator,
     catch_up_limit: Option<CatchUpLimit>,
     /// The last `Job::Retain`.
     retention: Retention,
-    /// When the last message from each peer arrived.
-    heard_at: BTreeMap<MemberId, Time>,
     departure: Departure,
     roster: Roster,
     backoff: Backoff,
@@ -149,6 +145,8 @@ pub struct Engine {
     // The output of the current turn.
     effects: Effects,
     jobs: Vec<Job>,
+    handover: Option<Handover>,
+    rejection: Option<Rejection>,
     pub(crate) garbage: Vec<State>,
 }
 
@@ -221,25 +219,28 @@ impl Engine {
             physical_compactions: Vec::new(),
             compactions_in_flight: Vec::new(),
             received: Vec::new(),
-            has_log_room: true,
             needs_quota_alarm: false,
             conflict: None,
             told_hashes: ToldHashes::default(),
             leadership: Leadership::default(),
-            health: Health::new(setup.leader_priority),
+            cluster: Coordinator::new(&config, setup.leader_priority),
             catch_up_limit: setup.catch_up_commands_max.map(CatchUpLimit::new),
             retention: Retention::default(),
-            heard_at: BTreeMap::new(),
             departure: Departure::default(),
             roster: Roster::default(),
             backoff: Backoff::default(),
             counters: Counters::default(),
             effects: Effects::default(),
             jobs: Vec::new(),
+            handover: None,
+            rejection: None,
             garbage: Vec::new(),
             random,
             config,
         };
+        engine.cluster.peers.set_members(engine.state.members());
+        engine.proposals.last_number = setup.numbers_offset;
+        engine.reads.last_attempt += setup.numbers_offset;
         engine.note_departure();
         engine.report_hash();
         if meta.index > engine.checkpoints.written_index() {
@@ -284,7 +285,7 @@ impl Engine {
         self.take_raft_output();
         self.note_leadership();
         self.send_roster();
-        self.announce_degraded_mode();
+        self.coordinate(Coordinator::announce_degraded_mode);
         self.serve_confirmed_reads();
         self.serve_independent_keepalives();
         let is_compacting = self.compact_a_slice();
@@ -298,20 +299,19 @@ impl Engine {
         let is_busy = is_compacting || has_watch_work || self.should_propose_more();
         self.effects.wake_at = Some(if is_busy { self.now } else { self.next_timer() });
         self.request_storage_jobs();
-        self.announce_full_disk();
+        self.coordinate(Coordinator::announce_full_disk);
         Output {
             cleanup: self.effects.checkpoint.as_ref().and_then(|_| self.scheduler.begin_cleanup()),
             effects: std::mem::take(&mut self.effects),
             jobs: std::mem::take(&mut self.jobs),
             garbage: (!self.garbage.is_empty()).then(|| Garbage(std::mem::take(&mut self.garbage))),
-            disk: self.disk_waits(),
-            handover: self.take_handover(),
+            health: self.cluster.health(self.now, &self.raft, self.conflict.is_some()),
+            handover: self.handover.take(),
+            rejection: self.rejection.take(),
             is_index_full: self.is_index_full(),
             has_more_work: is_compacting || has_watch_work,
             is_on_standby: self.standby.is_some(),
-            has_conflict: self.conflict.is_some(),
-            is_degraded: self.health.is_degraded,
-            is_stale: std::mem::take(&mut self.health.is_stale),
+            is_stale: std::mem::take(&mut self.cluster.condition.is_stale),
         }
     }
 }
@@ -326,14 +326,22 @@ impl Engine {
             Input::Abandon(id) => self.proposals.cancel(self.pending.forget(id)),
             Input::Peer(message) => self.on_peer(message),
             Input::PeerUnreachable(member) => self.raft.report_unreachable(member),
-            Input::SnapshotSent { to, delivered } => self.raft.report_snapshot(to, delivered),
+            Input::SnapshotSent { to, delivered } => {
+                self.cluster.on_snapshot_sent(self.now, to, delivered);
+                self.raft.report_snapshot(to, delivered);
+            }
             Input::SnapshotReceived(received) => self.on_snapshot_received(received),
             Input::CheckpointWritten { index } => self.on_checkpoint_written(index),
-            Input::CheckpointAbandoned => self.checkpoints.abandoned(now),
+            Input::CheckpointAbandoned => {
+                self.checkpoints.abandoned(now);
+                self.note_disk_pressure();
+            }
             Input::CheckpointsWanted(count) => self.checkpoints.wanted(count),
-            Input::LogRoom(has_room) => self.on_log_room(has_room),
+            Input::LogRoom(has_room) => {
+                self.coordinate(|cluster, now, raft| cluster.on_log_room(now, raft, has_room));
+            }
             Input::Persisted(id) => {
-                self.health.write_ended(now, id);
+                self.cluster.condition.write_ended(now, id);
                 self.raft.persisted(id);
             }
             Input::Watch(stream, WatchInput::Create(create)) => {
@@ -371,6 +379,11 @@ impl Engine {
             to_incarnation: self.state.members().get(&to).and_then(|member| member.incarnation),
             body,
         }
+    }
+
+    fn send(&mut self, to: MemberId, body: impl Into<PeerBody>) {
+        let message = self.address(to, body.into());
+        self.effects.send.push(message);
     }
 
     /// Answers a pending request, unless it was abandoned.

@@ -56,7 +56,7 @@ pub struct RequestId {
     pub member: MemberId,
     /// That member's count of starts.
     pub boot: u32,
-    /// Counts up from 1 within a boot.
+    /// Positive, and increases within a boot.
     pub counter: u64,
 }
 
@@ -69,7 +69,7 @@ pub struct CommandId {
     pub member: MemberId,
     /// That member's count of starts.
     pub boot: u32,
-    /// Counts up from 1 within a boot. 0 for what a member proposes without a client, whose outcome nobody waits for.
+    /// Increases within a boot. 0 for what a member proposes without a client, whose outcome nobody waits for.
     pub number: u64,
 }
 

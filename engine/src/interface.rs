@@ -10,6 +10,8 @@ use crate::raft::LogRead;
 use crate::state::State;
 use crate::storage::{CleanupPlan, FilesUpdate, Limits, Missing, Provided};
 
+pub use crate::cluster::{DiskWork, Handover, HandoverCause, Health, Rejection};
+
 /// How an engine starts, besides its `Config`.
 #[derive(Clone, Copy, Debug, Default)]
 #[non_exhaustive]
@@ -26,8 +28,16 @@ pub struct Setup {
     pub checkpoints_wanted: u8,
     /// `--leader-priority`.
     pub leader_priority: u64,
-    /// An earlier run has reported `Output::has_conflict`.
+    /// Where this process begins to number its commands and reads: random, and below `Setup::NUMBERS_OFFSET_END`. An old disk image
+    /// repeats a boot count, and must not take the outcome of a forgotten process's request for its own.
+    pub numbers_offset: u64,
+    /// An earlier run has reported `Health::has_conflict`.
     pub has_conflict: bool,
+}
+
+impl Setup {
+    /// Half of the read attempts that one boot may number.
+    pub const NUMBERS_OFFSET_END: u64 = 1 << 39;
 }
 
 /// Something that happened to a member.
@@ -105,20 +115,18 @@ pub struct Output {
     pub jobs: Vec<Job>,
     /// Drop it on another thread: freeing a state or a write buffer can take a long time.
     pub garbage: Option<Garbage>,
-    /// How long the disk has kept the member waiting.
-    pub disk: DiskWaits,
+    /// The member's own condition.
+    pub health: Health,
     /// A handover of leadership that began in this turn.
     pub handover: Option<Handover>,
+    /// Why the last membership change of this turn was rejected.
+    pub rejection: Option<Rejection>,
     /// Whether the index exceeds `Limits::index_bytes`, so that writes raise NOSPACE.
     pub is_index_full: bool,
     /// Whether a compaction or a watcher's catch-up has more slices to run. The next turn should then begin without a pause.
     pub has_more_work: bool,
     /// Whether the member still holds the leases of a restored cluster.
     pub is_on_standby: bool,
-    /// Whether commits depend on the witness, as the leader last said.
-    pub is_degraded: bool,
-    /// The member has met a second history. The server must record that on disk.
-    pub has_conflict: bool,
     /// The witness has just refused its vote, because this member lacks entries.
     pub is_stale: bool,
 }
@@ -148,87 +156,3 @@ pub struct Retention {
 /// States that the engine no longer uses.
 #[derive(Debug)]
 pub struct Garbage(pub(crate) Vec<State>);
-
-/// The disk operations that a member's progress depends on.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum DiskWork {
-    /// Writing and syncing the WAL.
-    Wal,
-    /// Writing a checkpoint.
-    Checkpoint,
-    /// Reading the values that apply needs.
-    Load,
-    /// Reading entries or a snapshot for a follower.
-    CatchUp,
-}
-
-impl DiskWork {
-    /// In the order of their discriminants.
-    pub const ALL: [DiskWork; 4] = [DiskWork::Wal, DiskWork::Checkpoint, DiskWork::Load, DiskWork::CatchUp];
-}
-
-/// The disk operations in progress.
-#[derive(Clone, Copy, Debug)]
-#[non_exhaustive]
-pub struct DiskWaits {
-    /// How long each of `DiskWork::ALL` has been running, or 0.
-    pub waited_ms: [u64; 4],
-    /// Whether a WAL write has taken so long that the member should be reported as not ready.
-    pub is_wal_hung: bool,
-}
-
-/// Why a leader hands over.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum HandoverCause {
-    /// An operation is overdue.
-    Stalled(DiskWork),
-    /// There is no room for the WAL or a checkpoint.
-    DiskFull,
-    /// Some values cannot be read.
-    Damaged,
-    /// Syncs take much longer than on another member.
-    SlowWal,
-    /// The links to a quorum are slow or lossy.
-    BadLinks,
-    /// A healthy member has a higher `--leader-priority`.
-    Priority,
-}
-
-impl HandoverCause {
-    /// In order of urgency.
-    pub const ALL: [HandoverCause; 9] = [
-        HandoverCause::Stalled(DiskWork::Wal),
-        HandoverCause::Damaged,
-        HandoverCause::Stalled(DiskWork::Checkpoint),
-        HandoverCause::Stalled(DiskWork::Load),
-        HandoverCause::Stalled(DiskWork::CatchUp),
-        HandoverCause::DiskFull,
-        HandoverCause::SlowWal,
-        HandoverCause::BadLinks,
-        HandoverCause::Priority,
-    ];
-
-    /// For logs and metrics.
-    pub fn name(self) -> &'static str {
-        match self {
-            HandoverCause::Stalled(DiskWork::Wal) => "wal_stalled",
-            HandoverCause::Stalled(DiskWork::Checkpoint) => "snapshot_stalled",
-            HandoverCause::Stalled(DiskWork::Load) => "value_read_stalled",
-            HandoverCause::Stalled(DiskWork::CatchUp) => "catch_up_stalled",
-            HandoverCause::DiskFull => "disk_full",
-            HandoverCause::Damaged => "damaged",
-            HandoverCause::SlowWal => "wal_slow",
-            HandoverCause::BadLinks => "network_slow",
-            HandoverCause::Priority => "priority",
-        }
-    }
-}
-
-/// A handover that has begun, for the log.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Handover {
-    /// The successor.
-    pub to: MemberId,
-    /// The reason.
-    pub cause: HandoverCause,
-}

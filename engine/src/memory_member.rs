@@ -23,7 +23,7 @@ use crate::raft::SnapshotMeta;
 use crate::request::{Caller, Request};
 use crate::snapshot::{Checkpoint, Reader, ReceivedSnapshot, SnapshotError, Writer};
 use crate::state::{State, StateView};
-use crate::storage::{CleanupPlan, Limits, Missing};
+use crate::storage::{CleanupPlan, Missing};
 use crate::survivor::{self, Unfit};
 use crate::time::Time;
 use std::collections::VecDeque;
@@ -52,7 +52,9 @@ pub struct MemoryMember {
     checkpoint: Option<(Checkpoint, Option<CleanupPlan>)>,
     /// Values that apply is waiting for.
     loads: VecDeque<Missing>,
-    limits: Limits,
+    /// The last one that no script has printed yet.
+    pub(crate) rejection: Option<crate::interface::Rejection>,
+    pub(crate) setup: Setup,
     /// Snapshots that arrived whole, until the engine says what is to become of them.
     arrived: VecDeque<(u64, Vec<u8>)>,
     /// Whom the transport reaches, and where, as it was told.
@@ -76,7 +78,8 @@ impl MemoryMember {
             request_counter: 0,
             checkpoint: None,
             loads: VecDeque::new(),
-            limits: Limits::default(),
+            rejection: None,
+            setup: Setup::default(),
             arrived: VecDeque::new(),
             reached: Vec::new(),
         }
@@ -86,8 +89,7 @@ impl MemoryMember {
     pub fn start(&mut self, seed: u64, now: Time) {
         let recovered = self.disk.recover(&self.config);
         self.reached = addresses(recovered.state.members().values());
-        let setup = Setup { limits: self.limits, ..Setup::default() };
-        self.engine = Some(Engine::start(self.config.clone(), recovered, None, setup, seed, now));
+        self.engine = Some(Engine::start(self.config.clone(), recovered, None, self.setup, seed, now));
     }
 
     /// As `start`, for the one member that is left of its cluster.
@@ -179,6 +181,7 @@ impl MemoryMember {
     pub fn take_effects(&mut self) -> Effects {
         let output = self.running().poll();
         let mut effects = output.effects;
+        self.rejection = output.rejection.or(self.rejection);
         self.loads.extend(output.jobs.into_iter().filter_map(|job| match job {
             Job::Load(missing) => Some(missing),
             // This member keeps all of its log and files, and followers catch up from memory.

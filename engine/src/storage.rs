@@ -98,6 +98,16 @@ pub struct Limits {
     pub cache_bytes: u64,
     /// The most that requests may load at once, all together. Streamed responses are not limited.
     pub request_bytes: u64,
+    /// The Raft log in memory. Older entries are read from the WAL.
+    pub log_bytes: u64,
+    /// The writes that wait for the log. Incomplete requests may take as much again.
+    pub waiting_write_bytes: u64,
+    /// The stored values that pending writes copy or compare.
+    pub pending_value_bytes: u64,
+    /// The large values in responses that wait for their clients.
+    pub held_response_bytes: u64,
+    /// The compacted versions that a stalled client may keep in memory.
+    pub stalled_reader_bytes: u64,
 }
 
 impl Limits {
@@ -107,13 +117,21 @@ impl Limits {
         const MIB: u64 = 1024 * 1024;
         let (program_bytes, cache_bytes) =
             ((memory_bytes / 2).min(64 * MIB), (memory_bytes / 8).min(128 * MIB));
+        let buffer_bytes = tunable!(WriteBufferBytes, (memory_bytes / 64).clamp(1024, 16 * MIB));
+        let sixteenth_bytes = (memory_bytes / 16).min(512 * MIB);
         Limits {
-            buffer_bytes: tunable!(WriteBufferBytes, (memory_bytes / 64).clamp(1024, 16 * MIB)),
+            buffer_bytes,
             index_bytes: memory_bytes - (program_bytes + cache_bytes).max(memory_bytes / 5),
             records_bytes: memory_bytes / 2,
             index_peak_bytes: memory_bytes - program_bytes.max(memory_bytes / 10),
             cache_bytes: tunable!(ValueCacheBytes, cache_bytes),
             request_bytes: (memory_bytes / 4).min(2048 * MIB),
+            // At least two entries of the default maximum size.
+            log_bytes: (2 * buffer_bytes).max(4 * MIB),
+            waiting_write_bytes: sixteenth_bytes,
+            pending_value_bytes: sixteenth_bytes,
+            held_response_bytes: sixteenth_bytes,
+            stalled_reader_bytes: sixteenth_bytes,
         }
     }
 }

@@ -9,18 +9,21 @@ use detcd_engine::command::{Caller, Command, EntryBuilder, Proposal, encode};
 use detcd_engine::frame;
 use detcd_engine::ids::{CommandId, Incarnation, LeaseId, MemberId, RequestId};
 use detcd_engine::input::Input;
-use detcd_engine::memory_member::CLUSTER;
+use detcd_engine::membership::{InitialCluster, Member};
+use detcd_engine::memory_member::{CLUSTER, MemoryMember, config, meta_of, write_snapshot};
 use detcd_engine::peer_message::{LeaseRequest, LeaseResponse, PeerBody, PeerMessage};
 use detcd_engine::raft::{EntryKind, LogEntry, RaftMessage, RaftMessageKind, SnapshotMeta};
 use detcd_engine::release::FORMAT_MAX;
 use detcd_engine::request::{LeaseTimeToLiveRequest, LeaseTimeToLiveResponse, RequestError};
+use detcd_engine::state::State;
+use detcd_engine::time::Time;
 
 /// Magic number and format version: without them nothing else is looked at.
 const HEAD: [u8; 8] = *b"dtpf\x01\0\0\0";
 /// More would only repeat what few have shown.
 const MESSAGES_MAX: usize = 64;
 
-/// A frame as it is, and with its checksum put right; or made up messages to members of three.
+/// A frame as it is, and with its checksum put right; or generated messages to three data members and a witness.
 pub fn run(input: &[u8]) {
     let (as_it_is, body) = split(input);
     if as_it_is {
@@ -38,6 +41,7 @@ pub fn run(input: &[u8]) {
         cluster.settle();
     }
     cluster.turn_hostile();
+    let mut witness = start_witness();
     for _ in 0..MESSAGES_MAX {
         if draw.is_empty() {
             break;
@@ -49,6 +53,10 @@ pub fn run(input: &[u8]) {
         let to = (message.to.0 - 1) as usize;
         cluster.step(to, Input::Peer(decoded));
         while cluster.persist_one(to) {}
+        let now = Time::from_ms(cluster.now_ms());
+        witness.receive(now, &PeerMessage { to: witness_id(), ..message });
+        witness.take_effects();
+        while witness.persist_one(now).is_some() {}
         if draw.below(8) == 0 {
             cluster.pass(1000);
             cluster.wake(to);
@@ -86,10 +94,7 @@ pub(crate) fn message(draw: &mut Draw<'_>, cluster: &Cluster) -> PeerMessage {
         }
         10 => PeerBody::LeaseRequest { id, caller: Caller::Anonymous, request: lease_request(draw) },
         11 => PeerBody::LeaseResponse { id, response: lease_response(draw) },
-        _ => {
-            let boot = draw.below(3).try_into().expect("0 to 2");
-            PeerBody::CancelForward { boot, numbers: (0..draw.below(4)).map(|_| draw.unsigned()).collect() }
-        }
+        _ => notice(draw, cluster.now_ms(), status.applied),
     };
     let incarnation =
         |draw: &mut Draw<'_>| Incarnation(if draw.below(16) == 15 { draw.unsigned() } else { 1 });
@@ -100,6 +105,46 @@ pub(crate) fn message(draw: &mut Draw<'_>, cluster: &Cluster) -> PeerMessage {
         to_incarnation: draw.flag().then(|| incarnation(draw)),
         body,
     }
+}
+
+/// The kinds that belong to no client request.
+fn notice(draw: &mut Draw<'_>, now_ms: u64, applied: u64) -> PeerBody {
+    match draw.below(12) {
+        boot @ 0..=2 => {
+            let numbers = (0..draw.below(4)).map(|_| draw.unsigned()).collect();
+            PeerBody::CancelForward { boot: boot as u32, numbers }
+        }
+        3 => PeerBody::Removed,
+        4 => PeerBody::HearsNoLeader,
+        5 => PeerBody::StateHash { index: near(draw, applied), hash: draw.unsigned().into() },
+        6 => {
+            let state = state_with_witness(1 + draw.below(3) as u64);
+            PeerBody::Forward(vec![write_snapshot(meta_of(&state), state.view().for_witness()).into()])
+        }
+        _ => {
+            // Every tag and two unknown ones. In probes and reports, a time follows.
+            let mut numbers = vec![draw.below(7) as u64, near(draw, now_ms)];
+            numbers.extend((0..draw.below(18)).map(|_| draw.unsigned()));
+            PeerBody::health(numbers)
+        }
+    }
+}
+
+fn witness_id() -> MemberId {
+    MemberId(0).to_witness()
+}
+
+fn state_with_witness(data_members: u64) -> State {
+    let ids = (1..=data_members).map(MemberId).chain([witness_id()]);
+    let members = ids.map(|id| (id, Member::new(id, vec![format!("http://m{id}:2380")], false))).collect();
+    State::first(&InitialCluster { members, id: CLUSTER })
+}
+
+fn start_witness() -> MemoryMember {
+    let state = state_with_witness(2);
+    let mut witness = MemoryMember::new(config(witness_id().0), &meta_of(&state), &state);
+    witness.start(0, Time::ZERO);
+    witness
 }
 
 fn near(draw: &mut Draw<'_>, near: u64) -> u64 {

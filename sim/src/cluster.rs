@@ -25,7 +25,7 @@ use crate::swarm::{Knobs, SizeGroup, Swarm};
 use crate::trace::Trace;
 use accidents::Accident;
 pub use backups::Restoration;
-use detcd_engine::ids::MemberId;
+use detcd_engine::ids::{Incarnation, MemberId};
 use detcd_engine::membership::{InitialCluster, Member};
 use detcd_engine::release::Release;
 pub use intruder::Intruder;
@@ -166,6 +166,8 @@ struct Up {
     clock: SimClock,
     /// It tells other founders that it has no data.
     is_announcing: bool,
+    /// Of the directory that it opened, whose files may be corrupted later.
+    owner: Option<(MemberId, Incarnation)>,
     /// Once it has started.
     member: Option<MemberHandle>,
     /// Clients can call the member.
@@ -182,6 +184,7 @@ impl Up {
             node,
             clock,
             is_announcing: false,
+            owner: None,
             member: None,
             is_found: false,
             serving: None,
@@ -192,14 +195,15 @@ impl Up {
 
 impl Cluster {
     /// Members that are all down, with empty disks.
-    pub fn new(swarm: &Swarm, trace: &Trace) -> Cluster {
-        Cluster::founded("sim", 'm', None, swarm, trace)
+    pub fn new(swarm: impl Into<Swarm>, trace: &Trace) -> Cluster {
+        Cluster::founded("sim", 'm', None, &swarm.into(), trace)
     }
 
     /// As `new`, but some or all members begin with what is in a backup.
-    pub fn restored(restoration: Restoration, swarm: &Swarm, trace: &Trace) -> Cluster {
+    pub fn restored(restoration: impl Into<Restoration>, swarm: impl Into<Swarm>, trace: &Trace) -> Cluster {
+        let restoration = restoration.into();
         let token = if restoration.keeps_token { "sim" } else { "restored" };
-        Cluster::founded(token, 'r', Some(restoration), swarm, trace)
+        Cluster::founded(token, 'r', Some(restoration), &swarm.into(), trace)
     }
 
     fn founded(
@@ -315,11 +319,18 @@ impl Cluster {
         here.min_by_key(|member| member.is_learner).cloned()
     }
 
+    /// The member that runs on this machine, or else the one whose directory it has.
+    pub(crate) fn owner(&self, place: usize) -> Option<(MemberId, Incarnation)> {
+        let slot = self.slot(place);
+        let running = slot.up.as_ref().filter(|up| up.member.is_some());
+        running.map_or_else(|| slot.machine.owner(), |up| up.owner)
+    }
+
     /// Attaches the volume that this machine had in another cluster, whose members are all down.
     pub(crate) fn keep_volume_of(&self, old: &Cluster, place: usize) {
         self.machine(place).exchange(old.machine(place).image());
         let mut slot = self.slot(place);
-        self.0.agreement.raft().survives(slot.id);
+        self.0.agreement.raft().survives(slot.machine.owner().map_or(slot.id, |(id, _)| id));
         (slot.is_survivor, slot.release) = (true, old.slot(place).release);
     }
 
@@ -395,8 +406,8 @@ impl Cluster {
         let Some(up) = slot.up.take() else { return false };
         self.0.trace.begins(&slot.name, "down", format_args!("loses power"));
         slot.machine.lose_power();
-        self.0.network.loses_power(place);
-        self.0.network.down(place);
+        self.0.network.cut_power(place);
+        self.0.network.detach(place);
         Handle::current().kill(up.node.id());
         true
     }

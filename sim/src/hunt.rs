@@ -27,10 +27,15 @@ pub struct Hunt {
 
 /// Runs seeds from `first` on with a bug in them until one fails, `budget` seeds at most.
 pub fn hunt(bug: &'static Bug, first: u64, budget: u64) -> Hunt {
+    hunt_among(bug, (first..first + budget).map(Case::draw))
+}
+
+/// Runs cases with a bug in them until one fails.
+pub fn hunt_among(bug: &'static Bug, cases: impl Iterator<Item = Case>) -> Hunt {
     let mut hunt = Hunt { bug, seeds: 0, simulated: Duration::ZERO, found: None };
-    for seed in first..first + budget {
+    for case in cases {
         hunt.seeds += 1;
-        let case = Case { bug: Some(bug.name.to_owned()), ..Case::draw(seed) };
+        let case = Case { bug: Some(bug.name.to_owned()), ..case };
         match run_case(&case, &Trace::default()) {
             Ok(Report { simulated, .. }) => hunt.simulated += simulated,
             // A seed that fails anyway has found something else.

@@ -7,6 +7,8 @@
 //!
 //! Members do not use madsim's network and disk: its TCP reports a crash across a partition, and its disk loses nothing.
 //! Only gRPC clients (`served`) use its network.
+//!
+//! Programs depend on `detcd-sim`, which re-exports the stable part of this crate.
 #![cfg(any(madsim, doc))]
 
 mod baseline;

@@ -9,6 +9,7 @@ mod delay;
 mod delivery;
 mod link;
 mod profile;
+mod released;
 mod transport;
 
 pub use delay::{Delay, Shape};
@@ -33,6 +34,8 @@ use tokio::sync::Notify;
 
 /// How long `deliver_all` sleeps where no frame is in flight.
 const IDLE: Duration = Duration::from_secs(1);
+/// What still passes a path with a wrong MTU.
+const SMALL_PACKET_BYTES: usize = 1300;
 
 /// All links. Cheap to clone; all clones are the same network.
 #[derive(Clone)]
@@ -86,6 +89,8 @@ struct LinkState {
     slowness: u32,
     /// Nothing gets through until then.
     cut_until: Duration,
+    /// Larger frames are lost.
+    frame_bytes_max: usize,
     /// What arrives before that arrives then.
     clogged_until: Duration,
     /// Of a kind, so many in a million are lost until then.
@@ -103,6 +108,7 @@ impl LinkState {
     fn whole() -> LinkState {
         LinkState {
             slowness: 1,
+            frame_bytes_max: usize::MAX,
             cut_until: Duration::ZERO,
             clogged_until: Duration::ZERO,
             losses: Vec::new(),
@@ -192,7 +198,7 @@ impl Network {
     }
 
     /// A process starts on this node: its transport to the others.
-    pub(crate) fn boot(&self, place: usize, node: Arc<NodeHandle>) -> SimTransport {
+    pub(crate) fn attach(&self, place: usize, node: Arc<NodeHandle>) -> SimTransport {
         let mut state = self.lock();
         let machine = &mut state.machines[place];
         machine.boot += 1;
@@ -241,15 +247,15 @@ impl Network {
     }
 
     /// A machine is down: what arrives for it is lost. What it sent before is still in flight.
-    pub(crate) fn down(&self, place: usize) {
+    pub(crate) fn detach(&self, place: usize) {
         let machine = &mut self.lock().machines[place];
         (machine.node, machine.inbox, machine.donor) = (None, None, None);
     }
 
-    /// Like `down`, on a machine that stays up. It resets the member's connections and refuses new ones, which the members
+    /// Like `detach`, on a machine that stays up. It resets the member's connections and refuses new ones, which the members
     /// that can reach it learn after its last frames.
     pub(crate) fn process_ends(&self, place: usize) {
-        self.down(place);
+        self.detach(place);
         let state = self.lock();
         let (now, member) = (crate::clock::simulated_now(), state.machines[place].member);
         for (&(_, other), link) in state.links.iter().filter(|((from, _), _)| *from == place) {
@@ -274,7 +280,7 @@ impl Network {
 
     /// A machine loses power: the queues of its links are lost. A link of 20 bytes a millisecond would
     /// otherwise deliver frames of a crashed leader for a minute.
-    pub(crate) fn loses_power(&self, place: usize) {
+    pub(crate) fn cut_power(&self, place: usize) {
         let mut state = self.lock();
         let now = crate::clock::simulated_now();
         state.drop_in_flight(|packet| packet.from == place && packet.leaves > now);
@@ -286,6 +292,17 @@ impl Network {
     /// Nothing gets from one to the other until then; the other direction is left as it is.
     pub fn cut(&self, from: MemberId, to: MemberId, until: Duration) {
         self.link(from, to, |link| link.cut_until = link.cut_until.max(until));
+    }
+
+    /// One direction drops full-sized packets. The transport's padded ping then fails, and it closes both after `noticed_after`.
+    pub(crate) fn drop_large_packets(&self, from: MemberId, to: MemberId, noticed_after: Duration) {
+        self.link(from, to, |link| link.frame_bytes_max = SMALL_PACKET_BYTES);
+        let network = self.clone();
+        madsim::task::spawn(async move {
+            sleep(noticed_after).await;
+            network.cut(from, to, Duration::MAX);
+            network.cut(to, from, Duration::MAX);
+        });
     }
 
     /// What gets from one to the other before that arrives then.
@@ -319,6 +336,7 @@ impl Network {
         for link in self.lock().links.values_mut() {
             (link.cut_until, link.clogged_until) = (Duration::ZERO, Duration::ZERO);
             link.losses.clear();
+            link.frame_bytes_max = usize::MAX;
         }
     }
 

@@ -14,6 +14,7 @@ mod leader_churn;
 mod live_member;
 mod loss;
 mod priority;
+mod readiness;
 mod restoration;
 mod settle;
 mod tolerance;

@@ -71,6 +71,13 @@ pub struct Swarm {
     pub tier: Tier,
 }
 
+/// For the functions that also accept the released type.
+impl From<&Swarm> for Swarm {
+    fn from(swarm: &Swarm) -> Swarm {
+        swarm.clone()
+    }
+}
+
 impl Swarm {
     /// The run of a seed.
     pub fn draw(seed: Seed) -> Swarm {

@@ -96,7 +96,13 @@ pub fn plan<'a>(
 impl Plan<'_> {
     /// The hard state to start with, once the state up to this entry has arrived.
     pub fn hard_state(&self, index: u64, term: u64) -> HardState {
-        HardState { commit: self.hard_state.commit.max(index), ..raised_to(self.hard_state, term) }
+        let (planned, raised) = (self.hard_state, raised_to(self.hard_state, term));
+        // I24
+        assert!(
+            raised.term > planned.term || raised == planned,
+            "a repair would free the vote of {planned:?}"
+        );
+        HardState { commit: planned.commit.max(index), ..raised }
     }
 }
 

@@ -187,6 +187,11 @@ fn found(flags: &Flags, first: &InitialCluster, me: MemberId, peers: &[Peer]) ->
         Peer::Runs { cluster, has_data: true, .. } if cluster.id == first.id => Some(cluster),
         _ => None,
     });
+    // A quorum knows whether this member has started, so an applicant need not wait for a peer that may never return.
+    let has_quorum = clusters(peers).any(|cluster| 2 * clusters(peers).count() > cluster.members.len());
+    if flags.rejoins && has_quorum && !is_complete && !is_pending(peers) {
+        return Some(Start::Apply);
+    }
     // The log of a restored cluster does not begin with an empty state, so its members must fetch the leader's.
     let Some(cluster) = with_data else { return is_complete.then(|| Start::Found(first.clone(), me)) };
     // The peers that have already joined a restored member cannot respond before it has a quorum.

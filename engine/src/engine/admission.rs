@@ -1,8 +1,6 @@
-//! What is decided before anything is proposed, by the member that the client asked: who is refused, and what of a
-//! command depends on this member's own flags.
+//! The checks that a member makes before it proposes a client's command.
 //!
-//! None of it may be decided where commands are applied: flags differ from member to member, the state does not. What
-//! all members refuse alike is in `state::apply`.
+//! They depend on flags, which differ between members, so they cannot run at apply. `state::apply` has the replicated checks.
 
 use super::Engine;
 use super::proposals::Proposals;
@@ -20,16 +18,16 @@ const PUT_COST_BYTES: u64 = 256;
 const COUNTED_READ_BYTES_MIN: u64 = 4096;
 
 impl Engine {
-    /// Some clients would rather not be answered by a member without a leader (`hasleader`).
+    /// `require_leader` is etcd's `hasleader` metadata.
     pub(super) fn admit_caller(&self, require_leader: bool) -> Result<(), RequestError> {
         if self.conflict.is_some() {
             return Err(RequestError::Corrupt);
         }
-        let is_refused = require_leader && (self.raft.leader().is_none() || self.is_left_behind());
+        let is_refused = require_leader && !self.cluster.has_leader(self.now, &self.raft);
         if is_refused { Err(RequestError::NoLeader) } else { Ok(()) }
     }
 
-    /// Only so many requests wait at once.
+    /// Limits the pending requests.
     pub(super) fn admit_waiting(&self) -> Result<(), RequestError> {
         let is_full = self.pending.len() >= self.config.pending_requests_max;
         probe!("too_many_requests", is_full);
@@ -56,7 +54,7 @@ impl Engine {
         if size_bytes < COUNTED_READ_BYTES_MIN {
             return Ok(());
         }
-        let limit_bytes = (self.limits.request_bytes / 4).max(2 * self.config.request_bytes_max as u64);
+        let limit_bytes = self.limits.pending_value_bytes.max(2 * self.config.request_bytes_max as u64);
         if size_bytes > limit_bytes {
             return Err(RequestError::RequestTooLarge);
         }
@@ -74,9 +72,8 @@ impl Engine {
         Ok(())
     }
 
-    /// The quota is this member's own flag, so it is held against the command here and not in `apply`. One past it is
-    /// answered with the alarm that goes through the log in its place: whoever hears that there is no room finds the alarm
-    /// raised, and can disarm it.
+    /// Checks the disk and the quota. Above the quota, it returns an alarm to propose instead of the command, so that a client that
+    /// gets NOSPACE finds the alarm raised.
     pub(super) fn admit_growth(&self, command: &Command) -> Result<Option<Alarm>, RequestError> {
         if self.state.values().is_paged() && !deletion_fits(&self.state, command, &self.limits) {
             return Err(RequestError::RequestTooLarge);
@@ -84,10 +81,13 @@ impl Engine {
         if !grows(command) {
             return Ok(None);
         }
-        if !self.has_log_room || self.is_flush_blocked() || self.is_quorum_full() {
+        if !self.cluster.condition.has_log_room
+            || self.is_flush_blocked()
+            || self.cluster.is_quorum_full(&self.raft)
+        {
             return Err(RequestError::NoSpace);
         }
-        // Beside a CORRUPT alarm the command goes on, to be refused for that when it applies, as in etcd.
+        // With a CORRUPT alarm too, apply rejects the command with that error, as in etcd.
         if self.state.has_alarm(AlarmKind::NoSpace) && !self.state.has_alarm(AlarmKind::Corrupt) {
             return Err(RequestError::NoSpace);
         }
@@ -125,24 +125,13 @@ impl Engine {
         }
     }
 
-    /// With a full disk this member takes no more upon itself than it must: what it has left of its log is for elections and
-    /// for what others decide. A leader would hold up all of them.
-    pub(super) fn on_log_room(&mut self, has_room: bool) {
-        self.has_log_room = has_room;
-        if let Some(to) = self.successor().filter(|_| !has_room) {
-            self.hand_over_for_full_wal(to);
-        }
-    }
-
-    /// The command of a grant: its id, chosen here where the client leaves that to us, and the least TTL that this
-    /// member's election timeout allows.
+    /// Chooses the ID if the client has not, and raises the TTL to the minimum for this member's election timeout.
     pub(super) fn decided_grant(&mut self, grant: LeaseGrantRequest) -> Command {
         let id = if grant.id == LeaseId(0) { self.choose_lease_id() } else { grant.id };
         Command::LeaseGrant { id, ttl_secs: grant.ttl_secs.max(self.config.lease_ttl_secs_min()) }
     }
 
-    /// Positive and free here. Taken elsewhere meanwhile it may be, with odds of one in 2^63 a lease: then the
-    /// grant is refused like any other of a taken id.
+    /// A positive, unused ID. If another member picks the same one, apply rejects the later grant.
     fn choose_lease_id(&mut self) -> LeaseId {
         loop {
             let id = LeaseId((self.random.next_u64() >> 1).cast_signed());
@@ -153,8 +142,7 @@ impl Engine {
     }
 }
 
-/// What a command may add to the state, in bytes, as this member reckons. Whether it can add anything is `grows`, apart
-/// from this: members of two releases may reckon differently, but what `apply` refuses must be the same on all.
+/// Estimates the bytes that a command adds. Releases may differ in this, so apply uses `grows` instead.
 fn cost(command: &Command) -> u64 {
     match command {
         Command::Put(put) => put_cost(&put.key, &put.value),

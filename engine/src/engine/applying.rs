@@ -109,6 +109,10 @@ impl Engine {
         if let Some(member) = member {
             self.on_member_change(member);
         }
+        // The transport recognizes the witness's certificate by the members' names.
+        if matches!(proposal.command, Command::Attributes(_)) && self.cluster.peers.has_witness() {
+            self.tell_members();
+        }
         if let Command::LeaseExpire(_) = &proposal.command {
             probe!(
                 "lease_revoked_by_deposed_leader",

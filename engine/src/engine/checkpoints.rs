@@ -193,11 +193,12 @@ impl Engine {
     pub(super) fn note_checkpoint_progress(&mut self) {
         let is_being_written = self.checkpoints.is_being_written();
         if !is_being_written || self.effects.checkpoint.is_some() {
-            self.health.of(DiskWork::Checkpoint).end(self.now);
+            self.cluster.condition.end(self.now, DiskWork::Checkpoint);
         }
         if is_being_written {
-            self.health.of(DiskWork::Checkpoint).begin(self.now);
+            self.cluster.condition.begin(self.now, DiskWork::Checkpoint);
         }
+        self.note_disk_pressure();
         self.raft.set_congested(is_being_written && self.are_buffers_overfull());
     }
 

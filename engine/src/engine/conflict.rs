@@ -54,7 +54,7 @@ impl Engine {
 
     /// After a restart, this member would let a second history replace the entries that it does not know to be committed.
     pub(super) fn record_commit(&mut self) {
-        if self.has_log_room && !self.is_witness() {
+        if self.cluster.condition.has_log_room && !self.is_witness() {
             self.raft.record_commit();
         }
     }

@@ -6,8 +6,8 @@
 //! knows whose state is right: the leader raises the CORRUPT alarm, and nothing is written until an operator has decided
 //! (etcd's answer to the same).
 //!
-//! Hashes are kept for a while, so that it does not matter who comes to an entry first. Members that are known to run different
-//! releases are not compared, because a release may change what the hash covers.
+//! Hashes are kept for a while, so that it does not matter who comes to an entry first. Members of different releases are compared
+//! too, so what the hash covers may change only with the cluster version.
 
 use super::Engine;
 use crate::effects::Diverged;
@@ -90,17 +90,12 @@ impl Engine {
         let others = members.keys().copied();
         let others = others.filter(|id| is_member && *id != self.config.member && self.is_compared(*id));
         for other in others.collect::<Vec<_>>() {
-            let message = self.address(other, PeerBody::StateHash { index, hash });
-            self.effects.send.push(message);
+            self.send(other, PeerBody::StateHash { index, hash });
         }
     }
 
     fn is_compared(&self, member: MemberId) -> bool {
-        let member = self.state.members().get(&member);
-        // Two histories may each lack the entry in which the other's member published its release.
-        let is_alike = |release| release == self.config.release;
-        member.is_some_and(|member| member.release.is_none_or(is_alike) && !member.id.is_witness())
-            && !self.is_witness()
+        !member.is_witness() && !self.is_witness()
     }
 
     /// Another member tells its own.
@@ -113,8 +108,7 @@ impl Engine {
         let Some(own) = told.get(&self.config.member).copied().filter(|_| is_news) else { return };
         // It comes there late, and may have missed what it was told.
         if self.now.ms_since(self.told_hashes.newest_at) >= self.config.election_timeout_ms {
-            let message = self.address(from, PeerBody::StateHash { index, hash: own });
-            self.effects.send.push(message);
+            self.send(from, PeerBody::StateHash { index, hash: own });
         }
         self.compare_hashes(index);
     }
@@ -153,7 +147,8 @@ impl Engine {
             }
             return;
         }
-        let may_tell = |voter: &&MemberId| self.is_heard(**voter) && self.is_compared(**voter);
+        let may_tell =
+            |voter: &&MemberId| self.cluster.peers.is_alive(self.now, **voter) && self.is_compared(**voter);
         let all_told = voters.iter().filter(may_tell).all(|voter| told.contains_key(voter));
         if self.raft.is_leader() && all_told && !self.state.has_alarm(AlarmKind::Corrupt) {
             self.refuse(

@@ -1,32 +1,31 @@
-//! Who leads, and what it means for this member: what it gains by leading, what it must wait for, and what it gives back.
+//! Reacts to leader changes, and tracks the transfers that a shutdown or a client waits for.
 //!
-//! A member that has won an election *leads*: it proposes, and answers questions for a read index. Only once an entry
-//! of its own term was applied does it know all that earlier leaders committed (raft §5.4.2, §8): then it has
-//! *committed in its term*, and only then has leases' deadlines and answers questions about them. A member that does
-//! not lead any more gives back what only a leader can answer.
+//! A new leader knows everything that earlier leaders committed only once it has applied an entry of its own term (Raft §5.4.2, §8).
+//! Only then does it track lease deadlines and answer lease requests. A deposed leader rejects the requests that need a leader.
 
 use super::Engine;
 use super::pending::WaitsFor;
 use super::reads::{Asker, WaitingRead};
+use crate::cluster::Role;
 use crate::ids::{MemberId, RequestId};
 use crate::request::{Caller, RequestError, Response};
 use crate::time::Time;
 
-/// What was last seen of who leads, to notice changes.
+/// The leader and term of the last turn.
 #[derive(Debug, Default)]
 pub(super) struct Leadership {
     term: u64,
     leader: Option<MemberId>,
     is_leader: bool,
-    /// This member leads, and an entry of its own term was applied: all that earlier leaders committed is too.
+    /// This member leads, and has applied an entry of its own term.
     pub(super) committed_in_term: bool,
     /// When a leader was last lost.
     lost_at: Option<Time>,
-    /// Leadership is being transferred until then.
+    /// The deadline of the transfer before a shutdown.
     pub(super) transfer_until: Option<Time>,
-    /// Since when it is so.
+    /// When the leader or the term last changed.
     pub(super) since: Time,
-    /// This leader is to be removed, and tried to hand leadership on before.
+    /// This leader is to be removed, and has already tried to hand over.
     pub(super) was_handed_over: bool,
     /// Requests that wait for a member to lead.
     moves: Vec<(RequestId, MemberId)>,
@@ -47,6 +46,8 @@ impl Engine {
         if (before.term, before.leader, before.is_leader) == (term, leader, is_leader) {
             return;
         }
+        // I25
+        assert!(!(is_leader && self.is_witness()), "a witness leads in term {term}");
         let has_lost_leader = before.leader.is_some() && before.leader != leader;
         probe!("term_of_ten", term >= 10);
         let lost_at = if has_lost_leader { Some(self.now) } else { before.lost_at };
@@ -66,26 +67,26 @@ impl Engine {
             was_handed_over: false,
             moves: std::mem::take(&mut self.leadership.moves),
         };
-        self.health.leader_changed();
+        self.cluster.leader_changed(self.now);
         if was_leader {
             probe!("leader_deposed");
             self.step_down();
         }
         if leader.is_some() {
-            // Whatever the last leader did with them, this one is asked.
+            // The previous leader may have dropped the pending requests.
             self.proposals.clear();
             self.send_again(0);
             self.reads.leader_changed();
         }
         if is_leader {
             self.take_over_lease_questions();
-            if self.health.is_degraded {
+            if self.cluster.condition.is_degraded {
                 self.raft.continue_degraded();
             }
         }
     }
 
-    /// What only a leader can answer goes back to who asked; what others forwarded here they forward again.
+    /// Rejects the requests that need a leader. Followers resend their forwarded commands by themselves.
     fn step_down(&mut self) {
         probe!("leader_deposed_with_commands_queued", self.proposals.len() > 0);
         self.proposals.clear();
@@ -108,15 +109,14 @@ impl Engine {
         self.give_up_leases();
     }
 
-    /// Questions about leases that this member's clients asked before it led.
+    /// Serves the lease requests that this member's clients sent before it led.
     fn take_over_lease_questions(&mut self) {
         for (id, caller, request) in self.pending.take_unsent_lease_requests(self.now, self.now) {
             self.reads.push(WaitingRead::Lease(Asker::Client(id), caller, request));
         }
     }
 
-    /// An entry of this term was applied. Where it is this leader's own, it knows now all that may be committed, and
-    /// the deadlines of leases are its own to keep.
+    /// Called with the term of each applied entry. A leader starts tracking lease deadlines at the first of its own.
     pub(super) fn note_committed_term(&mut self, term: u64) {
         if self.raft.is_leader() && term == self.raft.term() && !self.leadership.committed_in_term {
             self.leadership.committed_in_term = true;
@@ -127,10 +127,10 @@ impl Engine {
     /// Begins to transfer leadership to the best of the others, if this member leads and there is one.
     pub(super) fn transfer_leadership(&mut self) {
         self.record_commit();
-        let until = match self.successor() {
+        let until = match self.cluster.successor(self.now, &self.raft) {
             Some(to) => {
                 probe!("leadership_transferred_on_stop");
-                self.raft.transfer_leader(to);
+                self.transfer_to(to);
                 self.now.plus_ms(self.config.election_timeout_ms)
             }
             None => self.now,
@@ -138,7 +138,7 @@ impl Engine {
         self.leadership.transfer_until = Some(until);
     }
 
-    /// Says so once leadership is elsewhere, or could not be transferred in time.
+    /// Reports that the transfer before a shutdown has succeeded or timed out.
     pub(super) fn finish_transfer(&mut self) {
         if let Some(until) = self.leadership.transfer_until
             && (!self.raft.is_leader() || self.now >= until)
@@ -154,25 +154,19 @@ impl Engine {
         let refusal = match self.state.authorize_administrator(caller) {
             Err(refusal) => refusal,
             Ok(()) if !self.raft.is_leader() => RequestError::NotLeader,
-            Ok(())
-                if self
-                    .state
-                    .members()
-                    .get(&to)
-                    .is_none_or(|member| member.is_learner || to.is_witness()) =>
-            {
+            Ok(()) if !self.state.members().get(&to).is_some_and(|member| Role::of(member).may_lead()) => {
                 RequestError::BadLeaderTransferee
             }
             Ok(()) => {
                 self.wait_for(id, WaitsFor::Leader);
                 self.leadership.moves.push((id, to));
-                return self.raft.transfer_leader(to);
+                return self.transfer_to(to);
             }
         };
         self.push_reply(id, Err(refusal));
     }
 
-    /// Answers those whose leader leads, and those for whom another does or this one has given it up.
+    /// Answers the MoveLeader requests that have succeeded or failed.
     pub(super) fn finish_moves(&mut self) {
         for (id, to) in std::mem::take(&mut self.leadership.moves) {
             let gave_up = self.raft.is_leader() && self.raft.lead_transferee() != Some(to);

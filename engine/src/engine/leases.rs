@@ -105,8 +105,7 @@ impl Engine {
         match asker {
             Asker::Client(id) => self.on_lease_response(id, response),
             Asker::Member(to, id) => {
-                let message = self.address(to, PeerBody::LeaseResponse { id, response });
-                self.effects.send.push(message);
+                self.send(to, PeerBody::LeaseResponse { id, response });
             }
         }
     }

@@ -1,16 +1,15 @@
-//! Changes of members: what only a leader knows of whether one may be made, and what follows once it was.
+//! The leader's checks of a membership change, and the effects of an applied one.
 //!
-//! What every member knows alike is decided where the change is applied (`state::membership`). A leader looks at what is
-//! not in the state first: whom it hears, and how far a learner is. What it refuses it tells through the log, under the
-//! id of the command: who asks hears of it once, and no later leader proposes the change after all.
+//! Checks of the replicated state run at apply (`state::membership`). The leader first checks liveness and a learner's progress. It
+//! logs a rejection under the command's ID, so that the client gets one answer and no later leader proposes the change.
 //!
-//! A leader that is to be removed hands leadership on first, and its successor proposes the change. Where that fails it
-//! proposes its own removal, and steps down with it. The others may not know yet that the entry is committed, and need
-//! its vote to elect one of them, and its log to commit anything: with two members, nobody can go on without it. So a removed
-//! member ends, and tells its clients that it was removed, only once others know. After that its machine may be gone.
+//! A leader that is to be removed hands over first. If that fails, it proposes its own removal and steps down. The others may not
+//! know yet that the entry is committed, and may need its vote and its log. A removed member therefore answers its clients and exits
+//! only once another voter knows of the removal.
 
 use super::Engine;
 use super::pending::WaitsFor;
+use crate::cluster::{Rejection, Role};
 use crate::command::{self, Command, EntryBuilder, LeaderRefusal, Proposal};
 use crate::ids::{MemberId, RequestId};
 use crate::membership::{Member, MembershipChange};
@@ -23,14 +22,14 @@ use crate::time::Time;
 /// How near to its leader's log a learner must be to be promoted, in percent (etcd's `readyPercentThreshold`).
 const LEARNER_READY_PERCENT: u64 = 90;
 
-/// The end of a member that was removed.
+/// The progress of this member's own removal.
 #[derive(Debug, Default)]
 pub(super) struct Departure {
-    /// When it heard of that.
+    /// When it learned of the removal.
     since: Option<Time>,
-    /// Somebody goes on without it.
+    /// Another voter knows that the removal is committed.
     others_know: bool,
-    /// Clients that asked this member for it, and who is left.
+    /// The requests that wait for that, with the remaining members.
     unanswered: Vec<(RequestId, Vec<Member>)>,
     is_told: bool,
 }
@@ -38,10 +37,11 @@ pub(super) struct Departure {
 /// What a leader does with a change that it is asked to propose.
 enum Verdict {
     Propose,
-    Refuse(LeaderRefusal),
+    LearnerNotReady,
+    Unhealthy(Rejection),
     /// It has not led for long enough to know.
     Later,
-    /// It is about this leader.
+    /// The change removes this leader.
     HandOver(MemberId),
 }
 
@@ -71,18 +71,16 @@ impl Engine {
                     }
                     self.proposals.take_change();
                 }
-                Verdict::Refuse(refusal) => {
-                    self.proposals.take_change();
-                    probe!("change_refused_by_leader");
-                    self.leadership.was_handed_over &= !self.has_witness();
-                    let command = Command::MembershipRefused(refusal);
-                    self.propose_instead(&Proposal { command, ..proposal });
+                Verdict::LearnerNotReady => self.reject_change(proposal, LeaderRefusal::LearnerNotReady),
+                Verdict::Unhealthy(rejection) => {
+                    self.rejection = Some(rejection);
+                    self.reject_change(proposal, LeaderRefusal::Unhealthy);
                 }
                 Verdict::Later => {
                     self.proposals.is_change_deferred = true;
                     return;
                 }
-                // The others first: of two leaders that are to go, each would hand leadership to the other, for ever.
+                // Other changes go first, or two members that are both to be removed would hand over to each other forever.
                 Verdict::HandOver(_) if postponed + 1 < self.proposals.changes_waiting() => {
                     postponed += 1;
                     self.proposals.postpone_change();
@@ -90,10 +88,17 @@ impl Engine {
                 Verdict::HandOver(to) => {
                     probe!("leadership_left_to_successor");
                     self.leadership.was_handed_over = true;
-                    return self.raft.transfer_leader(to);
+                    return self.transfer_to(to);
                 }
             }
         }
+    }
+
+    fn reject_change(&mut self, proposal: Proposal, refusal: LeaderRefusal) {
+        self.proposals.take_change();
+        probe!("change_refused_by_leader");
+        self.leadership.was_handed_over &= !self.cluster.peers.has_witness();
+        self.propose_instead(&Proposal { command: Command::MembershipRefused(refusal), ..proposal });
     }
 
     fn decide_change(&self, command: &Command) -> Verdict {
@@ -101,35 +106,39 @@ impl Engine {
             unreachable!("{command:?} waits among changes of members")
         };
         if let Some(old) = self.replaced_by(change) {
-            return if self.is_silent(old) {
-                Verdict::Propose
-            } else {
-                Verdict::Refuse(LeaderRefusal::Unhealthy)
+            // An operator may have removed the old member since the request was made, and then it stays out.
+            let has_place = [old, change.member()].iter().any(|id| self.state.members().contains_key(id));
+            return match has_place {
+                true if self.cluster.peers.is_silent(self.now, old) => Verdict::Propose,
+                true => Verdict::Unhealthy(Rejection::NotSilent(old)),
+                false => Verdict::Unhealthy(Rejection::AlreadyRemoved(old)),
             };
         }
-        if !self.admits_witness(change) {
-            return Verdict::Refuse(LeaderRefusal::Unhealthy);
+        if let Err(rejection) = self.admit_witness(change) {
+            return Verdict::Unhealthy(rejection);
         }
         if matches!(change, MembershipChange::Promote(learner) if !self.is_ready_to_vote(*learner)) {
-            return Verdict::Refuse(LeaderRefusal::LearnerNotReady);
+            return Verdict::LearnerNotReady;
         }
         // With a witness, the leader may have the only copy of the newest writes. Only a successor can remove it.
         let is_own_removal = *change == MembershipChange::Remove(self.config.member);
-        let needs_successor = is_own_removal && self.has_witness();
+        let needs_successor = is_own_removal && self.cluster.peers.has_witness();
         if !needs_successor && self.state.keeps_quorum(change, *rules).is_err() {
-            // Refused where it is applied, by all members alike.
+            // Every member rejects it at apply.
             return Verdict::Propose;
         }
         if rules.is_strict && !self.stays_healthy(change) {
             let knows_all = self.leadership.since.plus_ms(self.config.election_timeout_ms) <= self.now;
-            return if knows_all { Verdict::Refuse(LeaderRefusal::Unhealthy) } else { Verdict::Later };
+            return if knows_all { Verdict::Unhealthy(Rejection::NoQuorum) } else { Verdict::Later };
         }
         if needs_successor {
-            let successor =
-                self.successor().filter(|to| self.is_heard(*to) && !self.leadership.was_handed_over);
-            return successor.map_or(Verdict::Refuse(LeaderRefusal::Unhealthy), Verdict::HandOver);
+            let successor = self
+                .cluster
+                .successor(self.now, &self.raft)
+                .filter(|to| self.cluster.peers.is_alive(self.now, *to) && !self.leadership.was_handed_over);
+            return successor.map_or(Verdict::Unhealthy(Rejection::NoSuccessor), Verdict::HandOver);
         }
-        match self.successor() {
+        match self.cluster.successor(self.now, &self.raft) {
             Some(to) if is_own_removal && !self.leadership.was_handed_over => Verdict::HandOver(to),
             _ => Verdict::Propose,
         }
@@ -139,12 +148,12 @@ impl Engine {
         self.raft.has_of_log(learner).is_none_or(|(has, all)| has * 100 >= all * LEARNER_READY_PERCENT)
     }
 
-    /// Whether this leader hears a quorum of those that would vote; a new member has yet to start. One that is not heard
-    /// can always be removed. etcd counts those that it has been connected to for five seconds.
+    /// Whether a quorum of the voters after the change is working; a new member has yet to start. A failed member can always be
+    /// removed. etcd counts the members that it has been connected to for five seconds.
     fn stays_healthy(&self, change: &MembershipChange) -> bool {
         let voters = meta_of(&self.state).voters;
         let knows_others = self.started_at.plus_ms(self.config.healthy_after_ms) <= self.now;
-        let is_working = |voter: MemberId| self.is_heard(voter) && !self.has_hung_wal(voter);
+        let is_working = |voter: MemberId| self.cluster.peers.is_working(self.now, voter);
         let is_healthy = |voter: MemberId| voter == self.config.member || (knows_others && is_working(voter));
         let heard = voters.iter().filter(|voter| is_healthy(**voter)).count();
         match change {
@@ -158,13 +167,6 @@ impl Engine {
         }
     }
 
-    /// Lately, or it is this member.
-    pub(super) fn is_heard(&self, member: MemberId) -> bool {
-        let heard_at = self.heard_at.get(&member);
-        member == self.config.member
-            || heard_at.is_some_and(|at| at.plus_ms(self.config.election_timeout_ms) > self.now)
-    }
-
     /// A member was added, removed, promoted or moved.
     pub(super) fn on_member_change(&mut self, id: MemberId) {
         let standing = match self.state.members().get(&id) {
@@ -175,13 +177,13 @@ impl Engine {
         self.raft.member_is(id, standing);
         // `detcd convert` finds a witness in the newest manifest.
         self.checkpoints.wanted(u8::from(id.is_witness()));
-        self.heard_at.retain(|heard, _| self.state.members().contains_key(heard));
         self.tell_members();
         self.note_departure();
     }
 
-    /// Who is to be reached, and where.
+    /// Publishes the membership to the coordinator and the transport.
     pub(super) fn tell_members(&mut self) {
+        self.cluster.peers.set_members(self.state.members());
         self.effects.members = Some(self.state.members().values().cloned().collect());
     }
 
@@ -192,30 +194,27 @@ impl Engine {
         }
         self.backoff.membership = self.now.plus_ms(self.config.election_timeout_ms);
         let me = self.config.member;
-        let has_vote =
-            self.state.members().get(&me).is_some_and(|me| !me.is_learner) && !self.state.is_joining();
-        if has_vote && !self.is_witness() || self.raft.leader_heard().is_some() || self.departure.others_know
-        {
+        let campaigns = self.state.members().get(&me).is_some_and(|me| Role::of(me).may_lead())
+            && !self.state.is_joining();
+        if campaigns || self.raft.leader_heard().is_some() || self.departure.others_know {
             return;
         }
-        let others: Vec<MemberId> = self.state.members().keys().copied().filter(|id| *id != me).collect();
-        for other in others {
-            let message = self.address(other, PeerBody::HearsNoLeader);
-            self.effects.send.push(message);
+        for other in self.cluster.peers.ids(|_| true) {
+            self.send(other, PeerBody::HearsNoLeader);
         }
     }
 
-    /// This member may not be one any more.
+    /// Checks whether this member was removed.
     pub(super) fn note_departure(&mut self) {
         let me = self.config.member;
         if !self.state.is_joining() && !self.state.members().contains_key(&me) {
             self.departure.since.get_or_insert(self.now);
-            // That it is committed, this member has from its leader, if it did not lead itself.
+            // A follower has learned of the commit from its leader.
             self.departure.others_know |= self.raft.leader().is_some_and(|leader| leader != me);
         }
     }
 
-    /// A change of members that was asked for here was applied.
+    /// Answers a membership request that was applied.
     pub(super) fn answer_change(&mut self, id: RequestId, members: Vec<Member>) {
         if self.departure.since.is_some() && !self.departure.others_know {
             self.pending.change(id, WaitsFor::Others);
@@ -229,7 +228,7 @@ impl Engine {
     pub(super) fn on_removed(&mut self, from: MemberId) {
         let led_until_then = self.departure.since.is_some() && !self.departure.others_know;
         if led_until_then && self.state.members().get(&from).is_some_and(|from| from.is_learner) {
-            // That one elects nobody: those who vote may still wait for this member.
+            // The voters may still need this member's vote.
             return;
         }
         self.departure.since.get_or_insert(self.now);
@@ -237,7 +236,7 @@ impl Engine {
         for (id, members) in std::mem::take(&mut self.departure.unanswered) {
             self.reply(id, Ok(Response::MemberList(members)));
         }
-        // The entry may never come here: whoever asked this member for its own removal learns of it by this.
+        // The entry may never arrive, so this also answers the requests for this member's removal.
         let removal = MembershipChange::Remove(self.config.member);
         for (id, command) in self.pending.changes_of_members() {
             let proposal = command::decode(command).expect("a command of this member's own");
@@ -249,8 +248,7 @@ impl Engine {
         }
     }
 
-    /// The process of a removed member ends once others go on without it, however late that is, and its clients have had time to
-    /// get their answers. Looked at with each tick.
+    /// A removed member exits once another voter knows of the removal, and its clients have had time to get their responses.
     pub(super) fn depart(&mut self) {
         let Some(since) = self.departure.since.filter(|_| !self.departure.is_told) else { return };
         if self.departure.others_know && since.plus_ms(self.config.election_timeout_ms) <= self.now {

@@ -1,10 +1,11 @@
-//! What becomes of another member's message.
+//! Checks the sender of a peer message, and dispatches it.
 
 use super::Engine;
 use super::reads::{Asker, WaitingRead};
 use crate::command::{self, Command, Proposal};
 use crate::effects::{LogLost, SnapshotVerdict};
 use crate::ids::{CommandId, Incarnation, MemberId};
+use crate::peer_message::Message::{self, Plain};
 use crate::peer_message::{PeerBody, PeerMessage};
 use crate::raft::{RaftMessage, StepRefused};
 use crate::request::RequestError;
@@ -32,53 +33,59 @@ impl Engine {
             // After a restart, a hash precedes the pre-vote, which may show that the sender must stay.
             let is_answered = !matches!(message.body, PeerBody::Removed | PeerBody::StateHash { .. });
             if self.state.removed().contains(&from) && is_answered {
-                let told = self.address(from, PeerBody::Removed);
-                self.effects.send.push(told);
+                self.send(from, PeerBody::Removed);
             }
             probe!("sender_refused");
             return self.refuse(from, reason);
         }
-        self.heard_at.insert(from, self.now);
-        if let Some((attempt, term)) = message.body.as_read_index_in_term() {
-            return self.on_read_index(from, attempt, Some(term));
-        }
-        let is_health = message.body.is_health();
-        match message.body {
-            PeerBody::Raft(message) => self.on_raft(from, message),
-            PeerBody::CancelForward { numbers, .. } if is_health => {
-                if !self.on_standby_message(from, &numbers) {
-                    self.on_health_message(from, &numbers);
-                }
+        self.cluster.peers.heard(self.now, from);
+        let Some(message) = Message::decode(message.body, self.config.member) else { return };
+        match message {
+            Message::Probe(probe) => {
+                self.reads.announced_term = self.reads.announced_term.max(probe.leader_term);
+                self.coordinate(|cluster, now, raft| cluster.on_probe(now, raft, from, probe));
             }
-            PeerBody::Forward(pieces) if self.is_witness() => {
+            Message::Report(report) => {
+                self.coordinate(|cluster, now, raft| cluster.on_report(now, raft, from, report));
+            }
+            Message::ReadIndexInTerm { attempt, term } => self.on_read_index(from, attempt, Some(term)),
+            Message::StandbyHolding(_) if self.standby.is_none() => self.send(from, Message::StandbyEnded),
+            Message::StandbyHolding(released) => self.release(released),
+            Message::StandbyEnded => self.end_standby(),
+            Message::Roster(pieces) => {
                 if let Err(reason) = self.on_roster(from, &pieces) {
                     self.refuse(from, reason);
                 }
             }
-            PeerBody::Forward(commands) => self.on_forward(from, commands),
-            PeerBody::CancelForward { boot, numbers } => {
+            Plain(PeerBody::Raft(message)) => self.on_raft(from, message),
+            Plain(PeerBody::Forward(commands)) => self.on_forward(from, commands),
+            Plain(PeerBody::CancelForward { boot, numbers }) => {
                 for number in numbers {
                     probe!("forward_cancelled");
                     self.proposals.forget(CommandId { member: from, boot, number });
                 }
             }
-            PeerBody::ReadIndex { attempt } => self.on_read_index(from, attempt, None),
-            PeerBody::ReadIndexReply { attempt, index } => self.on_read_index_reply(attempt, index),
-            PeerBody::LeaseRequest { id, caller, request } => {
+            Plain(PeerBody::ReadIndex { attempt }) => self.on_read_index(from, attempt, None),
+            Plain(PeerBody::ReadIndexReply { attempt, index }) => self.on_read_index_reply(attempt, index),
+            Plain(PeerBody::LeaseRequest { id, caller, request }) => {
                 if self.raft.is_leader() {
                     self.reads.push(WaitingRead::Lease(Asker::Member(from, id), caller, request));
                 } else {
                     self.tell_about_lease(Asker::Member(from, id), Err(RequestError::NotLeader));
                 }
             }
-            PeerBody::LeaseResponse { id, response } => self.on_lease_response(id, response),
-            PeerBody::Removed => self.on_removed(from),
-            PeerBody::HearsNoLeader => {}
-            PeerBody::StateHash { index, hash } => self.on_state_hash(from, index, hash),
+            Plain(PeerBody::LeaseResponse { id, response }) => self.on_lease_response(id, response),
+            Plain(PeerBody::Removed) => self.on_removed(from),
+            Plain(PeerBody::HearsNoLeader) => {}
+            Plain(PeerBody::StateHash { index, hash }) => self.on_state_hash(from, index, hash),
         }
     }
 
     fn on_raft(&mut self, from: MemberId, mut message: RaftMessage) {
+        // First, because a second history may also be of a later release.
+        if let Err(reason) = self.check_history(from, &message) {
+            return self.refuse(from, reason);
+        }
         if let Err(too_new) = self.check_readable(&message.entries) {
             if message.index <= self.raft.last_index() {
                 return self.refuse(from, too_new.to_string());
@@ -88,9 +95,6 @@ impl Engine {
         }
         if from.is_witness() {
             self.note_witness_vote(&message);
-        }
-        if let Err(reason) = self.check_history(from, &message) {
-            return self.refuse(from, reason);
         }
         if let Err(refused) = self.raft.step(from, message) {
             probe!("message_refused");
@@ -113,6 +117,9 @@ impl Engine {
     /// Rejects a message from or for a directory other than the one that the cluster has recorded for that member. The transport has
     /// already rejected frames of another cluster, or for another member.
     fn check_sender(&self, message: &PeerMessage) -> Result<(), String> {
+        if message.exceeds_witness_role() {
+            return Err(format!("witness {} sent a message that only a data member may send", message.from));
+        }
         if let Some(meant) = message.to_incarnation.filter(|meant| *meant != self.config.incarnation) {
             return Err(format!(
                 "member {} expects this member to have data directory incarnation {meant}, but it has {}: this \
@@ -165,9 +172,8 @@ impl Engine {
         }
     }
 
-    /// The incarnation that an entry names which is not applied here: after a start the log says less of what is
-    /// committed than the others know. Should the entry never be committed, this member follows whoever was elected
-    /// without it; but it was written by a directory that may have voted, so no other directory votes in its place.
+    /// The incarnation in an unapplied entry. After a start, this member may not know that the entry is committed. Even if it never
+    /// is, its directory may have voted, so no other directory may vote under that ID.
     fn incarnation_in_log(&self, member: MemberId) -> Option<Incarnation> {
         let entries = self.raft.entries_from(self.state.applied().0 + 1).into_iter();
         let proposals = entries.flat_map(|entry| command::decode_entry(entry.data).unwrap_or_default());
@@ -182,7 +188,7 @@ impl Engine {
         self.effects.refused.push((from, reason));
     }
 
-    /// Another member's clients ask for these. A member that does not lead drops them: they are sent again.
+    /// Queues forwarded commands. A member that does not lead drops them, and the sender retries.
     fn on_forward(&mut self, from: MemberId, commands: Vec<Bytes>) {
         if !self.raft.is_leader() {
             probe!("forward_dropped");
@@ -203,21 +209,20 @@ impl Engine {
         }
     }
 
-    /// One that was applied comes again from a member that has yet to apply it, and learns the outcome then.
+    /// A lagging sender may repeat an applied command. It learns the outcome when it applies the entry.
     fn take_forwarded(&mut self, proposal: &Proposal, command: &[u8]) {
         if self.state.was_applied(proposal.id) {
             probe!("forward_already_applied");
             return;
         }
-        // The frame it came in is a buffer of its own, but of many commands.
+        // The copy avoids retaining the whole frame.
         self.proposals.push_forwarded(proposal, self.now, Bytes::copy_from_slice(command));
     }
 
-    /// Whether the state that this message announces may come in. To be asked before the first byte of it is stored:
-    /// what a stranger sends takes neither memory nor disk.
+    /// Whether the announced snapshot may be received. Call it before storing any of it, so that a non-member uses no memory or disk.
     ///
     /// # Errors
-    /// Why not, for the log.
+    /// The reason, for the log.
     pub fn admits_snapshot(&self, announcement: &PeerMessage) -> Result<(), String> {
         self.check_sender(announcement)?;
         let PeerBody::Raft(message) = &announcement.body else {
@@ -231,7 +236,7 @@ impl Engine {
         let place = self.effects.received.len();
         match self.try_install(&received) {
             Ok(()) => {
-                // Until raft says that it takes it.
+                // Replaced if Raft installs it.
                 self.effects.received.push(SnapshotVerdict::NotNeeded);
                 self.received.push((place, received));
             }
@@ -255,12 +260,12 @@ impl Engine {
                  {meta:?}, announced as {announced:?}"
             ));
         }
-        self.check_readable_state(&received.state).map_err(|too_new| too_new.to_string())?;
         let from = received.message.from;
         if meta.index > self.state.applied().0 {
             self.compare_snapshot(from, &received.state);
         }
         self.check_history(from, announcement)?;
+        self.check_readable_state(&received.state).map_err(|too_new| too_new.to_string())?;
         self.raft.install(from, announcement.clone()).map_err(|refused| refused.to_string())
     }
 }

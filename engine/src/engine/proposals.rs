@@ -38,11 +38,11 @@ pub(super) struct Proposals {
     /// its commands waits.
     buffer: BytesMut,
     /// Of this member's commands, in this boot.
-    last_number: u64,
+    pub(super) last_number: u64,
     /// The boot in command IDs, if it is above this member's own count.
     adopted_boot: u32,
-    /// Raft took no more at the last try. What changes that (an acknowledgement, a new leader) comes as an input.
-    is_refused: bool,
+    /// The applied index at which Raft rejected the last proposal. Applying entries makes room for more.
+    rejected_at: Option<u64>,
     /// The next change of members was looked at, and waits for time to pass or for an acknowledgement.
     pub(super) is_change_deferred: bool,
     /// The numbers of this member's commands that read large stored values, with their sizes, and the sum of those.
@@ -69,7 +69,7 @@ impl Proposals {
             buffer: BytesMut::with_capacity(BUFFER_BYTES),
             last_number: 0,
             adopted_boot: 0,
-            is_refused: false,
+            rejected_at: None,
             is_change_deferred: false,
             value_reads: VecDeque::new(),
             value_read_bytes: 0,
@@ -214,8 +214,7 @@ impl Engine {
             self.forward(leader);
             for numbers in cancelled.chunks(CANCELLED_AT_ONCE) {
                 let body = PeerBody::CancelForward { boot: self.own_id(0).boot, numbers: numbers.to_vec() };
-                let message = self.address(leader, body);
-                self.effects.send.push(message);
+                self.send(leader, body);
             }
         }
     }
@@ -233,7 +232,7 @@ impl Engine {
         if self.is_catching_up() {
             return false;
         }
-        self.can_propose_more() && !self.proposals.is_refused
+        self.can_propose_more() && self.proposals.rejected_at != Some(self.state.applied().0)
             || self.proposals.next_change().is_some()
                 && self.raft.can_change_members()
                 && !self.proposals.is_change_deferred
@@ -250,7 +249,7 @@ impl Engine {
     }
 
     fn propose_entries(&mut self) {
-        self.proposals.is_refused = false;
+        self.proposals.rejected_at = None;
         for _ in 0..ENTRIES_AT_ONCE {
             if !self.can_propose_more() {
                 return;
@@ -269,7 +268,7 @@ impl Engine {
                 for queued in taken.into_iter().rev() {
                     self.proposals.queue.push_front(queued);
                 }
-                self.proposals.is_refused = true;
+                self.proposals.rejected_at = Some(self.state.applied().0);
                 probe!("proposal_refused_by_raft");
                 return;
             }
@@ -322,8 +321,7 @@ impl Engine {
                 return;
             }
             let commands = taken.into_iter().map(|queued| queued.command.bytes).collect();
-            let message = self.address(leader, PeerBody::Forward(commands));
-            self.effects.send.push(message);
+            self.send(leader, PeerBody::Forward(commands));
         }
     }
 
@@ -348,8 +346,7 @@ impl Engine {
         }
         if let Some(leader) = self.raft.leader().filter(|_| !self.raft.is_leader()) {
             for (id, caller, request) in self.pending.take_unsent_lease_requests(sent_by, self.now) {
-                let message = self.address(leader, PeerBody::LeaseRequest { id, caller, request });
-                self.effects.send.push(message);
+                self.send(leader, PeerBody::LeaseRequest { id, caller, request });
             }
         }
     }

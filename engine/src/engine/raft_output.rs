@@ -13,12 +13,11 @@ impl Engine {
     pub(super) fn take_raft_output(&mut self) {
         let output = self.raft.take_output();
         for (to, message) in output.send {
-            let message = self.address(to, PeerBody::Raft(message));
-            self.effects.send.push(message);
+            self.send(to, PeerBody::Raft(message));
         }
         if let Some(persist) = output.persist {
             if !persist.records.is_empty() {
-                self.health.write_began(self.now, persist.id);
+                self.cluster.condition.write_began(self.now, persist.id);
             }
             let then_send =
                 persist.then_send.into_iter().map(|(to, message)| self.address(to, PeerBody::Raft(message)));
@@ -43,7 +42,7 @@ impl Engine {
         let meta = message.snapshot.clone().expect("raft announces the snapshot that it was given");
         probe!("snapshot_sent");
         assert_eq!(meta.index, self.state.applied().0, "raft announces the state as it is applied now");
-        if self.has_witness() && !self.check_witness_support(to) {
+        if !self.coordinate(|cluster, now, _| cluster.admits_snapshot_for(now, to)) {
             return self.raft.report_snapshot(to, false);
         }
         let message = self.address(to, PeerBody::Raft(message));

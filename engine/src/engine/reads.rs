@@ -12,7 +12,7 @@ use super::Engine;
 use crate::cluster::TWO_HISTORIES;
 use crate::effects::ReadQuery;
 use crate::ids::{LeaseId, MemberId, RequestId};
-use crate::peer_message::{LeaseRequest, PeerBody};
+use crate::peer_message::{LeaseRequest, Message, PeerBody};
 use crate::raft::ReadTicket;
 use crate::release::Release;
 use crate::request::{AlarmKind, AuthRead, Caller, RequestError, Response};
@@ -28,7 +28,7 @@ pub(super) struct Reads {
     /// Confirmed at an index that is not applied yet.
     confirmed: VecDeque<(u64, Vec<WaitingRead>)>,
     /// Number of the last question to a leader; begins with the boot, see `Reads::new`.
-    last_attempt: u64,
+    pub(super) last_attempt: u64,
     /// The latest term whose leader is known to accept requests with a term. Earlier releases ignore them.
     pub(super) announced_term: u64,
 }
@@ -87,7 +87,7 @@ enum Question {
     Leader(u64),
 }
 
-/// Questions to leaders in one boot: at a thousand a second enough for 34 years.
+/// Even after `Setup::numbers_offset`, this lasts 17 years at a thousand attempts per second.
 const ATTEMPTS_PER_BOOT: u64 = 1 << 40;
 
 impl Reads {
@@ -219,11 +219,10 @@ impl Engine {
         self.reads.last_attempt += 1;
         let attempt = self.reads.last_attempt;
         let body = match self.raft.term() {
-            term if term == self.reads.announced_term => PeerBody::read_index_in_term(attempt, term),
+            term if term == self.reads.announced_term => Message::ReadIndexInTerm { attempt, term }.into(),
             _ => PeerBody::ReadIndex { attempt },
         };
-        let message = self.address(leader, body);
-        self.effects.send.push(message);
+        self.send(leader, body);
         attempt
     }
 
@@ -300,8 +299,7 @@ impl Engine {
     }
 
     pub(super) fn answer_read_index(&mut self, to: MemberId, attempt: u64, index: Option<u64>) {
-        let message = self.address(to, PeerBody::ReadIndexReply { attempt, index });
-        self.effects.send.push(message);
+        self.send(to, PeerBody::ReadIndexReply { attempt, index });
     }
 
     /// Serves the reads whose index is applied.

@@ -1,14 +1,12 @@
 //! The leader's part of a member's [replacement](crate::replacement).
 
 use super::Engine;
+use crate::cluster::Rejection;
 use crate::command::Command;
 use crate::ids::MemberId;
 use crate::membership::{ChangeRules, MembershipChange};
 use crate::replacement::Replacement;
-use crate::request::RequestError;
 
-/// In election timeouts: how long a member must be silent before it is replaced.
-const SILENT_TIMEOUTS: u64 = 2;
 /// The new member takes an existing place, so `--max-learners` does not apply.
 const RULES: ChangeRules = ChangeRules { is_strict: true, learners_max: u32::MAX };
 
@@ -20,19 +18,12 @@ impl Engine {
     }
 
     /// The rules of a client's change.
-    pub(super) fn admit_change(&self, change: &MembershipChange) -> Result<ChangeRules, RequestError> {
+    pub(super) fn admit_change(&self, change: &MembershipChange) -> Result<ChangeRules, Rejection> {
         match self.replaced_by(change) {
-            Some(_) if self.is_leader_current() => Ok(RULES),
-            None if self.admits_witness(change) => Ok(self.config.change_rules),
-            _ => Err(RequestError::Unhealthy),
+            Some(_) if self.cluster.leader_supports_replacement(&self.raft) => Ok(RULES),
+            Some(old) => Err(Rejection::OldLeader(old)),
+            None => self.admit_witness(change).map(|()| self.config.change_rules),
         }
-    }
-
-    /// I27: whether this leader has listened for long enough, and not heard the member.
-    pub(super) fn is_silent(&self, member: MemberId) -> bool {
-        let since = self.heard_at.get(&member).copied().unwrap_or_default().max(self.leadership.since);
-        member != self.config.member
-            && self.now.ms_since(since) >= SILENT_TIMEOUTS * self.config.election_timeout_ms
     }
 
     /// Proposes the next step of an unfinished replacement.
@@ -44,9 +35,18 @@ impl Engine {
             return;
         }
         self.backoff.replacement = self.now.plus_ms(self.config.heartbeat_interval_ms);
-        let mut steps =
-            self.state.replacements().unfinished().into_iter().filter_map(|found| self.next_step(found));
-        if let Some(change) = steps.find(|change| self.state.keeps_quorum(change, RULES).is_ok()) {
+        let mut steps = self
+            .state
+            .replacements()
+            .unfinished()
+            .into_iter()
+            .filter_map(|found| Some((found.old, self.next_step(found)?)));
+        if let Some((old, change)) = steps.find(|(_, change)| self.state.keeps_quorum(change, RULES).is_ok())
+        {
+            // I27
+            let evicts =
+                change == MembershipChange::Remove(old) && !self.cluster.peers.is_silent(self.now, old);
+            assert!(!evicts, "member {old} is being replaced although it is not silent");
             self.propose_own(Command::Membership(change, RULES));
         }
     }
@@ -55,15 +55,17 @@ impl Engine {
         let Replacement { old, new, is_promoted } = replacement;
         match self.state.replacements().next_preparation(replacement) {
             Some(MembershipChange::Remove(_))
-                if self.is_heard(old) || self.state.replacements().has_moved(replacement) =>
+                if self.cluster.peers.is_alive(self.now, old)
+                    || self.state.replacements().has_moved(replacement) =>
             {
                 probe!("replacement_cancelled");
                 Some(MembershipChange::Remove(new))
             }
-            Some(MembershipChange::Remove(_)) if !self.is_silent(old) => None,
+            Some(MembershipChange::Remove(_)) if !self.cluster.peers.is_silent(self.now, old) => None,
             Some(change) => Some(change),
             None => {
-                let has_started = self.state.members()[&new].incarnation.is_some() && self.is_heard(new);
+                let has_started = self.state.members()[&new].incarnation.is_some()
+                    && self.cluster.peers.is_alive(self.now, new);
                 let has_caught_up =
                     self.is_ready_to_vote(new) && (new.is_witness() || !self.raft.is_far_behind(new));
                 probe!("replacement_promoted", is_promoted && has_started && has_caught_up);

@@ -7,7 +7,7 @@ use crate::command::{Command, DowngradeStep};
 use crate::effects::{Read, ReadQuery};
 use crate::ids::RequestId;
 use crate::peer_message::LeaseRequest;
-use crate::request::{AlarmKind, AlarmRequest, Caller, DowngradeRequest, Request, Response};
+use crate::request::{AlarmKind, AlarmRequest, Caller, DowngradeRequest, Request, RequestError, Response};
 use crate::txn;
 
 impl Engine {
@@ -80,7 +80,10 @@ impl Engine {
             Request::MemberList { linearizable: _ } => self.read(id, caller, WaitingRead::Members(id)),
             Request::Membership(change) => match self.admit_change(&change) {
                 Ok(rules) => self.propose_request(id, caller, Command::Membership(change, rules)),
-                Err(refusal) => self.push_reply(id, Err(refusal)),
+                Err(rejection) => {
+                    self.rejection = Some(rejection);
+                    self.push_reply(id, Err(RequestError::Unhealthy));
+                }
             },
             Request::MoveLeader(to) => self.move_leader(id, &caller, to),
             Request::Alarm(AlarmRequest::List(kind)) => self.read(id, caller, WaitingRead::Alarms(id, kind)),

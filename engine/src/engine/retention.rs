@@ -39,9 +39,13 @@ impl CatchUpLimit {
 
 impl Engine {
     pub(super) fn update_retention(&mut self) {
+        // The value outlasts this leadership.
+        if self.raft.is_leader() {
+            self.raft.set_needed_after(self.raft.needed_after());
+        }
         let after_index = self.raft.needed_after().max(self.raft.wal_base());
         let bytes_max = match self.catch_up_limit {
-            _ if self.is_disk_full() || self.is_witness() => 0,
+            _ if self.cluster.condition.is_full() || self.is_witness() => 0,
             // The operator's limit replaces the bound, unless a snapshot transfer holds entries beyond it.
             Some(_) if after_index >= self.raft.horizon() => u64::MAX,
             _ => tunable!(

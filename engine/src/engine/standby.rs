@@ -11,10 +11,11 @@
 //! the others when it changes and each election timeout. A member that is not on standby answers that it has ended.
 
 use super::Engine;
-use crate::ids::{LeaseId, MemberId};
+use crate::cluster::Role;
+use crate::ids::LeaseId;
 use crate::input::Input;
 use crate::key_range::KeyRange;
-use crate::peer_message::PeerBody;
+use crate::peer_message::Message;
 use crate::request::{Caller, Request, Txn, TxnOp};
 use crate::time::Time;
 use crate::txn;
@@ -25,10 +26,6 @@ const DURATION_MAX_MS: u64 = 30 * 60_000;
 const RELEASED_MAX: usize = 256;
 /// The leases of a larger range are found through the leases instead of the keys.
 const SCANNED_RECORDS_MAX: usize = 1024;
-
-/// Continue the numbers of `health::message`, whose carrier they share. `HOLDING` is followed by the released leases.
-const HOLDING: u64 = 3;
-const ENDED: u64 = 4;
 
 #[derive(Debug)]
 pub(super) struct Standby {
@@ -128,7 +125,7 @@ impl Engine {
         self.release(seen);
     }
 
-    fn release(&mut self, ids: impl IntoIterator<Item = LeaseId>) {
+    pub(super) fn release(&mut self, ids: impl IntoIterator<Item = LeaseId>) {
         let Some(standby) = &mut self.standby else { return };
         let (leases, count_before) = (&self.state.leases, standby.released.len());
         for id in ids.into_iter().filter(|id| leases.contains(*id)) {
@@ -146,18 +143,17 @@ impl Engine {
         }
     }
 
-    fn end_standby(&mut self) {
+    pub(super) fn end_standby(&mut self) {
         if self.standby.take().is_some() {
             self.state.leases.iter().for_each(|lease| self.deadlines.release(lease.id, self.now));
-            self.tell_others(&[ENDED]);
+            self.tell_others(&Message::StandbyEnded);
         }
     }
 
-    fn tell_others(&mut self, numbers: &[u64]) {
-        let others = self.state.members().keys().filter(|id| **id != self.config.member && !id.is_witness());
-        let messages: Vec<_> =
-            others.map(|id| self.address(*id, PeerBody::health(numbers.to_vec()))).collect();
-        self.effects.send.extend(messages);
+    fn tell_others(&mut self, message: &Message) {
+        for other in self.cluster.peers.ids(Role::holds_data) {
+            self.send(other, message.clone());
+        }
     }
 
     pub(super) fn run_standby_timers(&mut self) {
@@ -168,23 +164,8 @@ impl Engine {
         self.deadlines.hold_due(self.now, |id| standby.holds(id));
         if self.now >= standby.announce_at {
             standby.announce_at = self.now.plus_ms(self.config.election_timeout_ms);
-            let released = standby.released.iter().map(|id| id.0.cast_unsigned());
-            let numbers: Vec<u64> = [HOLDING].into_iter().chain(released).collect();
-            self.tell_others(&numbers);
+            let released = standby.released.iter().copied().collect();
+            self.tell_others(&Message::StandbyHolding(released));
         }
-    }
-
-    /// Returns whether the message was about the standby.
-    pub(super) fn on_standby_message(&mut self, from: MemberId, numbers: &[u64]) -> bool {
-        match numbers {
-            [HOLDING, ..] if self.standby.is_none() => {
-                let ended = self.address(from, PeerBody::health(vec![ENDED]));
-                self.effects.send.push(ended);
-            }
-            [HOLDING, released @ ..] => self.release(released.iter().map(|id| LeaseId(id.cast_signed()))),
-            [ENDED, ..] => self.end_standby(),
-            _ => return false,
-        }
-        true
     }
 }

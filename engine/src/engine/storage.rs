@@ -13,7 +13,7 @@ impl Engine {
         let mut needs_checkpoint = false;
         match event {
             StorageEvent::Loaded(provided) => {
-                self.health.of(DiskWork::Load).end(self.now);
+                self.cluster.condition.end(self.now, DiskWork::Load);
                 self.backlog.provide(provided);
             }
             StorageEvent::LogRead(read) => self.raft.provide_log(self.now, read),
@@ -32,7 +32,7 @@ impl Engine {
                 self.scheduler.index_is_corrupt();
                 needs_checkpoint = true;
             }
-            StorageEvent::Damaged(is_damaged) => self.health.is_damaged = is_damaged,
+            StorageEvent::Damaged(is_damaged) => self.cluster.condition.is_damaged = is_damaged,
             StorageEvent::WalCorrupt => self.raft.wal_truncated(self.raft.last_index()),
         }
         self.checkpoints.wanted(u8::from(needs_checkpoint));
@@ -40,7 +40,7 @@ impl Engine {
 
     fn on_survey(&mut self, survey: Survey) {
         self.raft.wal_truncated(survey.wal_removed_index);
-        self.note_catch_up_read(survey.oldest_catch_up_read);
+        self.cluster.condition.note_catch_up_read(self.now, survey.oldest_catch_up_read);
         self.update_retention();
         self.jobs.extend(self.scheduler.begin_collection(self.now, survey.unused_files).map(Job::Collect));
     }
@@ -49,18 +49,20 @@ impl Engine {
         // The WAL before the checkpoint will be removed, so a buffer that is still sealed would exist only in memory.
         assert!(!self.state.values().has_sealed_buffers(), "checkpoint {index} was written before its flush");
         self.checkpoints.written(index);
+        self.note_disk_pressure();
     }
 
     fn update_files(&mut self, update: FilesUpdate) {
         // Freeing a write buffer takes milliseconds.
         self.garbage.push(self.state.clone());
         self.state.update_files(update);
+        self.note_disk_pressure();
     }
 
     /// Called at the end of a turn.
     pub(super) fn request_storage_jobs(&mut self) {
         if let Some(missing) = self.backlog.take_missing() {
-            self.health.of(DiskWork::Load).begin(self.now);
+            self.cluster.condition.begin(self.now, DiskWork::Load);
             self.jobs.push(Job::Load(missing));
         }
         self.jobs.extend(self.raft.take_log_reads(self.now).into_iter().map(Job::ReadLog));

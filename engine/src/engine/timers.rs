@@ -1,14 +1,14 @@
-//! What time makes due.
+//! Timeouts and periodic work.
 
 use super::Engine;
 use super::pending::{PendingRequest, WaitsFor};
+use crate::cluster::Coordinator;
 use crate::command::Command;
 use crate::membership::MemberAttributes;
 use crate::request::RequestError;
 use crate::time::Time;
 
 impl Engine {
-    /// Everything that is due by now.
     pub(super) fn run_timers(&mut self) {
         self.note_late_heartbeat();
         #[cfg(feature = "simulation")]
@@ -16,7 +16,7 @@ impl Engine {
             // A staged copy would replace the corrupt state.
             !self.backlog.is_staging() && self.state.mvcc.flip_bit(at)
         });
-        self.check_health();
+        self.coordinate(Coordinator::tick);
         self.raft.tick(self.now);
         self.note_leadership();
         while let Some(late) = self.pending.take_expired(self.now) {
@@ -38,7 +38,7 @@ impl Engine {
         self.ask_whether_removed();
         self.note_quiet();
         self.tell_own_hash();
-        let has_leader = self.raft.leader().is_some() && !self.is_left_behind();
+        let has_leader = self.cluster.has_leader(self.now, &self.raft);
         self.watches.leader_seen(self.now, has_leader, self.config.election_timeout_ms);
         if self.conflict.is_some() {
             self.watches.end_streams();
@@ -52,8 +52,7 @@ impl Engine {
         }
     }
 
-    /// More than two intervals between two heartbeats, as etcd counts them: this member was held up, and its followers may
-    /// soon look for another leader.
+    /// Counts a gap of more than two heartbeat intervals, as etcd does.
     fn note_late_heartbeat(&mut self) {
         if self.now.ms_since(self.raft.next_tick_at()) > self.config.heartbeat_interval_ms
             && self.raft.is_leader()
@@ -63,7 +62,7 @@ impl Engine {
         }
     }
 
-    /// When something may be due next.
+    /// The earliest deadline.
     pub(super) fn next_timer(&self) -> Time {
         let tick = self.raft.next_tick_at();
         let others = [
@@ -79,7 +78,7 @@ impl Engine {
         others.into_iter().flatten().fold(tick, Time::min).max(self.now)
     }
 
-    /// Which of etcd's three timeouts this is: after a leader was lost, without hearing one, or plain.
+    /// Chooses among etcd's timeout errors.
     fn timeout_error(&self, late: &PendingRequest) -> RequestError {
         let looked_back = Time::from_ms(late.since.as_ms().saturating_sub(self.config.election_timeout_ms));
         let is_after_loss = self.leadership.was_lost_since(looked_back);
@@ -96,7 +95,7 @@ impl Engine {
         }
     }
 
-    /// Says through the log who this member is, until the log has it.
+    /// Proposes this member's name, URLs, incarnation and release until they are applied.
     fn publish_attributes(&mut self) {
         let Some(me) = self.state.members().get(&self.config.member) else {
             return;

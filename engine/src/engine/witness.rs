@@ -4,11 +4,12 @@
 //! that has only the members. A stale roster is safe, because a witness never counts votes.
 
 use super::Engine;
+use crate::cluster::Rejection;
 use crate::command::{Command, decode_entry};
 use crate::config::Config;
 use crate::ids::MemberId;
 use crate::membership::{Member, MembershipChange};
-use crate::peer_message::PeerBody;
+use crate::peer_message::Message;
 use crate::raft::{EntryKind, RaftMessage, RaftMessageKind};
 use crate::snapshot::{Reader, Writer, meta_of};
 use crate::time::Time;
@@ -39,23 +40,17 @@ impl Engine {
         self.config.member.is_witness()
     }
 
-    pub(super) fn has_witness(&self) -> bool {
-        self.state.members().keys().any(|member| member.is_witness())
-    }
-
     pub(super) fn send_roster(&mut self) {
         let (sent, repeat_at) = &self.roster.sent;
         let is_due = || self.now >= *repeat_at || sent != self.state.members();
-        if !self.leadership.committed_in_term || !self.has_witness() || !is_due() {
+        if !self.leadership.committed_in_term || !self.cluster.peers.has_witness() || !is_due() {
             return;
         }
         self.roster.sent = (self.state.members().clone(), self.now.plus_ms(self.config.election_timeout_ms));
         let mut writer = Writer::new(meta_of(&self.state), self.state.view().for_witness());
         let pieces: Vec<Bytes> = std::iter::from_fn(|| writer.next_piece()).map(Bytes::from).collect();
-        for &witness in self.state.members().keys().filter(|member| member.is_witness()) {
-            // `PeerBody` cannot grow, and no commands are ever forwarded to a witness.
-            let message = self.address(witness, PeerBody::Forward(pieces.clone()));
-            self.effects.send.push(message);
+        for witness in self.cluster.peers.ids(|role| !role.holds_data()) {
+            self.send(witness, Message::Roster(pieces.clone()));
         }
     }
 
@@ -82,9 +77,14 @@ impl Engine {
 
     /// Whether this member may propose or forward the change. A cluster has one witness, and a leader of an earlier release
     /// would send it everything.
-    pub(super) fn admits_witness(&self, change: &MembershipChange) -> bool {
-        !matches!(change, MembershipChange::Add { id, .. } if id.is_witness())
-            || !self.has_witness() && self.all_support_witness()
+    pub(super) fn admit_witness(&self, change: &MembershipChange) -> Result<(), Rejection> {
+        if !matches!(change, MembershipChange::Add { id, .. } if id.is_witness()) {
+            return Ok(());
+        }
+        if self.cluster.peers.has_witness() {
+            return Err(Rejection::SecondWitness);
+        }
+        self.cluster.all_support_witness(&self.raft).then_some(()).ok_or(Rejection::WitnessUnsupported)
     }
 
     /// A member that the witness will not vote for has missed writes. Without a leader, nothing else tells it so.
@@ -96,8 +96,8 @@ impl Engine {
         };
         if response.reject && is_for_the_log && self.raft.leader().is_none() {
             probe!("stale_member_rejected_by_witness");
-            self.health.is_stale = true;
-            self.health.is_degraded |= self.raft.is_only_successor();
+            self.cluster.condition.is_stale = true;
+            self.cluster.condition.is_degraded |= self.raft.is_only_successor();
         }
     }
 
@@ -114,6 +114,6 @@ impl Engine {
         };
         // It proposes no such entry itself, so there is none once it has applied an entry of its own term.
         let is_new_leader = self.raft.is_leader() && !self.leadership.committed_in_term;
-        self.raft.suspend_witness(is_new_leader && self.has_witness() && is_leaving());
+        self.raft.suspend_witness(is_new_leader && self.cluster.peers.has_witness() && is_leaving());
     }
 }

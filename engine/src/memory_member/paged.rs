@@ -5,7 +5,7 @@ use super::{MemoryDisk, MemoryMember, meta_of, read_snapshot};
 use crate::config::Config;
 use crate::effects::{Effects, Read};
 use crate::input::Input;
-use crate::interface::{Event, StorageEvent};
+use crate::interface::{Event, Setup, StorageEvent};
 use crate::mvcc::RecordRef;
 use crate::raft::SnapshotMeta;
 use crate::request::{Reply, RequestError};
@@ -20,7 +20,7 @@ impl MemoryMember {
     /// stubs: read those through `loaded` or `resident_state`.
     pub fn paged(config: Config, meta: &SnapshotMeta, state: &State, limits: Limits) -> MemoryMember {
         let disk = MemoryDisk::new(&config, meta, state, Some(MemoryFiles::default()));
-        MemoryMember { limits, ..MemoryMember::with_disk(config, disk) }
+        MemoryMember { setup: Setup { limits, ..Setup::default() }, ..MemoryMember::with_disk(config, disk) }
     }
 
     /// Passes an event to a running member.
@@ -116,7 +116,7 @@ impl MemoryMember {
         }
         events.push(Input::CheckpointWritten { index }.into());
         if let Some(plan) = cleanup {
-            let updates = files.clean_up(&state, plan, self.limits.buffer_bytes);
+            let updates = files.clean_up(&state, plan, self.setup.limits.buffer_bytes);
             events.extend(updates.into_iter().map(|update| StorageEvent::Rewritten(update).into()));
         }
         self.disk.keep_snapshot(index, write_manifest(meta, state));

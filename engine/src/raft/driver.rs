@@ -37,6 +37,7 @@ mod witness;
 pub use catch_up::LogRead;
 pub use members::Standing;
 pub use output::{Output, PersistRequest};
+pub(crate) use queries::Follower;
 #[doc(hidden)]
 pub use witness::witness_limit;
 
@@ -257,6 +258,9 @@ impl Driver {
         if !matches!(kind, RaftMessageKind::PreVote | RaftMessageKind::Vote) {
             self.witnesses.heard(from);
         }
+        if kind == RaftMessageKind::HeartbeatResponse {
+            self.witnesses.heartbeat_returned(from, &message.context);
+        }
         if from.is_witness()
             && kind == RaftMessageKind::AppendResponse
             && message.reject
@@ -372,6 +376,11 @@ impl Driver {
         if self.is_leader() {
             self.raw.transfer_leader(to.0);
         }
+    }
+
+    /// Tells a follower to campaign at once, for a leader that cannot learn whether it has the whole log. The voters check that.
+    pub(crate) fn urge_campaign(&mut self, to: MemberId) {
+        self.raw.raft.send_timeout_now(to.0);
     }
 
     /// Repeats the request to campaign if a transfer to this member has come that far, and otherwise the entries that it lacks.

@@ -9,11 +9,13 @@ mod terms;
 mod tests;
 mod validate;
 
+pub(crate) use driver::Follower;
 #[doc(hidden)]
 pub use driver::LogRead;
 pub use driver::{Driver, Output, PersistRequest, ReadTicket, Role, Standing};
 pub(crate) use terms::Terms;
 pub use validate::StepRefused;
+pub(crate) use validate::describe_loss;
 #[doc(hidden)]
 pub use validate::proves_loss;
 
@@ -35,7 +37,7 @@ pub struct RaftMessage {
     pub entries: Vec<LogEntry>,
     /// Committed as the sender knows it.
     pub commit: u64,
-    /// Term of the entry at `commit` (raft-rs, commit by vote).
+    /// Term of the entry at `commit`, in election messages and heartbeats. 0 if unknown.
     pub commit_term: u64,
     /// Refused.
     pub reject: bool,

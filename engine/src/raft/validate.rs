@@ -31,7 +31,8 @@ pub enum StepRefused {
     /// member uses its name. Operators must be told; the member must not vote.
     #[error(
         "leader {from} reports index {commit} as committed and stored on this member, but the local Raft log \
-         ends at {last_index}"
+         {}",
+        describe_loss(*commit, *last_index)
     )]
     LogLost {
         /// The leader.
@@ -94,6 +95,14 @@ pub enum StepRefused {
         /// The sender.
         from: MemberId,
     },
+}
+
+/// How a log fails to hold an acknowledged entry.
+pub(crate) fn describe_loss(acknowledged: u64, last_index: u64) -> String {
+    match last_index < acknowledged {
+        true => format!("ends at {last_index}"),
+        false => "has an entry of another term at that index".to_owned(),
+    }
 }
 
 /// What is wrong with a message by itself, whatever the state here.
@@ -190,11 +199,13 @@ pub(super) fn check_snapshot(me: MemberId, message_term: u64, meta: &SnapshotMet
 }
 
 /// I28: a leader's heartbeat commits only what its receiver has acknowledged (docs/raft-rs-hazards.md#lost-entries).
-pub fn proves_loss(heartbeat: &RaftMessage, own_term: u64, last_index: u64) -> bool {
-    heartbeat.term >= own_term && heartbeat.commit > last_index
+/// `term_at_commit` is that of the receiver's entry, which an old image may hold from a deposed leader. Term 0 means unknown.
+pub fn proves_loss(heartbeat: &RaftMessage, own_term: u64, last_index: u64, term_at_commit: u64) -> bool {
+    let is_other_entry = term_at_commit > 0 && ![0, term_at_commit].contains(&heartbeat.commit_term);
+    heartbeat.term >= own_term && (heartbeat.commit > last_index || is_other_entry)
 }
 
-/// What is wrong with a well-formed message at this moment. May soften a message, see `AppendResponse`.
+/// What is wrong with a well-formed message at this moment. May weaken a heartbeat or a rejection.
 pub(super) fn check_here(
     raft: &Raft<LogStore>,
     from: MemberId,
@@ -202,11 +213,9 @@ pub(super) fn check_here(
 ) -> Result<(), StepRefused> {
     let last_index = raft.raft_log.last_index();
     match message.kind {
-        RaftMessageKind::Heartbeat if proves_loss(message, raft.term, last_index) => {
-            Err(StepRefused::LogLost { from, commit: message.commit, last_index })
-        }
+        RaftMessageKind::Heartbeat => check_heartbeat(raft, from, message),
         // An old leader's message changes nothing but the answer; anybody's append is checked by raft-rs.
-        RaftMessageKind::Heartbeat | RaftMessageKind::Append | RaftMessageKind::Snapshot => Ok(()),
+        RaftMessageKind::Append | RaftMessageKind::Snapshot => Ok(()),
         RaftMessageKind::AppendResponse => check_append_response(raft, from, message, last_index),
         RaftMessageKind::Vote
         | RaftMessageKind::VoteResponse
@@ -215,6 +224,24 @@ pub(super) fn check_here(
         | RaftMessageKind::HeartbeatResponse
         | RaftMessageKind::TimeoutNow => Ok(()),
     }
+}
+
+/// raft-rs commits up to a heartbeat's index without comparing any term.
+fn check_heartbeat(
+    raft: &Raft<LogStore>,
+    from: MemberId,
+    message: &mut RaftMessage,
+) -> Result<(), StepRefused> {
+    let (log, commit) = (&raft.raft_log, message.commit);
+    let last_index = log.last_index();
+    if proves_loss(message, raft.term, last_index, log.term(commit).unwrap_or(0)) {
+        return Err(StepRefused::LogLost { from, commit, last_index });
+    }
+    // Earlier releases send no term. Their appends commit what is not yet known to match.
+    if message.commit_term == 0 && log.last_term() != message.term {
+        message.commit = commit.min(log.committed);
+    }
+    Ok(())
 }
 
 /// A leader believes acknowledgements: only what it has can be acknowledged, and what was acknowledged stays.

@@ -13,23 +13,17 @@ use tonic_health::ServingStatus;
 use tonic_health::server::HealthReporter;
 
 const REPORT_INTERVAL: Duration = Duration::from_secs(1);
-const HUNG_READ: Duration = Duration::from_secs(3);
 
-/// Makes the gRPC health service report `NOT_SERVING` while the WAL or a read for apply hangs, so that proxies avoid the member.
+/// Makes the gRPC health service report `NOT_SERVING` while the member cannot serve, so that proxies avoid it.
 pub(crate) async fn report_health(service: Weak<Service>, health: HealthReporter) {
-    let mut was_hung = false;
-    while let Some(is_hung) = service.upgrade().map(|service| is_disk_hung(service.member())) {
-        if std::mem::replace(&mut was_hung, is_hung) != is_hung {
-            let status = if is_hung { ServingStatus::NotServing } else { ServingStatus::Serving };
+    let mut could_serve = true;
+    while let Some(can_serve) = service.upgrade().map(|service| service.member().health().can_serve()) {
+        if std::mem::replace(&mut could_serve, can_serve) != can_serve {
+            let status = if can_serve { ServingStatus::Serving } else { ServingStatus::NotServing };
             health.set_service_status("", status).await;
         }
         tokio::time::sleep(REPORT_INTERVAL).await;
     }
-}
-
-fn is_disk_hung(member: &MemberHandle) -> bool {
-    let tasks = &member.metrics().tasks;
-    tasks.wal_hung_for().is_some() || tasks.value_wait() >= HUNG_READ
 }
 
 /// Reads this member's own state, or, not `serializable`, what the cluster agrees on.

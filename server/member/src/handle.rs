@@ -27,14 +27,14 @@ use crate::storage::value_store::ValueStore;
 use detcd_engine::engine::{Measurements, Status};
 use detcd_engine::ids::{ClusterId, MemberId, StreamId};
 use detcd_engine::input::Input;
-use detcd_engine::interface::Event;
+use detcd_engine::interface::{Event, Health};
 use detcd_engine::membership::Member;
 use detcd_engine::request::{Caller, Reply, Request, RequestError};
 use detcd_engine::state::StateView;
 use detcd_engine::watch::LaggingWatcher;
 use std::collections::BTreeMap;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::{Arc, Mutex, MutexGuard};
 use tokio::sync::oneshot::error::TryRecvError;
 use tokio::sync::{mpsc, oneshot, watch};
 
@@ -72,16 +72,21 @@ pub struct MemberHandle {
     pub(crate) is_application: bool,
 }
 
-/// What client tasks and the main loop share without a lock or a wake-up.
+/// What client tasks and the main loop share without a wake-up.
 #[derive(Debug, Default)]
 pub(crate) struct Flags {
     /// A copy of `Status::is_learner`, which every request checks.
     pub(crate) is_learner: AtomicBool,
     pub(crate) is_on_standby: AtomicBool,
-    /// The member has met a second history.
-    pub(crate) has_conflict: AtomicBool,
+    pub(crate) health: Mutex<Health>,
     /// A client has stopped waiting, so the main loop should look for abandoned requests.
     pub(crate) has_abandoned: AtomicBool,
+}
+
+impl Flags {
+    pub(crate) fn health(&self) -> MutexGuard<'_, Health> {
+        self.health.lock().expect("it is only copied under the lock")
+    }
 }
 
 /// A request, with the channel to its client.
@@ -170,8 +175,13 @@ impl MemberHandle {
         (!state.is_joining()).then(|| state.members().clone())
     }
 
-    pub(crate) fn has_conflict(&self) -> bool {
-        self.flags.has_conflict.load(Ordering::Relaxed)
+    /// This member's own condition.
+    #[doc(hidden)]
+    pub fn health(&self) -> Health {
+        let mut health = *self.flags.health();
+        // The engine learns of damage a turn after the client whose read has failed.
+        health.is_damaged = self.damaged_values() > 0;
+        health
     }
 
     /// Whether the state is known to be that of a new cluster.
@@ -385,7 +395,7 @@ impl MemberHandle {
     /// serializable reads are not stale after a restart. etcd gets the same effect from an entry that it proposes at startup.
     pub async fn serves(&self) -> bool {
         let of_the_process = self.on_behalf_of(Proof::OfTheProcess);
-        while self.reaches(|status| status.is_ready || self.has_conflict()).await {
+        while self.reaches(|status| status.is_ready || self.health().has_conflict).await {
             let latest = Request::MemberList { linearizable: true };
             match of_the_process.request(latest, false).await {
                 // A member that has met a second history rejects every request, which its clients must learn.

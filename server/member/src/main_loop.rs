@@ -208,7 +208,7 @@ impl MainLoop {
         let (state, limits) = (self.engine.state(), self.outlets.store.limits());
         metrics.index_bytes.set(index_bytes(state, &limits).cast_signed());
         let revoked =
-            self.outlets.store.stalls.survey(now, full_index_bytes(state), limits.request_bytes / 4);
+            self.outlets.store.stalls.survey(now, full_index_bytes(state), limits.stalled_reader_bytes);
         if !revoked.is_empty() {
             tracing::warn!(
                 streams = revoked.len(),

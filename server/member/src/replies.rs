@@ -33,8 +33,8 @@ pub(crate) struct Replies {
 }
 
 impl Replies {
-    pub(crate) fn new(member: MemberId, boot: u32) -> Replies {
-        Replies { member, boot, front: 1, ring: VecDeque::new() }
+    pub(crate) fn new(member: MemberId, boot: u32, numbers_offset: u64) -> Replies {
+        Replies { member, boot, front: numbers_offset + 1, ring: VecDeque::new() }
     }
 
     /// A client begins to wait.
@@ -86,7 +86,7 @@ mod tests {
     use super::*;
 
     fn member() -> Replies {
-        Replies::new(MemberId(7), 3)
+        Replies::new(MemberId(7), 3, 0)
     }
 
     #[test]

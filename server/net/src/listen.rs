@@ -62,6 +62,7 @@ impl Drop for SocketFile {
 
 impl Bound {
     /// The address or path that the socket is bound to.
+    #[doc(hidden)]
     pub fn address(&self) -> String {
         match &self.listener {
             Listener::Tcp(listener) => {

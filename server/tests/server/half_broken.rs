@@ -4,6 +4,9 @@ use detcd_testkit::{Cluster, Process, eventually, put};
 use std::path::PathBuf;
 use std::time::Duration;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tonic_health::pb::HealthCheckRequest;
+use tonic_health::pb::health_check_response::ServingStatus;
+use tonic_health::pb::health_client::HealthClient;
 
 /// While this file exists, the member's syncs hang.
 pub(crate) fn switch(member: &Process) -> PathBuf {
@@ -81,11 +84,44 @@ async fn a_member_whose_disk_hangs_is_live_but_not_ready() {
             || async { http_get(member, path).await.contains("check the disk").then_some(()) };
         eventually("the probe to fail", names_the_disk).await;
     }
+    grpc_health_becomes(member, ServingStatus::NotServing).await;
     assert!(http_get(member, "/livez").await.ends_with("ok\n"));
     std::fs::remove_file(switch(member)).unwrap();
     drop(write.await.unwrap());
     eventually("readiness", || async { http_get(member, "/readyz").await.ends_with("ok\n").then_some(()) })
         .await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[cfg_attr(not(target_os = "linux"), ignore = "injects faults with LD_PRELOAD")]
+async fn all_health_endpoints_agree_whether_a_put_can_commit() {
+    let mut cluster = start_with_switches(3).await;
+    let leader = cluster.leader().await;
+    let followers = [1, 2].map(|offset| (leader + offset) % 3);
+    followers.iter().for_each(|place| std::fs::write(switch(&cluster.members[*place]), "").unwrap());
+    let mut kv = cluster.members[leader].kv();
+    tokio::spawn(async move { kv.put(put("key", "value")).await });
+    health_becomes(&cluster.members[leader], false).await;
+
+    followers.iter().for_each(|place| std::fs::remove_file(switch(&cluster.members[*place])).unwrap());
+    health_becomes(&cluster.members[leader], true).await;
+
+    followers.iter().for_each(|place| cluster.members[*place].kill());
+    health_becomes(&cluster.members[leader], false).await;
+}
+
+async fn health_becomes(member: &Process, is_healthy: bool) {
+    grpc_health_becomes(member, if is_healthy { ServingStatus::Serving } else { ServingStatus::NotServing })
+        .await;
+    for path in ["/readyz", "/health"] {
+        let response = http_get(member, path).await;
+        assert_eq!(response.contains(" 200 OK"), is_healthy, "{path}: {response}");
+    }
+    let output = detcd_testkit::detcd()
+        .args(["ctl", "endpoint", "health", "--endpoints", &member.client_url])
+        .output()
+        .unwrap();
+    assert_eq!(output.status.success(), is_healthy, "{output:?}");
 }
 
 /// The test gives up before the election timeout, so only the closed connections can start the election.
@@ -139,4 +175,12 @@ async fn the_proxy_avoids_a_member_whose_disk_hangs_and_sigterm_ends_it() {
     cluster.members[hung].ask_to_stop();
     assert_eq!(cluster.members[hung].ended().await.code(), Some(1));
     cluster.members[hung].has_logged("of the shutdown; check the disk").await;
+}
+
+pub(crate) async fn grpc_health_becomes(member: &Process, expected: ServingStatus) {
+    let is_reported = || async {
+        let response = HealthClient::new(member.channel()).check(HealthCheckRequest::default()).await;
+        (response.unwrap().into_inner().status() == expected).then_some(())
+    };
+    eventually(expected.as_str_name(), is_reported).await;
 }

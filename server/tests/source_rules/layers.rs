@@ -34,8 +34,8 @@ const ENGINE: &[Layer] = &[
         "ids codec key_range release membership replacement mvcc request lease auth command dedup_window txn",
     ),
     ("raft", "time random ids codec config"),
-    ("cluster", "ids membership replacement request raft"),
-    ("peer_message", "ids request raft"),
+    ("peer_message", "time ids request command raft"),
+    ("cluster", "time ids membership replacement config request raft peer_message"),
     (
         "snapshot",
         "ids codec release membership mvcc request lease auth command dedup_window state raft peer_message",
@@ -49,7 +49,7 @@ const ENGINE: &[Layer] = &[
     ("watch", "time ids key_range mvcc"),
     ("input", "ids request peer_message snapshot watch"),
     ("effects", "time ids release membership mvcc request txn state raft peer_message snapshot watch"),
-    ("interface", "ids state raft storage input effects"),
+    ("interface", "ids state raft cluster storage input effects"),
     (
         "engine",
         "simulation time random ids codec key_range release membership replacement config mvcc request lease command txn state raft cluster peer_message snapshot storage wal watch input effects interface",

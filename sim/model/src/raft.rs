@@ -174,11 +174,23 @@ impl Cluster {
     }
 
     fn heartbeat(&self, state: &mut State, leader: usize, to: usize) -> Option<()> {
-        let Node { role: Role::Leader(matched), term, commit, .. } = state.nodes[leader] else { return None };
+        let Node { role: Role::Leader(matched), term, commit, log, .. } = state.nodes[leader] else {
+            return None;
+        };
         (!self.is_undetectable(state, to, Some(term))).then_some(())?;
         let (node, commit) = (&mut state.nodes[to], commit.min(matched[to]));
-        let message = RaftMessage { term: term.into(), commit: commit.into(), ..RaftMessage::default() };
-        if proves_loss(&message, node.term.into(), node.log.last_index.into()) {
+        let message = RaftMessage {
+            term: term.into(),
+            commit: commit.into(),
+            commit_term: log.term_at(commit).into(),
+            ..RaftMessage::default()
+        };
+        if proves_loss(
+            &message,
+            node.term.into(),
+            node.log.last_index.into(),
+            node.log.term_at(commit).into(),
+        ) {
             node.role = Role::Stopped;
             let is_unaware = matches!(state.victim, Victim::Unaware(_)) && to == self.scenario.victim;
             state.violation = (!is_unaware).then_some(Violation::CommittedEntryLost);
@@ -186,6 +198,9 @@ impl Cluster {
         } else {
             node.follow(term);
             node.commit = node.commit.max(commit.min(node.log.last_index));
+            if !log.starts_with(&node.log.up_to(commit)) {
+                state.violation = Some(Violation::CommittedEntryLost);
+            }
         }
         Some(())
     }

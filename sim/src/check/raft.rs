@@ -5,24 +5,20 @@
 //! member restarts after a crash: it must know its term, and have the entry.
 
 mod forgetting;
+mod transport;
 
 pub(crate) use forgetting::{Directory, LogEnd};
+pub use transport::CheckedTransport;
 
 use super::promise::Promise;
-use super::witness;
-use crate::disk::Machine;
+use detcd_engine::command::{Command, Proposal, decode_entry};
 use detcd_engine::effects::Effects;
 use detcd_engine::engine::Status;
-use detcd_engine::ids::MemberId;
-use detcd_engine::membership::{InitialCluster, Member};
+use detcd_engine::ids::{CommandId, MemberId};
+use detcd_engine::membership::{InitialCluster, Member, MembershipChange};
 use detcd_engine::peer_message::{PeerBody, PeerMessage};
-use detcd_engine::raft::{LogRecord, RaftMessage, RaftMessageKind};
-use detcd_engine::simulation::memory;
+use detcd_engine::raft::{LogEntry, LogRecord, RaftMessage, RaftMessageKind};
 use forgetting::Forgetting;
-use server_sim::clock::BoxFuture;
-use server_sim::peer::pb::fetch_request::Wanted;
-use server_sim::peer::pb::{FetchRequest, SnapshotAck, SnapshotChunk};
-use server_sim::peer::{Fetched, PeerInbox, Transport};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex};
 use twox_hash::XxHash3_128;
@@ -48,8 +44,11 @@ struct Inner {
     /// member that has applied none.
     voters: BTreeMap<String, [BTreeSet<MemberId>; 2]>,
     founders: BTreeSet<MemberId>,
+    commands: BTreeMap<CommandId, Command>,
+    /// The removals in any log, with their indexes.
+    removals: Vec<(u64, MemberId)>,
     forgetting: Forgetting,
-    /// Of a member that leads: its term, and what was committed as it began.
+    /// Each leader's term and commit index after its last turn.
     leads: BTreeMap<String, (u64, u64)>,
     /// By leader and member: the leader's term, and up to where it knows that the member has its log.
     known: BTreeMap<(MemberId, MemberId), (u64, u64)>,
@@ -59,6 +58,26 @@ impl Raft {
     /// They vote first.
     pub fn founded_by(&self, cluster: &InitialCluster) {
         self.with(|inner| inner.founders = cluster.members.keys().copied().collect());
+    }
+
+    /// The members that a process starts with. After a repair they are a peer's.
+    pub(super) fn starts_with(&self, name: &str, members: &[Member]) {
+        self.with(|inner| inner.note_voters(name, members));
+    }
+
+    /// A member with a corrupt WAL may forget a failed candidacy after `term`: only that process counted its vote for itself.
+    pub(super) fn forget_candidacies(&self, member: MemberId, name: &str, term: u64) {
+        self.with(|Inner { votes, acknowledged, leaders, sent, .. }| {
+            let has_failed = |of: u64| of > term && leaders.get(&of).is_none_or(|leader| leader != name);
+            votes.retain(|(voter, of), candidate| [*voter, *candidate] != [member; 2] || !has_failed(*of));
+            let own = votes.keys().chain(acknowledged.keys()).filter(|(sender, _)| *sender == member);
+            sent.insert(member, own.map(|(_, of)| *of).max().unwrap_or_default());
+        });
+    }
+
+    /// The members whose removal is in some log, after this index.
+    pub(crate) fn removals_after(&self, index: u64) -> Vec<MemberId> {
+        self.with(|inner| inner.removals.iter().filter(|(at, _)| *at > index).map(|(_, id)| *id).collect())
     }
 
     /// A boot's first turn: what the member read from its disk.
@@ -97,6 +116,11 @@ impl Raft {
             for record in records {
                 let LogRecord::Append { entries, .. } = record else { continue };
                 for entry in entries {
+                    if !inner.entries.contains_key(&(entry.index, entry.term))
+                        && let Err(broken) = inner.note_commands(entry)
+                    {
+                        return Some(broken);
+                    }
                     let hash = XxHash3_128::oneshot(&entry.data);
                     if *inner.entries.entry((entry.index, entry.term)).or_insert(hash) != hash {
                         let how = format!("{name} has another entry {} of term {}", entry.index, entry.term);
@@ -148,6 +172,34 @@ impl Raft {
 }
 
 impl Inner {
+    /// Records the commands that have an effect before they are applied. An ID that names two commands is an error, because
+    /// the client of one would get the outcome of the other.
+    fn note_commands(&mut self, entry: &LogEntry) -> Result<(), String> {
+        for Proposal { id, command, .. } in decode_entry(entry.data.clone()).unwrap_or_default() {
+            match &command {
+                Command::Attributes(own) => {
+                    self.forgetting.incarnations.entry(own.id).or_default().insert(own.incarnation);
+                }
+                Command::Membership(MembershipChange::Remove(id), _) => {
+                    self.removals.push((entry.index, *id))
+                }
+                // It has the ID of the change that it replaces.
+                Command::MembershipRefused(_) => continue,
+                _ => {}
+            }
+            if id.number > 0 && *self.commands.entry(id).or_insert_with(|| command.clone()) != command {
+                return Err(Promise::Once.broken(format!("ID {id:?} was used for two commands")));
+            }
+        }
+        Ok(())
+    }
+
+    fn note_voters(&mut self, name: &str, members: &[Member]) {
+        let before = self.voters.get(name).map_or(&self.founders, |[_, last]| last).clone();
+        let now = members.iter().filter(|member| !member.is_learner).map(|member| member.id).collect();
+        self.voters.insert(name.to_owned(), [before, now]);
+    }
+
     /// A heartbeat says to a member that what it has acknowledged is committed, and so what its leader knows of it. The
     /// messages of a turn are looked at as they are made: some leave once the disk has something, and later ones overtake
     /// them. In what order those of one turn were made does not show.
@@ -174,31 +226,28 @@ impl Inner {
         None
     }
 
-    /// What a leader commits beyond what it began with, others have acknowledged in its term. It may have applied a change of
-    /// who votes in this very turn: before or after that it counted them.
+    /// When a leader advances its commit index, a majority must have acknowledged that index in its term. The same turn may
+    /// apply a membership change, so a majority of the old or the new voters is enough.
     fn commits_alone(&mut self, name: &str, effects: &Effects, status: &Status) -> Option<String> {
+        if let Some(members) = &effects.members {
+            self.note_voters(name, members);
+        }
         let founders = &self.founders;
         let voters =
             self.voters.entry(name.to_owned()).or_insert_with(|| [founders.clone(), founders.clone()]);
-        if let Some(members) = &effects.members {
-            let vote = members.iter().filter(|member| !member.is_learner).map(|member| member.id).collect();
-            *voters = [std::mem::take(&mut voters[1]), vote];
-        }
         let Some(leader) = status.leader.filter(|_| status.is_leader) else {
             self.leads.remove(name);
             return None;
         };
         let Status { term, committed, .. } = *status;
-        let began = self.leads.entry(name.to_owned()).or_insert((term, committed));
-        if began.0 != term {
-            *began = (term, committed);
-        }
+        let previous = self.leads.insert(name.to_owned(), (term, committed));
+        let has_advanced = previous.is_some_and(|(of, index)| of == term && committed > index);
         let has_it = |voter: &&MemberId| {
             **voter == leader
                 || self.acknowledged.get(&(**voter, term)).is_some_and(|index| *index >= committed)
         };
         let is_held = |voters: &BTreeSet<MemberId>| voters.iter().filter(has_it).count() > voters.len() / 2;
-        (committed > began.1 && !voters.iter().any(is_held)).then(|| {
+        (has_advanced && !voters.iter().any(is_held)).then(|| {
             let how =
                 format!("in term {term} {name} has committed {committed}, and the voters are {voters:?}");
             Promise::CommittedByMajority.broken(how)
@@ -237,88 +286,13 @@ impl Inner {
     }
 }
 
-/// A transport to the other members whose messages are checked.
-#[derive(Debug)]
-pub struct CheckedTransport<T> {
-    inner: T,
-    raft: Raft,
-    disk: Option<Machine>,
-}
-
-impl<T> CheckedTransport<T> {
-    /// Checks what is sent over it.
-    pub fn new(inner: T, raft: Raft) -> CheckedTransport<T> {
-        CheckedTransport { inner, raft, disk: None }
-    }
-
-    /// Also checks that the member repairs only faults of this disk or its memory.
-    /// Otherwise repairs would hide bugs of its storage.
-    pub(crate) fn with_disk(self, disk: Machine) -> CheckedTransport<T> {
-        CheckedTransport { disk: Some(disk), ..self }
-    }
-}
-
-impl<T: Transport> Transport for CheckedTransport<T> {
-    fn attach(&self, inbox: PeerInbox) {
-        self.inner.attach(inbox);
-    }
-
-    fn set_members(&self, members: &[Member]) {
-        self.inner.set_members(members);
-    }
-
-    fn send(&self, message: PeerMessage) {
-        witness::check_frame(&message);
-        self.raft.sends(&message);
-        self.inner.send(message);
-    }
-
-    fn send_chunk(&self, to: MemberId, chunk: SnapshotChunk) -> BoxFuture<'static, Option<SnapshotAck>> {
-        if to.is_witness() {
-            witness::check_piece(&chunk.piece);
-        }
-        self.inner.send_chunk(to, chunk)
-    }
-
-    fn fetch(&self, from: &Member, request: FetchRequest) -> Fetched {
-        let is_explained = self.disk.as_ref().is_none_or(|disk| disk.is_damaged() || disk.has_failed())
-            || self.raft.waiver().is_some()
-            || memory::is_damaged(request.from)
-            || matches!(request.wanted, Some(Wanted::ApplicantNonce(_)));
-        let promise = if matches!(request.wanted, Some(Wanted::Values(_))) {
-            Promise::StaysUp
-        } else {
-            Promise::Starts
-        };
-        let how =
-            || format!("member {} needs a repair, although its disk had no fault", MemberId(request.from));
-        assert!(is_explained, "{}", promise.broken(how()));
-        let (is_witness, is_state) =
-            (MemberId(request.from).is_witness(), matches!(request.wanted, Some(Wanted::State(_))));
-        let responses = self.inner.fetch(from, request);
-        if is_witness { witness::check_fetched(responses, is_state) } else { responses }
-    }
-
-    fn offer(&self, donor: std::sync::Weak<dyn server_sim::peer::Donor>) {
-        self.inner.offer(donor);
-    }
-
-    fn configured_peers(&self) -> Vec<Member> {
-        self.inner.configured_peers()
-    }
-
-    fn detach(&self) {
-        self.inner.detach();
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
     use bytes::Bytes;
     use detcd_engine::effects::Persist;
     use detcd_engine::ids::{Incarnation, PersistId};
-    use detcd_engine::raft::{EntryKind, LogEntry};
+    use detcd_engine::raft::EntryKind;
     use detcd_engine::release::Release;
 
     fn status(term: u64, last_index: u64, committed: u64, is_leader: bool) -> Status {
@@ -382,6 +356,21 @@ mod tests {
         assert_eq!(after(AppendResponse, 7, status(6, 3, 0, false)), None, "replaced by a later leader");
         assert_eq!(after(AppendResponse, 7, status(5, 6, 0, false)), Some(Promise::PersistedFirst));
         assert_eq!(after(VoteResponse, 0, status(4, 9, 0, false)), Some(Promise::PersistedFirst));
+    }
+
+    #[test]
+    fn a_repair_may_forget_only_a_failed_candidacy() {
+        let after = |kind, has_won| {
+            promise_broken(move |raft| {
+                raft.sends(&message(1, 2, kind, 5, 0));
+                raft.turn("m0", &Effects::default(), &status(5, 9, 0, has_won));
+                raft.forget_candidacies(MemberId(1), "m0", 4);
+                raft.recovers(MemberId(1), "m0", &status(4, 9, 0, false));
+            })
+        };
+        assert_eq!(after(RaftMessageKind::Vote, false), None);
+        assert_eq!(after(RaftMessageKind::Vote, true), Some(Promise::PersistedFirst));
+        assert_eq!(after(RaftMessageKind::VoteResponse, false), Some(Promise::PersistedFirst));
     }
 
     #[test]

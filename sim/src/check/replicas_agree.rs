@@ -234,6 +234,12 @@ impl Observer for MemberObserver {
             self.agreement.leads(&self.member, status.term);
         }
         if last.is_none() {
+            if self.directory.is_some_and(|directory| directory.is_damaged) {
+                self.agreement.raft().forget_candidacies(self.id, &self.member, status.term);
+                self.agreement
+                    .raft()
+                    .starts_with(&self.member, self.agreement.membership().at(status.applied));
+            }
             // Before its turn is looked at: one that votes alone may lead in it already, and take commands.
             self.agreement.raft().recovers(self.id, &self.member, status);
         }

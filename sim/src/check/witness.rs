@@ -28,6 +28,10 @@ pub(super) fn check_piece(piece: &[u8]) {
 
 pub(super) fn check_frame(message: &PeerMessage) {
     match &message.body {
+        body if message.exceeds_witness_role() => {
+            panic!("{}", Promise::WitnessNeverLeads.broken(format!("it sent {body:?}")))
+        }
+        // Independent of the product's rule above.
         PeerBody::Raft(raft) if message.from.is_witness() => {
             let campaigns = matches!(raft.kind, RaftMessageKind::PreVote | RaftMessageKind::Vote);
             assert!(!campaigns, "{}", Promise::WitnessNeverLeads.broken(format!("it sent {raft:?}")));

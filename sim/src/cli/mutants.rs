@@ -60,7 +60,7 @@ fn keep(hunt: &Hunt, hunts: &Mutex<Hunts>) -> Result<(), String> {
         save_case(hunt.bug, &directed(hunt.bug, case, broken)?)?;
     }
     let mut hunts = hunts.lock().expect("no panic while it is held");
-    hunts.note(hunt);
+    hunts.note(hunt.clone());
     hunts.save()
 }
 

@@ -7,6 +7,7 @@ use crate::network::FrameKind;
 use crate::plan::{Loss, Outage};
 use detcd_engine::probe;
 use madsim::time::sleep;
+use server_sim::handle::MemberHandle;
 use std::time::Duration;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(1);
@@ -150,9 +151,19 @@ impl Cluster {
 
     /// Stops a process that can never take part.
     pub(crate) fn stop_stray(&self, place: usize) {
-        if self.member(place).is_some() && self.is_stray(place) {
+        if self.member(place).is_some_and(|member| self.is_stray(place) || self.is_forgotten(place, &member))
+        {
             self.kill(place);
             self.slot(place).is_lost = true;
+        }
+    }
+
+    /// Whether an old volume has returned whose member was removed, as were all the voters that could tell it so.
+    fn is_forgotten(&self, place: usize, member: &MemberHandle) -> bool {
+        self.machine(place).has_changed_volume() && !self.slot(place).is_survivor && {
+            let all = self.agreement().membership();
+            let voters = all.at(member.status().applied).iter().filter(|known| !known.is_learner);
+            voters.map(|voter| voter.id).chain([member.member_id()]).all(|id| all.was_removed(id))
         }
     }
 
@@ -161,7 +172,7 @@ impl Cluster {
         let machine = self.machine(place);
         let is_suspect = machine.has_changed_volume() && !self.slot(place).is_survivor;
         is_suspect
-            && machine.owner().is_some_and(|(id, incarnation)| {
+            && self.owner(place).is_some_and(|(id, incarnation)| {
                 self.network().home_of(id) != Some(place)
                     || self
                         .agreement()

@@ -23,8 +23,8 @@ pub struct Restoration {
     pub file: SavedFile,
     /// `--bump-revision`; 0 where it is not given.
     pub bump: u64,
-    /// The machines that it is restored on. The others start empty.
-    pub places: Vec<usize>,
+    /// How many machines it is restored on. The others start empty.
+    pub machines: usize,
     /// The new cluster has the old one's `--initial-cluster-token`, and therefore its IDs.
     pub keeps_token: bool,
 }

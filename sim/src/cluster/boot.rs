@@ -49,7 +49,7 @@ impl Cluster {
         if slot.machine.has_changed_volume() {
             self.0.network.close_connections_to(place);
         }
-        let transport = self.0.network.boot(place, Arc::clone(&node));
+        let transport = self.0.network.attach(place, Arc::clone(&node));
         let seed = self.0.seed.stream(&format!("member/{place}/{boot}")).any();
         let (stop, stopped) = oneshot::channel();
         let (cluster, disk) = (self.clone(), Arc::new(slot.machine.boot()));

@@ -104,7 +104,7 @@ impl Cluster {
     /// Runs `detcd restore` first, on a machine that is to be restored. Returns the disk for the server.
     async fn restore(&self, process: &Process, disk: Arc<dyn Disk>) -> Result<Arc<dyn Disk>, StartError> {
         let place = process.place;
-        let Some(restoration) = self.0.restoration.as_ref().filter(|all| all.places.contains(&place)) else {
+        let Some(restoration) = self.0.restoration.as_ref().filter(|all| place < all.machines) else {
             return Ok(disk);
         };
         restoration
@@ -202,6 +202,7 @@ impl Cluster {
     fn checked(&self, process: &Process, new: MemberId, deps: Deps) -> Deps {
         let (place, machine) = (process.place, self.machine(process.place));
         let (id, incarnation) = machine.owner().unwrap_or((new, Incarnation(process.seed.max(1))));
+        self.update_up(place, process.boot, |up| up.owner = Some((id, incarnation)));
         let mut slot = self.slot(place);
         let name = slot.name_of(id);
         // Nothing reaches a member on another machine, so it can promise nothing unless it is a quorum by itself.
@@ -213,7 +214,8 @@ impl Cluster {
         memory::renew(id.0);
         (slot.id, slot.name) = (id, name.clone());
         let (agreement, trace) = (self.0.agreement.clone(), self.0.trace.clone());
-        let directory = Seen { volume: machine.volume(), incarnation, opened_at: process.frames };
+        let (volume, is_damaged) = (machine.volume(), machine.is_damaged());
+        let directory = Seen { volume, incarnation, is_damaged, opened_at: process.frames };
         let transport = CheckedTransport::new(process.transport.clone(), agreement.raft().clone());
         let observer = MemberObserver::new(id, place, name, agreement, trace).in_directory(directory);
         Deps {

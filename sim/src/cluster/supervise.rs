@@ -143,9 +143,11 @@ impl Cluster {
             End::NotStarted(error) => {
                 let lacks_entries = matches!(error, StartError::DataDir(DataDirError::Incomplete { .. }))
                     && self.0.agreement.raft().has_lost_entries(machine.owner().map(|(owner, _)| owner));
-                // That repair must succeed if every other member responds.
+                // That repair must succeed if every other member responds, and knows this directory.
+                let is_known = self.0.agreement.raft().recorded_incarnation(self.id(place)).is_some()
+                    && !self.is_stray(place);
                 let are_all_up = (0..self.size()).all(|other| other == place || self.member(other).is_some());
-                let verdict = if lacks_entries && are_all_up && !self.is_stray(place) {
+                let verdict = if lacks_entries && are_all_up && is_known {
                     Verdict::Restart
                 } else {
                     Verdict::StaysDown

@@ -181,7 +181,13 @@ impl Disk for SimDisk {
         if self.is_up() && !self.machine.has_moved() {
             self.machine.check_snapshot(from, to);
         }
-        self.change(Asked::write("rename to", to), |state| state.filesystem.rename(from, to))
+        self.change(Asked::write("rename to", to), |state| {
+            state.filesystem.rename(from, to)?;
+            if to.ends_with("member") {
+                state.filesystem.expose_first_batch(&to.join("wal"));
+            }
+            Ok(())
+        })
     }
 
     fn remove(&self, path: &Path) -> BoxFuture<'static, io::Result<()>> {
@@ -250,7 +256,7 @@ impl File for SimFile {
                     );
                 let written = state.stream.index(fitting_bytes + 1);
                 if let Ok(image) = state.file(self.volume, self.inode) {
-                    image.write(place(offset), &bytes[..written]);
+                    image.write_torn(place(offset), &bytes[..written]);
                 }
             },
         )

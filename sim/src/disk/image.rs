@@ -55,6 +55,13 @@ impl Image {
         }
     }
 
+    /// The start of a write that failed. It is no valid record, so it proves nothing about the bytes before it.
+    pub(super) fn write_torn(&mut self, offset: usize, bytes: &[u8]) {
+        let unsynced_from = self.unsynced_from;
+        self.write(offset, bytes);
+        self.unsynced_from = unsynced_from;
+    }
+
     pub(super) fn extend(&mut self, length: usize) {
         self.live.resize(self.live.len().max(length), 0);
     }
@@ -108,6 +115,10 @@ impl Image {
             self.proved = self.proved.max(from);
         }
         self.proved
+    }
+
+    pub(super) fn prove_settled(&mut self) {
+        self.proved = self.proved.max(self.settled());
     }
 
     /// How many bytes hold something, all of them durable; 0 where that is not so.

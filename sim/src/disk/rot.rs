@@ -182,6 +182,15 @@ impl State {
 }
 
 impl SimFilesystem {
+    /// A new directory's first batch needs no closing record: without it, the WAL does not match the snapshot.
+    pub(super) fn expose_first_batch(&mut self, wal: &Path) {
+        for name in self.list(wal).unwrap_or_default() {
+            if let Ok(image) = self.open(&wal.join(name)).and_then(|inode| self.file(inode)) {
+                image.prove_settled();
+            }
+        }
+    }
+
     fn with_extension(&self, extension: &str) -> Vec<PathBuf> {
         self.durable_files()
             .into_iter()

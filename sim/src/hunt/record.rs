@@ -70,7 +70,8 @@ impl Hunts {
     }
 
     /// A hunt ended. One that found nothing removes the result of an earlier one: the simulator has become weaker.
-    pub fn note(&mut self, hunt: &Hunt) {
+    pub fn note(&mut self, hunt: impl Into<Hunt>) {
+        let hunt = hunt.into();
         let Some((case, broken)) = &hunt.found else {
             self.0.remove(hunt.bug.name);
             return;

@@ -60,7 +60,8 @@ impl State {
         let kind = FrameKind::of(&message.body);
         let now = simulated_now();
         let delivery = self.profile.delivery(kind);
-        let is_lost = self.is_lost(from, to, kind, delivery);
+        let is_lost =
+            self.is_lost(from, to, kind, delivery) || frame.len() > self.links[&(from, to)].frame_bytes_max;
         let waits = if is_lost { None } else { self.waits(from, to, frame.len()) };
         let fate = match (is_lost, waits) {
             (true, _) => ", lost",

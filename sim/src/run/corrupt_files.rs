@@ -13,6 +13,8 @@ use std::time::Duration;
 const RUNS_PER_MILLION: u32 = 450_000;
 /// About the number of disk operations in a start that repairs its WAL.
 const OPERATIONS_MAX: u64 = 150;
+/// Rounded up.
+const VALUES_PER_PAGE: usize = 7;
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Scenario {
@@ -51,6 +53,9 @@ impl Run {
             self.scrubs_replace_files(&mut stream).await?;
         }
         (0..size).for_each(|place| _ = self.cluster.abort(place));
+        // An unreadable byte takes its whole page, which must not hold the entry that the only other data member loses.
+        let spacing = if self.cluster.data_members() == 2 { VALUES_PER_PAGE } else { 1 };
+        let own_value = |place| value(place * spacing);
         for place in 0..size {
             let machine = self.cluster.machine(place);
             match scenario {
@@ -68,9 +73,9 @@ impl Run {
                 }
                 Scenario::OneWal | Scenario::NewestSegment | Scenario::MostStates => {}
                 Scenario::AllWals if place == chosen => {
-                    machine.corrupt_copies("wal", &value(place), stream.pick(&Flaw::ALL))
+                    machine.corrupt_copies("wal", &own_value(place), stream.pick(&Flaw::ALL))
                 }
-                Scenario::AllWals => machine.corrupt_copies("wal", &value(place), Flaw::FlippedBit),
+                Scenario::AllWals => machine.corrupt_copies("wal", &own_value(place), Flaw::FlippedBit),
             }
         }
         self.start_with_a_power_loss(&mut stream).await?;

@@ -34,7 +34,9 @@ impl Run {
         // An unfinished one stays until another comes: its sender may go on.
         let snapshots = names.iter().filter(|name| name.ends_with(".snap")).count();
         let mut unnamed = self.cluster.machine(place).unnamed_files(Path::new(SNAPSHOTS));
-        if names.iter().any(|name| name.ends_with(".tmp")) {
+        // A rewritten file is in use before a manifest names it, and a new manifest needs a new entry.
+        let cannot_commit = self.cluster.leader().is_none() && self.excess(&[], false).is_some();
+        if cannot_commit || names.iter().any(|name| name.ends_with(".tmp")) {
             unnamed.clear();
         }
         let held = [

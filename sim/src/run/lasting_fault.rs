@@ -22,6 +22,8 @@ use madsim::time::sleep;
 use std::time::Duration;
 
 const RUNS_PER_MILLION: u32 = 250_000;
+/// Of the other runs. This makes `WrongMtu` as frequent as each other fault.
+const WRONG_MTU_PER_MILLION: u32 = 22_000;
 const NEVER: Duration = Duration::MAX;
 /// Longer than any run.
 pub(super) const HUNG: Duration = Duration::from_secs(100_000);
@@ -41,6 +43,8 @@ const QUOTA_BYTES_MIN: u64 = 16 * 1024 * 1024;
 const EQUAL_SEGMENT_BYTES: u64 = 8 * 1024;
 /// A supervisor gives up on a member that fails this often.
 const RESTARTS_MAX: u32 = 10;
+/// As in the gRPC transport.
+const PADDED_PING_INTERVAL: Duration = Duration::from_secs(4);
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Lasting {
@@ -54,6 +58,8 @@ enum Lasting {
     KilledProcess,
     CannotSend,
     CannotReceive,
+    /// The links drop full-sized packets in one direction.
+    WrongMtu,
     LossyLinks,
     SlowLinks,
     EquallySlowDisks,
@@ -64,6 +70,7 @@ enum Lasting {
 }
 
 impl Lasting {
+    /// Except `WrongMtu`, which has its own stream, so that the saved cases keep their faults.
     const ALL: [Lasting; 15] = [
         Lasting::HungWal,
         Lasting::HungCheckpoints,
@@ -84,7 +91,7 @@ impl Lasting {
 
     fn is_of_links(self) -> bool {
         use Lasting as L;
-        matches!(self, L::CannotSend | L::CannotReceive | L::LossyLinks | L::SlowLinks)
+        matches!(self, L::CannotSend | L::CannotReceive | L::WrongMtu | L::LossyLinks | L::SlowLinks)
     }
 }
 
@@ -92,11 +99,11 @@ impl Run {
     /// Returns whether this run has the phase.
     pub(super) async fn majority_outlasts_a_fault(&self) -> Result<bool, String> {
         let mut stream = self.swarm.seed.stream("lasting fault");
-        let (is_drawn, fault) = (stream.happens(RUNS_PER_MILLION), stream.pick(&Lasting::ALL));
+        let Some(fault) = self.draw_lasting(&mut stream) else { return Ok(false) };
         let size = self.cluster.size();
         // Without pre-vote, a member with bad links deposes the leader by design.
         let is_disruptive = fault.is_of_links() && self.swarm.skips_pre_votes;
-        if !is_drawn || is_disruptive || !self.can_lose_a_member() {
+        if is_disruptive || !self.can_lose_a_member() {
             return Ok(false);
         }
         if fault == Lasting::EquallySlowDisks {
@@ -155,7 +162,20 @@ impl Run {
         if is_unfit && fault != Lasting::EquallySlowDisks && broken.contains(&last_leader) {
             return Err(Promise::Progress.broken(format!("{what} member {last_leader} leads in the end")));
         }
+        self.ready_members_commit(&what).await?;
+        if matches!(fault, Lasting::HungWal | Lasting::HungDisk | Lasting::FullDisk) {
+            let followers = Vec::from_iter((0..size).filter(|place| *place != last_leader));
+            self.inject_lasting(fault, &followers, &mut stream);
+            self.ready_members_commit(&format!("with {fault:?} on all followers,")).await?;
+        }
         self.equal_faults_allow_progress(fault, leader, &what).await.map(|()| true)
+    }
+
+    fn draw_lasting(&self, stream: &mut Stream) -> Option<Lasting> {
+        let drawn = stream.happens(RUNS_PER_MILLION).then_some(stream.pick(&Lasting::ALL));
+        drawn.or_else(|| {
+            self.swarm.seed.stream("mtu").happens(WRONG_MTU_PER_MILLION).then_some(Lasting::WrongMtu)
+        })
     }
 
     async fn equal_faults_allow_progress(
@@ -231,19 +251,35 @@ impl Run {
             | Lasting::HungDisk
             | Lasting::FullDisk
             | Lasting::FailingDisk => (Duration::ZERO, handover * count, u64::from(count)),
+            Lasting::CannotReceive if broken == 1 => {
+                (Duration::ZERO, timeout * 3 / 2 + NORMAL_LATENCY * 2, 1)
+            }
             // Elections by timeout can split the vote.
             _ => (timeout * 10 + Duration::from_secs(10), Duration::ZERO, 6 * u64::from(count)),
         }
     }
 
-    /// A data member that is slow but keeps up is waited for, because the alternative is one copy fewer.
+    /// From a lost ping to a closed link: that ping times out, and so does one on a new connection.
+    fn ping_timeouts(&self) -> Duration {
+        (Duration::from_secs(1) + self.swarm.knobs.election_timeout()) * 2
+    }
+
+    /// A data member with slow links is waited for while it keeps up, because the alternative is one copy fewer.
     fn bounds_with_witness(&self, fault: Lasting, broken: &[usize]) -> (Duration, Duration, u64) {
         let (grace, outage_max, elections_max) = self.bounds(fault, broken.len());
         let broken_data_members = broken.iter().filter(|place| **place < self.cluster.data_members()).count();
+        let timeout = self.swarm.knobs.election_timeout();
         let outage_max = match fault {
             _ if broken_data_members < self.cluster.data_members() / 2 => outage_max,
-            Lasting::SlowWal | Lasting::LossyLinks | Lasting::SlowLinks => NEVER,
-            _ => outage_max.saturating_add(self.swarm.knobs.election_timeout()),
+            Lasting::SlowWal => {
+                return (Duration::from_secs(10) + timeout * 5, Duration::ZERO, elections_max);
+            }
+            // One candidate cannot split the vote.
+            Lasting::WrongMtu if self.cluster.data_members() == 2 => {
+                return (PADDED_PING_INTERVAL + self.ping_timeouts() + timeout * 2, timeout, elections_max);
+            }
+            Lasting::LossyLinks | Lasting::SlowLinks => NEVER,
+            _ => outage_max.saturating_add(timeout),
         };
         (grace, outage_max, elections_max)
     }
@@ -300,6 +336,14 @@ impl Run {
                 }
                 Lasting::CannotSend => others.for_each(|other| network.cut(me, other, NEVER)),
                 Lasting::CannotReceive => others.for_each(|other| network.cut(other, me, NEVER)),
+                Lasting::WrongMtu => {
+                    let is_outgoing = stream.happens(500_000);
+                    for (from, to) in links.filter(|(from, _)| (*from == me) == is_outgoing) {
+                        let next_ping = PADDED_PING_INTERVAL * stream.pick(&[0, 1, 2, 3, 4]) / 4;
+                        network.drop_large_packets(from, to, next_ping + self.ping_timeouts());
+                    }
+                    madsim::task::spawn(write_full_packet(cluster.clone()));
+                }
                 Lasting::LossyLinks => links.for_each(|(from, to)| {
                     for kind in FrameKind::ALL {
                         network.lose(from, to, kind, loss_per_million, NEVER);
@@ -338,6 +382,13 @@ impl Run {
             sleep(THINK_TIME).await;
         }
         outage
+    }
+}
+
+/// The measured writes are small enough to pass a wrong MTU.
+async fn write_full_packet(cluster: Cluster) {
+    if let Some(leader) = cluster.leader().and_then(|(place, _)| cluster.handle(place)) {
+        drop(leader.request(Request::Put(put(&"large".into(), vec![b'v'; 1500].into())), false).await);
     }
 }
 

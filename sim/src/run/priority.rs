@@ -26,12 +26,21 @@ impl Run {
                 .broken(format!("member {preferred}, which has the highest priority, {how}")))
         };
         if stream.happens(500_000) {
-            cluster.machine(preferred).delay("wal", OperationKind::Sync, Duration::from_millis(120));
+            let third = (0..cluster.size()).find(|place| ![leader, preferred].contains(place));
+            let fault = if let Some(third) = third.filter(|_| stream.happens(400_000)) {
+                let mut ends = [preferred, third].map(|place| cluster.id(place));
+                stream.shuffle(&mut ends);
+                cluster.network().cut(ends[0], ends[1], Duration::MAX);
+                "a cut link"
+            } else {
+                cluster.machine(preferred).delay("wal", OperationKind::Sync, Duration::from_millis(120));
+                "a slow disk"
+            };
             self.outage(leader, simulated_now(), simulated_now() + election * 15).await;
             return if cluster.leader() == Some((leader, term)) {
                 Ok(())
             } else {
-                failed("caused an election despite a slow disk".to_owned())
+                failed(format!("caused an election despite {fault}"))
             };
         }
         let (end, mut crashes) = (simulated_now() + election * OBSERVED_TIMEOUTS, 0);

@@ -57,7 +57,7 @@ impl Run {
         let (seed, members, bump) = (Seed(stream.any()), stream.pick(&[1, 3]), stream.pick(&[0, 0, 1000]));
         let keeps_token = self.swarm.members >= 3 && stream.happens(500_000);
         let members = if keeps_token { self.swarm.members } else { members };
-        let places = Vec::from_iter(0..if keeps_token { 1 } else { members });
+        let machines = if keeps_token { 1 } else { members };
         let survivor = (keeps_token && stream.happens(400_000)).then(|| 1 + stream.index(members - 1));
         let swarm = Swarm {
             seed,
@@ -73,7 +73,8 @@ impl Run {
             ..self.swarm.clone()
         };
         self.trace.event("operator", format_args!("restores revision {saved} to {members} members"), &[]);
-        let cluster = Cluster::restored(Restoration { file, bump, places, keeps_token }, &swarm, &self.trace);
+        let cluster =
+            Cluster::restored(Restoration { file, bump, machines, keeps_token }, &swarm, &self.trace);
         (0..self.cluster.size()).for_each(|place| self.cluster.hold(place));
         survivor.inspect(|place| cluster.keep_volume_of(&self.cluster, *place));
         let run = Run {

@@ -103,8 +103,12 @@ impl Run {
         let clients = self.swarm.load.clients.len();
         let unserved = || (0..clients).filter(|client| !self.history.is_served(*client, whole));
         let how = |bound| format!("within {bound:?} client");
+        let slow_from = simulated_now() + self.recovery() - self.slow_service();
         let served = self.until(Promise::Progress, || {
             let waiting = unserved().next()?;
+            if simulated_now() > slow_from && !self.slow_service().is_zero() {
+                self.phase.saturate();
+            }
             let role = self.swarm.load.clients[waiting];
             Some(format!("{} {waiting} ({role:?}) was not served", how(self.recovery())))
         });

@@ -33,7 +33,7 @@ struct Remains {
 
 /// Why a cluster is not required to make progress.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Excess {
+pub(super) enum Excess {
     /// Half of the voters or more are lost, down or in need of a repair.
     NoQuorum,
     /// With a witness, the newest entries had one copy.
@@ -109,14 +109,20 @@ impl Run {
         Ok(true)
     }
 
-    fn excess(&self, failed: &[usize], is_operating: bool) -> Option<Excess> {
+    pub(super) fn excess(&self, failed: &[usize], is_operating: bool) -> Option<Excess> {
         let all = self.cluster.agreement().membership();
         let remains = |place| self.remains(place, all.newest(), failed.contains(&place));
         let machines = Vec::from_iter((0..self.cluster.size()).map(remains));
         // The newest membership may be known only to a member that is gone.
         let known = machines.iter().filter(|machine| machine.is_available && machine.holds.is_some());
         let applied = known.map(|machine| machine.applied).max().unwrap_or(0);
-        excess(&machines, &[all.newest(), all.at(applied)], is_operating)
+        // With a witness, a member commits its own removal only together with another data member (I25).
+        let mut next = all.newest().to_vec();
+        if self.swarm.witness {
+            let leaving = self.cluster.agreement().raft().removals_after(self.cluster.agreement().newest());
+            next.retain(|member| !leaving.contains(&member.id));
+        }
+        excess(&machines, &[all.newest(), all.at(applied), &next], is_operating)
     }
 
     /// Whether a corrupt value can have been the only copy for a while, so that a read of it had to fail.
@@ -128,24 +134,22 @@ impl Run {
     fn remains(&self, place: usize, members: &[Member], has_failed: bool) -> Remains {
         let (cluster, raft, machine) =
             (&self.cluster, self.cluster.agreement().raft(), self.cluster.machine(place));
-        let (owner, member) = (machine.owner(), cluster.member(place));
+        let (owner, member) = (cluster.owner(place), cluster.member(place));
         let holds = owner.filter(|(id, incarnation)| {
-            let is_known = raft.expected_incarnation(*id).is_none_or(|known| known == *incarnation);
-            is_known
+            raft.expected_incarnations(*id).iter().all(|known| known == incarnation)
                 && cluster.network().home_of(*id) == Some(place)
                 && (member.is_some() || !machine.is_damaged())
         });
         let registered = members.iter().find(|member| cluster.network().place_of(member) == Some(place));
-        let shortened = holds.and_then(|(id, _)| raft.shortened_log(id));
         Remains {
             is_available: !has_failed && !cluster.is_lost(place),
             holds: holds.map(|(id, _)| id),
             awaits: registered
                 .map(|it| it.id)
-                .filter(|id| owner.is_none() && raft.expected_incarnation(*id).is_none()),
+                .filter(|id| owner.is_none() && raft.expected_incarnations(*id).is_empty()),
             is_damaged: member.as_ref().is_some_and(|member| member.damaged_values() > 0),
-            has_forgotten: shortened.is_some(),
-            log: shortened.or(holds.map(|(id, _)| raft.promised_log(id))).unwrap_or_default(),
+            has_forgotten: holds.is_some_and(|(id, _)| raft.has_shortened_log(id)),
+            log: holds.map(|(id, _)| raft.electable_log(id)).unwrap_or_default(),
             applied: member.map_or(0, |member| member.status().applied),
         }
     }

@@ -147,7 +147,7 @@ impl Run {
     }
 
     async fn require_degraded(&self, place: usize, expected: bool) -> Result<(), String> {
-        let reported = || self.cluster.handle(place).map(|member| member.metrics().tasks.is_degraded());
+        let reported = || self.cluster.handle(place).map(|member| member.health().is_degraded);
         let wrong = || {
             (reported() != Some(expected))
                 .then(|| format!("member {place} reports degraded mode as {:?}", reported()))

@@ -23,6 +23,8 @@ use std::time::Duration;
 const RETRIES_MAX: usize = 3;
 /// Between two checks of the phase.
 const WAITS: Duration = Duration::from_millis(100);
+/// The second shortest timeout that a run draws.
+const SATURATED_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// One client.
 pub struct Client {
@@ -126,7 +128,8 @@ impl Client {
         self.trace.begins(&lane, "call", format_args!("at m{}: {request:?}", self.member));
         let open = self.history.invoke(self.place, self.member, request.clone(), is_retry);
         let answer = self.transport.ask(self.member, request.clone(), metadata);
-        let answer = timeout(self.load.patience(), answer).await;
+        let least = if self.phase.is_saturated() { SATURATED_TIMEOUT } else { Duration::ZERO };
+        let answer = timeout(self.load.patience().max(least), answer).await;
         let is_lost = self.stream.happens(self.load.lost_answers_per_million);
         let outcome = match answer {
             _ if is_lost => Outcome::Unknown,

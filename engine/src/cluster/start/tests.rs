@@ -64,6 +64,23 @@ fn a_strict_bootstrap_does_not_wait_for_a_removed_founder() {
 }
 
 #[test]
+fn a_late_founder_applies_to_a_majority_instead_of_waiting_for_a_failed_peer() {
+    let mut five = cluster(7, [(1, ""), (2, "b")]);
+    five.members.extend([3, 4, 5].map(MemberId).map(|id| (id, Member::new(id, Vec::new(), false))));
+    let running = || runs(&five, false);
+    for (rejoins, third, fourth, expected) in [
+        (true, running(), Unreachable, Some(Start::Apply)),
+        (true, running(), Pending, None),
+        (true, Empty, Unreachable, None),
+        (false, running(), Unreachable, None),
+    ] {
+        let flags = Flags { founds: Some((five.clone(), ME)), is_strict: true, rejoins, ..flags() };
+        let peers = [running(), running(), third, fourth];
+        assert_eq!(decide(&flags, Directory::Empty, &peers), expected, "{peers:?}");
+    }
+}
+
+#[test]
 fn an_added_member_takes_its_id_only_if_no_peer_has_seen_it_start() {
     let (added, started) = (cluster(7, [(1, ""), (2, "b")]), cluster(7, [(1, "a"), (2, "b")]));
     let lagging = runs(&without(1, added.clone()), true);

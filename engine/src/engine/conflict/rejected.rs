@@ -4,18 +4,20 @@
 //! | --- | --- | --- |
 //! | leads with another directory than the recorded one | A majority started empty, and founded the cluster again | the sender |
 //! | was never a member | This side is from before the sender was added | this side |
-//! | was removed, and contradicts a committed entry | This side replaced the member that remembers | this side |
+//! | was removed, and contradicts a committed entry or asks for the alarm | This side replaced the member that remembers | this side |
 //!
 //! Anybody can send such a message, so an alarm needs the incarnation of the member that raises it. A history that an operator
 //! has chosen, by a restore or a recovery, gets none from the members that it left behind.
 
 use super::{explain, is_from_leader};
 use crate::cluster::{RECOVERY_JUMP, TWO_HISTORIES};
+use crate::command::{self, Command};
 use crate::engine::Engine;
 use crate::engine::reads::WaitingRead;
 use crate::ids::MemberId;
 use crate::peer_message::{PeerBody, PeerMessage};
 use crate::raft::RaftMessage;
+use bytes::Bytes;
 
 /// A restore raises the term to the Unix time, which no cluster reaches by elections.
 const RESTORED_TERM_MIN: u64 = 1_000_000_000;
@@ -27,6 +29,9 @@ const ACTION: &str = "raising the CORRUPT alarm; delete no data directory";
 impl Engine {
     /// The reason to log, if the message shows a second history.
     pub(in crate::engine) fn examine_rejected(&mut self, message: &PeerMessage) -> Option<String> {
+        if let PeerBody::Forward(commands) = &message.body {
+            return self.examine_alarm_request(message, commands);
+        }
         let (from, PeerBody::Raft(raft)) = (message.from, &message.body) else { return None };
         if self.state.members().contains_key(&from) {
             return self.examine_founder(message, raft);
@@ -62,6 +67,18 @@ impl Engine {
             self.reads.push(WaitingRead::UnknownSender(from));
         }
         None
+    }
+
+    /// A member that has met this history no longer campaigns, so its request is the only evidence if its removal committed first.
+    fn examine_alarm_request(&mut self, message: &PeerMessage, commands: &[Bytes]) -> Option<String> {
+        let from = message.from;
+        let is_credible =
+            self.state.removed().contains(&from) && message.to_incarnation == Some(self.config.incarnation);
+        let request = command::decode(commands.last().filter(|_| is_credible)?.clone()).ok()?;
+        (request.command == Command::AlarmActivate(TWO_HISTORIES)).then(|| {
+            self.raise_alarm_for(from);
+            explain(&format!("removed member {from} has committed other entries"), ACTION)
+        })
     }
 
     /// The state now has every member that was added before that message arrived.

@@ -129,7 +129,7 @@ impl Cluster {
     }
 
     fn seed(&mut self, id: u64) -> u64 {
-        id * 1000 + u64::from(self.node(id).member.config.boot)
+        id.wrapping_mul(1000) + u64::from(self.node(id).member.config.boot)
     }
 
     /// The process ends: what was not persisted is lost.
@@ -193,6 +193,15 @@ impl Cluster {
         Caller::User(Identity { name, auth_revision })
     }
 
+    fn print_rejections(&mut self, id: u64, messages: Vec<(MemberId, String)>) {
+        if let Some(reason) = self.node(id).member.rejection.take() {
+            self.say(&format!("{id} rejects a change: {reason}"));
+        }
+        for (from, reason) in messages {
+            self.say(&format!("{id} refuses {from}: {reason}"));
+        }
+    }
+
     /// Takes a member's effects and does those that need neither disk nor network.
     pub(super) fn handle(&mut self, id: u64) {
         let member = &mut self.node(id).member;
@@ -249,9 +258,7 @@ impl Cluster {
             ));
             self.snapshots.push_back(snapshot);
         }
-        for (from, reason) in refused {
-            self.say(&format!("{id} refuses {from}: {reason}"));
-        }
+        self.print_rejections(id, refused);
         log_lost.iter().for_each(|lost| self.say(&format!("{id} must end: {lost}")));
         diverged.iter().for_each(|diverged| self.say(&format!("{id} must end: {diverged}")));
         if transfer_finished {
@@ -288,7 +295,7 @@ impl Cluster {
     fn check_present(&mut self, id: u64) {
         let Some(engine) = &self.node(id).member.engine else { return };
         let state = engine.state();
-        if !state.is_joining() {
+        if !state.is_joining() && !MemberId(id).is_witness() {
             let (index, hash) = (state.applied().0, state.hash());
             let was_reported = self.hashes.contains_key(&index) || self.damaged.contains(&id);
             assert!(was_reported, "member {id} has applied index {index}, and nobody has reported its hash");

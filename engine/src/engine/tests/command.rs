@@ -85,6 +85,8 @@ pub(super) enum Command {
         url: Option<String>,
         #[arg(key, optional)]
         release: Option<String>,
+        #[arg(key, optional)]
+        priority: Option<u64>,
     },
     /// Starts from the disk, as all that is left of the cluster.
     Survive(u64),

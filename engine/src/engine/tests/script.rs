@@ -249,7 +249,8 @@ impl Cluster {
             }
             Command::Renew(id, count) => self.step(*id, Input::CheckpointsWanted(*count)),
             Command::Damage(id) => self.damage(*id),
-            Command::Recover { member, url, release } => {
+            Command::Recover { member, url, release, priority } => {
+                self.node(*member).member.setup.leader_priority = priority.unwrap_or(0);
                 if let Some(release) = release {
                     self.node(*member).member.config.release = parse_release(release)?;
                 }
@@ -337,7 +338,7 @@ impl Cluster {
             };
             let status = engine.status();
             lines.push(format!(
-                "{id} {} leader={} term={} log={} committed={} applied={} revision={} compacted={}",
+                "{id} {} leader={} term={} log={} committed={} applied={} revision={} compacted={}{}",
                 if status.is_ready { "ready" } else { "not ready" },
                 words::member(status.leader),
                 status.term,
@@ -346,6 +347,7 @@ impl Cluster {
                 status.applied,
                 status.revision,
                 status.compacted_revision,
+                if engine.cluster.condition.is_degraded { " degraded" } else { "" },
             ));
         }
         lines.iter().for_each(|line| self.say(line));

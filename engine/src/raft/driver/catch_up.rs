@@ -104,7 +104,7 @@ impl Driver {
     }
 
     /// Some member needs the entries after this index. Members that need a snapshot anyway do not count.
-    pub(crate) fn needed_after(&mut self) -> u64 {
+    pub(crate) fn needed_after(&self) -> u64 {
         let base = self.raw.store().first_readable() - 1;
         if self.is_leader() {
             let others = self
@@ -117,8 +117,7 @@ impl Driver {
                 0 => self.catch_up.inherited,
                 has => has,
             });
-            self.catch_up.needed_after =
-                positions.filter(|has| *has >= base).min().unwrap_or(self.committed());
+            return positions.filter(|has| *has >= base).min().unwrap_or(self.committed().max(base));
         }
         self.catch_up.needed_after.max(base)
     }

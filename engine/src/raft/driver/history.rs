@@ -16,6 +16,9 @@ impl Driver {
         let first = match (message.kind, &message.snapshot) {
             _ if message.term < self.term().max(self.commit_term_min) || self.is_quarantined => return None,
             (RaftMessageKind::Append, _) => (message.index, message.log_term),
+            (RaftMessageKind::Heartbeat, _) if message.commit_term > 0 => {
+                (message.commit, message.commit_term)
+            }
             (RaftMessageKind::Snapshot, Some(meta)) => (meta.index, meta.term),
             _ => return None,
         };

@@ -126,6 +126,9 @@ impl Driver {
             {
                 continue;
             }
+            if message.1.kind == RaftMessageKind::Heartbeat {
+                message.1.commit_term = self.raw.raft.raft_log.term(message.1.commit).unwrap_or(0);
+            }
             probe!("leader_waited_for_its_term", must_wait && self.is_leader());
             if message.1.kind == RaftMessageKind::Snapshot {
                 if let (to, RaftMessage { snapshot: Some(meta), .. }) = &message {

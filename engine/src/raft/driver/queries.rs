@@ -7,6 +7,29 @@ use crate::ids::MemberId;
 use raft::{GetEntriesContext, StateRole};
 use std::cmp::Reverse;
 
+/// A leader's view of another voter.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Follower {
+    pub(crate) id: MemberId,
+    /// It has responded since Raft's last quorum check.
+    pub(crate) is_active: bool,
+    /// The last entry that it has acknowledged.
+    pub(crate) matched: u64,
+    /// It has persisted more than the leader.
+    pub(crate) is_ahead: bool,
+    /// See `Driver::is_far_behind`.
+    pub(crate) is_far_behind: bool,
+}
+
+impl Follower {
+    /// The best of those that can lead. Activity counts most, then the given rank, then the log, then a low ID.
+    pub(crate) fn best<'a>(ranked: impl Iterator<Item = (&'a Follower, impl Ord)>) -> Option<MemberId> {
+        let able = ranked.filter(|(follower, _)| follower.matched > 0 && !follower.id.is_witness());
+        let best = able.map(|(it, rank)| (it.is_active, rank, it.matched, Reverse(it.id))).max();
+        best.map(|(.., Reverse(id))| id)
+    }
+}
+
 impl Driver {
     /// Where this member stands.
     pub fn role(&self) -> Role {
@@ -89,29 +112,23 @@ impl Driver {
     /// The voter that could take over soonest: heard of lately if any was, then furthest in the log, then the least
     /// id. `None` where this member does not lead or nobody has acknowledged anything.
     pub fn best_transferee(&self) -> Option<MemberId> {
-        self.best_transferee_by(|_| Some(()))
+        Follower::best(self.voting_followers().iter().map(|follower| (follower, ())))
     }
 
-    /// Like `best_transferee`, among the voters that have a rank. A higher rank counts for more than a longer log.
-    pub(crate) fn best_transferee_by<R: Ord>(
-        &self,
-        rank: impl Fn(MemberId) -> Option<R>,
-    ) -> Option<MemberId> {
-        if !self.is_leader() {
-            return None;
-        }
-        let voters = self.raw.raft.prs().conf().voters();
-        self.raw
-            .raft
-            .prs()
-            .iter()
-            .filter(|(id, progress)| **id != self.me.0 && voters.contains(**id) && progress.matched > 0)
-            .filter(|(id, _)| !MemberId(**id).is_witness())
-            .filter_map(|(id, progress)| {
-                Some((progress.recent_active, rank(MemberId(*id))?, progress.matched, Reverse(*id)))
+    /// In no particular order. Empty unless this member leads.
+    pub(crate) fn voting_followers(&self) -> Vec<Follower> {
+        let follower = |id: MemberId| {
+            let (matched, own) = self.has_of_log(id)?;
+            let is_active = self.raw.raft.prs().get(id.0)?.recent_active;
+            Some(Follower {
+                id,
+                is_active,
+                matched,
+                is_ahead: matched > own,
+                is_far_behind: self.is_far_behind(id),
             })
-            .max()
-            .map(|(.., Reverse(id))| MemberId(id))
+        };
+        self.voters().filter(|id| *id != self.me && self.is_leader()).filter_map(follower).collect()
     }
 
     /// Whether a follower lacks entries that have left memory. A transfer would hold up writes until it has them.

@@ -7,17 +7,22 @@
 //!   survivors of any one loss.
 //! - Otherwise the cluster is *degraded*. The witness gets the entries that are durable on some data member, and completes
 //!   their quorum. An entry that only the witness had would prevent every election.
+//!
+//! A witness that is ahead binds the cluster to this leader. So before it gets ahead, a padded heartbeat must return from it: the
+//! witness's appends are small, and would pass a link that drops full-sized packets until the transport closes it.
 
 use super::{Driver, Output};
 use crate::ids::MemberId;
 use crate::raft::{EntryKind, LogEntry, RaftMessage, RaftMessageKind};
 use bytes::Bytes;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 /// The most unacknowledged entries. A witness that is further behind gets a snapshot, which is smaller.
 const WINDOW_ENTRIES: u64 = 4096;
 /// Scheduling alone can delay a heartbeat response by a tick.
 const PATIENCE_TICKS_MIN: usize = 3;
+/// More than an Ethernet frame. Every release echoes a heartbeat's context.
+const PADDING: &[u8] = &[0; 2048];
 
 /// I25: the last entry that a witness may get. `on_any` is the highest index that is durable on a data voter.
 pub fn witness_limit(completes_quorum: bool, on_any: u64, committed: u64) -> u64 {
@@ -34,6 +39,8 @@ pub(super) struct Witnesses {
     mark: (u64, usize),
     /// They took too long to reach the last mark.
     are_lagging: bool,
+    /// The data members whose disks are too slow to wait for.
+    slow: BTreeSet<MemberId>,
     is_tick_due: bool,
     is_suspended: bool,
     /// `None` until this leader knows.
@@ -48,11 +55,20 @@ struct Feed {
     /// The last entry that was sent.
     sent: u64,
     is_snapshot_in_flight: bool,
+    path: Path,
+}
+
+/// Whether full-sized packets have reached the witness and returned, since the data members stopped being a quorum.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Path {
+    Untested,
+    Testing,
+    Works,
 }
 
 impl Feed {
     fn at(base: u64) -> Feed {
-        Feed { base, sent: base, is_snapshot_in_flight: false }
+        Feed { base, sent: base, is_snapshot_in_flight: false, path: Path::Untested }
     }
 }
 
@@ -63,6 +79,14 @@ impl Witnesses {
 
     pub(super) fn heard(&mut self, member: MemberId) {
         self.silent_ticks.remove(&member);
+    }
+
+    pub(super) fn heartbeat_returned(&mut self, from: MemberId, context: &[u8]) {
+        if let Some(feed) =
+            self.feeds.get_mut(&from).filter(|feed| feed.path == Path::Testing && context == PADDING)
+        {
+            feed.path = Path::Works;
+        }
     }
 
     pub(super) fn gone(&mut self, member: MemberId) {
@@ -89,7 +113,11 @@ impl Driver {
         (self.witnesses.are_lagging, self.witnesses.mark) = (true, (self.last_index(), 0));
     }
 
-    /// While suspended, the witness completes no quorum.
+    pub(crate) fn set_slow_members(&mut self, slow: BTreeSet<MemberId>) {
+        self.witnesses.slow = slow;
+    }
+
+    /// While suspended, the witness completes quorums only for entries that another data member has.
     pub(crate) fn suspend_witness(&mut self, is_suspended: bool) {
         self.witnesses.is_suspended = is_suspended;
     }
@@ -117,12 +145,20 @@ impl Driver {
         (at(0), at(self.voters().count() / 2))
     }
 
+    /// The highest index that is committed, or durable on another data voter.
+    fn index_on_others(&self) -> u64 {
+        let others = self.data_voters().filter(|voter| *voter != self.me);
+        others.filter_map(|voter| Some(self.has_of_log(voter)?.0)).fold(self.committed(), u64::max)
+    }
+
     fn patience_ticks(&self) -> usize {
         (self.election_ticks / 2).max(PATIENCE_TICKS_MIN)
     }
 
     fn lacks_data_quorum(&self) -> bool {
-        let is_present = |voter: &MemberId| self.witnesses.silence(*voter) < self.patience_ticks();
+        let is_present = |voter: &MemberId| {
+            self.witnesses.silence(*voter) < self.patience_ticks() && !self.witnesses.slow.contains(voter)
+        };
         self.witnesses.are_lagging
             || self.data_voters().filter(is_present).count() <= self.voters().count() / 2
     }
@@ -166,7 +202,7 @@ impl Driver {
             term => self.raw.raft.raft_log.find_conflict_by_term(rejection.reject_hint, term),
         };
         if let Some(feed) = self.witnesses.feeds.get_mut(&from).filter(|feed| !feed.is_snapshot_in_flight) {
-            *feed = Feed::at(index.min(feed.sent));
+            *feed = Feed { path: feed.path, ..Feed::at(index.min(feed.sent)) };
         }
     }
 
@@ -179,15 +215,20 @@ impl Driver {
         }
         witnesses.sort_unstable();
         let (on_any, on_quorum) = self.data_indexes();
+        let on_any = if self.witnesses.is_suspended { self.index_on_others() } else { on_any };
         let is_needed = self.lacks_data_quorum() && self.voters().any(MemberId::is_witness);
         let is_tick = std::mem::take(&mut self.witnesses.is_tick_due);
         let mut is_ahead = false;
         for to in witnesses {
             // A leader that hears nobody would put the witness ahead of its successor.
             let is_heard = self.witnesses.silence(to) < PATIENCE_TICKS_MIN - 1;
-            let completes_quorum = is_needed && is_heard && !self.witnesses.is_suspended;
-            let last = witness_limit(completes_quorum, on_any, self.committed());
+            let completes_quorum = is_needed && is_heard;
             let mut feed = self.take_feed(to);
+            if !is_needed {
+                feed.path = Path::Untested;
+            }
+            let completes_quorum = completes_quorum && self.test_path(to, &mut feed.path, is_tick, output);
+            let last = witness_limit(completes_quorum, on_any, self.committed());
             if !feed.is_snapshot_in_flight && (is_tick || completes_quorum && feed.sent < last) {
                 self.feed(to, &mut feed, (last, is_tick), output);
             }
@@ -198,6 +239,17 @@ impl Driver {
             probe!("degraded_mode_ended", !is_needed && self.witnesses.is_degraded == Some(true));
             self.witnesses.is_degraded = Some(is_needed);
         }
+    }
+
+    /// Returns whether the path works.
+    fn test_path(&self, to: MemberId, path: &mut Path, is_tick: bool, output: &mut Output) -> bool {
+        if *path == Path::Untested || *path == Path::Testing && is_tick {
+            *path = Path::Testing;
+            let (kind, term, context) =
+                (RaftMessageKind::Heartbeat, self.term(), Bytes::from_static(PADDING));
+            output.send.push((to, RaftMessage { kind, term, context, ..RaftMessage::default() }));
+        }
+        *path == Path::Works
     }
 
     fn take_feed(&mut self, to: MemberId) -> Feed {

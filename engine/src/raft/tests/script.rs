@@ -83,6 +83,8 @@ pub(super) enum Command {
         #[arg(key, optional)]
         commit: Option<u64>,
         #[arg(key, optional)]
+        commit_term: Option<u64>,
+        #[arg(key, optional)]
         reject: Option<bool>,
         #[arg(key, optional)]
         hint: Option<u64>,
@@ -181,13 +183,26 @@ impl goldenscript::Runner for Cluster {
                 let best = self.driver(*id).best_transferee();
                 self.say(format!("{best:?}"));
             }
-            Command::Inject { to, from, kind, term, index, log_term, commit, reject, hint, entries } => {
+            Command::Inject {
+                to,
+                from,
+                kind,
+                term,
+                index,
+                log_term,
+                commit,
+                commit_term,
+                reject,
+                hint,
+                entries,
+            } => {
                 let message = RaftMessage {
                     kind: parse_kind(kind)?,
                     term: *term,
                     index: index.unwrap_or_default(),
                     log_term: log_term.unwrap_or_default(),
                     commit: commit.unwrap_or_default(),
+                    commit_term: commit_term.unwrap_or_default(),
                     reject: reject.unwrap_or_default(),
                     reject_hint: hint.unwrap_or_default(),
                     entries: entries.as_deref().map_or(Ok(Vec::new()), parse_entries)?,

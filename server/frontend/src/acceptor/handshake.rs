@@ -53,8 +53,8 @@ pub struct Admitted {
     pub stream: Stream,
     pub version: Version,
     pub is_tls: bool,
-    /// The common name of its certificate, where clients must show one by `--client-cert-auth`: who asks, unless a call
-    /// comes with a token.
+    /// With `--client-cert-auth`, a client's common name, which is the user of calls without a token. For a peer, all names in
+    /// its certificate, separated by commas.
     pub(crate) certificate_name: Option<HeaderValue>,
 }
 
@@ -96,6 +96,14 @@ impl Handshake {
             (Side::Client, Some([leaf, ..])) if tls.names_users() => {
                 // Without a name that metadata can hold it says nothing of who asks.
                 common_name(leaf).and_then(|name| HeaderValue::from_bytes(name.as_bytes()).ok())
+            }
+            (Side::Peer, Some([leaf, ..])) => {
+                let mut names = tls.names_of_peer(leaf);
+                names.retain(|name| !name.contains(|c: char| c == ',' || c.is_control()));
+                Some(
+                    HeaderValue::from_bytes(names.join(",").as_bytes())
+                        .expect("it has no control characters"),
+                )
             }
             _ => None,
         };

@@ -7,6 +7,7 @@ use super::query;
 use super::reply;
 use crate::probe;
 use bytes::Bytes;
+use detcd_engine::interface::DiskWork;
 use detcd_engine::request::AlarmKind;
 use detcd_member::handle::MemberHandle;
 use detcd_telemetry::metrics::HealthMetrics;
@@ -59,10 +60,18 @@ impl Check {
     }
 }
 
-/// A member whose WAL hangs can serve such a read only until the cluster commits another write.
+/// The read alone proves too little, because it needs no disk.
 async fn linearizable_read(member: &MemberHandle) -> Result<(), String> {
-    if let Some(took) = member.metrics().tasks.wal_hung_for() {
-        return Err(format!("a WAL write has not completed for {} s; check the disk", took.as_secs()));
+    let health = member.health();
+    if let Some(work) = health.hung {
+        let operation = if work == DiskWork::Wal { "a WAL write" } else { "a value read" };
+        let took_secs = health.waited_ms[work as usize] / 1000;
+        return Err(format!("{operation} has not completed for {took_secs} s; check the disk"));
+    }
+    if health.are_commits_stuck {
+        return Err(
+            "writes are not being committed; check the disks and links of the other members".to_owned()
+        );
     }
     probe::read(member, false).await.map_err(|error| error.to_string())
 }

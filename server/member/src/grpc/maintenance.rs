@@ -50,7 +50,12 @@ impl pb::maintenance_server::Maintenance for Service {
             return Ok(Response::new(maintenance::alarm_response(header, Vec::new())));
         };
         let Reply { revision, term, response } = self.call(metadata, asked).await?;
-        Ok(Response::new(maintenance::alarm_response(self.header(revision, term), response)))
+        let response = maintenance::alarm_response(self.header(revision, term), response);
+        // etcd commits this request, so `endpoint health` takes an empty list as proof that writes work.
+        if is_read && response.alarms.is_empty() && self.member.health().are_writes_blocked() {
+            return Err(status(RequestError::Timeout));
+        }
+        Ok(Response::new(response))
     }
 
     async fn status(
@@ -62,7 +67,7 @@ impl pb::maintenance_server::Maintenance for Service {
         let now = self.member.status();
         let header = self.header(now.revision, now.term);
         let mut response = maintenance::status_response(header, now);
-        response.errors.extend(self.member.metrics().tasks.is_degraded().then(|| DEGRADED.to_owned()));
+        response.errors.extend(self.member.health().is_degraded.then(|| DEGRADED.to_owned()));
         Ok(Response::new(response))
     }
 

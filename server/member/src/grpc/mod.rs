@@ -32,9 +32,7 @@ use std::sync::Arc;
 use tonic::Status;
 use tonic::metadata::MetadataMap;
 
-/// Metadata that says whose certificate a connection has shown. Whoever hands calls to the services puts it there, and lets
-/// no client do so.
-pub const CERTIFICATE_NAME: &str = "x-detcd-certificate-name";
+pub use crate::peer::certificates::CERTIFICATE_NAME;
 
 /// Metadata of the calls of `detcd migrate`, `verify` and `backup`, which release no lease of the standby.
 #[doc(hidden)]

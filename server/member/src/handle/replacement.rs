@@ -2,6 +2,7 @@
 
 use super::MemberHandle;
 use detcd_engine::ids::MemberId;
+use detcd_engine::interface::Rejection;
 use detcd_engine::membership::Member;
 use detcd_engine::request::{Request, RequestError};
 use detcd_engine::state::StateView;
@@ -9,11 +10,8 @@ use detcd_engine::state::StateView;
 /// Why a replacement has not begun.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum ReplaceError {
-    #[error(
-        "member {0} may still be running: the leader has not confirmed two election timeouts of silence; a leader of an \
-         earlier release never does, so upgrade it or run `move-leader`"
-    )]
-    NotSilent(MemberId),
+    #[error(transparent)]
+    Rejected(Rejection),
     #[error(transparent)]
     Request(#[from] RequestError),
 }
@@ -36,7 +34,13 @@ impl MemberHandle {
         let new = change.member();
         match self.request(Request::Membership(change), true).await {
             Ok(_) | Err(RequestError::MemberExists) => Ok(new),
-            Err(RequestError::Unhealthy) => Err(ReplaceError::NotSilent(old.id)),
+            Err(RequestError::Unhealthy) => Err(ReplaceError::Rejected(if self.health().has_old_leader {
+                Rejection::OldLeader(old.id)
+            } else if self.state().await?.members().contains_key(&old.id) {
+                Rejection::NotSilent(old.id)
+            } else {
+                Rejection::AlreadyRemoved(old.id)
+            })),
             Err(error) => Err(error.into()),
         }
     }

@@ -1,4 +1,4 @@
-//! Logs and measures disk operations that are overdue, and the handovers that they cause.
+//! Logs overdue disk operations, degraded mode, handovers and rejected membership changes.
 
 use crate::disk::SLOW_SYNC;
 use crate::line_limit::LineLimit;
@@ -20,6 +20,8 @@ pub(crate) struct HealthLog {
     dir: PathBuf,
     lines: [LineLimit; 4],
     stale_lines: LineLimit,
+    rejection_lines: LineLimit,
+    was_degraded: bool,
 }
 
 impl HealthLog {
@@ -28,25 +30,26 @@ impl HealthLog {
             dir: wal_dir.parent().unwrap_or(wal_dir).to_owned(),
             lines: Default::default(),
             stale_lines: LineLimit::new(),
+            rejection_lines: LineLimit::new(),
+            was_degraded: false,
         }
     }
 
-    pub(crate) fn note(&self, output: &Output, now: Time, metrics: &TaskMetrics) {
+    pub(crate) fn note(&mut self, output: &Output, now: Time, metrics: &TaskMetrics) {
         for (work, lines) in DiskWork::ALL.into_iter().zip(&self.lines) {
-            let took = Duration::from_millis(output.disk.waited_ms[work as usize]);
+            let took = Duration::from_millis(output.health.waited_ms[work as usize]);
             let (message, dir, expected) = match work {
                 DiskWork::Wal => ("slow fdatasync", "wal", SLOW_SYNC),
                 DiskWork::Checkpoint => ("slow snapshot write", "", SLOW_CHECKPOINT),
                 DiskWork::Load => ("slow value read", "values", SLOW_SYNC),
                 DiskWork::CatchUp => ("slow read for a follower", "", SLOW_SYNC),
             };
-            metrics.disk_waits(work, took);
             if took >= expected && lines.due_every(now, REPEAT_MS).is_some() {
                 warn!(?took, expected_duration = ?expected, path = %self.dir.join(dir).display(), in_progress = true, "{message}");
             }
         }
-        metrics.set_wal_hung(output.disk.is_wal_hung);
-        match (metrics.is_degraded(), output.is_degraded) {
+        let is_degraded = output.health.is_degraded;
+        match (std::mem::replace(&mut self.was_degraded, is_degraded), is_degraded) {
             (false, true) => warn!(
                 remedy = "bring the missing data member back, or run `detcd ctl member replace`",
                 "the cluster is degraded: writes depend on the witness, and have one copy fewer"
@@ -54,12 +57,16 @@ impl HealthLog {
             (true, false) => info!("the cluster is no longer degraded"),
             _ => {}
         }
-        metrics.set_degraded(output.is_degraded);
         if output.is_stale && self.stale_lines.due_every(now, REPEAT_MS).is_some() {
             warn!(
                 remedy = "start the data member that led last; --force-new-cluster on this member would lose those writes",
                 "this member cannot lead, because it lacks writes that the witness has recorded"
             );
+        }
+        if let Some(reason) = output.rejection
+            && let Some(left_out) = self.rejection_lines.due(now)
+        {
+            warn!(%reason, left_out, "rejected a membership change");
         }
         if let Some(Handover { to, cause }) = output.handover {
             metrics.handed_over(cause.name());
@@ -69,6 +76,7 @@ impl HealthLog {
                 HandoverCause::Damaged => "see docs/storage.md#corruption",
                 HandoverCause::DiskFull => "free disk space",
                 HandoverCause::BadLinks => "check this member's network",
+                HandoverCause::HearsNobody => "check this member's network, and that the others are running",
                 HandoverCause::Priority => {
                     return info!(transferee_member_id = %to, "handing leadership over to a member with a higher priority");
                 }

@@ -15,7 +15,7 @@ use detcd_engine::cluster::start::Defect;
 use detcd_engine::effects::{CompactionStep, Effects, SnapshotVerdict};
 use detcd_engine::engine::Status;
 use detcd_engine::ids::RequestId;
-use detcd_engine::interface::{Job, Output};
+use detcd_engine::interface::{Health, Job, Output};
 use detcd_engine::request::{Reply, RequestError};
 use detcd_engine::storage::CleanupPlan;
 use detcd_engine::watch::{EventRange, WatchEffects, WatchResponse};
@@ -31,13 +31,8 @@ impl MainLoop {
         // Before the status: a client that waits for its token looks it up as soon as the status shows the entry.
         self.outlets.callers.on_changes(std::mem::take(&mut output.effects.tokens));
         // Before the replies: a client that has its reply must not read an older status.
+        self.publish_health(output.health);
         self.publish(status, output.is_on_standby);
-        if output.has_conflict && !self.outlets.flags.has_conflict.swap(true, Ordering::Relaxed) {
-            tracing::error!(
-                "the cluster has two histories, so this member serves no requests; see docs/disaster-recovery.md#two-histories"
-            );
-            self.outlets.background.record(Defect::Conflict, None);
-        }
         // Before the checkpoint, whose task removes the WAL segments that are not retained.
         output.jobs.into_iter().for_each(|job| self.start_job(job));
         self.dispatch_effects(output.effects, output.cleanup);
@@ -50,6 +45,17 @@ impl MainLoop {
         self.outlets.flags.is_learner.store(status.is_learner, Ordering::Relaxed);
         self.outlets.flags.is_on_standby.store(is_on_standby, Ordering::Relaxed);
         self.outlets.status.send_replace(status);
+    }
+
+    fn publish_health(&mut self, health: Health) {
+        let before = std::mem::replace(&mut *self.outlets.flags.health(), health);
+        self.outlets.metrics.tasks.set_health(&health);
+        if health.has_conflict && !before.has_conflict {
+            tracing::error!(
+                "the cluster has two histories, so this member serves no requests; see docs/disaster-recovery.md#two-histories"
+            );
+            self.outlets.background.record(Defect::Conflict, None);
+        }
     }
 
     fn start_job(&mut self, job: Job) {

@@ -111,8 +111,8 @@ impl Refetch<'_> {
         for (peer, response) in members.iter().zip(responses) {
             match response {
                 Ok(FetchResponse { status: Some(status), .. }) => reports.push(report(status)),
-                Ok(FetchResponse { piece, .. }) => {
-                    repairing.extend(piece.first_chunk().map(|id| MemberId(u64::from_le_bytes(*id))));
+                Ok(FetchResponse { placement, .. }) => {
+                    repairing.extend(placement.map(|own| MemberId(own.member)));
                     failures.push(format!("{}: it has corrupt files too", peer.peer_urls.join(",")));
                 }
                 Err(error) => failures.push(format!("{}: {error}", peer.peer_urls.join(","))),

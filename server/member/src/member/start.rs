@@ -26,9 +26,6 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use tokio::sync::{Semaphore, mpsc, oneshot, watch};
 
-/// Room for two entries of the default maximum size.
-const LOG_BYTES_MIN: usize = 4 * 1024 * 1024;
-
 /// The capacities of the main loop's bounded queues.
 const REQUESTS_WAITING: usize = 4096;
 const PEER_MESSAGES_WAITING: usize = 4096;
@@ -44,9 +41,7 @@ pub(super) fn open_and_start(
     deps: Deps,
     seed: u64,
 ) -> BoxFuture<'static, Result<Member, StartError>> {
-    // Older entries are read from the WAL, so a small budget need not hold them.
-    let log_bytes_max =
-        usize::try_from(2 * opening.limits.buffer_bytes).unwrap_or(usize::MAX).max(LOG_BYTES_MIN);
+    let log_bytes_max = usize::try_from(opening.limits.log_bytes).unwrap_or(usize::MAX);
     opening.engine.log_bytes_max = opening.engine.log_bytes_max.min(log_bytes_max);
     Box::pin(async move {
         let recovery = open::open(&opening, &deps, seed).await?;
@@ -81,6 +76,7 @@ fn start(recovery: Recovery, mut setup: Setup, deps: Deps, seed: u64) -> Member 
     } = config;
     setup.checkpoints_wanted = checkpoints_wanted;
     setup.has_conflict = has_conflict;
+    setup.numbers_offset = seed % Setup::NUMBERS_OFFSET_END;
     let mut engine = Engine::start(config, recovered, replayed, setup, seed, clock.now());
     // This applies the committed entries of the WAL, which may change the membership.
     let first_output = Box::new(engine.poll());
@@ -110,7 +106,7 @@ fn start(recovery: Recovery, mut setup: Setup, deps: Deps, seed: u64) -> Member 
         is_learner: engine.status().is_learner.into(),
         is_on_standby: first_output.is_on_standby.into(),
         has_abandoned: false.into(),
-        has_conflict: false.into(),
+        health: Default::default(),
     });
     let compaction_hashes = CompactionHashes::new(Arc::clone(&readers));
 
@@ -120,7 +116,7 @@ fn start(recovery: Recovery, mut setup: Setup, deps: Deps, seed: u64) -> Member 
         admission: Arc::new(Admission::new(
             Arc::clone(&clock),
             request_timeout_ms,
-            setup.limits.request_bytes / 4,
+            setup.limits.waiting_write_bytes,
         )),
         requests,
         watches,
@@ -233,7 +229,8 @@ fn start(recovery: Recovery, mut setup: Setup, deps: Deps, seed: u64) -> Member 
     };
     let log_task = tokio::spawn(log_task.run(failures));
     let threads = Arc::clone(&outlets.readers);
-    let main_loop = MainLoop::new(engine, Arc::clone(&clock), inboxes, outlets, Replies::new(me, boot));
+    let replies = Replies::new(me, boot, setup.numbers_offset);
+    let main_loop = MainLoop::new(engine, Arc::clone(&clock), inboxes, outlets, replies);
     let main_loop = threads.spawn_main_loop(Box::pin(main_loop.run(first_output)));
 
     Member {

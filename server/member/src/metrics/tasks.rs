@@ -2,11 +2,11 @@
 
 use super::{Bounds, MILLISECONDS, Names};
 use crate::clock::Stopwatch;
-use detcd_engine::interface::{DiskWork, HandoverCause};
+use detcd_engine::interface::{HandoverCause, Health};
 use prometheus::{Gauge, Histogram, IntCounter, IntCounterVec, IntGauge};
 use std::panic::AssertUnwindSafe;
 use std::sync::Mutex;
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 /// Where no `--warning-apply-duration` is given.
@@ -25,7 +25,6 @@ pub struct TaskMetrics {
     damaged_files: IntCounter,
     /// Indexed by `DiskWork`.
     disk_waits: [Gauge; 4],
-    is_wal_hung: AtomicBool,
     degraded: IntGauge,
     /// The wrapper keeps the auto traits of this released type.
     handovers: AssertUnwindSafe<IntCounterVec>,
@@ -59,7 +58,6 @@ impl TaskMetrics {
         }
         TaskMetrics {
             disk_waits: ["wal", "snapshot", "value_read", "catch_up_read"].map(|name| disk_waits.with_label_values(&[name])),
-            is_wal_hung: AtomicBool::new(false),
             degraded: names.gauge("detcd_cluster_degraded", "Whether writes depend on the witness, because a data member is missing or behind."),
             handovers: AssertUnwindSafe(handovers),
             turn: turn.with_label_values(&["v3", "Turn", "true"]),
@@ -101,40 +99,11 @@ impl TaskMetrics {
         }
     }
 
-    pub(crate) fn disk_waits(&self, work: DiskWork, took: Duration) {
-        self.disk_waits[work as usize].set(took.as_secs_f64());
-    }
-
-    pub(crate) fn set_degraded(&self, is_degraded: bool) {
-        self.degraded.set(is_degraded.into());
-    }
-
-    /// Whether commits depend on the witness.
-    #[doc(hidden)]
-    pub fn is_degraded(&self) -> bool {
-        self.degraded.get() != 0
-    }
-
-    pub(crate) fn set_wal_hung(&self, is_hung: bool) {
-        self.is_wal_hung.store(is_hung, Ordering::Relaxed);
-    }
-
-    /// How long the WAL write in progress has been running, if that is too long for a member that is ready.
-    #[doc(hidden)]
-    pub fn wal_hung_for(&self) -> Option<Duration> {
-        let waited = || Duration::from_secs_f64(self.disk_waits[DiskWork::Wal as usize].get());
-        self.is_wal_hung.load(Ordering::Relaxed).then(waited)
-    }
-
-    /// How long apply has been waiting for a value.
-    #[doc(hidden)]
-    pub fn value_wait(&self) -> Duration {
-        Duration::from_secs_f64(self.disk_waits[DiskWork::Load as usize].get())
-    }
-
-    /// How long writes have been waiting for the disk.
-    pub(crate) fn blocking_disk_wait(&self) -> Duration {
-        Duration::from_secs_f64(self.disk_waits[DiskWork::Wal as usize].get()).max(self.value_wait())
+    pub(crate) fn set_health(&self, health: &Health) {
+        for (gauge, waited_ms) in self.disk_waits.iter().zip(health.waited_ms) {
+            gauge.set(Duration::from_millis(waited_ms).as_secs_f64());
+        }
+        self.degraded.set(health.is_degraded.into());
     }
 
     pub(crate) fn handed_over(&self, cause: &str) {

@@ -2,6 +2,7 @@
 //! a leader that joined while this member was behind, and a removed member that does not know of its removal.
 //! Non-members announce their own address when they open a frame stream.
 
+use super::certificates::{Certificate, Identities};
 use super::pb::{SnapshotAck, SnapshotChunk};
 use crate::line_limit::LineLimit;
 use detcd_engine::ids::{Incarnation, MemberId};
@@ -32,6 +33,7 @@ struct Known {
     others: BTreeMap<MemberId, Vec<String>>,
     strangers: VecDeque<(MemberId, Vec<String>)>,
     incoming: BTreeMap<MemberId, Incoming>,
+    identities: Identities,
 }
 
 /// The state of a member's connection to this one.
@@ -67,6 +69,7 @@ impl Addresses {
         let mut known = self.lock();
         let mut others: BTreeMap<_, _> =
             members.iter().map(|member| (member.id, member.peer_urls.clone())).collect();
+        known.identities = Identities::of(members);
         known.own = others.remove(&self.me).unwrap_or(take(&mut known.own));
         let mut left = std::mem::replace(&mut known.others, others);
         left.retain(|id, _| !known.others.contains_key(id));
@@ -74,6 +77,14 @@ impl Addresses {
         let Known { others, strangers, incoming, .. } = &mut *known;
         incoming.retain(|id, _| others.contains_key(id));
         strangers.retain(|(id, _)| !others.contains_key(id));
+    }
+
+    pub(super) fn check_certificate(
+        &self,
+        certificate: &Certificate,
+        claimed: MemberId,
+    ) -> Result<(), tonic::Status> {
+        self.lock().identities.check(certificate, claimed)
     }
 
     /// What a sender says of itself.

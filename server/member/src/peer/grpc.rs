@@ -21,6 +21,7 @@ use super::streams::{Place, Streams};
 use super::{Donor, Fetched, Inspection, PeerInbox, Transport};
 use crate::clock::{BoxFuture, Clock};
 use crate::metrics::PeerMetrics;
+use crate::peer::certificates::Certificate;
 use control::Router;
 use detcd_engine::frame::FrameError;
 use detcd_engine::ids::{Incarnation, MemberId};
@@ -357,7 +358,8 @@ impl PeerService {
         PeerService { inbox, streams, control_streams }
     }
 
-    async fn receive(&self, mut frames: Streaming<Frame>, mut place: Place) -> Result<Done, Status> {
+    async fn receive(&self, request: Request<Streaming<Frame>>, mut place: Place) -> Result<Done, Status> {
+        let (certificate, mut frames) = (Certificate::of(&request), request.into_inner());
         loop {
             // The other side has no reason to end this, and a server that stops waits for its calls.
             let frame = tokio::select! {
@@ -376,7 +378,9 @@ impl PeerService {
             };
             let Some(Frame { frame, urls }) = frame else { return Ok(Done {}) };
             let refused = |reason: FrameError| Status::failed_precondition(reason.to_string());
-            place.named(self.inbox.deliver_from(frame, urls).map_err(refused)?);
+            let (length, message) = (frame.len(), self.inbox.decode(frame).map_err(refused)?);
+            self.inbox.check_certificate(&certificate, message.from)?;
+            place.named(self.inbox.enqueue(message, length, urls));
         }
     }
 }
@@ -384,10 +388,13 @@ impl PeerService {
 #[tonic::async_trait]
 impl Peer for PeerService {
     async fn messages(&self, request: Request<Streaming<Frame>>) -> Result<Response<Done>, Status> {
-        self.receive(request.into_inner(), self.streams.enter()).await.map(Response::new)
+        self.receive(request, self.streams.enter()).await.map(Response::new)
     }
 
     async fn snapshot(&self, request: Request<SnapshotChunk>) -> Result<Response<SnapshotAck>, Status> {
+        if let Ok(message) = self.inbox.decode(request.get_ref().announcement.clone()) {
+            self.inbox.check_certificate(&Certificate::of(&request), message.from)?;
+        }
         Ok(Response::new(self.inbox.deliver_chunk(request.into_inner()).await))
     }
 

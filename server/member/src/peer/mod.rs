@@ -2,6 +2,7 @@
 //! accepted only if `detcd_engine::frame` decodes it. Snapshots are transferred separately; see `snapshot`.
 
 mod addresses;
+pub(crate) mod certificates;
 pub mod grpc;
 pub mod pb;
 #[doc(hidden)]
@@ -10,6 +11,8 @@ pub mod snapshot;
 mod streams;
 
 pub(crate) use addresses::Addresses;
+#[doc(hidden)]
+pub use certificates::Identities;
 
 use crate::clock::{BoxFuture, Clock};
 use crate::line_limit::LineLimit;
@@ -86,6 +89,10 @@ pub type Fetched = BoxStream<'static, io::Result<FetchResponse>>;
 #[doc(hidden)]
 pub trait Donor: Send + Sync + fmt::Debug {
     fn serve(self: Arc<Self>, request: FetchRequest) -> Fetched;
+    /// The members, for a donor that serves data before there is an inbox.
+    fn identities(&self) -> Identities {
+        Identities::default()
+    }
 }
 
 /// Where a transport puts what arrives. Cheap to clone.
@@ -131,13 +138,21 @@ impl PeerInbox {
     /// # Errors
     /// It is not for this member, or damaged: the connection is to be closed.
     pub fn deliver(&self, bytes: Bytes) -> Result<MemberId, FrameError> {
-        self.deliver_from(bytes, Vec::new())
+        let length = bytes.len();
+        Ok(self.enqueue(self.decode(bytes)?, length, Vec::new()))
     }
 
-    /// As `deliver`, from a sender that is reached at these URLs, if there are any.
-    fn deliver_from(&self, bytes: Bytes, urls: Vec<String>) -> Result<MemberId, FrameError> {
-        let length = bytes.len();
-        let message = self.decode(bytes)?;
+    fn check_certificate(
+        &self,
+        certificate: &certificates::Certificate,
+        claimed: MemberId,
+    ) -> Result<(), tonic::Status> {
+        let log = |denied: &tonic::Status| log_refusal(&self.refusals, self.clock.now(), denied.message());
+        self.addresses.check_certificate(certificate, claimed).inspect_err(log)
+    }
+
+    /// Returns the sender. `urls` are those that it announced, if any.
+    fn enqueue(&self, message: PeerMessage, length: usize, urls: Vec<String>) -> MemberId {
         let from = message.from;
         if !urls.is_empty() {
             self.addresses.note(from, urls);
@@ -152,7 +167,7 @@ impl PeerInbox {
             // Full: raft sends again what is lost, and an unbounded queue would only make messages older.
             drop(self.messages.try_send(Delivered::Message { message, _room }));
         }
-        Ok(from)
+        from
     }
 
     /// Returns when this member has stopped: nothing that arrives will be looked at any more.

@@ -66,6 +66,9 @@ impl Repairer {
         match request.wanted.ok_or_else(|| io::Error::other("unknown request"))? {
             Wanted::Status(_) => response.status = Some(self.status(&state)),
             Wanted::ApplicantNonce(_) => return Err(io::Error::other("a member is running there")),
+            Wanted::Values(_) | Wanted::Entries(_) | Wanted::ReportIntervalMs(_) if from.is_witness() => {
+                return Err(io::Error::other("a witness gets no data"));
+            }
             Wanted::ReportIntervalMs(interval_ms) => {
                 drop(state);
                 let report = doctor::report(member, interval_ms.min(*doctor::INTERVALS_MS.end())).await;
@@ -73,10 +76,7 @@ impl Repairer {
             }
             // I26. A witness's empty entries and state must not pass for data either.
             _ if member.me.is_witness() => return Err(io::Error::other("it is a witness")),
-            _ if member.has_conflict() => return Err(io::Error::other("it has another history")),
-            Wanted::Values(_) | Wanted::Entries(_) if from.is_witness() => {
-                return Err(io::Error::other("a witness gets no data"));
-            }
+            _ if member.health().has_conflict => return Err(io::Error::other("it has another history")),
             Wanted::Place(application) => response.placement = Some(self.place(application).await?),
             Wanted::Values(wanted) => response.values = self.values(&state, &wanted.values).await?,
             Wanted::Entries(wanted) => {

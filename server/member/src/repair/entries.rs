@@ -4,8 +4,8 @@
 use super::Peers;
 use crate::observation::diagnostics::UNKNOWN_CALLER;
 use crate::peer::pb::fetch_request::Wanted;
-use crate::peer::pb::{FetchRequest, FetchResponse, WantedEntries};
-use crate::peer::{Donor, Fetched};
+use crate::peer::pb::{FetchRequest, FetchResponse, Placement, WantedEntries};
+use crate::peer::{Donor, Fetched, Identities};
 use detcd_engine::ids::{ClusterId, Incarnation, MemberId};
 use detcd_engine::membership::Member;
 use detcd_engine::probe;
@@ -24,11 +24,16 @@ pub(crate) struct Offer {
     cluster: ClusterId,
     member: MemberId,
     callers: BTreeMap<MemberId, Incarnation>,
+    identities: Identities,
     /// In the order of their indexes.
     entries: Vec<LinkedEntry>,
 }
 
 impl Donor for Offer {
+    fn identities(&self) -> Identities {
+        self.identities.clone()
+    }
+
     fn serve(self: Arc<Self>, request: FetchRequest) -> Fetched {
         let is_known = request.cluster == self.cluster.0
             && self.callers.get(&MemberId(request.from)) == Some(&Incarnation(request.incarnation));
@@ -39,8 +44,8 @@ impl Donor for Offer {
             }
             // An old image may not know the caller, and IDs are public.
             Some(Wanted::Status(_)) if request.cluster == self.cluster.0 => {
-                let piece = self.member.0.to_le_bytes().to_vec().into();
-                let response = FetchResponse { piece, ..FetchResponse::default() };
+                let placement = Some(Placement { member: self.member.0, ..Placement::default() });
+                let response = FetchResponse { placement, ..FetchResponse::default() };
                 return stream::iter([Ok(response)]).boxed();
             }
             Some(Wanted::Entries(_)) => UNKNOWN_CALLER,
@@ -73,10 +78,17 @@ pub(super) fn responses(
 impl Peers {
     /// Offers the entries to those of the members whose incarnation is known. A witness neither gives nor gets any (I26).
     pub(crate) fn offer(&self, members: &[Member], log: &Fragments) -> Arc<Offer> {
+        let identities = Identities::of(members);
         let members = members.iter().filter(|member| !member.id.is_witness() && !self.me.member.is_witness());
         let callers = members.filter_map(|member| Some((member.id, member.incarnation?))).collect();
         let entries = log.entries().cloned().collect();
-        let offer = Arc::new(Offer { cluster: self.me.cluster, member: self.me.member, callers, entries });
+        let offer = Arc::new(Offer {
+            cluster: self.me.cluster,
+            member: self.me.member,
+            callers,
+            identities,
+            entries,
+        });
         self.transport.offer(Arc::<Offer>::downgrade(&offer));
         offer
     }
@@ -116,7 +128,13 @@ mod tests {
         let entries: Vec<_> =
             (1..9).map(|index| LinkedEntry { entry: entry(index), previous_term: None }).collect();
         let callers = [(MemberId(2), Incarnation(3))].into();
-        let offer = Arc::new(Offer { cluster: ClusterId(1), member: MemberId(1), callers, entries });
+        let offer = Arc::new(Offer {
+            cluster: ClusterId(1),
+            member: MemberId(1),
+            callers,
+            identities: Identities::default(),
+            entries,
+        });
         let call = async |(cluster, from, incarnation)| {
             let wanted = Some(Wanted::Entries(WantedEntries { first_index: 3, last_index: 5 }));
             Arc::clone(&offer)

@@ -5,6 +5,7 @@ use crate::peer::pb::fetch_request::Wanted;
 use crate::peer::pb::{FetchRequest, FetchResponse};
 use crate::peer::{Fetched, Transport};
 use crate::storage::data_dir::Meta;
+use detcd_engine::ids::MemberId;
 use detcd_engine::membership::Member;
 use futures_util::StreamExt;
 use std::io;
@@ -21,6 +22,11 @@ pub(crate) struct Peers {
 
 impl Peers {
     pub(crate) fn fetch(&self, peer: &Member, wanted: Wanted) -> Fetched {
+        // It has no data, so whatever it sent would be invented.
+        if peer.id.is_witness() && matches!(wanted, Wanted::Values(_) | Wanted::Entries(_) | Wanted::State(_))
+        {
+            return futures_util::stream::iter([Err(io::Error::other("it is a witness"))]).boxed();
+        }
         let Meta { cluster, member, incarnation, .. } = self.me;
         let request = FetchRequest {
             cluster: cluster.0,
@@ -34,7 +40,13 @@ impl Peers {
     /// For a request with one response.
     pub(crate) async fn ask(&self, peer: &Member, wanted: Wanted) -> io::Result<FetchResponse> {
         let response = self.next(&mut self.fetch(peer, wanted), self.response_timeout_ms()).await?;
-        response.ok_or_else(|| io::Error::other("the call ended without a response"))
+        let response = response.ok_or_else(|| io::Error::other("the call ended without a response"))?;
+        if peer.id.is_witness()
+            && response.status.as_ref().is_some_and(|status| !MemberId(status.member).is_witness())
+        {
+            return Err(io::Error::other("a data member responded at the witness's address"));
+        }
+        Ok(response)
     }
 
     pub(crate) async fn next(

@@ -131,7 +131,7 @@ impl ValueStore {
             checkpointed_bytes: AtomicU64::default(),
             damage: Damage::default(),
             stalls: Stalls::default(),
-            read_memory: ReadMemory::new(limits.request_bytes),
+            read_memory: ReadMemory::new(limits.request_bytes, limits.held_response_bytes),
             repair: OnceLock::new(),
             reserve: Reserve::new(disk, Dir::beside(snap_dir).0, limits.buffer_bytes),
             cache: Mutex::new(Cache::with_weighter(items, limits.cache_bytes, BySize)),

@@ -15,3 +15,11 @@ pub fn common_name(leaf: &CertificateDer<'_>) -> Option<String> {
 pub fn common_name_in(path: &Path) -> Result<Option<String>, TlsError> {
     Ok(certificates(path)?.first().and_then(common_name))
 }
+
+/// The common name, and the DNS and IP SANs.
+pub(super) fn all_names(leaf: &CertificateDer<'_>) -> Vec<String> {
+    let Ok(leaf) = x509::parse(leaf) else { return Vec::new() };
+    let hosts = x509::dns_names(&leaf).map(str::to_owned);
+    let addresses = x509::ip_addresses(&leaf).map(|address| address.to_string());
+    x509::common_name(&leaf).into_iter().chain(hosts).chain(addresses).collect()
+}

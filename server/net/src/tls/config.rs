@@ -25,6 +25,8 @@ pub(super) struct Configs {
     pub(super) server: Option<Arc<ServerConfig>>,
     /// An error if no server could be verified.
     pub(super) client: Result<Arc<ClientConfig>, String>,
+    /// The certificate that this side presents when it connects.
+    pub(super) own: Option<Arc<CertifiedKey>>,
 }
 
 /// The last valid content of each configured file.
@@ -47,7 +49,11 @@ impl Loaded<'_> {
             Some(Err(error @ TlsError::NoRoots)) => Err(error.to_string()),
             Some(client) => Ok(client?),
         };
-        Ok(Configs { server: self.server(&provider)?, client })
+        Ok(Configs {
+            own: self.client_pair.clone().or_else(|| self.pair.clone()),
+            server: self.server(&provider)?,
+            client,
+        })
     }
 
     fn roots(&self) -> Result<Roots, TlsError> {

@@ -1,11 +1,13 @@
 //! The TLS state of the client or the peer side: the configuration for each handshake, and the additional checks.
 
+use super::common_name::all_names;
 use super::config::Configs;
 use super::expiry::Expiry;
 use super::sources::Sources;
 use super::{TlsError, cipher_suites};
 use crate::reload::poll;
 use detcd_flags::TlsSettings;
+use rustls::pki_types::CertificateDer;
 use rustls::{ClientConfig, ServerConfig};
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock};
 use tracing::warn;
@@ -57,6 +59,14 @@ impl Tls {
     /// etcd.
     pub fn names_users(&self) -> bool {
         self.settings.client_cert_auth
+    }
+
+    /// The names that tell a peer from this member: none if their certificates have the same ones.
+    #[doc(hidden)]
+    pub fn names_of_peer(&self, leaf: &CertificateDer<'_>) -> Vec<String> {
+        let (own, names) = (self.configs().own.clone(), all_names(leaf));
+        let is_shared = own.is_some_and(|own| own.cert.first().is_some_and(|own| all_names(own) == names));
+        if is_shared { Vec::new() } else { names }
     }
 
     /// All loaded certificates.

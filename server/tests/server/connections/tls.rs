@@ -1,6 +1,7 @@
 //! Clients and members that encrypt, with certificates and without.
 
 mod operations;
+mod witness;
 
 use super::http_requests::{address, get, say};
 use detcd::pb;
@@ -92,13 +93,17 @@ impl Site {
     }
 
     async fn kv(&self, url: &str, shown: Option<&Issued>) -> KvClient<Channel> {
+        KvClient::new(self.channel(url, shown).await)
+    }
+
+    async fn channel(&self, url: &str, shown: Option<&Issued>) -> Channel {
         let stream = self.dial(address(url), shown, &["h2"]).await.unwrap();
         let mut stream = Some(TokioIo::new(stream));
         let connector = tower::service_fn(move |_: Uri| {
             std::future::ready(stream.take().ok_or_else(|| io::Error::other("the connection has ended")))
         });
         let endpoint = Endpoint::from_static("http://localhost");
-        KvClient::new(endpoint.connect_with_connector(connector).await.unwrap())
+        endpoint.connect_with_connector(connector).await.unwrap()
     }
 }
 

@@ -1,8 +1,10 @@
 //! Corrupt files: repairs, the damaged state and `detcd util salvage`.
 
 use super::*;
+use crate::half_broken::grpc_health_becomes;
 use std::os::unix::fs::FileExt;
 use std::path::PathBuf;
+use tonic_health::pb::health_check_response::ServingStatus;
 
 #[tokio::test]
 async fn a_corrupt_value_is_reported_and_never_served() {
@@ -19,6 +21,7 @@ async fn a_corrupt_value_is_reported_and_never_served() {
     assert!(member.log().contains(&format!("{name}: the value of revision 2 at offset 0 is corrupt")));
     assert!(member.log().contains("key/000"));
     http(member, READYZ, "503").await;
+    grpc_health_becomes(member, ServingStatus::NotServing).await;
     let mut kv = member.kv();
     let errors = [
         kv.range(local_range("key/000")).await.unwrap_err(),
@@ -45,6 +48,7 @@ async fn a_corrupt_value_is_reported_and_never_served() {
     member.kv().compact(pb::CompactionRequest { revision, physical: true }).await.unwrap();
     member.has_logged("replaced a corrupt value file").await;
     http(member, READYZ, "200").await;
+    grpc_health_becomes(member, ServingStatus::Serving).await;
     assert_filled(member, 32).await;
 }
 

@@ -24,6 +24,7 @@ pub(crate) type LogEnd = (u64, u64);
 pub(crate) struct Directory {
     pub(crate) volume: VolumeId,
     pub(crate) incarnation: Incarnation,
+    pub(crate) is_damaged: bool,
     /// `Raft::frames` when it was opened.
     pub(crate) opened_at: u64,
 }
@@ -32,8 +33,8 @@ pub(crate) struct Directory {
 pub(super) struct Forgetting {
     /// The one that each member last ran on.
     volumes: BTreeMap<MemberId, VolumeId>,
-    /// Of each member's first directory.
-    incarnations: BTreeMap<MemberId, Incarnation>,
+    /// Of each member's first directory, and of any other that an entry names.
+    pub(super) incarnations: BTreeMap<MemberId, BTreeSet<Incarnation>>,
     /// With the highest term that each had promised anything in.
     unaware: BTreeMap<MemberId, u64>,
     /// Members that have ever ended because a leader proved a loss.
@@ -42,7 +43,7 @@ pub(super) struct Forgetting {
     promised: BTreeMap<MemberId, LogEnd>,
     /// By candidate and term.
     candidacies: BTreeMap<(MemberId, u64), LogEnd>,
-    /// The log with which each member's current process last asked for a vote or a pre-vote.
+    /// The log with which each member's current process has asked for a vote or a pre-vote since its last promise.
     offered: BTreeMap<MemberId, LogEnd>,
     /// It has a directory from before the cluster was restored.
     survivor: Option<MemberId>,
@@ -94,16 +95,20 @@ impl Raft {
         self.with(|inner| member.is_some_and(|member| is_among(&inner.forgetting, member)))
     }
 
-    pub(crate) fn promised_log(&self, member: MemberId) -> LogEnd {
+    /// The log that a member can be elected with. A leader may have committed entries that never reached its own disk.
+    pub(crate) fn electable_log(&self, member: MemberId) -> LogEnd {
+        let offered = self.with(|inner| inner.forgetting.offered.get(&member).copied());
+        offered.into_iter().fold(self.promised_log(member), LogEnd::min)
+    }
+
+    fn promised_log(&self, member: MemberId) -> LogEnd {
         self.with(|inner| inner.forgetting.promised.get(&member).copied().unwrap_or_default())
     }
 
-    /// The log of an unaware member, if it campaigns with less than it has promised.
-    pub(crate) fn shortened_log(&self, member: MemberId) -> Option<LogEnd> {
-        let offered = self.with(|inner| {
-            inner.forgetting.offered.get(&member).copied().filter(|_| inner.forgetting.is_unaware(member))
-        });
-        offered.filter(|log| *log < self.promised_log(member))
+    /// Whether an unaware member campaigns with less than it has promised.
+    pub(crate) fn has_shortened_log(&self, member: MemberId) -> bool {
+        self.with(|inner| inner.forgetting.is_unaware(member))
+            && self.electable_log(member) < self.promised_log(member)
     }
 
     /// The incarnation that the cluster has recorded for a member.
@@ -111,10 +116,14 @@ impl Raft {
         self.with(|inner| inner.forgetting.recorded_incarnation(member))
     }
 
-    /// The recorded one, or else the first, which an entry that is not applied yet may name.
-    pub(crate) fn expected_incarnation(&self, member: MemberId) -> Option<Incarnation> {
-        self.recorded_incarnation(member)
-            .or_else(|| self.with(|inner| inner.forgetting.incarnations.get(&member).copied()))
+    /// The recorded one, or else those that an unapplied entry may name.
+    pub(crate) fn expected_incarnations(&self, member: MemberId) -> BTreeSet<Incarnation> {
+        match self.recorded_incarnation(member) {
+            Some(recorded) => [recorded].into(),
+            None => {
+                self.with(|inner| inner.forgetting.incarnations.get(&member).cloned().unwrap_or_default())
+            }
+        }
     }
 
     /// A process of this member takes its first turn.
@@ -122,7 +131,7 @@ impl Raft {
         self.with(|inner| {
             let Forgetting { volumes, incarnations, unaware, offered, .. } = &mut inner.forgetting;
             offered.remove(&member);
-            incarnations.entry(member).or_insert(directory.incarnation);
+            incarnations.entry(member).or_insert([directory.incarnation].into());
             if volumes.insert(member, directory.volume).is_some_and(|last| last != directory.volume) {
                 unaware.insert(member, inner.sent.get(&member).copied().unwrap_or_default());
             }
@@ -143,6 +152,11 @@ impl Raft {
             let all = &mut inner.forgetting;
             if status.is_leader {
                 all.leads(member, status, inner.entries.contains_key(&(status.committed, status.term)));
+                // The vote of an unaware member for itself counts from now on.
+                if all.candidacies.contains_key(&(member, status.term)) {
+                    inner.votes.entry((member, status.term)).or_insert(member);
+                    inner.sent.insert(member, status.term);
+                }
             }
             let follows = status.leader.is_some() && !status.is_leader && all.unaware.contains_key(&member);
             (follows && directory.is_some_and(|own| !all.was_addressed(member, own)), all.waiver.is_none())
@@ -185,6 +199,7 @@ impl Forgetting {
     }
 
     fn promise(&mut self, member: MemberId, log: LogEnd) {
+        self.offered.remove(&member);
         let promised = self.promised.entry(member).or_default();
         *promised = log.max(*promised);
     }

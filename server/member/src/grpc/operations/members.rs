@@ -110,13 +110,15 @@ impl Service {
         };
         // A new member that has started and then fallen silent needs a replacement itself.
         let begun = match unfinished {
-            Some(_) if old.incarnation.is_none() => Err(ReplaceError::NotSilent(old.id)),
+            Some(found) if old.incarnation.is_none() => {
+                return respond(found.old, found.new, final_urls(old));
+            }
             _ => member.begin_replacement(&state, old, peer_urls.clone()).await,
         };
         match (begun, unfinished) {
             (Ok(new), _) => respond(old.id, new, peer_urls),
-            (Err(ReplaceError::NotSilent(_)), Some(found)) => respond(found.old, found.new, final_urls(old)),
-            (Err(error @ ReplaceError::NotSilent(_)), None) => {
+            (Err(ReplaceError::Rejected(_)), Some(found)) => respond(found.old, found.new, final_urls(old)),
+            (Err(error @ ReplaceError::Rejected(_)), None) => {
                 Err(Status::failed_precondition(error.to_string()))
             }
             (Err(ReplaceError::Request(error)), _) => Err(status(error)),

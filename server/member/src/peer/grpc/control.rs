@@ -138,7 +138,7 @@ impl Control for PeerService {
 
     async fn open(&self, request: Request<Streaming<Frame>>) -> Result<Response<Self::OpenStream>, Status> {
         let (service, place) = (self.clone(), self.control_streams.enter());
-        let receive = async move { service.receive(request.into_inner(), place).await };
+        let receive = async move { service.receive(request, place).await };
         Ok(Response::new(stream::once(receive).boxed()))
     }
 }

@@ -11,6 +11,7 @@ use super::link::Link;
 use super::{FRAME_BYTES_MAX, PeerService, QUEUE_MESSAGES, RETRY_MS, UNKNOWN_SUBSCRIBER, fallback_snapshots};
 use crate::config::has_started;
 use crate::peer::PeerInbox;
+use crate::peer::certificates::Certificate;
 use crate::peer::pb::fallback_client::FallbackClient;
 use crate::peer::pb::fallback_server::Fallback;
 use crate::peer::pb::{Frame, SubscribeRequest};
@@ -32,6 +33,7 @@ impl Fallback for PeerService {
         &self,
         request: Request<SubscribeRequest>,
     ) -> Result<Response<Self::SubscribeStream>, Status> {
+        self.inbox.check_certificate(&Certificate::of(&request), MemberId(request.get_ref().from))?;
         let (request, inbox) = (request.into_inner(), self.inbox.clone());
         let (cluster, me, from) = (inbox.cluster, inbox.me, MemberId(request.from));
         if (request.cluster, request.to) != (cluster.0, me.0) {
@@ -78,14 +80,23 @@ pub(super) async fn receive(channel: Channel, inbox: &PeerInbox, link: &Link) ->
                 let mut frames = response.into_inner();
                 let deliver = async {
                     while let Some(Frame { frame, .. }) = frames.message().await? {
-                        inbox.deliver(frame).map_err(|error| Status::data_loss(error.to_string()))?;
+                        let length = frame.len();
+                        let message =
+                            inbox.decode(frame).map_err(|error| Status::data_loss(error.to_string()))?;
+                        if message.from != link.peer {
+                            return Err(Status::data_loss(format!(
+                                "it sent a frame as member {}",
+                                message.from
+                            )));
+                        }
+                        inbox.enqueue(message, length, Vec::new());
                     }
                     Ok::<(), Status>(())
                 };
                 tokio::select! {
                     biased;
                     ended = deliver => ended?,
-                    never = fallback_snapshots::receive(&channel, inbox, request) => match never {},
+                    never = fallback_snapshots::receive(&channel, inbox, request), if !link.peer.is_witness() => match never {},
                 }
             }
             // The peer does not know this member or its incarnation, or runs a release without the service.

@@ -4,6 +4,7 @@
 use super::{FRAME_BYTES_MAX, PeerService, RETRY_MS, UNKNOWN_SUBSCRIBER};
 use crate::peer::PeerInbox;
 use crate::peer::addresses::ChunkQueue;
+use crate::peer::certificates::Certificate;
 use crate::peer::pb::fallback_snapshots_client::FallbackSnapshotsClient;
 use crate::peer::pb::fallback_snapshots_server::FallbackSnapshots;
 use crate::peer::pb::{PullRequest, SnapshotAck, SnapshotChunk, SubscribeRequest};
@@ -25,9 +26,11 @@ impl FallbackSnapshots for PeerService {
         &self,
         request: Request<Streaming<PullRequest>>,
     ) -> Result<Response<Self::PullStream>, Status> {
+        let certificate = Certificate::of(&request);
         let (mut requests, inbox) = (request.into_inner(), self.inbox.clone());
         let subscriber = requests.message().await?.and_then(|first| first.subscriber).unwrap_or_default();
         let (from, incarnation) = (MemberId(subscriber.from), Incarnation(subscriber.incarnation));
+        inbox.check_certificate(&certificate, from)?;
         let (queue, waiting) = mpsc::channel(1);
         if !inbox.addresses.subscribe_to_chunks(from, incarnation, queue) {
             return Err(Status::permission_denied(UNKNOWN_SUBSCRIBER));

@@ -3,12 +3,15 @@
 use super::link::cause;
 use super::{Dial, FRAME_BYTES_MAX, PeerService};
 use crate::clock::Clock;
+use crate::peer::certificates::Certificate;
+use crate::peer::pb::fetch_request::Wanted;
 use crate::peer::pb::probe_server::Probe;
 use crate::peer::pb::repair_client::RepairClient;
 use crate::peer::pb::repair_server::Repair;
 use crate::peer::pb::{FetchRequest, FetchResponse, PingRequest, PingResponse};
 use crate::peer::race::first_success;
 use crate::peer::{Donor, Fetched};
+use detcd_engine::ids::MemberId;
 use futures_util::stream::{self, BoxStream, StreamExt, TryStreamExt};
 use std::io;
 use std::sync::{Arc, OnceLock, Weak};
@@ -26,6 +29,9 @@ impl Repair for PeerService {
     type FetchStream = Responses;
 
     async fn fetch(&self, request: Request<FetchRequest>) -> Result<Response<Self::FetchStream>, Status> {
+        if let Some(claimed) = claimed_id(request.get_ref()) {
+            self.inbox.check_certificate(&Certificate::of(&request), claimed)?;
+        }
         Ok(respond(self.inbox.serve_fetch(request.into_inner())))
     }
 }
@@ -55,6 +61,9 @@ impl Repair for StartingService {
     async fn fetch(&self, request: Request<FetchRequest>) -> Result<Response<Responses>, Status> {
         let (donor, _) = &*self.0;
         let donor = donor.get().and_then(Weak::upgrade).ok_or_else(|| Status::unavailable(STARTING))?;
+        if let Some(claimed) = claimed_id(request.get_ref()) {
+            donor.identities().check(&Certificate::of(&request), claimed)?;
+        }
         Ok(respond(donor.serve(request.into_inner())))
     }
 }
@@ -65,6 +74,11 @@ impl Probe for StartingService {
     async fn ping(&self, _: Request<PingRequest>) -> Result<Response<PingResponse>, Status> {
         Err(Status::unavailable(STARTING))
     }
+}
+
+/// `None` for an applicant, which has no ID yet.
+fn claimed_id(request: &FetchRequest) -> Option<MemberId> {
+    (!matches!(request.wanted, Some(Wanted::Place(_)))).then_some(MemberId(request.from))
 }
 
 fn respond(responses: Fetched) -> Response<Responses> {

@@ -137,6 +137,10 @@ async fn nothing_is_lost_where_others_change_or_the_member_leaves() {
     let (me, member_2, member_3) = (member(1, &[DEAD]), member(2, &[&url]), member(3, &[DEAD]));
     transport.set_members(&[me.clone(), member_2.clone()]);
     reaches(&transport, &mut other).await;
+    // The messages from before the connection would leave too little room in the inbox.
+    while number(&mut other).is_some() {}
+    transport.send(message(1, 2, u64::MAX));
+    eventually("the inbox to drain", || number(&mut other).filter(|number| *number == u64::MAX)).await;
     let is_known = "etcd_network_known_peers{Local=\"1\",Remote=\"2\"}";
     assert_eq!(measured(&told, is_known), 1);
     let members = [vec![me.clone(), member_2.clone(), member_3], vec![me.clone(), member_2], vec![me]];

@@ -28,9 +28,9 @@ pub(crate) struct OpenStream(Arc<()>);
 pub(crate) type Held = Arc<OwnedSemaphorePermit>;
 
 impl ReadMemory {
-    pub(super) fn new(limit_bytes: u64) -> ReadMemory {
+    pub(super) fn new(limit_bytes: u64, held_bytes: u64) -> ReadMemory {
         let free = Semaphore::new(usize::try_from(limit_bytes).expect("at most 2 GiB"));
-        let holdable = Arc::new(Semaphore::new(free.available_permits() / 4));
+        let holdable = Arc::new(Semaphore::new(usize::try_from(held_bytes).expect("at most 512 MiB")));
         ReadMemory { limit_bytes, free, holdable, waits: AtomicU64::new(0), streams: OpenStream::default() }
     }
 
@@ -85,7 +85,7 @@ mod tests {
     #[test]
     fn a_read_waits_until_another_returns_its_memory() {
         let _probe = detcd_engine::simulation::require_probe("read_waited_for_memory");
-        let memory = ReadMemory::new(1600);
+        let memory = ReadMemory::new(1600, 400);
         let first = memory.take(1000).now_or_never().flatten().unwrap();
         let mut second = Box::pin(memory.take(601));
         assert!((&mut second).now_or_never().is_none());

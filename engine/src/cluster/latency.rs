@@ -5,7 +5,7 @@ use crate::time::Time;
 const SAMPLES: usize = 8;
 
 #[derive(Debug, Default)]
-pub(in crate::engine) struct Latency {
+pub(super) struct Latency {
     /// When the operation in progress began.
     since: Option<Time>,
     /// Newest first.
@@ -14,11 +14,11 @@ pub(in crate::engine) struct Latency {
 
 impl Latency {
     /// Does nothing while an operation is in progress.
-    pub(in crate::engine) fn begin(&mut self, now: Time) {
+    pub(super) fn begin(&mut self, now: Time) {
         self.since.get_or_insert(now);
     }
 
-    pub(in crate::engine) fn end(&mut self, now: Time) {
+    pub(super) fn end(&mut self, now: Time) {
         if let Some(since) = self.since.take() {
             self.recent_ms.rotate_right(1);
             self.recent_ms[0] = now.ms_since(since);

@@ -5,6 +5,8 @@ use crate::time::Time;
 /// Of the last 16 probes, or as separate incidents among all. TCP hides much packet loss, so a lossy link is often on time.
 const LATE_WHEN_BAD: u32 = 4;
 const SAMPLES_WHEN_GOOD: u32 = 8;
+/// Fewer than the checks for which a slow WAL must last, so that its handover knows of a dead link.
+const UNANSWERED_WHEN_DEAD: u32 = 3;
 
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Link {
@@ -13,6 +15,8 @@ pub(super) struct Link {
     /// One bit per probe.
     late: u64,
     samples: u32,
+    /// The probes since the last answer, however late that was.
+    unanswered: u32,
 }
 
 impl Link {
@@ -21,6 +25,7 @@ impl Link {
     }
 
     pub(super) fn answered(&mut self, probed_at: Time) {
+        self.unanswered = 0;
         if self.probe == Some((probed_at, false)) {
             self.probe = Some((probed_at, true));
         }
@@ -31,6 +36,7 @@ impl Link {
         if let Some((_, is_answered)) = self.probe.take().filter(|_| is_punctual) {
             self.late = self.late << 1 | u64::from(!is_answered);
             self.samples = self.samples.saturating_add(1);
+            self.unanswered = self.unanswered.saturating_add((!is_answered).into());
         }
     }
 
@@ -51,6 +57,10 @@ impl Link {
 
     pub(super) fn is_bad(self) -> bool {
         self.faults() >= LATE_WHEN_BAD
+    }
+
+    pub(super) fn is_dead(self) -> bool {
+        self.unanswered >= UNANSWERED_WHEN_DEAD
     }
 
     pub(super) fn is_good(self) -> bool {

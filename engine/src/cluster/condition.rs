@@ -1,0 +1,241 @@
+//! This member's own condition: how long its disk takes, and whether it is full, damaged, degraded or stale.
+
+use super::latency::Latency;
+use super::timing::{SLOW_WAL_MS, Timing};
+use crate::ids::PersistId;
+use crate::time::Time;
+use std::collections::VecDeque;
+
+/// The disk operations that a member's progress depends on.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum DiskWork {
+    /// Writing and syncing the WAL.
+    Wal,
+    /// Writing a checkpoint.
+    Checkpoint,
+    /// Reading the values that apply needs.
+    Load,
+    /// Reading entries or a snapshot for a follower.
+    CatchUp,
+}
+
+impl DiskWork {
+    /// In the order of their discriminants.
+    pub const ALL: [DiskWork; 4] = [DiskWork::Wal, DiskWork::Checkpoint, DiskWork::Load, DiskWork::CatchUp];
+    /// No write is applied while one of these hangs.
+    const BLOCKING: [DiskWork; 2] = [DiskWork::Wal, DiskWork::Load];
+}
+
+/// A member's condition at the end of a turn. The health endpoints, the doctor, the log and the metrics all read it.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Health {
+    /// How long each of `DiskWork::ALL` has been running, or 0.
+    pub waited_ms: [u64; 4],
+    /// The work that has blocked this member for too long.
+    pub hung: Option<DiskWork>,
+    /// There is a leader, but entries have waited too long for a quorum. Reads may still succeed.
+    pub are_commits_stuck: bool,
+    /// This member has had no leader for longer than an election takes.
+    pub is_leaderless: bool,
+    /// The leader is not known to support replacements.
+    pub has_old_leader: bool,
+    /// Some values cannot be read.
+    pub is_damaged: bool,
+    /// The member has met a second history. The server must record that on disk.
+    pub has_conflict: bool,
+    /// Commits depend on the witness, as the leader last said.
+    pub is_degraded: bool,
+}
+
+impl Health {
+    /// Whether clients should use this member. A full disk does not count, because deletes must get through.
+    pub fn can_serve(&self) -> bool {
+        !(self.are_writes_blocked() || self.is_leaderless || self.is_damaged || self.has_conflict)
+    }
+
+    /// Whether writes hang although a linearizable read may succeed.
+    pub fn are_writes_blocked(&self) -> bool {
+        self.hung.is_some() || self.are_commits_stuck
+    }
+
+    /// How long writes have been waiting for the disk.
+    pub fn blocked_ms(&self) -> u64 {
+        DiskWork::BLOCKING.into_iter().map(|work| self.waited_ms[work as usize]).fold(0, u64::max)
+    }
+}
+
+#[derive(Debug)]
+pub(crate) struct Condition {
+    timing: Timing,
+    /// Indexed by `DiskWork`.
+    latencies: [Latency; 4],
+    /// The WAL writes in flight that have records. The others only order messages.
+    writes: VecDeque<PersistId>,
+    catch_up_read: Option<u64>,
+    /// The commit index that later entries are waiting behind, and since when.
+    commit_wait: Option<(u64, Time)>,
+    leaderless_since: Option<Time>,
+    pub(crate) has_log_room: bool,
+    pub(crate) has_checkpoint_room: bool,
+    /// Writes wait for the checkpoint in progress.
+    pub(crate) are_buffers_full: bool,
+    /// Some values cannot be read.
+    pub(crate) is_damaged: bool,
+    /// Commits depend on the witness. A leader keeps its predecessor's verdict until it has its own.
+    pub(crate) is_degraded: bool,
+    /// The witness has refused its vote in this turn, because this member lacks entries.
+    pub(crate) is_stale: bool,
+}
+
+impl Condition {
+    pub(super) fn new(timing: Timing) -> Condition {
+        Condition {
+            timing,
+            latencies: Default::default(),
+            writes: VecDeque::new(),
+            catch_up_read: None,
+            commit_wait: None,
+            leaderless_since: None,
+            has_log_room: true,
+            has_checkpoint_room: true,
+            are_buffers_full: false,
+            is_damaged: false,
+            is_degraded: false,
+            is_stale: false,
+        }
+    }
+
+    /// Does nothing while such work is in progress.
+    pub(crate) fn begin(&mut self, now: Time, work: DiskWork) {
+        self.latencies[work as usize].begin(now);
+    }
+
+    pub(crate) fn end(&mut self, now: Time, work: DiskWork) {
+        self.latencies[work as usize].end(now);
+    }
+
+    pub(crate) fn write_began(&mut self, now: Time, id: PersistId) {
+        self.writes.push_back(id);
+        self.begin(now, DiskWork::Wal);
+    }
+
+    /// The writes that remain share the next sync, which begins now.
+    pub(crate) fn write_ended(&mut self, now: Time, id: PersistId) {
+        let done = self.writes.partition_point(|write| *write <= id);
+        if done > 0 {
+            self.writes.drain(..done);
+            self.end(now, DiskWork::Wal);
+        }
+        if !self.writes.is_empty() {
+            self.begin(now, DiskWork::Wal);
+        }
+    }
+
+    /// `oldest` is `Survey::oldest_catch_up_read`.
+    pub(crate) fn note_catch_up_read(&mut self, now: Time, oldest: Option<u64>) {
+        if std::mem::replace(&mut self.catch_up_read, oldest) != oldest {
+            self.end(now, DiskWork::CatchUp);
+        }
+        if oldest.is_some() {
+            self.begin(now, DiskWork::CatchUp);
+        }
+    }
+
+    /// `committed` is `None` unless a leader has later entries to commit.
+    pub(super) fn note_commit_wait(&mut self, now: Time, committed: Option<u64>) {
+        if self.commit_wait.map(|(index, _)| index) != committed {
+            self.commit_wait = committed.map(|index| (index, now));
+        }
+    }
+
+    pub(super) fn note_leader(&mut self, now: Time, has_leader: bool) {
+        self.leaderless_since = (!has_leader).then(|| self.leaderless_since.unwrap_or(now));
+    }
+
+    pub(super) fn latency(&self, work: DiskWork) -> &Latency {
+        &self.latencies[work as usize]
+    }
+
+    pub(super) fn health(&self, now: Time, has_conflict: bool) -> Health {
+        Health {
+            waited_ms: DiskWork::ALL.map(|work| self.latency(work).pending_ms(now)),
+            hung: DiskWork::BLOCKING.into_iter().find(|work| self.is_hung(now, *work)),
+            are_commits_stuck: self
+                .commit_wait
+                .is_some_and(|(_, since)| now.ms_since(since) >= self.timing.hung_ms),
+            is_leaderless: self
+                .leaderless_since
+                .is_some_and(|since| now.ms_since(since) >= self.timing.hung_ms),
+            has_old_leader: false,
+            is_damaged: self.is_damaged,
+            has_conflict,
+            is_degraded: self.is_degraded,
+        }
+    }
+
+    pub(crate) fn is_full(&self) -> bool {
+        !self.has_log_room || !self.has_checkpoint_room
+    }
+
+    pub(super) fn is_hung(&self, now: Time, work: DiskWork) -> bool {
+        self.latency(work).pending_ms(now) >= self.timing.hung_ms
+    }
+
+    /// Whether the operation in progress was overdue at a time, which may be in the past.
+    pub(super) fn is_stalled(&self, at: Time, work: DiskWork) -> bool {
+        let limit_ms = match work {
+            DiskWork::Checkpoint if !self.are_buffers_full => self.timing.checkpoint_ms,
+            DiskWork::CatchUp => self.timing.catch_up_ms,
+            _ => self.timing.stall_ms,
+        };
+        self.latency(work).pending_ms(at) >= limit_ms
+    }
+
+    pub(super) fn is_wal_slow(&self) -> bool {
+        self.latency(DiskWork::Wal).best_ms() >= SLOW_WAL_MS
+    }
+
+    /// Whether a leader should compare its disk with the others'.
+    pub(super) fn is_disk_suspect(&self, now: Time) -> bool {
+        self.is_full()
+            || self.is_wal_slow()
+            || self.latencies.iter().any(|latency| latency.pending_ms(now) >= SLOW_WAL_MS)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::memory_member::config;
+
+    type Fault = fn(&mut Condition);
+
+    #[test]
+    fn only_damage_a_second_history_and_hung_writes_stop_a_member_from_serving() {
+        let (timing, now) = (Timing::of(&config(1)), Time::from_ms(3000));
+        let faults: [(Fault, bool); 12] = [
+            (|own| [0, 1].into_iter().for_each(|ms| own.note_leader(Time::from_ms(ms), false)), false),
+            (|own| [0, 1, 2].into_iter().for_each(|ms| own.note_leader(Time::from_ms(ms), ms == 1)), true),
+            (|own| [0, 1].into_iter().for_each(|ms| own.note_commit_wait(Time::from_ms(ms), Some(5))), false),
+            (
+                |own| [0, 1].into_iter().for_each(|ms| own.note_commit_wait(Time::from_ms(ms), Some(5 + ms))),
+                true,
+            ),
+            (|own| own.begin(Time::from_ms(1), DiskWork::Wal), true),
+            (|own| own.begin(Time::ZERO, DiskWork::Wal), false),
+            (|own| own.begin(Time::ZERO, DiskWork::Load), false),
+            (|own| own.begin(Time::ZERO, DiskWork::Checkpoint), true),
+            (|own| own.begin(Time::ZERO, DiskWork::CatchUp), true),
+            (|own| own.is_damaged = true, false),
+            (|own| own.has_log_room = false, true),
+            (|own| own.is_degraded = true, true),
+        ];
+        for (fault, expected) in faults {
+            let mut condition = Condition::new(timing);
+            fault(&mut condition);
+            assert_eq!(condition.health(now, false).can_serve(), expected, "{condition:?}");
+            assert!(!condition.health(now, true).can_serve());
+        }
+    }
+}

@@ -1,0 +1,362 @@
+//! Exchanges probes and reports with the other members, and turns them into actions for the engine.
+//!
+//! Raft replaces a leader only when it falls silent, and a leader with a hung disk or slow links does not. So the leader
+//! probes the others, once per election timeout, and at every check while it suspects itself.
+
+use super::condition::{Condition, DiskWork, Health};
+use super::link::Link;
+use super::peers::Peers;
+use super::succession::{Evidence, Handover, Succession};
+use super::timing::Timing;
+use crate::config::Config;
+use crate::ids::MemberId;
+use crate::peer_message::{Message, Probe, Protocol, Report};
+use crate::raft::Driver;
+use crate::time::Time;
+use std::collections::BTreeSet;
+
+/// `Report::probed_at` of a report that answers no probe.
+const UNASKED: Time = Time::ZERO;
+/// A member that has ignored this many probes, but responds to Raft, runs an earlier release.
+const IGNORED_PROBES_MAX: u32 = 20;
+
+/// What the engine must do, before it calls the coordinator again.
+#[derive(Debug)]
+pub(crate) enum Action {
+    Send(MemberId, Message),
+    /// Log that the member cannot take part.
+    Reject(MemberId, &'static str),
+    /// Whether to campaign later than the others.
+    SetReluctant(bool),
+    /// Some member needs the entries after this index.
+    RetainAfter(u64),
+    /// The witness completes quorums in place of these members.
+    SetSlow(BTreeSet<MemberId>),
+    HandOver(Handover),
+    /// Writes wait during a transfer, and the fault that caused it may lose its message.
+    RepeatTransfer {
+        to: MemberId,
+        /// That limits throughput, which only lossy links justify.
+        resends_entries: bool,
+    },
+}
+
+#[derive(Debug)]
+pub(crate) struct Coordinator {
+    timing: Timing,
+    pub(crate) condition: Condition,
+    pub(crate) peers: Peers,
+    succession: Succession,
+    ticks: u64,
+    probe_at: Time,
+    measures_links_until: Time,
+    /// The present leader's last probe, which may be this member's own.
+    leader_probe: Probe,
+    /// The leader that was told that this member's disk is full.
+    told_of_full_disk: Option<MemberId>,
+    pub(crate) actions: Vec<Action>,
+}
+
+impl Coordinator {
+    pub(crate) fn new(config: &Config, priority: u64) -> Coordinator {
+        let timing = Timing::of(config);
+        Coordinator {
+            timing,
+            condition: Condition::new(timing),
+            peers: Peers::new(config.member, timing),
+            succession: Succession::new(priority),
+            ticks: 0,
+            probe_at: Time::ZERO,
+            measures_links_until: Time::ZERO,
+            leader_probe: Probe::default(),
+            told_of_full_disk: None,
+            actions: Vec::new(),
+        }
+    }
+
+    /// What was measured under another leader says nothing about this one.
+    pub(crate) fn leader_changed(&mut self, now: Time) {
+        self.peers.leader_changed(now);
+        self.succession.leader_changed();
+        (self.measures_links_until, self.leader_probe) = (Time::ZERO, Probe::default());
+    }
+
+    /// Call before Raft's tick.
+    pub(crate) fn tick(&mut self, now: Time, raft: &Driver) {
+        if now < raft.next_tick_at() {
+            return;
+        }
+        let late_ms = now.ms_since(raft.next_tick_at());
+        if late_ms >= self.timing.stall_ms {
+            self.peers.listening_since = now;
+        }
+        // Raft may depose this leader before the next check.
+        if raft.is_leader() && self.peers.hears_nobody(now) {
+            self.consider_handover(now, raft);
+            self.peers.listening_since = now;
+        }
+        let is_waiting = raft.leader().is_some() && raft.last_index() > raft.committed();
+        self.condition.note_commit_wait(now, is_waiting.then(|| raft.committed()));
+        self.condition.note_leader(now, raft.leader().is_some());
+        self.ticks += 1;
+        if !self.ticks.is_multiple_of(self.timing.check_ticks) {
+            return;
+        }
+        let is_punctual = late_ms <= self.timing.punctual_ms;
+        self.peers.iter_mut().for_each(|(_, peer)| peer.link.score(is_punctual));
+        self.update_reluctance(now);
+        if raft.is_leader() {
+            self.check_as_leader(now, raft, is_punctual);
+        } else if now < self.measures_links_until {
+            self.send_probes(now, raft, false, is_punctual);
+        }
+    }
+
+    fn update_reluctance(&mut self, now: Time) {
+        let Report { is_resting, is_full, is_stalled, is_damaged, .. } = self.report(now, now);
+        self.actions.push(Action::SetReluctant(is_resting || is_full || is_stalled || is_damaged));
+    }
+
+    fn check_as_leader(&mut self, now: Time, raft: &Driver, is_punctual: bool) {
+        let mut preferred = self.succession.preferred(now, &self.peers);
+        let wants_links = !preferred.is_empty()
+            || self.condition.is_wal_slow()
+            || !self.peers.has_quorum(|peer| !peer.link.is_suspect());
+        if now >= self.probe_at
+            || wants_links
+            || self.condition.is_disk_suspect(now)
+            || self.peers.iter().any(|(_, peer)| peer.is_full())
+        {
+            self.send_probes(now, raft, wants_links, is_punctual);
+        }
+        preferred.retain(|member| self.evidence(now, raft).is_as_healthy(*member));
+        for (member, peer) in self.peers.iter_mut() {
+            peer.preferred_since = preferred.contains(&member).then(|| peer.preferred_since.unwrap_or(now));
+        }
+        let slow = self.peers.iter().filter(|(_, peer)| peer.disk.is_slow(now, &self.timing));
+        self.actions.push(Action::SetSlow(slow.map(|(member, _)| member).collect()));
+        self.succession.observe(now, &self.timing, &self.condition, &self.peers);
+        if let Some((to, resends_entries)) = self.succession.unfinished() {
+            self.actions.push(Action::RepeatTransfer { to, resends_entries });
+        }
+        self.consider_handover(now, raft);
+    }
+
+    /// A leader does not wait for the next check, because writes would use up the rest of its WAL.
+    pub(crate) fn on_log_room(&mut self, now: Time, raft: &Driver, has_room: bool) {
+        self.condition.has_log_room = has_room;
+        if !has_room {
+            self.consider_handover(now, raft);
+        }
+    }
+
+    fn consider_handover(&mut self, now: Time, raft: &Driver) {
+        if raft.lead_transferee().is_none()
+            && let Some(handover) = self.succession.decide(&self.evidence(now, raft))
+        {
+            self.succession.begin(now, &self.timing, handover);
+            self.peers.iter_mut().for_each(|(_, peer)| peer.preferred_since = None);
+            self.update_reluctance(now);
+            self.actions.push(Action::HandOver(handover));
+        }
+    }
+
+    /// For a leader that stops or is removed. `None` on a follower.
+    pub(crate) fn successor(&self, now: Time, raft: &Driver) -> Option<MemberId> {
+        self.evidence(now, raft).best_successor()
+    }
+
+    fn evidence(&self, now: Time, raft: &Driver) -> Evidence<'_> {
+        let Coordinator { timing, condition, peers, .. } = self;
+        Evidence { now, timing, condition, peers, followers: raft.voting_followers() }
+    }
+
+    /// Spreads the news of a full disk at once. Under load, the rest of the WAL would be used up before the next probe.
+    pub(crate) fn announce_full_disk(&mut self, now: Time, raft: &Driver) {
+        if raft.is_leader() {
+            if !self.leader_probe.is_quorum_full && self.is_quorum_full(raft) {
+                self.send_probes(now, raft, false, false);
+            }
+            return;
+        }
+        let leader = raft.leader().filter(|_| self.condition.is_full());
+        if std::mem::replace(&mut self.told_of_full_disk, leader) != leader
+            && let Some(leader) = leader
+        {
+            self.actions.push(Action::Send(leader, Message::Report(self.report(now, UNASKED))));
+        }
+    }
+
+    /// Tells the followers at once when degraded mode begins or ends.
+    pub(crate) fn announce_degraded_mode(&mut self, now: Time, raft: &Driver) {
+        let is_degraded =
+            raft.is_degraded().unwrap_or(self.condition.is_degraded) && self.peers.has_witness();
+        if std::mem::replace(&mut self.condition.is_degraded, is_degraded) != is_degraded && raft.is_leader()
+        {
+            self.send_probes(now, raft, false, false);
+        }
+    }
+
+    fn send_probes(&mut self, now: Time, raft: &Driver, wants_links: bool, is_scored: bool) {
+        self.probe_at = now.plus_ms(self.timing.election_ms);
+        let probe = Probe {
+            sent_at: now,
+            protocol: Protocol::CURRENT,
+            needed_after: raft.needed_after(),
+            wants_links,
+            is_quorum_full: self.is_quorum_full(raft),
+            leader_term: if raft.is_leader() { raft.term() } else { 0 },
+            all_support_witness: self.all_support_witness(raft),
+            is_degraded: self.condition.is_degraded,
+        };
+        if raft.is_leader() {
+            self.leader_probe = probe;
+            self.actions.push(Action::RetainAfter(probe.needed_after));
+        }
+        for (member, peer) in self.peers.iter_mut() {
+            if is_scored {
+                peer.link.probed(now);
+            }
+            self.actions.push(Action::Send(member, Message::Probe(probe)));
+        }
+    }
+
+    pub(crate) fn on_probe(&mut self, now: Time, raft: &Driver, from: MemberId, probe: Probe) {
+        if raft.leader() == Some(from) {
+            self.leader_probe = probe;
+            self.condition.is_degraded = probe.is_degraded;
+            self.actions.push(Action::RetainAfter(probe.needed_after));
+            if probe.wants_links {
+                if now >= self.measures_links_until {
+                    self.peers.iter_mut().for_each(|(_, peer)| peer.link = Link::default());
+                }
+                self.measures_links_until = now.plus_ms(self.timing.measuring_ms);
+            }
+        }
+        self.actions.push(Action::Send(from, Message::Report(self.report(now, probe.sent_at))));
+    }
+
+    pub(crate) fn on_report(&mut self, now: Time, raft: &Driver, from: MemberId, report: Report) {
+        let peer = self.peers.entry(from);
+        peer.protocol = report.protocol;
+        if report.probed_at == UNASKED {
+            if raft.is_leader() {
+                let is_full = report.is_full;
+                peer.report.get_or_insert(report).is_full |= is_full;
+            }
+            return;
+        }
+        let is_obsolete = peer.report.as_ref().is_some_and(|last| last.probed_at > report.probed_at);
+        // A time in the future answers a probe from before a restart.
+        if is_obsolete || report.probed_at > now {
+            return;
+        }
+        peer.link.answered(report.probed_at);
+        if raft.is_leader() {
+            peer.report = Some(report);
+            self.compare_with_witness(now, raft, from);
+            self.consider_handover(now, raft);
+        }
+    }
+
+    fn compare_with_witness(&mut self, now: Time, raft: &Driver, member: MemberId) {
+        let witness_ms = self.peers.with_role(|role| !role.holds_data()).find_map(|(_, peer)| peer.wal_ms());
+        let peer = self.peers.entry(member);
+        if let (Some(wal_ms), Some(witness_ms)) = (peer.wal_ms(), witness_ms) {
+            let others_ms = witness_ms.max(self.condition.latency(DiskWork::Wal).worst_ms(now));
+            peer.disk.note(now, &self.timing, raft.committed(), wal_ms, others_ms);
+        }
+    }
+
+    fn report(&self, now: Time, probed_at: Time) -> Report {
+        let is_measuring = now < self.measures_links_until;
+        let unreachable = self.peers.iter().filter(|(_, peer)| is_measuring && peer.link.is_dead());
+        Report {
+            probed_at,
+            protocol: Protocol::CURRENT,
+            latency_ms: DiskWork::ALL.map(|work| self.condition.latency(work).worst_ms(now)),
+            is_full: self.condition.is_full(),
+            is_stalled: DiskWork::ALL.into_iter().any(|work| self.condition.is_stalled(now, work)),
+            is_resting: self.succession.is_resting(now),
+            has_good_links: is_measuring && self.peers.has_quorum(|peer| peer.link.is_good()),
+            is_damaged: self.condition.is_damaged,
+            priority: self.succession.priority,
+            unreachable: unreachable.map(|(member, _)| member).collect(),
+        }
+    }
+
+    /// Whether a write would need a member whose disk is full. What is left of its WAL must be kept for deletes.
+    pub(crate) fn is_quorum_full(&self, raft: &Driver) -> bool {
+        if !raft.is_leader() {
+            return self.leader_probe.is_quorum_full;
+        }
+        let with_room =
+            || self.peers.count_voters(|peer| !peer.is_full()) + usize::from(!self.condition.is_full());
+        self.peers.iter().any(|(_, peer)| peer.is_full()) && with_room() < self.peers.quorum()
+    }
+
+    /// Whether a client that requires a leader may use this member. It may not once the cluster has gone on without its WAL.
+    pub(crate) fn has_leader(&self, now: Time, raft: &Driver) -> bool {
+        let is_left_behind =
+            self.condition.is_hung(now, DiskWork::Wal) && raft.committed() > raft.persisted_index();
+        raft.leader().is_some() && !is_left_behind
+    }
+
+    pub(crate) fn health(&self, now: Time, raft: &Driver, has_conflict: bool) -> Health {
+        Health {
+            has_old_leader: !self.leader_supports_replacement(raft),
+            ..self.condition.health(now, has_conflict)
+        }
+    }
+
+    pub(crate) fn leader_supports_replacement(&self, raft: &Driver) -> bool {
+        raft.is_leader() || self.leader_probe.protocol >= Protocol::WITNESS
+    }
+
+    pub(crate) fn all_support_witness(&self, raft: &Driver) -> bool {
+        match raft.is_leader() {
+            true => self.peers.iter().all(|(_, peer)| peer.protocol >= Protocol::WITNESS),
+            false => self.leader_probe.all_support_witness,
+        }
+    }
+
+    pub(crate) fn on_snapshot_sent(&mut self, now: Time, member: MemberId, is_delivered: bool) {
+        let peer = self.peers.entry(member);
+        peer.failed_snapshots = if is_delivered { 0 } else { peer.failed_snapshots.saturating_add(1) };
+        peer.next_snapshot_at = now.plus_ms(self.timing.snapshot_retry_ms(peer.failed_snapshots));
+    }
+
+    /// Whether the member may get a snapshot now. This also keeps earlier releases from joining a cluster that has a witness.
+    pub(crate) fn admits_snapshot_for(&mut self, now: Time, member: MemberId) -> bool {
+        let (has_witness, peer) = (self.peers.has_witness(), self.peers.entry(member));
+        if !has_witness || peer.protocol >= Protocol::WITNESS {
+            return now >= peer.next_snapshot_at;
+        }
+        self.probe_at = now;
+        peer.withheld_snapshots = peer.withheld_snapshots.saturating_add(1);
+        if peer.withheld_snapshots > IGNORED_PROBES_MAX {
+            let reason = "its release does not support the witness of this cluster; upgrade it";
+            self.actions.push(Action::Reject(member, reason));
+        }
+        false
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::memory_member::config;
+
+    #[test]
+    fn failed_snapshots_are_retried_at_growing_intervals() {
+        let (mut cluster, member, mut attempts_ms) =
+            (Coordinator::new(&config(1), 0), MemberId(2), Vec::new());
+        for now in (0..33_000).step_by(100).map(Time::from_ms) {
+            if cluster.admits_snapshot_for(now, member) {
+                attempts_ms.push(now.as_ms());
+                cluster.on_snapshot_sent(now, member, now.as_ms() == 32_800);
+            }
+        }
+        assert_eq!(attempts_ms, [0, 100, 200, 400, 800, 1600, 3200, 6400, 12_800, 22_800, 32_800, 32_900]);
+    }
+}

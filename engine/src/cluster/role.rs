@@ -1,0 +1,35 @@
+//! What a member may do, by its place in the membership.
+
+use crate::membership::Member;
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Role {
+    Voter,
+    Learner,
+    /// It is added as a learner too.
+    Witness {
+        is_promoted: bool,
+    },
+}
+
+impl Role {
+    pub(crate) fn of(member: &Member) -> Role {
+        match (member.id.is_witness(), member.is_learner) {
+            (true, is_learner) => Role::Witness { is_promoted: !is_learner },
+            (false, true) => Role::Learner,
+            (false, false) => Role::Voter,
+        }
+    }
+
+    pub(crate) fn holds_data(self) -> bool {
+        matches!(self, Role::Voter | Role::Learner)
+    }
+
+    pub(crate) fn votes(self) -> bool {
+        matches!(self, Role::Voter | Role::Witness { is_promoted: true })
+    }
+
+    pub(crate) fn may_lead(self) -> bool {
+        self == Role::Voter
+    }
+}

@@ -1,0 +1,60 @@
+//! Whether a data member's disk is so slow that the leader should commit with the witness instead.
+//!
+//! That costs a copy of each write until the member has synced it, so the evidence must last, and the alternative be much faster.
+
+use super::timing::{ADVANTAGE, Timing, UNBEARABLE_WAL_MS};
+use crate::time::Time;
+
+/// A single slow sync stays in a member's reports until its next one.
+const SAMPLES_MIN: u32 = 3;
+
+#[derive(Debug, Default)]
+pub(super) struct SlowDisk {
+    /// Consecutive slow reports, with writes between them.
+    samples: u32,
+    /// The time and the commit index of the last one.
+    last: (Time, u64),
+}
+
+impl SlowDisk {
+    /// `others_ms` is the higher WAL latency of the leader and the witness.
+    pub(super) fn note(&mut self, now: Time, timing: &Timing, committed: u64, wal_ms: u64, others_ms: u64) {
+        if wal_ms < UNBEARABLE_WAL_MS.max(others_ms.saturating_mul(ADVANTAGE)) {
+            self.samples = 0;
+        } else if now.ms_since(self.last.0) >= timing.window_ms / 2 && committed > self.last.1 {
+            (self.samples, self.last) = (self.samples.saturating_add(1), (now, committed));
+        }
+    }
+
+    /// It lapses in an idle cluster, where nothing measures the disk.
+    pub(super) fn is_slow(&self, now: Time, timing: &Timing) -> bool {
+        self.samples >= SAMPLES_MIN && now.ms_since(self.last.0) < timing.stable_ms
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::memory_member::config;
+
+    #[test]
+    fn only_a_lasting_and_unshared_delay_counts() {
+        let timing = Timing::of(&config(1));
+        for (reports_ms, others_ms, writes, expected) in [
+            (&[100, 100, 100][..], 25, 1, true),
+            (&[100, 100, 100], 26, 1, false),
+            (&[100, 100, 100], 1, 0, false),
+            (&[99, 99, 99], 1, 1, false),
+            (&[900, 900], 1, 1, false),
+            (&[900, 900, 900, 1, 900], 1, 1, false),
+        ] {
+            let (mut disk, mut now) = (SlowDisk::default(), Time::ZERO);
+            for (wal_ms, count) in reports_ms.iter().zip(0..) {
+                now = now.plus_ms(1000);
+                disk.note(now, &timing, 1 + count * writes, *wal_ms, others_ms);
+            }
+            assert_eq!(disk.is_slow(now, &timing), expected, "{reports_ms:?} against {others_ms}");
+            assert!(!disk.is_slow(now.plus_ms(timing.stable_ms), &timing));
+        }
+    }
+}

@@ -1,0 +1,46 @@
+//! Passes events to the [coordinator](crate::cluster), and carries out its decisions.
+
+use super::Engine;
+use crate::cluster::{Action, Coordinator, HandoverCause};
+use crate::ids::MemberId;
+use crate::raft::Driver;
+use crate::time::Time;
+
+impl Engine {
+    pub(super) fn coordinate<T>(&mut self, event: impl FnOnce(&mut Coordinator, Time, &Driver) -> T) -> T {
+        let result = event(&mut self.cluster, self.now, &self.raft);
+        for action in std::mem::take(&mut self.cluster.actions) {
+            match action {
+                Action::Send(to, message) => self.send(to, message),
+                Action::Reject(member, reason) => self.refuse(member, reason.to_owned()),
+                Action::SetReluctant(is_reluctant) => self.raft.set_reluctant(is_reluctant),
+                Action::RetainAfter(index) => self.raft.set_needed_after(index),
+                Action::SetSlow(members) => self.raft.set_slow_members(members),
+                Action::HandOver(handover) => {
+                    self.handover = Some(handover);
+                    match handover.cause {
+                        HandoverCause::HearsNobody => self.raft.urge_campaign(handover.to),
+                        _ => self.transfer_to(handover.to),
+                    }
+                }
+                Action::RepeatTransfer { to, resends_entries } => {
+                    self.raft.repeat_transfer(to, resends_entries)
+                }
+            }
+        }
+        result
+    }
+
+    /// Every transfer of leadership begins here, and replaces one that is in progress.
+    pub(super) fn transfer_to(&mut self, successor: MemberId) {
+        // I26
+        assert!(!successor.is_witness(), "witness {successor} was chosen to lead");
+        self.raft.transfer_leader(successor);
+    }
+
+    /// Call when a checkpoint has begun or ended, or the write buffers have changed.
+    pub(super) fn note_disk_pressure(&mut self) {
+        self.cluster.condition.has_checkpoint_room = !self.checkpoints.has_failed();
+        self.cluster.condition.are_buffers_full = self.are_buffers_full();
+    }
+}

@@ -1,0 +1,47 @@
+//! Health must be true: a member that keeps reporting itself ready can commit a put.
+
+use super::Run;
+use crate::check::Promise;
+use crate::clock::simulated_now;
+use crate::workload::client::put;
+use bytes::Bytes;
+use detcd_engine::key_range::KeyRange;
+use detcd_engine::request::{RangeRequest, Request, RequestError, Response};
+use futures_util::future::try_join_all;
+use madsim::time::sleep;
+
+/// A fault can show between a check and a put, and a lossy link fails some requests of either kind.
+const ROUNDS: usize = 6;
+
+impl Run {
+    /// `what` describes the fault.
+    pub(super) async fn ready_members_commit(&self, what: &str) -> Result<(), String> {
+        let check = async |place| {
+            let Some(error) = self.fails_while_ready(place).await else { return Ok(()) };
+            Err(Promise::Progress
+                .broken(format!("{what} member {place} is ready, but its puts fail: {error}")))
+        };
+        try_join_all((0..self.cluster.data_members()).map(check)).await.map(drop)
+    }
+
+    async fn fails_while_ready(&self, place: usize) -> Option<RequestError> {
+        let (member, key, mut last) =
+            (self.cluster.handle(place)?, Bytes::from(format!("ready/{place}/{:?}", simulated_now())), None);
+        for _ in 0..ROUNDS {
+            // The checks of `/readyz`.
+            member.health().can_serve().then_some(())?;
+            let read = member
+                .request(Request::Range(RangeRequest::of(KeyRange::One(key.clone()))), false)
+                .await
+                .ok()?;
+            // On slow disks, a put can be committed after its timeout.
+            let Response::Range(found) = read.response else { unreachable!("the request was a range") };
+            (found.count == 0).then_some(())?;
+            let error = member.request(Request::Put(put(&key, Bytes::new())), false).await.err()?;
+            // As with etcd's NOSPACE alarm, the member stays ready so that deletes reach it.
+            last = Some((error != RequestError::NoSpace).then_some(error)?);
+            sleep(self.swarm.knobs.election_timeout()).await;
+        }
+        last
+    }
+}
