@@ -7,7 +7,7 @@ use std::path::Path;
 const SOURCES: [&str; 4] = ["../engine/src", "../server/member/src", "src", "tests/simulation/standby.rs"];
 
 fn main() -> io::Result<()> {
-    // The package in unit-tests/ shares this script.
+    // The packages in core/ and unit-tests/ share this script.
     let package = std::env::current_dir()?;
     let sim = package.ancestors().find(|dir| dir.join("build.rs").exists()).expect("this script is in sim/");
     println!("cargo:rustc-env=SIM_DIR={}", sim.display());

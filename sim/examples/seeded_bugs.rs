@@ -3,7 +3,7 @@
 
 fn main() -> std::process::ExitCode {
     #[cfg(madsim)]
-    return detcd_sim::cli::main();
+    return sim_core::cli::main();
     #[cfg(not(madsim))]
     std::process::ExitCode::FAILURE
 }

@@ -6,7 +6,7 @@ static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
 #[cfg(any(madsim, doc))]
 fn main() -> std::process::ExitCode {
-    detcd_sim::cli::main()
+    sim_core::cli::main()
 }
 
 #[cfg(not(any(madsim, doc)))]

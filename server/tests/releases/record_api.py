@@ -18,9 +18,13 @@ from typing import Any
 Json = Any
 RELEASES = Path(__file__).resolve().parent
 REPOSITORY = RELEASES.parents[2]
+MAIN_CRATES = {"detcd_engine": "engine", "detcd": "detcd"}
+SUPPORTING_CRATES = """detcd_cli detcd_codec detcd_embed detcd_flags detcd_frontend detcd_member detcd_net detcd_proptests
+    detcd_proto detcd_sim detcd_source_edits detcd_telemetry detcd_testkit engine_sim server_sim""".split()
 # The directory of each consumer's files, and the names under which the consumer imports the crates.
 CONSUMERS = {
-    RELEASES: {"detcd_engine": "engine", "detcd": "detcd"},
+    RELEASES: MAIN_CRATES,
+    RELEASES.parent / "released-crates/src": MAIN_CRATES | {name: name for name in SUPPORTING_CRATES},
     REPOSITORY / "sim/harness-examples/tests/harness/releases": {
         "detcd_harness": "detcd_harness",
         "detcd_etcd_client": "etcd_client",
@@ -197,6 +201,8 @@ class Api:
             kind, it = parts(parameter["kind"])
             if kind == "lifetime":
                 names.append(parameter["name"])
+            elif kind == "const":
+                return f"{{ use {self.item['paths'][0]}; }}"
             elif not it["is_synthetic"]:
                 names.append(f"{parameter['name']}_{': ' * bool(it['bounds'])}{self.bounds(it['bounds'])}")
         for predicate in content["generics"]["where_predicates"]:
@@ -260,17 +266,20 @@ class Api:
 
     def trait_checks(self, item: Json) -> Iterator[str]:
         path, methods = item["paths"][0], self.children(item, item["inner"]["trait"]["items"])
-        required = ""
+        required, calls = "", []
         for method in methods:
             if method["inner"]["function"]["has_body"]:
-                yield self.call(f"{path}::{method['name']}", method, "Consumer")
+                calls.append(self.call(f"{path}::{method['name']}", method, "Consumer"))
             else:
                 inputs, output = self.signature(method)
                 receivers = {"T": "self", "&T": "&self", "&mut T": "&mut self"}
                 listed = ", ".join(receivers.get(type_, f"_: {type_}") for type_ in inputs)
                 body = "{}" if output == "()" else f"-> {output} {{ any() }}"
                 required += f"        fn {method['name']}({listed}) {body}\n"
-        yield f"impl {path} for Consumer {{\n{required}    }}"
+        is_nameable = not has_placeholder(required.replace("_: ", ""))
+        yield f"impl {path} for Consumer {{\n{required}    }}" if is_nameable else f"use {path};"
+        if is_nameable:
+            yield from calls
 
     def checks(self) -> Iterator[tuple[str, str]]:
         """Yields each statement with the type that it calls `T`, if any."""
@@ -410,7 +419,8 @@ def main() -> None:
         files = {RELEASES / f"{commit}.names": names(commit, tree, detcd, RELEASES.glob("*.names"))}
         documentation = document(tree)
         for directory, roots in CONSUMERS.items():
-            files[directory / f"{commit}.api"] = consumer(Api(documentation, roots), directory.glob("*.api"))
+            earlier = {*RELEASES.glob("*.api"), *directory.glob("*.api")}
+            files[directory / f"{commit}.api"] = consumer(Api(documentation, roots), earlier)
     for file, text in files.items():
         file.write_text(text)
         print(file.relative_to(REPOSITORY))

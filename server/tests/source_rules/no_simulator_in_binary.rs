@@ -21,7 +21,7 @@ fn no_symbol_of_madsim() {
 fn no_seeded_bug() {
     let has = binary_has();
     assert!(has("detcd_engine"), "the search finds what is there");
-    for symbol in ["detcd_sim", "server_sim", "seeded::is_on", "6seeded5is_on"] {
+    for symbol in ["detcd_sim", "sim_core", "server_sim", "seeded::is_on", "6seeded5is_on"] {
         assert!(!has(symbol), "{symbol} is in the binary");
     }
     let edits = concat!(env!("CARGO_MANIFEST_DIR"), "/../sim/seeded-bugs/edits");

@@ -15,6 +15,13 @@ const EXAMPLE: &str = "seeded_bugs";
 /// Runs this process's command line in the build with seeded bugs.
 pub(super) fn delegate() -> Result<ExitCode, String> {
     let program = build()?;
+    if std::env::current_exe().is_ok_and(|current| program.canonicalize().is_ok_and(|built| built == current))
+    {
+        return Err(format!(
+            "{} was built without `--cfg seeded_bugs`; check the crate name in sim/seeded-bugs/rustc-wrapper",
+            program.display()
+        ));
+    }
     let status = Command::new(&program).args(std::env::args_os().skip(1)).status();
     let status = status.map_err(|error| format!("{}: {error}", program.display()))?;
     Ok(if status.success() { ExitCode::SUCCESS } else { ExitCode::FAILURE })

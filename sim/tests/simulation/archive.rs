@@ -11,16 +11,16 @@ mod world;
 use check::{Memory, Restore, restore};
 use detcd_archive::{Error, Reporter, RetentionFlags, Target, verify};
 use detcd_engine::request::Request;
-use detcd_sim::check::reference_history::ReferenceHistory;
-use detcd_sim::clock::simulated_now;
-use detcd_sim::cluster::{Cluster, Restoration};
-use detcd_sim::random::Seed;
-use detcd_sim::runner::{Simulator, on_new_thread};
-use detcd_sim::swarm::Swarm;
-use detcd_sim::trace::Trace;
-use detcd_sim::workload::client::put;
 use madsim::task::spawn;
 use madsim::time::{sleep, timeout};
+use sim_core::check::reference_history::ReferenceHistory;
+use sim_core::clock::simulated_now;
+use sim_core::cluster::{Cluster, Restoration};
+use sim_core::random::Seed;
+use sim_core::runner::{Simulator, on_new_thread};
+use sim_core::swarm::Swarm;
+use sim_core::trace::Trace;
+use sim_core::workload::client::put;
 use source::Host;
 use std::ops::Range;
 use std::sync::{Arc, Mutex};
@@ -281,8 +281,7 @@ fn another_cluster_neither_writes_nor_deletes() {
             let Restore { file, revision, .. } =
                 restore(&world.frozen(objects.clone()), Target::Latest).await.unwrap();
             let recreated = Swarm { seed: Seed(!swarm.seed.0), ..swarm.clone() };
-            let restoration =
-                Restoration { file, bump: 0, places: (0..swarm.members).collect(), keeps_token: false };
+            let restoration = Restoration { file, bump: 0, machines: swarm.members, keeps_token: false };
             // With the same seed, the members have the same data directories, as after a rollback.
             for (cluster, puts, problem) in [
                 (Cluster::restored(restoration, &recreated, &trace), 1, "not to cluster"),

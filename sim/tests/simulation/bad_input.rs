@@ -1,7 +1,7 @@
 //! What detcd-sim says to a file that is no case: which file, which field, exit code 1, and nothing is written.
 
-use detcd_sim::case::Case;
 use serde_json::{Value, json};
+use sim_core::case::Case;
 use std::path::Path;
 use std::process::{Command, Output};
 

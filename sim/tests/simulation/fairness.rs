@@ -3,12 +3,12 @@
 use crate::faults::{in_cluster, quiet};
 use detcd_engine::ids::LeaseId;
 use detcd_engine::request::{AuthChange, AuthRequest, PutLease, PutRequest, PutValue, Request};
-use detcd_sim::random::Seed;
 use futures_util::future::join_all;
 use madsim::time::{Instant, sleep};
 use server_sim::admission::connection;
 use server_sim::callers::Proof;
 use server_sim::handle::MemberHandle;
+use sim_core::random::Seed;
 use std::time::Duration;
 
 const BULK_WRITES: usize = 100;

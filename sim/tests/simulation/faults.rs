@@ -2,15 +2,15 @@
 
 mod survivor;
 
-use detcd_sim::case::Case;
-use detcd_sim::cluster::{Cluster, Intruder};
-use detcd_sim::disk::{Damage, DamagedFile, OperationKind};
-use detcd_sim::nemesis;
-use detcd_sim::network::Link;
-use detcd_sim::plan::{Fault, Liveness, Plan, PlannedFault};
-use detcd_sim::swarm::Swarm;
-use detcd_sim::trace::Trace;
 use madsim::time::sleep;
+use sim_core::case::Case;
+use sim_core::cluster::{Cluster, Intruder};
+use sim_core::disk::{Damage, DamagedFile, OperationKind};
+use sim_core::nemesis;
+use sim_core::network::Link;
+use sim_core::plan::{Fault, Liveness, Plan, PlannedFault};
+use sim_core::swarm::Swarm;
+use sim_core::trace::Trace;
 use std::path::Path;
 use std::time::Duration;
 
@@ -165,7 +165,7 @@ fn a_snapshot_of_who_has_listened_is_let_in_and_refused_whole() {
 #[test]
 fn a_member_without_room_starts_when_there_is_some() {
     in_cluster(quiet(), |cluster| async move {
-        let until = detcd_sim::clock::simulated_now() + Duration::from_secs(3);
+        let until = sim_core::clock::simulated_now() + Duration::from_secs(3);
         cluster.machine(0).fill(until);
         cluster.kill(0);
         cluster.start(0);

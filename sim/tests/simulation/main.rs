@@ -10,6 +10,8 @@ mod fairness;
 mod faults;
 mod guard;
 #[cfg(madsim)]
+mod released;
+#[cfg(madsim)]
 mod seeds;
 #[cfg(madsim)]
 mod sources;

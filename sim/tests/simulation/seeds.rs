@@ -1,10 +1,10 @@
 //! Seeds, each a cluster with faults of its own. A failure prints what happened last, and what was broken.
 
-use detcd_sim::case::Case;
-use detcd_sim::corpus;
-use detcd_sim::run::Report;
-use detcd_sim::runner::{run, run_case, run_twice};
-use detcd_sim::trace::Trace;
+use sim_core::case::Case;
+use sim_core::corpus;
+use sim_core::run::Report;
+use sim_core::runner::{run, run_case, run_twice};
+use sim_core::trace::Trace;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
 /// Every item, on all cores: a run takes one.

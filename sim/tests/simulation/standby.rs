@@ -12,16 +12,16 @@ use detcd_engine::request::{
 };
 use detcd_engine::simulation::require_probe;
 use detcd_engine::watch::{WatchCreate, WatchInput};
-use detcd_sim::case::Case;
-use detcd_sim::client_transport::Loss;
-use detcd_sim::clock::simulated_now;
-use detcd_sim::cluster::Cluster;
-use detcd_sim::random::{Seed, Stream};
-use detcd_sim::runner::{Simulator, on_new_thread};
-use detcd_sim::trace::Trace;
-use detcd_sim::workload::client::put;
 use server_sim::callers::Proof;
 use server_sim::handle::MemberHandle;
+use sim_core::case::Case;
+use sim_core::client_transport::Loss;
+use sim_core::clock::simulated_now;
+use sim_core::cluster::Cluster;
+use sim_core::random::{Seed, Stream};
+use sim_core::runner::{Simulator, on_new_thread};
+use sim_core::trace::Trace;
+use sim_core::workload::client::put;
 use std::time::Duration;
 
 const TTL_SECS: i64 = 5;

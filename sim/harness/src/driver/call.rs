@@ -218,7 +218,7 @@ async fn serve(
         request.metadata_mut().insert("hasleader", "true".parse().expect("it is ASCII"));
     }
     let mut messages =
-        detcd_sim::served::call(service, PathAndQuery::from_static(method.path), request).await?.into_inner();
+        sim_core::served::call(service, PathAndQuery::from_static(method.path), request).await?.into_inner();
     responses.send(Frame::Headers);
     while let Some(message) = messages.next().await {
         responses.send(Frame::Message((method.encode_response)(message?)));

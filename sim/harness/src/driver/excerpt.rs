@@ -2,7 +2,7 @@
 
 use super::plan::FAULT_LANE;
 use super::run::{FINAL_CHECK_LANE, Plan};
-use detcd_sim::trace::{Event, Shape};
+use sim_core::trace::{Event, Shape};
 use std::collections::BTreeMap;
 
 const EVENTS_MAX: usize = 30;

@@ -6,11 +6,11 @@ use super::world::World;
 use crate::fault::{Action, Fault};
 use detcd_engine::ids::LeaseId;
 use detcd_engine::request::Request;
-use detcd_sim::clock::simulated_now;
-use detcd_sim::nemesis;
-use detcd_sim::network::Link;
-use detcd_sim::plan::Fault as MemberFault;
 use madsim::time::sleep;
+use sim_core::clock::simulated_now;
+use sim_core::nemesis;
+use sim_core::network::Link;
+use sim_core::plan::Fault as MemberFault;
 use std::sync::Arc;
 use std::time::Duration;
 

@@ -4,7 +4,7 @@ use super::run::Plan;
 use crate::fault::{Action, Fault, FaultKind};
 use crate::scenario::Process;
 use crate::simulation::Simulation;
-use detcd_sim::random::{Seed, Stream};
+use sim_core::random::{Seed, Stream};
 use std::time::Duration;
 
 pub(super) const LEADER: &str = "leader";

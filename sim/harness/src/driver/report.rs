@@ -5,11 +5,11 @@ use super::plan::member_name;
 use super::run::{INVALID, Outcome, Run};
 use super::watchdog::STUCK;
 use crate::failure::Failure;
-use detcd_sim::case::save_new;
-use detcd_sim::runner::Broken;
-use detcd_sim::shrink::minimize;
-use detcd_sim::timeline::{Heading, page_from};
-use detcd_sim::trace::Trace;
+use sim_core::case::save_new;
+use sim_core::runner::Broken;
+use sim_core::shrink::minimize;
+use sim_core::timeline::{Heading, page_from};
+use sim_core::trace::Trace;
 
 const NONDETERMINISTIC: &str = "the application is not deterministic";
 const SHRINK_RUNS_MAX: usize = 200;
@@ -84,7 +84,7 @@ pub(super) fn explain(run: &Run<'_>, mut message: String) -> Failure {
     let name = test.unwrap_or_else(|| "simulation".to_owned()).replace(|c: char| !c.is_alphanumeric(), "_");
     let heading =
         Heading { title: format!("{name}, seed {seed}"), promise: message.clone(), replay: replay.clone() };
-    let dir = detcd_sim::cli::target_directory().join("simulation");
+    let dir = sim_core::cli::target_directory().join("simulation");
     let Outcome { events, faults, tallies, has_failed_final_check, .. } = outcome;
     let first_fault = faults.first().map(|(at, _)| *at).filter(|_| has_failed_final_check);
     let timeline =

@@ -3,9 +3,9 @@
 //! madsim replaces the system clock, so tokio's timers follow simulated time without being paused. A simulated task on
 //! the process's host drives the runtime once per millisecond, so pausing or killing the host does the same to it.
 
-use detcd_sim::runner::take_panic;
 use futures_util::FutureExt;
 use futures_util::future::LocalBoxFuture;
+use sim_core::runner::take_panic;
 use std::cell::{Cell, RefCell};
 use std::future::{pending, poll_fn};
 use std::task::Poll;

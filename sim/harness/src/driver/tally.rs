@@ -1,6 +1,6 @@
 //! What each node did, so that a run in which the application never worked does not pass.
 
-use detcd_sim::clock::simulated_now;
+use sim_core::clock::simulated_now;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::time::Duration;

@@ -1,7 +1,7 @@
 //! Ends a run in which simulated time no longer advances.
 
 use super::lock;
-use detcd_sim::clock::simulated_now;
+use sim_core::clock::simulated_now;
 use std::sync::mpsc::{RecvTimeoutError, channel};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;

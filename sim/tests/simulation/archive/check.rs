@@ -5,9 +5,9 @@ use super::world::{Fault, INTERVAL_MS, POLL_MS, World};
 use super::{EPOCH_MS, now_ms, sleep_ms};
 use detcd_archive::{Archive, Error, Rebuilt, Scratch, Target, rebuild, survey};
 use detcd_engine::bbolt::Reader;
-use detcd_sim::check::backups;
-use detcd_sim::check::reference_history::ReferenceHistory;
-use detcd_sim::saved_file::SavedFile;
+use sim_core::check::backups;
+use sim_core::check::reference_history::ReferenceHistory;
+use sim_core::saved_file::SavedFile;
 use std::io::{self, Cursor};
 use std::sync::Arc;
 

@@ -3,8 +3,8 @@
 use async_trait::async_trait;
 use bytes::Bytes;
 use detcd_archive::{Object, Storage, StorageError, Upload};
-use detcd_sim::random::{Seed, Stream};
 use madsim::time::sleep;
+use sim_core::random::{Seed, Stream};
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 use std::sync::{Arc, Mutex, MutexGuard};

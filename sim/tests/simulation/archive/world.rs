@@ -12,17 +12,17 @@ use detcd_engine::request::{
     AuthChange, AuthRequest, CompactRequest, DeleteRangeRequest, LeaseGrantRequest, LeaseId, PutLease,
     PutRequest, Request,
 };
-use detcd_sim::case::Case;
-use detcd_sim::check::event_log::{self, EventLog};
-use detcd_sim::client_transport::Loss;
-use detcd_sim::client_transport::in_process::InProcess;
-use detcd_sim::cluster::Cluster;
-use detcd_sim::phase::Phase;
-use detcd_sim::random::{Seed, Stream};
-use detcd_sim::swarm::Swarm;
-use detcd_sim::trace::Trace;
-use detcd_sim::workload::client::put;
 use madsim::task::{JoinHandle, spawn};
+use sim_core::case::Case;
+use sim_core::check::event_log::{self, EventLog};
+use sim_core::client_transport::Loss;
+use sim_core::client_transport::in_process::InProcess;
+use sim_core::cluster::Cluster;
+use sim_core::phase::Phase;
+use sim_core::random::{Seed, Stream};
+use sim_core::swarm::Swarm;
+use sim_core::trace::Trace;
+use sim_core::workload::client::put;
 use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 use std::sync::{Arc, Mutex, MutexGuard};
 

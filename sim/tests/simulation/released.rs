@@ -1,0 +1,30 @@
+//! The released API is a faithful subset of the simulator.
+
+use detcd_sim::case::Case;
+use sim_core::case::Case as FullCase;
+
+#[test]
+fn a_case_is_read_exactly_or_not_at_all() {
+    let (mut exact, mut rejected) = (0, 0);
+    for seed in 0..100 {
+        let (released, full) = (Case::draw(seed), FullCase::draw(seed));
+        assert_eq!(Case::parse(&released.to_text()).as_ref(), Ok(&released), "seed {seed}");
+        match Case::parse(&full.to_text()) {
+            Ok(parsed) => {
+                assert_eq!(FullCase::from(&parsed), full, "seed {seed}");
+                exact += 1;
+            }
+            Err(error) => {
+                assert!(error.contains("detcd-sim replay"), "seed {seed}: {error}");
+                rejected += 1;
+            }
+        }
+    }
+    assert!(exact > 0 && rejected > 0, "{exact} were read, and {rejected} rejected");
+}
+
+#[test]
+fn a_released_case_gives_the_same_run() {
+    let released = detcd_sim::runner::run_twice(&Case::standard(1, 1000)).unwrap();
+    assert_eq!(sim_core::runner::run_twice(&FullCase::standard(1, 1000)), Ok(released));
+}
