@@ -86,7 +86,7 @@ const SERVER: &[Layer] = &[
     ("storage", "clock metrics readers disk"),
     ("query", "storage"),
     ("diagnostics", "clock pb timeline activity storage"),
-    ("peer", "clock config line_limit metrics readers disk failure storage query"),
+    ("peer", "clock url config line_limit metrics readers disk failure storage query"),
     ("background", "clock metrics readers disk failure storage query peer"),
     ("encoded_events", ""),
     ("audit", ""),
