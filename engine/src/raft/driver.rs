@@ -191,6 +191,11 @@ impl Driver {
         self.raw.raft.pre_vote |= self.has_slow_votes;
         self.raw.tick();
         self.raw.raft.pre_vote = pre_vote;
+        // raft-rs forgets a silent leader only by campaigning, so a learner or a joining member would report it for ever.
+        let is_overdue = self.raw.raft.election_elapsed / 2 >= self.election_ticks;
+        if is_overdue && !self.raw.raft.promotable() && self.leader().is_some() {
+            self.raw.raft.become_follower(self.term(), raft::INVALID_ID);
+        }
         self.note_role();
     }
 

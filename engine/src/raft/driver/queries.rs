@@ -51,8 +51,7 @@ impl Driver {
         Some(MemberId(self.raw.raft.leader_id)).filter(|leader| *leader != MemberId(0))
     }
 
-    /// The leader, if it spoke as one within an election timeout. A learner remembers its last leader for ever, and hears from it
-    /// when another one leads, too.
+    /// The leader, if it has sent a leader's message within an election timeout. `leader` remembers it for longer.
     pub fn leader_heard(&self) -> Option<MemberId> {
         let is_heard = self.is_leader() || self.raw.raft.election_elapsed < self.election_ticks;
         self.leader().filter(|_| is_heard)
