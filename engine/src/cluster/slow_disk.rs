@@ -19,7 +19,12 @@ pub(super) struct SlowDisk {
 impl SlowDisk {
     /// `others_ms` is the higher WAL latency of the leader and the witness.
     pub(super) fn note(&mut self, now: Time, timing: &Timing, committed: u64, wal_ms: u64, others_ms: u64) {
-        if wal_ms < UNBEARABLE_WAL_MS.max(others_ms.saturating_mul(ADVANTAGE)) {
+        // On a busy host, the others' latency varies so much that one threshold would end degraded mode again and again.
+        let limit_ms = match self.is_slow(now, timing) {
+            true => others_ms.saturating_add(others_ms / 4),
+            false => others_ms.saturating_mul(ADVANTAGE),
+        };
+        if wal_ms < UNBEARABLE_WAL_MS.max(limit_ms) {
             self.samples = 0;
         } else if now.ms_since(self.last.0) >= timing.window_ms / 2 && committed > self.last.1 {
             (self.samples, self.last) = (self.samples.saturating_add(1), (now, committed));
@@ -36,6 +41,18 @@ impl SlowDisk {
 mod tests {
     use super::*;
     use crate::memory_member::config;
+
+    #[test]
+    fn a_disk_stays_slow_until_it_is_fast_or_the_others_are_as_slow() {
+        let timing = Timing::of(&config(1));
+        for (last_ms, expected) in [((130, 100), true), ((130, 110), false), ((99, 1), false)] {
+            let mut disk = SlowDisk::default();
+            for ((wal_ms, others_ms), count) in [(130, 1); 3].into_iter().chain([last_ms]).zip(1..) {
+                disk.note(Time::from_ms(count * 1000), &timing, count, wal_ms, others_ms);
+            }
+            assert_eq!(disk.is_slow(Time::from_ms(4000), &timing), expected, "{last_ms:?}");
+        }
+    }
 
     #[test]
     fn only_a_lasting_and_unshared_delay_counts() {
