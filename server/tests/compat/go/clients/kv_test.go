@@ -310,8 +310,14 @@ func TestLeasingServesReadsFromItsOwnCopy(t *testing.T) {
 func TestMirrorCopiesTheBaseThenFollows(t *testing.T) {
 	c, ctx := connect(t)
 	p := prefix(t)
-	for i := range 1_500 {
-		put(ctx, t, c, fmt.Sprintf("%s%04d", p, i), "base")
+	for batch := range 15 {
+		var puts []clientv3.Op
+		for i := range 100 {
+			puts = append(puts, clientv3.OpPut(fmt.Sprintf("%s%04d", p, batch*100+i), "base"))
+		}
+		if _, err := c.Txn(ctx).Then(puts...).Commit(); err != nil {
+			t.Fatal(err)
+		}
 	}
 	syncer := mirror.NewSyncer(c, p, 0)
 	base, failures := syncer.SyncBase(ctx)
