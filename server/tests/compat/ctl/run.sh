@@ -21,11 +21,11 @@ source "$(dirname "$0")/../lib.sh"
 unset $(compgen -e ETCDCTL_) 2>/dev/null
 
 # start_member ID ADDRESS: all members advertise the same peer URL, so that they have the same member and cluster IDs.
-# They do not sync, because a busy disk would appear as a difference.
+# They do not sync, and hash passwords cheaply, because a busy disk or CPU would appear as a difference.
 start_member() {
     local peer=http://127.0.0.1:$((port + 1))
     launch_member "$1" "$detcd" m0 "http://$2:$port" "http://$2:$((port + 1))" --initial-advertise-peer-urls "$peer" \
-        --initial-cluster "m0=$peer" --unsafe-no-fsync
+        --initial-cluster "m0=$peer" --unsafe-no-fsync --bcrypt-cost 4
     await_ready "$1" || exit 1
 }
 
