@@ -55,8 +55,9 @@ impl Link {
         self.late.trailing_zeros() < SAMPLES_WHEN_GOOD - 2
     }
 
+    /// A link that is no longer suspect is rarely probed, so its old incidents would count for long.
     pub(super) fn is_bad(self) -> bool {
-        self.faults() >= LATE_WHEN_BAD
+        self.is_suspect() && self.faults() >= LATE_WHEN_BAD
     }
 
     pub(super) fn is_dead(self) -> bool {
@@ -89,6 +90,7 @@ mod tests {
     fn steady_loss_is_bad_and_a_past_outage_is_not() {
         assert_eq!(verdict(|number| number % 16 == 0), (true, false));
         assert_eq!(verdict(|number| number % 22 == 0), (false, false));
+        assert_eq!(verdict(|number| number < 32 && number % 4 == 0), (false, false));
         assert_eq!(verdict(|number| number >= 60), (true, false));
         assert_eq!(verdict(|number| (20..48).contains(&number)), (false, true));
     }
