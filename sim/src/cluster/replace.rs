@@ -106,10 +106,19 @@ impl Cluster {
     async fn change(&self, change: MembershipChange) {
         let list = Request::MemberList { linearizable: true };
         let asks = [list, Request::Membership(change.clone())];
+        // The Cluster service rejects calls to a learner.
+        let voter_at = |place| self.handle(place).filter(|member| !member.status().is_learner);
         let twice_each = (0..self.data_members()).flat_map(|place| [place, place]);
         for (place, request) in twice_each.cycle().zip(asks.iter().cycle()) {
-            // The Cluster service rejects calls to a learner.
-            let Some(member) = self.handle(place).filter(|member| !member.status().is_learner) else {
+            let Some(member) = voter_at(place) else {
+                // A voter that restarts without a quorum keeps its client port closed. The operator then starts the new member,
+                // which finds itself through the peer port.
+                if matches!(change, MembershipChange::Add { .. })
+                    && (0..self.data_members()).all(|place| voter_at(place).is_none())
+                    && is_made(&change, self.0.agreement.membership().newest())
+                {
+                    return;
+                }
                 sleep(RETRY).await;
                 continue;
             };

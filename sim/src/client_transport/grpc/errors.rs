@@ -11,7 +11,10 @@ use tonic::{Code, Status};
 /// # Panics
 /// It has the text of one refusal and the code of another.
 pub(super) fn refusal(status: &Status) -> Option<E> {
-    let known = E::ALL.iter().copied().find(|error| error.to_string() == status.message());
+    // The error for a lost value goes on to name its key.
+    let message =
+        status.message().split_once(": the value of key ").map_or(status.message(), |(error, _)| error);
+    let known = E::ALL.iter().copied().find(|error| error.to_string() == message);
     assert!(
         known.is_some() || !status.message().starts_with("etcdserver: "),
         "invariant violated: errors have etcd's messages, but one was {status:?}"
