@@ -169,6 +169,8 @@ struct Backoff {
     unknown_sender: Time,
     /// The latest term of a second history's leader, and how many of its messages were rejected.
     other_leader: (u64, u64),
+    /// Asking for the alarm after that leader has fallen silent.
+    alarm_request: Time,
 }
 
 /// The server's interface (`crate::interface`).

@@ -8,12 +8,15 @@ mod rejected;
 mod snapshot;
 
 use super::Engine;
-use crate::cluster::TWO_HISTORIES;
+use crate::cluster::{Role, TWO_HISTORIES};
 use crate::command::Command;
 use crate::ids::MemberId;
 use crate::peer_message::{PeerBody, PeerMessage};
 use crate::raft::{RaftMessage, RaftMessageKind};
 use crate::request::{Alarm, AlarmKind, Caller};
+
+/// By then a leader has been asked six times, over several seconds.
+const BRIEF_CONTACT_MESSAGES: u64 = 32;
 
 impl Engine {
     /// The server records the conflict on disk, so it lasts until the member is recovered.
@@ -45,11 +48,29 @@ impl Engine {
     fn alarm_request(&mut self, leader: MemberId, term: u64) -> Option<PeerMessage> {
         let rejected = &mut self.backoff.other_leader;
         *rejected = (term, 1).max((rejected.0, rejected.1 + 1));
-        rejected.1.is_power_of_two().then(|| {
-            let commands =
-                alarms(self.config.member).map(|alarm| self.encode_own(0, Caller::Member, alarm).bytes);
-            self.address(leader, PeerBody::Forward(commands.into()))
-        })
+        self.backoff.alarm_request = self.now.plus_ms(self.config.election_timeout_ms);
+        let body = rejected.1.is_power_of_two().then(|| self.forwarded_alarms())?;
+        Some(self.address(leader, body))
+    }
+
+    /// A leader that falls silent after a few messages may have removed this member before it proposed the alarm. The repeats
+    /// end, so that an operator can disarm it.
+    pub(super) fn repeat_alarm_request(&mut self) {
+        let was_brief = (1..BRIEF_CONTACT_MESSAGES).contains(&self.backoff.other_leader.1);
+        if self.conflict.is_some() && was_brief && self.now >= self.backoff.alarm_request {
+            self.backoff.other_leader.1 += 1;
+            self.backoff.alarm_request = self.now.plus_ms(self.config.election_timeout_ms);
+            for member in self.cluster.peers.ids(Role::holds_data) {
+                let body = self.forwarded_alarms();
+                self.send(member, body);
+            }
+        }
+    }
+
+    fn forwarded_alarms(&mut self) -> PeerBody {
+        let commands =
+            alarms(self.config.member).map(|alarm| self.encode_own(0, Caller::Member, alarm).bytes);
+        PeerBody::Forward(commands.into())
     }
 
     /// After a restart, this member would let a second history replace the entries that it does not know to be committed.

@@ -119,6 +119,14 @@ impl Engine {
         (self.told_hashes.newest, self.told_hashes.applied_at) = (None, self.now);
     }
 
+    /// Whether the leader has this hash at `index`, and has had another state than this member at any index.
+    pub(super) fn is_hash_of_differing_leader(&self, index: u64, hash: u128) -> bool {
+        let (all, Some(leader)) = (&self.told_hashes.by_index, self.raft.leader()) else { return false };
+        let mut pairs = all.values().filter_map(|told| told.get(&leader).zip(told.get(&self.config.member)));
+        all.get(&index).and_then(|told| told.get(&leader)) == Some(&hash)
+            && pairs.any(|(theirs, own)| theirs != own)
+    }
+
     fn compare_hashes(&mut self, index: u64) {
         // The difference is known, and the majority need not be right.
         if self.conflict.is_some() {

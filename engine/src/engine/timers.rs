@@ -36,6 +36,7 @@ impl Engine {
         self.lower_version();
         self.continue_replacements();
         self.ask_whether_removed();
+        self.repeat_alarm_request();
         self.note_quiet();
         self.tell_own_hash();
         let has_leader = self.cluster.has_leader(self.now, &self.raft);

@@ -3,6 +3,7 @@
 //! | The sender | The accident | Who gets the alarm |
 //! | --- | --- | --- |
 //! | leads with another directory than the recorded one | A majority started empty, and founded the cluster again | the sender |
+//! | has another directory, and the leader's state, unlike this member | The same, and this member has followed | the leader |
 //! | was never a member | This side is from before the sender was added | this side |
 //! | was removed, and contradicts a committed entry or asks for the alarm | This side replaced the member that remembers | this side |
 //!
@@ -31,6 +32,9 @@ impl Engine {
     pub(in crate::engine) fn examine_rejected(&mut self, message: &PeerMessage) -> Option<String> {
         if let PeerBody::Forward(commands) = &message.body {
             return self.examine_alarm_request(message, commands);
+        }
+        if let PeerBody::StateHash { index, hash } = message.body {
+            return self.examine_hash(message.from, index, hash);
         }
         let (from, PeerBody::Raft(raft)) = (message.from, &message.body) else { return None };
         if self.state.members().contains_key(&from) {
@@ -67,6 +71,18 @@ impl Engine {
             self.reads.push(WaitingRead::UnknownSender(from));
         }
         None
+    }
+
+    /// A cluster that is founded again repeats its terms, so Raft can take its log for a continuation of this one. The hashes
+    /// differ, but this member would never see a majority against it, because it rejects a part of that majority.
+    fn examine_hash(&mut self, from: MemberId, index: u64, hash: u128) -> Option<String> {
+        if !self.state.members().contains_key(&from) || !self.is_hash_of_differing_leader(index, hash) {
+            return None;
+        }
+        self.begin_conflict(&format!(
+            "the leader's state differs from this member's, and equals that of another data directory of member {from}"
+        ));
+        self.conflict.clone()
     }
 
     /// A member that has met this history no longer campaigns, so its request is the only evidence if its removal committed first.
