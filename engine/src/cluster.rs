@@ -15,7 +15,7 @@
 //! | learner | no | no | serializable reads, if configured |
 //! | witness | yes | no | no data |
 //! | resting after a handover | yes | as a last resort | yes |
-//! | full disk | yes | as a last resort | whatever needs no space |
+//! | full disk | yes | as a last resort | whatever needs no space; a follower is not ready while a quorum has room |
 //! | damaged, or hung disk | if it can write its WAL | as a last resort | what it can, but it is not ready |
 //! | lacks acknowledged entries, or has met a second history | no | no | no |
 
@@ -32,6 +32,7 @@ mod slow_disk;
 pub mod start;
 mod succession;
 mod timing;
+mod waits;
 
 pub use condition::{DiskWork, Health};
 pub(crate) use coordinator::{Action, Coordinator};

@@ -307,7 +307,12 @@ impl Engine {
             effects: std::mem::take(&mut self.effects),
             jobs: std::mem::take(&mut self.jobs),
             garbage: (!self.garbage.is_empty()).then(|| Garbage(std::mem::take(&mut self.garbage))),
-            health: self.cluster.health(self.now, &self.raft, self.conflict.is_some()),
+            health: self.cluster.health(
+                self.now,
+                &self.raft,
+                self.conflict.is_some(),
+                self.is_out_of_space(),
+            ),
             handover: self.handover.take(),
             rejection: self.rejection.take(),
             is_index_full: self.is_index_full(),

@@ -2,6 +2,7 @@
 
 use super::latency::Latency;
 use super::timing::{SLOW_WAL_MS, Timing};
+use super::waits::{ForwardProgress, ForwardWait, LeaderWait};
 use crate::ids::PersistId;
 use crate::time::Time;
 use std::collections::VecDeque;
@@ -36,6 +37,12 @@ pub struct Health {
     pub hung: Option<DiskWork>,
     /// There is a leader, but entries have waited too long for a quorum. Reads may still succeed.
     pub are_commits_stuck: bool,
+    /// There is a leader, but none of the writes that this member forwards to it is applied.
+    pub are_forwards_stuck: bool,
+    /// Puts are rejected, because this member or a quorum has no disk space.
+    pub is_out_of_space: bool,
+    /// This follower is out of space, but the leader and a quorum are not known to be.
+    pub is_in_full_minority: bool,
     /// This member has had no leader for longer than an election takes.
     pub is_leaderless: bool,
     /// The leader is not known to support replacements.
@@ -49,14 +56,18 @@ pub struct Health {
 }
 
 impl Health {
-    /// Whether clients should use this member. A full disk does not count, because deletes must get through.
+    /// Whether clients should use this member. A quorum of full disks does not count, because deletes must get through.
     pub fn can_serve(&self) -> bool {
-        !(self.are_writes_blocked() || self.is_leaderless || self.is_damaged || self.has_conflict)
+        !(self.are_writes_blocked()
+            || self.is_leaderless
+            || self.is_in_full_minority
+            || self.is_damaged
+            || self.has_conflict)
     }
 
     /// Whether writes hang although a linearizable read may succeed.
     pub fn are_writes_blocked(&self) -> bool {
-        self.hung.is_some() || self.are_commits_stuck
+        self.hung.is_some() || self.are_commits_stuck || self.are_forwards_stuck
     }
 
     /// How long writes have been waiting for the disk.
@@ -75,7 +86,8 @@ pub(crate) struct Condition {
     catch_up_read: Option<u64>,
     /// The commit index that later entries are waiting behind, and since when.
     commit_wait: Option<(u64, Time)>,
-    leaderless_since: Option<Time>,
+    leader_wait: LeaderWait,
+    forward_wait: ForwardWait,
     pub(crate) has_log_room: bool,
     pub(crate) has_checkpoint_room: bool,
     /// Writes wait for the checkpoint in progress.
@@ -96,7 +108,8 @@ impl Condition {
             writes: VecDeque::new(),
             catch_up_read: None,
             commit_wait: None,
-            leaderless_since: None,
+            leader_wait: LeaderWait::default(),
+            forward_wait: ForwardWait::default(),
             has_log_room: true,
             has_checkpoint_room: true,
             are_buffers_full: false,
@@ -149,8 +162,13 @@ impl Condition {
         }
     }
 
-    pub(super) fn note_leader(&mut self, now: Time, has_leader: bool) {
-        self.leaderless_since = (!has_leader).then(|| self.leaderless_since.unwrap_or(now));
+    pub(super) fn note_leader(&mut self, now: Time, has_leader: bool, committed: u64) {
+        self.leader_wait.tick(now, &self.timing, has_leader, committed);
+    }
+
+    /// Call once per Raft tick.
+    pub(crate) fn note_forwards(&mut self, now: Time, is_waiting: bool, progress: ForwardProgress) {
+        self.forward_wait.tick(now, &self.timing, is_waiting, progress);
     }
 
     pub(super) fn latency(&self, work: DiskWork) -> &Latency {
@@ -164,13 +182,12 @@ impl Condition {
             are_commits_stuck: self
                 .commit_wait
                 .is_some_and(|(_, since)| now.ms_since(since) >= self.timing.hung_ms),
-            is_leaderless: self
-                .leaderless_since
-                .is_some_and(|since| now.ms_since(since) >= self.timing.hung_ms),
-            has_old_leader: false,
+            are_forwards_stuck: self.forward_wait.is_overdue(&self.timing),
+            is_leaderless: self.leader_wait.is_overdue(&self.timing),
             is_damaged: self.is_damaged,
             has_conflict,
             is_degraded: self.is_degraded,
+            ..Health::default()
         }
     }
 
@@ -215,8 +232,8 @@ mod tests {
     fn only_damage_a_second_history_and_hung_writes_stop_a_member_from_serving() {
         let (timing, now) = (Timing::of(&config(1)), Time::from_ms(3000));
         let faults: [(Fault, bool); 12] = [
-            (|own| [0, 1].into_iter().for_each(|ms| own.note_leader(Time::from_ms(ms), false)), false),
-            (|own| [0, 1, 2].into_iter().for_each(|ms| own.note_leader(Time::from_ms(ms), ms == 1)), true),
+            (|own| [0, 3000].into_iter().for_each(|ms| own.note_leader(Time::from_ms(ms), false, 0)), false),
+            (|own| (0..30).for_each(|_| own.note_forwards(Time::ZERO, true, (1, (1, 1)))), false),
             (|own| [0, 1].into_iter().for_each(|ms| own.note_commit_wait(Time::from_ms(ms), Some(5))), false),
             (
                 |own| [0, 1].into_iter().for_each(|ms| own.note_commit_wait(Time::from_ms(ms), Some(5 + ms))),

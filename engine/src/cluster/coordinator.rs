@@ -97,7 +97,7 @@ impl Coordinator {
         }
         let is_waiting = raft.leader().is_some() && raft.last_index() > raft.committed();
         self.condition.note_commit_wait(now, is_waiting.then(|| raft.committed()));
-        self.condition.note_leader(now, raft.leader().is_some());
+        self.condition.note_leader(now, raft.leader().is_some(), raft.committed());
         self.ticks += 1;
         if !self.ticks.is_multiple_of(self.timing.check_ticks) {
             return;
@@ -302,8 +302,16 @@ impl Coordinator {
         raft.leader().is_some() && !is_left_behind
     }
 
-    pub(crate) fn health(&self, now: Time, raft: &Driver, has_conflict: bool) -> Health {
+    pub(crate) fn health(
+        &self,
+        now: Time,
+        raft: &Driver,
+        has_conflict: bool,
+        is_out_of_space: bool,
+    ) -> Health {
         Health {
+            is_out_of_space,
+            is_in_full_minority: is_out_of_space && !raft.is_leader() && !self.is_quorum_full(raft),
             has_old_leader: !self.leader_supports_replacement(raft),
             ..self.condition.health(now, has_conflict)
         }

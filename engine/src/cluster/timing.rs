@@ -13,6 +13,7 @@ pub(super) const UNBEARABLE_WAL_MS: u64 = 100;
 
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Timing {
+    pub(super) tick_ms: u64,
     /// As configured. A peer that was heard within it is alive, and a healthy leader probes this often.
     pub(super) election_ms: u64,
     /// I27: how long a leader must not have heard a member before it is replaced. A live one would have campaigned.
@@ -51,6 +52,7 @@ impl Timing {
         let (election_ms, heartbeat_ms) = (config.election_timeout_ms, config.heartbeat_interval_ms);
         let windows = |count| election_ms.max(5 * CHECK_MS_MIN).saturating_mul(count);
         Timing {
+            tick_ms: heartbeat_ms,
             election_ms,
             silence_ms: election_ms.saturating_mul(2),
             quorum_check_ms: election_ms / heartbeat_ms * heartbeat_ms,

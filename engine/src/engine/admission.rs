@@ -81,10 +81,7 @@ impl Engine {
         if !grows(command) {
             return Ok(None);
         }
-        if !self.cluster.condition.has_log_room
-            || self.is_flush_blocked()
-            || self.cluster.is_quorum_full(&self.raft)
-        {
+        if self.is_out_of_space() {
             return Err(RequestError::NoSpace);
         }
         // With a CORRUPT alarm too, apply rejects the command with that error, as in etcd.
@@ -95,6 +92,12 @@ impl Engine {
         probe!("index_exceeded_memory_budget", self.is_index_full());
         probe!("quota_exceeded", !has_room);
         Ok((!has_room).then_some(Alarm { kind: AlarmKind::NoSpace, member: self.config.member }))
+    }
+
+    pub(super) fn is_out_of_space(&self) -> bool {
+        !self.cluster.condition.has_log_room
+            || self.is_flush_blocked()
+            || self.cluster.is_quorum_full(&self.raft)
     }
 
     /// Called for each applied command. Writes through other members bypass `admit_growth`, and their quota may be larger.

@@ -184,6 +184,13 @@ impl Pending {
         self.commands.contains_key(&number)
     }
 
+    /// Membership changes do not count, because a healthy leader may defer them.
+    pub(super) fn has_writes(&self) -> bool {
+        self.commands.values().any(|counter| {
+            matches!(&self.by_counter[counter].what, WaitsFor::Command { command, .. } if !command.changes_members)
+        })
+    }
+
     /// How many commands are waited for.
     pub(super) fn commands_waiting(&self) -> u64 {
         self.commands.len() as u64

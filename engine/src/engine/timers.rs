@@ -16,6 +16,13 @@ impl Engine {
             // A staged copy would replace the corrupt state.
             !self.backlog.is_staging() && self.state.mvcc.flip_bit(at)
         });
+        if self.now >= self.raft.next_tick_at() {
+            let is_waiting = self.raft.leader().is_some_and(|leader| leader != self.config.member)
+                && self.backlog.is_empty()
+                && self.pending.has_writes();
+            let progress = (self.raft.term(), self.state.window.latest(self.config.member));
+            self.cluster.condition.note_forwards(self.now, is_waiting, progress);
+        }
         self.coordinate(Coordinator::tick);
         self.raft.tick(self.now);
         self.note_leadership();

@@ -29,7 +29,7 @@ use detcd_engine::ids::{ClusterId, MemberId, StreamId};
 use detcd_engine::input::Input;
 use detcd_engine::interface::{Event, Health};
 use detcd_engine::membership::Member;
-use detcd_engine::request::{Caller, Reply, Request, RequestError};
+use detcd_engine::request::{Alarm, AlarmKind, Caller, Reply, Request, RequestError};
 use detcd_engine::state::StateView;
 use detcd_engine::watch::LaggingWatcher;
 use std::collections::BTreeMap;
@@ -182,6 +182,14 @@ impl MemberHandle {
         // The engine learns of damage a turn after the client whose read has failed.
         health.is_damaged = self.damaged_values() > 0;
         health
+    }
+
+    /// Adds NOSPACE while puts are rejected for lack of disk space. That alarm is not replicated, so it ends by itself.
+    #[doc(hidden)]
+    pub fn add_disk_alarm(&self, alarms: &mut Vec<Alarm>) {
+        if self.health().is_out_of_space && alarms.iter().all(|alarm| alarm.kind != AlarmKind::NoSpace) {
+            alarms.push(Alarm { kind: AlarmKind::NoSpace, member: self.me });
+        }
     }
 
     /// Whether the state is known to be that of a new cluster.

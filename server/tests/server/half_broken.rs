@@ -18,6 +18,11 @@ pub(crate) fn delay_switch(member: &Process) -> PathBuf {
     member.data_dir.with_extension("delay")
 }
 
+/// While this file exists, the member cannot create files.
+fn full_switch(member: &Process) -> PathBuf {
+    member.data_dir.with_extension("full")
+}
+
 pub(crate) fn preload_switches(cluster: &mut Cluster) {
     let library = cluster.members[0].data_dir.with_file_name("slow_sync.so");
     let source = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/server/slow_sync.c");
@@ -28,6 +33,7 @@ pub(crate) fn preload_switches(cluster: &mut Cluster) {
         member.set_variable("LD_PRELOAD", library.display());
         member.set_variable("HANG_WHILE", switch(member).display());
         member.set_variable("DELAY_WHILE", delay_switch(member).display());
+        member.set_variable("FULL_WHILE", full_switch(member).display());
     }
 }
 
@@ -108,6 +114,40 @@ async fn all_health_endpoints_agree_whether_a_put_can_commit() {
 
     followers.iter().for_each(|place| cluster.members[*place].kill());
     health_becomes(&cluster.members[leader], false).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[cfg_attr(not(target_os = "linux"), ignore = "injects faults with LD_PRELOAD")]
+async fn a_full_quorum_reports_nospace_and_a_full_minority_is_not_ready() {
+    let cluster = start_with_switches(3).await;
+    let full = &cluster.members[0];
+    std::fs::write(full_switch(full), "").unwrap();
+    let fill = async |member: &Process| {
+        let is_rejected = || async {
+            let error = member.kv().put(put("key", "v".repeat(1 << 20))).await.err()?;
+            error.message().ends_with("database space exceeded").then_some(())
+        };
+        eventually("a put to be rejected", is_rejected).await;
+    };
+    fill(full).await;
+    health_becomes(full, false).await;
+    health_becomes(&cluster.members[2], true).await;
+
+    std::fs::write(full_switch(&cluster.members[1]), "").unwrap();
+    let member = &cluster.members[2];
+    fill(member).await;
+    for (path, expected) in [
+        ("/health", "ALARM NOSPACE"),
+        ("/health?exclude=NOSPACE", " 200 OK"),
+        ("/health?serializable=true", " 200 OK"),
+        ("/readyz", " 200 OK"),
+    ] {
+        eventually(path, || async { http_get(member, path).await.contains(expected).then_some(()) }).await;
+    }
+
+    cluster.members[..2].iter().for_each(|member| std::fs::remove_file(full_switch(member)).unwrap());
+    eventually("a put to succeed", || async { full.kv().put(put("key", "value")).await.ok() }).await;
+    health_becomes(full, true).await;
 }
 
 async fn health_becomes(member: &Process, is_healthy: bool) {

@@ -167,6 +167,8 @@ impl Run {
             let followers = Vec::from_iter((0..size).filter(|place| *place != last_leader));
             self.inject_lasting(fault, &followers, &mut stream);
             self.ready_members_commit(&format!("with {fault:?} on all followers,")).await?;
+        } else if matches!(fault, Lasting::RefusedConnections | Lasting::KilledProcess) {
+            self.lost_forwards_are_noticed(last_leader).await?;
         }
         self.equal_faults_allow_progress(fault, leader, &what).await.map(|()| true)
     }

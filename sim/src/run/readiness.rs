@@ -3,12 +3,14 @@
 use super::Run;
 use crate::check::Promise;
 use crate::clock::simulated_now;
+use crate::network::FrameKind;
 use crate::workload::client::put;
 use bytes::Bytes;
 use detcd_engine::key_range::KeyRange;
 use detcd_engine::request::{RangeRequest, Request, RequestError, Response};
 use futures_util::future::try_join_all;
 use madsim::time::sleep;
+use std::time::Duration;
 
 /// A fault can show between a check and a put, and a lossy link fails some requests of either kind.
 const ROUNDS: usize = 6;
@@ -22,6 +24,14 @@ impl Run {
                 .broken(format!("{what} member {place} is ready, but its puts fail: {error}")))
         };
         try_join_all((0..self.cluster.data_members()).map(check)).await.map(drop)
+    }
+
+    /// The connection that carries writes can be stuck on a large packet, while heartbeats and reads use another one.
+    pub(super) async fn lost_forwards_are_noticed(&self, leader: usize) -> Result<(), String> {
+        let [from, to] =
+            [(leader + 1) % self.cluster.data_members(), leader].map(|place| self.cluster.id(place));
+        self.cluster.network().lose(from, to, FrameKind::Forward, 1_000_000, Duration::MAX);
+        self.ready_members_commit("with a follower's forwards lost,").await
     }
 
     async fn fails_while_ready(&self, place: usize) -> Option<RequestError> {
@@ -38,8 +48,10 @@ impl Run {
             let Response::Range(found) = read.response else { unreachable!("the request was a range") };
             (found.count == 0).then_some(())?;
             let error = member.request(Request::Put(put(&key, Bytes::new())), false).await.err()?;
-            // As with etcd's NOSPACE alarm, the member stays ready so that deletes reach it.
-            last = Some((error != RequestError::NoSpace).then_some(error)?);
+            // With a NOSPACE alarm, the member stays ready so that deletes reach it.
+            let mut alarms = member.status().alarms;
+            member.add_disk_alarm(&mut alarms);
+            last = Some((error != RequestError::NoSpace || alarms.is_empty()).then_some(error)?);
             sleep(self.swarm.knobs.election_timeout()).await;
         }
         last

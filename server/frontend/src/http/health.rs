@@ -53,6 +53,9 @@ impl Check {
                 }
             }
             SerializableRead => probe::read(member, true).await.map_err(|error| error.to_string()),
+            LinearizableRead if member.health().is_in_full_minority => {
+                Err("this member's disk is full; free some space, or use another member".to_owned())
+            }
             LinearizableRead => linearizable_read(member).await,
             NonLearner if member.status().is_learner => Err("not supported for learner".to_owned()),
             NonLearner => Ok(()),
@@ -72,6 +75,9 @@ async fn linearizable_read(member: &MemberHandle) -> Result<(), String> {
         return Err(
             "writes are not being committed; check the disks and links of the other members".to_owned()
         );
+    }
+    if health.are_forwards_stuck {
+        return Err("writes do not reach the leader; check the link to it, and its MTU".to_owned());
     }
     probe::read(member, false).await.map_err(|error| error.to_string())
 }
@@ -100,7 +106,11 @@ pub(super) async fn health(
     }
     let excluded = query(request, "exclude");
     let serializable = query(request, "serializable").first().is_some_and(|value| value == "true");
-    let status = member.status();
+    let mut status = member.status();
+    // Liveness probes are serializable, and a restart frees no space.
+    if !serializable {
+        member.add_disk_alarm(&mut status.alarms);
+    }
     let alarm =
         status.alarms.iter().find(|alarm| !excluded.iter().any(|name| name == alarm_name(alarm.kind)));
     let reason = if let Some(alarm) = alarm {
@@ -110,7 +120,7 @@ pub(super) async fn health(
     } else if !serializable && status.leader.is_none() {
         "RAFT NO LEADER".to_owned()
     } else if let Err(error) =
-        if serializable { SerializableRead } else { LinearizableRead }.run(member).await
+        if serializable { SerializableRead.run(member).await } else { linearizable_read(member).await }
     {
         format!("RANGE ERROR:{error}")
     } else {

@@ -11,7 +11,7 @@ use crate::wire::maintenance;
 use detcd_engine::etcd_file::{FileHash, HashKv, KvHash};
 use detcd_engine::ids::MemberId;
 use detcd_engine::mvcc::View;
-use detcd_engine::request::{MoveLeader, Reply, RequestError};
+use detcd_engine::request::{AlarmKind, AlarmRequest, MoveLeader, Reply, RequestError};
 use futures_util::stream;
 use std::pin::Pin;
 use std::sync::Arc;
@@ -49,7 +49,10 @@ impl pb::maintenance_server::Maintenance for Service {
             let header = self.header(now.revision, now.term);
             return Ok(Response::new(maintenance::alarm_response(header, Vec::new())));
         };
-        let Reply { revision, term, response } = self.call(metadata, asked).await?;
+        let Reply { revision, term, mut response } = self.call(metadata, asked).await?;
+        if matches!(asked, AlarmRequest::List(None | Some(AlarmKind::NoSpace))) {
+            self.member.add_disk_alarm(&mut response);
+        }
         let response = maintenance::alarm_response(self.header(revision, term), response);
         // etcd commits this request, so `endpoint health` takes an empty list as proof that writes work.
         if is_read && response.alarms.is_empty() && self.member.health().are_writes_blocked() {
@@ -64,7 +67,8 @@ impl pb::maintenance_server::Maintenance for Service {
     ) -> Result<Response<pb::StatusResponse>, Status> {
         let metadata = self.call_metadata_without_data(request.metadata())?;
         self.somebody(metadata).await?;
-        let now = self.member.status();
+        let mut now = self.member.status();
+        self.member.add_disk_alarm(&mut now.alarms);
         let header = self.header(now.revision, now.term);
         let mut response = maintenance::status_response(header, now);
         response.errors.extend(self.member.health().is_degraded.then(|| DEGRADED.to_owned()));
