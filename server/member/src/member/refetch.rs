@@ -85,7 +85,7 @@ impl Refetch<'_> {
             if !needs_state && let Some(log) = self.peers.complete(&members, log).await {
                 return Ok(Replacement { state: None, log });
             }
-            match self.fetch_state(&mut members, log).await {
+            match self.fetch_from_running(&mut members, log, needs_state).await {
                 Err(RefetchError::Peers(reason)) if clock.now() < deadline => {
                     if clock.now() >= log_at {
                         log_at = clock.now().plus_ms(PROGRESS_INTERVAL_MS);
@@ -99,10 +99,11 @@ impl Refetch<'_> {
         }
     }
 
-    async fn fetch_state(
+    async fn fetch_from_running(
         &self,
         members: &mut Vec<Member>,
-        log: &Fragments,
+        log: &mut Fragments,
+        needs_state: bool,
     ) -> Result<Replacement, RefetchError> {
         let (me, mut failures, mut reports) = (self.peers.me.member, Vec::new(), Vec::new());
         let mut repairing = Vec::new();
@@ -136,6 +137,12 @@ impl Refetch<'_> {
             Remains { hard_state: log.hard_state(), base_index: suffix.as_ref().map(|suffix| suffix.base.0) };
         let plan = recovery::plan(me, remains, &reports, &repairing)
             .map_err(|obstacle| refusal(&obstacle.to_string()))?;
+        // A peer serves no entries between its own repair and its start, so it may have missed the first request.
+        let mut running = members.clone();
+        running.retain(|member| reports.iter().any(|report| report.member == member.id));
+        if !needs_state && let Some(log) = self.peers.complete(&running, log).await {
+            return Ok(Replacement { state: None, log });
+        }
         let (meta, state) = self.import(plan.source, plan.index_min.is_none()).await?;
         // The source may have restarted since it reported its status.
         if plan.index_min.is_some_and(|index| meta.index < index) {
@@ -199,3 +206,6 @@ fn report(PeerStatus { member, term, is_leader, applied_index, members }: PeerSt
     let members = members.iter().map(Member::from).collect();
     Report { member: MemberId(member), term, is_leader, applied_index, members }
 }
+
+#[cfg(test)]
+mod tests;
