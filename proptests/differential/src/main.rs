@@ -128,14 +128,13 @@ fn worker(work: &Work) {
 
 /// Runs a script that was kept. It is short already.
 async fn replay(work: &Work, file: &Path) {
-    let name = file.file_stem().unwrap_or_default().to_string_lossy().into_owned();
     let read = std::fs::read_to_string(file).map_err(|error| error.to_string());
     let script = match read.and_then(|text| script::parse(&text)) {
         Ok(script) => script,
         Err(error) => return locked(&work.failures).push(format!("{}: {error}", file.display())),
     };
     let mut tally = Tally::default();
-    let found = run::run(&work.programs, &name, &script, &mut tally).await;
+    let found = run::run(&work.programs, &script, &mut tally).await;
     locked(&work.tally).add(&tally);
     if let Some(difference) = found {
         locked(&work.failures).push(format!("{}\n{}", file.display(), told(&script, &difference)));
@@ -153,12 +152,12 @@ async fn made_up(work: &Work) {
     let script = generate::script(seed, work.options.steps);
     let name = format!("script-{}-{index}", work.options.seed);
     let mut tally = Tally::default();
-    let found = run::run(&work.programs, &name, &script, &mut tally).await;
+    let found = run::run(&work.programs, &script, &mut tally).await;
     locked(&work.tally).add(&tally);
     let Some(difference) = found else { return };
     println!("{name} differs:\n{}", told(&script, &difference));
     let shrunk = if work.options.shrinks {
-        shrink::shrink(&work.programs, &name, &script, difference.clone(), SHRINK_FOR).await
+        shrink::shrink(&work.programs, &script, difference.clone(), SHRINK_FOR).await
     } else {
         None
     };

@@ -6,7 +6,7 @@ mod hashes;
 
 use crate::catalog::Rpc;
 use crate::client::{Answer, Client, Stream};
-use crate::process::{Kind, Server, revision_of};
+use crate::process::{Server, revision_of};
 use crate::script::{Step, Stop};
 use crate::symbols::{Known, named};
 use crate::tally::Tally;
@@ -63,20 +63,8 @@ struct Run {
 }
 
 /// Runs a script on new servers. Adds to the tally what was compared, also where it ends in a difference.
-pub(crate) async fn run(
-    programs: &Programs,
-    name: &str,
-    script: &[Step],
-    tally: &mut Tally,
-) -> Option<Difference> {
-    let place = |kind| programs.dir.join(format!("{name}-{kind:?}"));
-    let made = || -> std::io::Result<[Server; 2]> {
-        Ok([
-            Server::new(Kind::Detcd, &programs.detcd, place(Kind::Detcd))?,
-            Server::new(Kind::Etcd, &programs.etcd, place(Kind::Etcd))?,
-        ])
-    };
-    let servers = made().unwrap_or_else(|error| panic!("{}: {error}", programs.dir.display()));
+pub(crate) async fn run(programs: &Programs, script: &[Step], tally: &mut Tally) -> Option<Difference> {
+    let servers = [&programs.detcd, &programs.etcd].map(|program| Server::new(program, &programs.dir));
     let mut run = match Run::start(servers).await {
         Ok(run) => run,
         Err(error) => return Some(Difference::at(0, [error.clone(), error])),

@@ -22,7 +22,6 @@ pub(crate) struct Shrunk {
 
 struct Shrinking<'a> {
     programs: &'a Programs,
-    name: &'a str,
     best: Shrunk,
     deadline: Instant,
 }
@@ -30,14 +29,13 @@ struct Shrinking<'a> {
 /// Shrinks `script` until nothing can go or the time is over. `None`: run again, the script shows no difference.
 pub(crate) async fn shrink(
     programs: &Programs,
-    name: &str,
     script: &[Step],
     found: Difference,
     within: Duration,
 ) -> Option<Shrunk> {
     let script = script[..=found.step.min(script.len() - 1)].to_vec();
     let best = Shrunk { script, difference: found, tries: 0 };
-    let mut shrinking = Shrinking { programs, name, best, deadline: Instant::now() + within };
+    let mut shrinking = Shrinking { programs, best, deadline: Instant::now() + within };
     let mut is_shown = false;
     for length in SUFFIXES {
         let whole = &shrinking.best.script;
@@ -58,8 +56,7 @@ impl Shrinking<'_> {
     /// Whether a script still shows a difference; if so it is the best one now, up to the step that shows it.
     async fn is_kept(&mut self, script: Vec<Step>) -> bool {
         self.best.tries += 1;
-        let name = format!("{}-try{}", self.name, self.best.tries);
-        let Some(difference) = run(self.programs, &name, &script, &mut Tally::default()).await else {
+        let Some(difference) = run(self.programs, &script, &mut Tally::default()).await else {
             return false;
         };
         let script = script[..=difference.step.min(script.len() - 1)].to_vec();

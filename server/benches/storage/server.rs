@@ -42,14 +42,6 @@ impl Server {
             self.flags.iter().map(String::as_str).chain(more_flags.iter().copied()).collect();
         let mut cluster = Cluster::in_dir(&self.dir, size, &flags);
         for member in &mut cluster.members {
-            if self.kind == Kind::Etcd {
-                // `peer` has one flag for each pair of listen and advertise URLs.
-                for prefix in ["--listen-", "--advertise-", "--initial-advertise-"] {
-                    member.remove_flags(prefix);
-                }
-                member.add_flag(&format!("--client-url={}", member.client_url));
-                member.add_flag(&format!("--peer-url={}", member.peer_url));
-            }
             member.start_program(&self.program);
         }
         cluster

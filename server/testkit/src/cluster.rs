@@ -33,6 +33,12 @@ impl Cluster {
         Cluster { members: places.iter().map(member).collect(), dir }
     }
 
+    /// Leaves the data and the logs in place when the cluster is dropped.
+    #[doc(hidden)]
+    pub fn keep_files(&mut self) {
+        self.dir.disable_cleanup(true);
+    }
+
     /// One that is to join these members, and is none yet.
     pub fn newcomer(&self, name: &str, flags: &[&str]) -> Process {
         let (peer, client) = (free_port(), free_port());

@@ -90,9 +90,11 @@ impl Process {
         self.spawn(detcd());
     }
 
-    /// Starts `program`, an absolute path, instead of the binary that Cargo built.
+    /// Starts `program` instead of the binary that Cargo built.
     pub fn start_program(&mut self, program: &Path) {
-        self.spawn(without_etcd_variables(program));
+        // The member runs in another directory.
+        let found = program.canonicalize().ok().filter(|_| program.components().count() > 1);
+        self.spawn(without_etcd_variables(found.as_deref().unwrap_or(program)));
     }
 
     /// Starts it from a shell that runs `script` first.
@@ -112,7 +114,8 @@ impl Process {
             .stdin(Stdio::null())
             .stdout(Stdio::null())
             .stderr(log);
-        self.child = Some(command.spawn().unwrap());
+        let spawned = command.spawn();
+        self.child = Some(spawned.unwrap_or_else(|error| panic!("{:?}: {error}", command.get_program())));
     }
 
     /// As `kill -9`.
@@ -167,6 +170,27 @@ impl Process {
 
     pub fn is_running(&self) -> bool {
         self.child.is_some()
+    }
+
+    /// Whether the process has ended, or was never started. Unlike `ended`, it does not wait.
+    #[doc(hidden)]
+    pub fn has_ended(&mut self) -> bool {
+        self.child.take_if(|child| child.try_wait().unwrap().is_some());
+        self.child.is_none()
+    }
+
+    /// The port of `client_url`.
+    #[doc(hidden)]
+    pub fn client_port(&self) -> u16 {
+        self.client_url.rsplit(':').next().unwrap().parse().unwrap()
+    }
+
+    /// The last lines of its log.
+    #[doc(hidden)]
+    pub fn log_end(&self) -> String {
+        let log = self.log();
+        let lines: Vec<&str> = log.lines().collect();
+        lines[lines.len().saturating_sub(30)..].join("\n")
     }
 
     /// Everything it has logged.
@@ -250,10 +274,7 @@ impl Drop for Process {
             let _ = child.wait();
         }
         if std::thread::panicking() {
-            let log = self.log();
-            let lines: Vec<&str> = log.lines().collect();
-            let shown = lines[lines.len().saturating_sub(30)..].join("\n");
-            eprintln!("--- the end of {}'s log\n{shown}\n---", self.name);
+            eprintln!("--- the end of {}'s log\n{}\n---", self.name, self.log_end());
         }
     }
 }

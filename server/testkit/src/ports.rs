@@ -7,6 +7,8 @@ use std::sync::{Mutex, PoisonError};
 
 const PORTS: Range<u16> = 11_000..31_000;
 const BLOCK: u16 = 1_000;
+/// A program that has used this many blocks reuses its oldest, so that a long run leaves blocks for other programs.
+const BLOCKS_MAX: usize = 8;
 
 /// Ports that no other program of these tests takes while this one runs: they look free while a member is stopped that will come
 /// back to them, so each program holds the first port of its block, by which the others know.
@@ -26,6 +28,10 @@ impl Block {
         });
         claimed.unwrap_or_else(|| panic!("every {BLOCK}th port of {PORTS:?} is in use"))
     }
+
+    fn rewound(self) -> Block {
+        Block { left: self.left.end - BLOCK + 1..self.left.end, ..self }
+    }
 }
 
 /// Asked by dialing. Whoever tries to listen on it may hold it for longer than he knows: a program that another thread starts
@@ -43,6 +49,7 @@ pub fn free_port() -> u16 {
         if let Some(port) = left {
             return port;
         }
-        blocks.push(Block::claim());
+        let next = if blocks.len() < BLOCKS_MAX { Block::claim() } else { blocks.remove(0).rewound() };
+        blocks.push(next);
     }
 }

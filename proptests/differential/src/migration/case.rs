@@ -86,7 +86,6 @@ pub(super) async fn run(programs: &Programs, seed: u64) -> std::result::Result<&
 
 impl<'a> Case<'a> {
     async fn start(programs: &'a Programs, dir: &Path, seed: u64) -> Result<Case<'a>> {
-        fs::create_dir_all(dir)?;
         let mut random = Random::new(seed);
         let (name, from, to) = match (seed % 3, &programs.old_etcd) {
             (0, _) => ("detcd to etcd", &programs.detcd, &programs.etcd),
@@ -94,9 +93,11 @@ impl<'a> Case<'a> {
             _ => ("etcd to detcd", &programs.etcd, &programs.detcd),
         };
         let sizes = [3, 4].map(|one_in| if random.below(one_in) == 0 { 3 } else { 1 });
-        let (mut source, target) =
-            (Cluster::new(from, dir, "source", sizes[0])?, Cluster::new(to, dir, "target", sizes[1])?);
-        source.start()?;
+        let (mut source, target) = (
+            Cluster::new(from, &dir.join("source"), sizes[0])?,
+            Cluster::new(to, &dir.join("target"), sizes[1])?,
+        );
+        source.start();
         let proxies = [Proxy::to(source.ports()).await?, Proxy::to(target.ports()).await?];
         let (writer, has_auth) = (source.client(0).await, random.below(3) == 0);
         Ok(Case {
@@ -225,13 +226,13 @@ impl<'a> Case<'a> {
     async fn start_target_and_migrate(&mut self) -> Result<Child> {
         if self.target.is(&self.programs.detcd) && self.random.below(2) == 0 {
             self.events.push("late start".to_owned());
-            self.target.start()?;
+            self.target.start();
             self.target.client(0).await;
             sleep(Duration::from_secs(LIVE_TTL_SECS + 3)).await;
             return self.migrate("--wait");
         }
         let migrate = self.migrate("--wait")?;
-        self.target.start()?;
+        self.target.start();
         self.target.client(0).await;
         Ok(migrate)
     }

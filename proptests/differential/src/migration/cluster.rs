@@ -1,13 +1,11 @@
 //! A cluster of real processes. etcd and detcd are started with the same flags.
 
 use crate::client::Client;
-use crate::process::free_port;
 use detcd::pb;
 use std::fmt;
-use std::fs::File;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
-use tokio::process::{Child, Command};
+use tokio::process::Command;
 
 /// The password of `root`, and the first one of other users.
 pub(super) const PASSWORD: &str = "first";
@@ -27,18 +25,13 @@ impl fmt::Display for Programs {
     }
 }
 
-struct Member {
-    port: u16,
-    /// Those that `snapshot restore` takes too.
-    identity: Vec<String>,
-    peer_url: String,
-    process: Option<Child>,
-}
+/// The flags of a member that `snapshot restore` takes too.
+const IDENTITY: [&str; 4] =
+    ["--name=", "--data-dir=", "--initial-cluster=", "--initial-advertise-peer-urls="];
 
 pub(super) struct Cluster {
     program: PathBuf,
-    log: PathBuf,
-    members: Vec<Member>,
+    processes: detcd_testkit::Cluster,
 }
 
 /// Runs a program to its end.
@@ -52,21 +45,12 @@ pub(super) async fn execute(command: &mut Command) -> Result<(), String> {
 }
 
 impl Cluster {
-    pub(super) fn new(program: &Path, dir: &Path, name: &str, size: usize) -> std::io::Result<Cluster> {
-        let peer_url = |_| Ok(format!("http://127.0.0.1:{}", free_port()?));
-        let peer_urls = (0..size).map(peer_url).collect::<std::io::Result<Vec<String>>>()?;
-        let all: Vec<String> = peer_urls.iter().enumerate().map(|(n, url)| format!("m{n}={url}")).collect();
-        let member = |(n, peer_url)| {
-            let identity = vec![
-                format!("--name=m{n}"),
-                format!("--data-dir={}/{name}{n}", dir.display()),
-                format!("--initial-cluster={}", all.join(",")),
-                format!("--initial-advertise-peer-urls={peer_url}"),
-            ];
-            Ok(Member { port: free_port()?, identity, peer_url, process: None })
-        };
-        let members = peer_urls.into_iter().enumerate().map(member).collect::<std::io::Result<_>>()?;
-        Ok(Cluster { program: program.to_owned(), log: dir.join(format!("{name}.log")), members })
+    /// Its files stay in `dir`, for the report of a failure.
+    pub(super) fn new(program: &Path, dir: &Path, size: usize) -> std::io::Result<Cluster> {
+        std::fs::create_dir_all(dir)?;
+        let mut processes = detcd_testkit::Cluster::in_dir(dir, size, &["--bcrypt-cost=4"]);
+        processes.keep_files();
+        Ok(Cluster { program: program.to_owned(), processes })
     }
 
     pub(super) fn is(&self, program: &Path) -> bool {
@@ -74,56 +58,46 @@ impl Cluster {
     }
 
     pub(super) fn ports(&self) -> Vec<u16> {
-        self.members.iter().map(|member| member.port).collect()
+        self.processes.members.iter().map(|member| member.client_port()).collect()
     }
 
     pub(super) async fn restore(&self, tool: &Path, arguments: &[&str], backup: &Path) -> Result<(), String> {
-        for member in &self.members {
-            execute(Command::new(tool).args(arguments).arg(backup).args(&member.identity)).await?;
+        for member in &self.processes.members {
+            let identity =
+                member.flags.iter().filter(|flag| IDENTITY.iter().any(|name| flag.starts_with(name)));
+            execute(Command::new(tool).args(arguments).arg(backup).args(identity)).await?;
         }
         Ok(())
     }
 
     /// Starts the members that are not running.
-    pub(super) fn start(&mut self) -> std::io::Result<()> {
-        for Member { port, identity, peer_url, process } in
-            self.members.iter_mut().filter(|member| member.process.is_none())
-        {
-            let mut command = Command::new(&self.program);
-            command
-                .env_clear()
-                .args(identity)
-                .arg(format!("--listen-peer-urls={peer_url}"))
-                .arg("--bcrypt-cost=4");
-            command.args(
-                ["listen", "advertise"].map(|flag| format!("--{flag}-client-urls=http://127.0.0.1:{port}")),
-            );
-            let log = File::options().create(true).append(true).open(&self.log)?;
-            *process = Some(command.stdout(log.try_clone()?).stderr(log).kill_on_drop(true).spawn()?);
+    pub(super) fn start(&mut self) {
+        for member in self.processes.members.iter_mut().filter(|member| !member.is_running()) {
+            member.start_program(&self.program);
         }
-        Ok(())
     }
 
     /// Kills the leader, and restarts it after the others have elected a new one.
     pub(super) async fn replace_leader(&mut self) -> Result<(), String> {
-        for index in 0..self.members.len() {
+        let size = self.processes.members.len();
+        for index in 0..size {
             let status: pb::StatusResponse =
                 self.client(index).await.ask("Status", &pb::StatusRequest {}).await?;
             if status.header.is_some_and(|header| header.member_id == status.leader) {
-                let mut leader = self.members[index].process.take().expect("it responded");
-                leader.kill().await.map_err(|error| error.to_string())?;
-                self.client((index + 1) % self.members.len()).await;
+                self.processes.members[index].kill();
+                self.client((index + 1) % size).await;
                 break;
             }
         }
-        self.start().map_err(|error| error.to_string())
+        self.start();
+        Ok(())
     }
 
     /// Waits until the member serves. The client is `root` if auth is enabled.
     pub(super) async fn client(&self, index: usize) -> Client {
         loop {
             if let Ok(Some(client)) =
-                tokio::time::timeout(Duration::from_secs(2), connect(self.members[index].port)).await
+                tokio::time::timeout(Duration::from_secs(2), connect(self.ports()[index])).await
             {
                 return client;
             }

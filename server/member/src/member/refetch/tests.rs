@@ -61,8 +61,13 @@ impl Transport for LatePeer {
             Some(Wanted::Status(_)) => {
                 self.is_running.store(true, Ordering::Relaxed);
                 let members = members().iter().map(PeerMember::from).collect();
-                response.status =
-                    Some(PeerStatus { member: from.id.0, term: 1, is_leader: true, applied_index: 3, members });
+                response.status = Some(PeerStatus {
+                    member: from.id.0,
+                    term: 1,
+                    is_leader: true,
+                    applied_index: 3,
+                    members,
+                });
             }
             Some(Wanted::Entries(_)) if self.is_running.load(Ordering::Relaxed) => {
                 let linked = [2, 3].map(|index| LinkedEntry { entry: entry(index), previous_term: Some(1) });
