@@ -2,10 +2,11 @@
 
 use crate::stream::Socket;
 use crate::tcp::{self, Deadline};
-use crate::tls::{Tls, readable, reason};
+use crate::tls::{Tls, is_of_witness, readable, reason};
 use detcd_member::clock::BoxFuture;
 use detcd_member::pb::AuthenticateRequest;
 use detcd_member::pb::auth_client::AuthClient;
+use detcd_member::peer::WITNESS_NAME;
 use detcd_member::peer::grpc::{Dial, dial_error};
 use detcd_member::url::{Place, Url};
 use http::Uri;
@@ -61,6 +62,7 @@ pub struct Connector {
     timeout: Duration,
     /// Covers the TCP handshake with one address.
     round_trip_timeout: Duration,
+    rejects_witness: bool,
 }
 
 impl DialPeers {
@@ -126,6 +128,10 @@ impl Dial for DialPeers {
     fn dial_lazily(&self, url: &str) -> Option<Channel> {
         let url = Url::parse(url).ok()?;
         Some(peer_endpoint(&url)?.connect_with_connector_lazy(self.connector.clone().service(url)))
+    }
+
+    fn for_data_members(&self) -> Option<Arc<dyn Dial>> {
+        Some(Arc::new(DialPeers { connector: Connector { rejects_witness: true, ..self.connector.clone() } }))
     }
 
     fn setup_timeout(&self) -> Duration {
@@ -205,7 +211,7 @@ pub async fn connect(
 impl Connector {
     /// `timeout` covers DNS, TCP and TLS.
     pub fn new(tls: Arc<Tls>, timeout: Duration) -> Connector {
-        Connector { tls, from: None, timeout, round_trip_timeout: timeout }
+        Connector { tls, from: None, timeout, round_trip_timeout: timeout, rejects_witness: false }
     }
 
     /// Opens a connection. `protocol` is its ALPN name.
@@ -222,7 +228,14 @@ impl Connector {
         config.alpn_protocols = vec![protocol.to_vec()];
         let handshake = TlsConnector::from(Arc::new(config)).connect(name, socket);
         match deadline.limit("TLS handshake", handshake).await? {
-            Ok(stream) => Ok(TokioIo::new(Either::Right(stream))),
+            Ok(stream) => match stream.get_ref().1.peer_certificates() {
+                Some([leaf, ..]) if self.rejects_witness && is_of_witness(leaf) => {
+                    Err(io::Error::other(format!(
+                        "a witness's certificate cannot act as a data member; if this is one, issue its certificate without {WITNESS_NAME}"
+                    )))
+                }
+                _ => Ok(TokioIo::new(Either::Right(stream))),
+            },
             Err(error) => {
                 // The caller's backoff limits the rate of this line.
                 warn!(url = %url, error = reason(&error), "failed to connect: TLS handshake failed");

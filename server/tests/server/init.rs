@@ -31,6 +31,8 @@ async fn keys_are_private_and_survive_every_command_and_mistake() {
         "init a=127.0.0.1 b=localhost",
         "init a=127.0.0.1 b=10.0.0.2",
         "init a=h --days 0",
+        "init a=h b=i --witness b",
+        "init a=h b=i c=j --witness d",
         "init a=h --config-dir etc",
         "cert list",
     ] {
@@ -48,6 +50,7 @@ async fn keys_are_private_and_survive_every_command_and_mistake() {
         "cert issue root",
         "cert issue b=h",
         "cert issue ../a",
+        "cert issue user --witness",
         "cert renew app x",
         "cert renw",
         "cert retire-ca",
@@ -85,6 +88,22 @@ async fn keys_are_private_and_survive_every_command_and_mistake() {
     assert!(keys.iter().all(|(path, key)| fs::read_to_string(path).unwrap() == *key));
     let checked = run("--check-config --config-file detcd-cluster/members/no/detcd.yaml").unwrap();
     assert!(!checked.contains("warning"), "{checked}");
+}
+
+#[test]
+fn only_a_witness_has_marked_certificates_and_a_renewal_keeps_the_mark() {
+    let dir = tempfile::tempdir().unwrap();
+    let run = |line: &str| run(detcd().current_dir(&dir).args(line.split(' '))).unwrap();
+    for line in ["init a=h b=i c=j --witness c", "cert issue d=k --witness", "cert issue e=l", "cert renew"] {
+        run(line);
+    }
+    let listed: serde_json::Value = serde_json::from_str(&run("cert list -w json")).unwrap();
+    let certificates = listed["certificates"].as_array().unwrap().iter();
+    let marked = certificates.filter(|one| one["hosts"].to_string().contains("witness.detcd.invalid"));
+    assert_eq!(marked.map(|one| one["name"].as_str().unwrap()).collect::<String>(), "ccdd");
+    assert!(files(dir.path(), "yaml").values().all(|text| text.contains("initial-cluster-witness: \"c\"")));
+    let admin = fs::read_to_string(dir.path().join("detcd-cluster/admin.env")).unwrap();
+    assert!(admin.contains("ENDPOINTS='https://h:2379,https://i:2379'"), "{admin}");
 }
 
 /// A process that is killed when the test ends.

@@ -1,5 +1,6 @@
 //! Parses `NAME=HOST[:PORT]`.
 
+use detcd_member::peer::WITNESS_NAME;
 use detcd_member::url::{Place, Url};
 use std::net::{IpAddr, Ipv6Addr};
 
@@ -11,6 +12,7 @@ pub(crate) struct Member {
     pub(crate) host: String,
     /// The peer port is the next one.
     pub(crate) client_port: u16,
+    pub(crate) is_witness: bool,
 }
 
 /// A name becomes a directory and a common name.
@@ -59,7 +61,12 @@ impl Member {
         let Ok(Url { place: Place::Tcp { host, port: client_port @ 1..=65_534 }, .. }) = url else {
             return Err(invalid());
         };
-        Ok(Member { name: check_name(name)?.to_owned(), host: check_host(&host)?, client_port })
+        Ok(Member {
+            name: check_name(name)?.to_owned(),
+            host: check_host(&host)?,
+            client_port,
+            is_witness: false,
+        })
     }
 
     pub(crate) fn is_loopback(&self) -> bool {
@@ -75,7 +82,8 @@ impl Member {
     /// The names in its certificates. Connections between members on one machine come from the loopback address.
     pub(crate) fn hosts(&self, extra: &[String]) -> Vec<String> {
         let mut hosts = vec![self.host.clone()];
-        for host in extra.iter().map(String::as_str).chain(["localhost", "127.0.0.1", "::1"]) {
+        let mark = self.is_witness.then_some(WITNESS_NAME);
+        for host in extra.iter().map(String::as_str).chain(["localhost", "127.0.0.1", "::1"]).chain(mark) {
             if !hosts.iter().any(|listed| listed == host) {
                 hosts.push(host.to_owned());
             }

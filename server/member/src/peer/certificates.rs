@@ -1,7 +1,7 @@
 //! Keeps the witness's certificate from acting as a data member. Incarnations cannot, because the witness learns them all.
 //!
-//! A certificate is the witness's if it has the witness's name or peer host, and that of no data member. Members may share a
-//! certificate, so one that does not single out the witness is unrestricted.
+//! A certificate with [`WITNESS_NAME`] is a witness's, whatever the membership is. So is one that has the current witness's name or
+//! peer host, and that of no data member. Members may share a certificate, so any other is unrestricted.
 
 use crate::url::Url;
 use detcd_engine::ids::MemberId;
@@ -12,6 +12,8 @@ use tonic::{Request, Status};
 
 /// The metadata key for the name in a connection's verified certificate. The frontend sets it, and discards a caller's own value.
 pub const CERTIFICATE_NAME: &str = "x-detcd-certificate-name";
+/// The SAN that marks a witness's certificate. RFC 2606 reserves the domain, so no host has this name.
+pub const WITNESS_NAME: &str = "witness.detcd.invalid";
 /// Most certificates have these, so they identify nobody.
 const LOOPBACK: [&str; 3] = ["localhost", "127.0.0.1", "::1"];
 
@@ -58,9 +60,13 @@ impl Identities {
 
     /// Whether the certificate may be used under this member ID.
     pub(super) fn check(&self, certificate: &Certificate, claimed: MemberId) -> Result<(), Status> {
-        if !claimed.is_witness() && certificate.has_any(&self.witness) && !certificate.has_any(&self.data) {
+        let is_marked = certificate.0.iter().any(|name| name == WITNESS_NAME);
+        if !claimed.is_witness()
+            && (is_marked || certificate.has_any(&self.witness) && !certificate.has_any(&self.data))
+        {
             return Err(Status::permission_denied(format!(
-                "the witness's certificate cannot act as data member {claimed}; use one with that member's name or peer host"
+                "the witness's certificate cannot act as data member {claimed}; use one with that member's name or peer host, \
+                 and without {WITNESS_NAME}"
             )));
         }
         Ok(())
@@ -94,6 +100,7 @@ mod tests {
             (["[fd00::1]", "[fd00:0::3]"], "fd00::3", true),
             (["m.a.example", "W.b.example."], "*.b.example", true),
             (["m.a.example", "w.a.example"], "*.a.example", false),
+            (["10.0.0.1", "10.0.0.1"], "data,10.0.0.1,Witness.detcd.invalid.", true),
         ] {
             let members = [0, 1].map(|place| Member {
                 name: ["data", "witness"][place].into(),

@@ -77,6 +77,12 @@ pub trait Dial: Send + Sync + fmt::Debug {
         let dialing = self.try_dial(url);
         Box::pin(async move { dialing.await.map_err(io::Error::other) })
     }
+    /// A dialer that rejects a witness's certificate, which is valid for a data member's URL if they share a host.
+    /// `None` if this one sees no certificates.
+    #[doc(hidden)]
+    fn for_data_members(&self) -> Option<Arc<dyn Dial>> {
+        None
+    }
     /// How long it may take to set up a connection, which can involve DNS lookups at both ends.
     #[doc(hidden)]
     fn setup_timeout(&self) -> Duration {
@@ -183,8 +189,15 @@ impl GrpcTransport {
         self.runtime.get().expect("the transport is attached").spawn(task)
     }
 
+    fn dialer_for(&self, peer: MemberId) -> Arc<dyn Dial> {
+        self.dialer
+            .for_data_members()
+            .filter(|_| !peer.is_witness())
+            .unwrap_or_else(|| Arc::clone(&self.dialer))
+    }
+
     fn prober(&self, peer: MemberId, inbox: &PeerInbox) -> Prober {
-        Prober { peer, inbox: inbox.clone(), dialer: Arc::clone(&self.dialer) }
+        Prober { peer, inbox: inbox.clone(), dialer: self.dialer_for(peer) }
     }
 
     fn begin(&self, member: &Member, inbox: &PeerInbox) -> Outgoing {
@@ -319,7 +332,7 @@ impl Transport for GrpcTransport {
         let dials = matches!(request.wanted, Some(Wanted::ApplicantNonce(_) | Wanted::ReportIntervalMs(_)));
         match self.peers().others.get(&from.id).filter(|_| !dials) {
             Some(peer) => repair::fetch(peer.link.bulk().map_err(io::Error::other), request),
-            None => repair::dial_and_fetch(&self.clock, &self.dialer, &from.peer_urls, request),
+            None => repair::dial_and_fetch(&self.clock, &self.dialer_for(from.id), &from.peer_urls, request),
         }
     }
 

@@ -12,7 +12,7 @@ mod streams;
 
 pub(crate) use addresses::Addresses;
 #[doc(hidden)]
-pub use certificates::Identities;
+pub use certificates::{Identities, WITNESS_NAME};
 
 use crate::clock::{BoxFuture, Clock};
 use crate::line_limit::LineLimit;

@@ -3,6 +3,7 @@
 use super::TlsError;
 use super::files::certificates;
 use super::x509;
+use detcd_member::peer::WITNESS_NAME;
 use rustls::pki_types::CertificateDer;
 use std::path::Path;
 
@@ -22,4 +23,8 @@ pub(super) fn all_names(leaf: &CertificateDer<'_>) -> Vec<String> {
     let hosts = x509::dns_names(&leaf).map(str::to_owned);
     let addresses = x509::ip_addresses(&leaf).map(|address| address.to_string());
     x509::common_name(&leaf).into_iter().chain(hosts).chain(addresses).collect()
+}
+
+pub(crate) fn is_of_witness(leaf: &CertificateDer<'_>) -> bool {
+    all_names(leaf).iter().any(|name| name.trim_end_matches('.').eq_ignore_ascii_case(WITNESS_NAME))
 }

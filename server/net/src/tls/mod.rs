@@ -21,6 +21,7 @@ mod sources;
 mod verifier;
 mod x509;
 
+pub(crate) use common_name::is_of_witness;
 pub use common_name::{common_name, common_name_in};
 pub use error::TlsError;
 pub use peer_address::check_address;

@@ -33,17 +33,17 @@ until_true() {
 # are COUNT KIND [FLAG..]: so many objects there are.
 are() { [ "$(kubectl get "$2" --no-headers --ignore-not-found "${@:3}" | wc -l)" = "$1" ]; }
 
-"$detcd" init --dir pki m0=127.0.0.1:"$port" m1=127.0.0.1:$((port + 2)) m2=127.0.0.1:$((port + 4)) >/dev/null
+"$detcd" init --dir pki --witness m2 m0=127.0.0.1:"$port" m1=127.0.0.1:$((port + 2)) m2=127.0.0.1:$((port + 4)) >/dev/null
 "$detcd" cert issue --dir pki kube-apiserver >/dev/null
 for i in 0 1 2; do
   # Without progress notifications, which kubeadm enables too, an idle watch finds its revision compacted when it moves to another member.
-  printf 'initial-cluster-witness: m2\nwatch-progress-notify-interval: 1000000000\n' >>"pki/members/m$i/detcd.yaml"
+  printf 'watch-progress-notify-interval: 1000000000\n' >>"pki/members/m$i/detcd.yaml"
   launch "m$i" "$detcd" --config-file "pki/members/m$i/detcd.yaml"
 done
 for i in 0 1 2; do await_ready "m$i"; done
 # shellcheck source=/dev/null
 source pki/admin.env
-ETCDCTL_ENDPOINTS=${ETCDCTL_ENDPOINTS%,*} client=pki/clients/kube-apiserver
+client=pki/clients/kube-apiserver
 for user in root kube-apiserver; do
   "$detcd" ctl user add $user --no-password
   "$detcd" ctl user grant-role $user root

@@ -30,7 +30,7 @@ pub(in crate::ctl) const COMMAND: Command = Command {
             name: "issue",
             takes: "[flags] USER | NAME=HOST",
             about: "Issue a certificate for a client, or the certificates for a new member",
-            flags: &[DAYS, SAN],
+            flags: &[DAYS, SAN, Flag::switch("witness", "Mark the member's certificates as a witness's")],
             does: Does::Work(|call| Box::pin(ready(run(&call.given, issue)))),
             ..SUBCOMMAND
         },
@@ -127,20 +127,20 @@ fn run(given: &Given, command: fn(&Directory, &Given) -> Done) -> Result<(), Fai
 fn issue(directory: &Directory, given: &Given) -> Done {
     match &arguments(given)[..] {
         [member] if member.contains('=') => {
-            let member = Member::parse(member)?;
+            let member = Member { is_witness: given.is_on("witness"), ..Member::parse(member)? };
             let paths = directory.issue(&member.name, &member.hosts(&extra_hosts(given)?), days(given)?)?;
             Ok((
                 paths,
                 "The directory needs a detcd.yaml: copy back an existing member's, or see docs/certificates.md#adding-a-member".to_owned(),
             ))
         }
-        [user] if !given.has("san") => {
+        [user] if !given.has("san") && !given.has("witness") => {
             let next_step = format!(
                 "Create its user with `detcd ctl user add {user} --no-password`, and grant it a role."
             );
             Ok((directory.issue(user, &[], days(given)?)?, next_step))
         }
-        _ => Err("issue takes one USER, or one NAME=HOST with an optional --san".to_owned()),
+        _ => Err("issue takes one USER, or one NAME=HOST with an optional --san or --witness".to_owned()),
     }
 }
 

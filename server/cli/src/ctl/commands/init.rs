@@ -25,6 +25,7 @@ pub(in crate::ctl) const COMMAND: Command = Command {
     flags: &[
         Flag::text("config-dir", "", "Where each member's files will be on its host, such as /etc/detcd"),
         Flag::text("data-dir", INSTALLED_DATA_DIR, "With --config-dir, each member's data directory"),
+        Flag::text("witness", "", "The member that votes but stores no data, if any"),
         DAYS,
         DIR,
         SAN,
@@ -68,6 +69,12 @@ fn members(given: &Given) -> Result<Vec<Member>, String> {
     }
     if members.is_empty() {
         return Err("name the members, as in `detcd init m1=10.0.1.1 m2=10.0.1.2 m3=10.0.1.3`".to_owned());
+    }
+    if given.has("witness") {
+        let (name, has_two_others) = (given.text("witness"), members.len() > 2);
+        let witness = members.iter_mut().find(|member| member.name == name && has_two_others);
+        let unlisted = || format!("--witness={name:?}: list a member of that name, and at least two others");
+        witness.ok_or_else(unlisted)?.is_witness = true;
     }
     Ok(members)
 }
@@ -122,6 +129,8 @@ impl Plan {
             line("auto-compaction-mode", "periodic"),
             line("auto-compaction-retention", "24h"),
         ];
+        let witness = self.members.iter().find(|member| member.is_witness);
+        lines.extend(witness.map(|witness| line("initial-cluster-witness", &witness.name)));
         for (side, stem) in [("client", "server"), ("peer", "peer")] {
             let file = |key, name: String| line(key, &config_dir.join(name).to_string_lossy());
             lines.extend([
@@ -135,8 +144,8 @@ impl Plan {
     }
 
     fn admin_variables(&self) -> String {
-        let endpoints: Vec<_> =
-            self.members.iter().map(|member| member.advertised_urls()[0].clone()).collect();
+        let serving = self.members.iter().filter(|member| !member.is_witness);
+        let endpoints: Vec<_> = serving.map(|member| member.advertised_urls()[0].clone()).collect();
         let file = |name| self.root.join("clients/root").join(name).display().to_string();
         [
             ("ENDPOINTS", endpoints.join(",")),

@@ -1,6 +1,7 @@
 //! The witness's certificate, together with every ID and incarnation, gives no access to data.
 
 use super::{Site, borrowed};
+use detcd::peer::WITNESS_NAME;
 use detcd::peer::pb::fetch_request::Wanted;
 use detcd::peer::pb::{self, Frame};
 use detcd_engine::command::{self, Command, Proposal};
@@ -8,6 +9,7 @@ use detcd_engine::frame;
 use detcd_engine::ids::{ClusterId, CommandId, Incarnation, MemberId};
 use detcd_engine::peer_message::{PeerBody, PeerMessage};
 use detcd_engine::request::Caller;
+use detcd_testkit::certificates::Issued;
 use detcd_testkit::{Cluster, Process, put};
 use futures_util::TryStreamExt;
 use tokio_stream::once;
@@ -45,6 +47,15 @@ async fn fetches_secret(channel: Channel, claimed: &Process) -> Result<bool, Sta
     Ok(String::from_utf8_lossy(&state).contains(SECRET))
 }
 
+fn issue(site: &Site, member: &mut Process, hosts: &[&str]) -> Issued {
+    let certificate = site.authority.issue(&member.name, hosts, 2);
+    let stem = site.path().join(&member.name).display().to_string();
+    site.install(&member.name, &certificate);
+    member.add_flag(&format!("--peer-cert-file={stem}.pem"));
+    member.add_flag(&format!("--peer-key-file={stem}-key.pem"));
+    certificate
+}
+
 /// Two data members that hold the secret, and a witness.
 async fn started(site: &Site, mut configure: impl FnMut(&mut Process)) -> Cluster {
     let flags = site.flags("peer-", &["client-cert-auth=true", "trusted-ca-file=DIR/ca.pem"]);
@@ -71,17 +82,8 @@ async fn started(site: &Site, mut configure: impl FnMut(&mut Process)) -> Cluste
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_witness_can_neither_read_nor_change_data() {
-    let site = Site::new();
-    let mut certificates = Vec::new();
-    let issue = |member: &mut Process| {
-        let certificate = site.authority.issue(&member.name, &["127.0.0.1"], 2);
-        let stem = site.path().join(&member.name).display().to_string();
-        site.install(&member.name, &certificate);
-        member.add_flag(&format!("--peer-cert-file={stem}.pem"));
-        member.add_flag(&format!("--peer-key-file={stem}-key.pem"));
-        certificates.push(certificate);
-    };
-    let cluster = started(&site, issue).await;
+    let (site, mut certificates) = (Site::new(), Vec::new());
+    let cluster = started(&site, |member| certificates.push(issue(&site, member, &["127.0.0.1"]))).await;
     let [first, second, witness] = &cluster.members[..] else { unreachable!() };
     let dial = async |place: usize| site.channel(&first.peer_url, Some(&certificates[place])).await;
     assert!(fetches_secret(dial(1).await, second).await.unwrap());
@@ -132,4 +134,28 @@ async fn members_may_share_a_certificate_that_is_named_after_the_witness() {
     let cluster = started(&site, |_| {}).await;
     let channel = site.channel(&cluster.members[0].peer_url, Some(&shared)).await;
     assert!(fetches_secret(channel, &cluster.members[1]).await.unwrap());
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_marked_certificate_stays_restricted_after_the_witness_is_removed() {
+    let (site, mut certificates) = (Site::new(), Vec::new());
+    let mut cluster = started(&site, |member| {
+        let hosts = ["127.0.0.1", WITNESS_NAME];
+        let count = if member.name == "m3" { 2 } else { 1 };
+        certificates.push(issue(&site, member, &hosts[..count]));
+    })
+    .await;
+    let [first, second, witness] = &mut cluster.members[..] else { unreachable!() };
+    let request = detcd::pb::MemberRemoveRequest { id: credentials(witness)[1] };
+    let client = detcd::pb::cluster_client::ClusterClient::new(first.channel());
+    detcd_testkit::eventually("the removal", async || client.clone().member_remove(request).await.ok()).await;
+    let channel = site.channel(&first.peer_url, Some(&certificates[2])).await;
+    let denied = fetches_secret(channel, second).await.unwrap_err();
+    assert!(denied.message().contains("the witness's certificate cannot act"), "{denied}");
+
+    // The certificate is valid for the data member's URL too, but nothing is sent to it there.
+    second.kill();
+    site.install(&second.name, &certificates[2]);
+    second.start();
+    first.has_logged("a witness's certificate cannot act as a data member").await;
 }
