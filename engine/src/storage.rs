@@ -100,7 +100,7 @@ pub struct Limits {
     pub request_bytes: u64,
     /// The Raft log in memory. Older entries are read from the WAL.
     pub log_bytes: u64,
-    /// The writes that wait for the log. Incomplete requests may take as much again.
+    /// Large requests, from their arrival until they have been applied. Those that wait for this memory may hold twice as much.
     pub waiting_write_bytes: u64,
     /// The stored values that pending writes copy or compare.
     pub pending_value_bytes: u64,
@@ -128,7 +128,7 @@ impl Limits {
             request_bytes: (memory_bytes / 4).min(2048 * MIB),
             // At least two entries of the default maximum size.
             log_bytes: (2 * buffer_bytes).max(4 * MIB),
-            waiting_write_bytes: sixteenth_bytes,
+            waiting_write_bytes: memory_bytes / 8,
             pending_value_bytes: sixteenth_bytes,
             held_response_bytes: sixteenth_bytes,
             stalled_reader_bytes: sixteenth_bytes,

@@ -54,7 +54,7 @@ pub(crate) async fn run(server: &Server, dataset: &Dataset, load: Load, measurem
         match load {
             Load::WatchedDelete => watched_delete(&cluster, leader, dataset).await,
             Load::Reads => read(leader, dataset).await,
-            Load::Writes => measurements.count("rejections", write(leader, dataset).await),
+            Load::Writes => write(leader, dataset).await,
             Load::Keys { are_leased } => {
                 let lease = if are_leased { grant(&leases).await.unwrap() } else { 0 };
                 let keys = fill(leader, dataset, lease).await;
@@ -120,21 +120,14 @@ async fn read(member: &Process, dataset: &Dataset) {
     }
 }
 
-/// Writes all keys at once, each on its own connection. Returns how often a put failed.
-async fn write(member: &Process, dataset: &Dataset) -> u64 {
+/// Writes all keys at once, each on its own connection.
+async fn write(member: &Process, dataset: &Dataset) {
     let progress = Progress::start("writing", dataset.keys.count());
     let write = async |number| {
-        let (mut kv, mut failures) = (server::kv(member), 0);
-        while let Err(status) = kv.put(put(dataset.keys.key(number), dataset.latest_value(number))).await {
-            let is_overload = [Code::ResourceExhausted, Code::Unavailable].contains(&status.code());
-            assert!(is_overload || status.message() == "etcdserver: too many requests", "{status}");
-            failures += 1;
-            tokio::time::sleep(Duration::from_secs(1)).await;
-        }
+        server::kv(member).put(put(dataset.keys.key(number), dataset.latest_value(number))).await.unwrap();
         progress.advance(1);
-        failures
     };
-    join_all((0..dataset.keys.count()).map(write)).await.into_iter().sum()
+    join_all((0..dataset.keys.count()).map(write)).await;
 }
 
 /// Returns the number of keys.

@@ -1,34 +1,45 @@
 //! Reads a request body as a sequence of JSON values, one per message. The body is parsed incrementally, with a
-//! size limit per message and a limit on the bytes buffered by all requests together.
+//! size limit per message. A large message waits for memory before the rest of it is read.
 
 use crate::frame::Framed;
 use crate::json;
+use crate::request_memory::{Claim, RequestMemory, SMALL_BYTES};
 use bytes::{Bytes, BytesMut};
 use futures_util::stream;
-use http_body::Frame;
-use http_body_util::{BodyExt, StreamBody};
+use http_body::{Body as _, Frame};
+use http_body_util::StreamBody;
 use prost::Message;
 use prost_reflect::{DynamicMessage, MessageDescriptor};
+use std::future::poll_fn;
+use std::pin::Pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
+use std::task::Poll;
 use std::time::Duration;
 use tokio::time::timeout;
 use tonic::Status;
 use tonic::body::Body;
 
-/// From the head of a request to the end of its first message.
-const FIRST_MESSAGE_MAX: Duration = Duration::from_secs(60);
-/// Bytes of requests that have not come whole, of all connections: 32 of the largest requests there are by default.
-const HELD_BYTES_MAX: usize = 64 * 1024 * 1024;
+/// The longest silence within the first message.
+const SILENCE_MAX: Duration = Duration::from_secs(60);
 
-/// What all requests hold together, in bytes.
+/// The memory of all requests that are being read.
 #[derive(Clone, Debug, Default)]
-pub struct BufferedBytes(Arc<AtomicUsize>);
+pub struct BufferedBytes {
+    unreserved_bytes: Arc<AtomicUsize>,
+    memory: RequestMemory,
+}
 
 impl BufferedBytes {
-    /// The bytes currently held.
+    /// Large messages reserve their size from `memory`.
+    #[doc(hidden)]
+    pub fn within(memory: RequestMemory) -> BufferedBytes {
+        BufferedBytes { unreserved_bytes: Arc::default(), memory }
+    }
+
+    /// The bytes currently held without a reservation.
     pub fn bytes(&self) -> usize {
-        self.0.load(Ordering::Relaxed)
+        self.unreserved_bytes.load(Ordering::Relaxed)
     }
 }
 
@@ -43,6 +54,10 @@ pub struct Messages {
     /// What of `read` was looked at.
     scan: Scan,
     held: BufferedBytes,
+    /// This body's part of `held`.
+    counted_bytes: usize,
+    /// For the first message.
+    claim: Option<Claim>,
 }
 
 fn framed(message: &DynamicMessage) -> Result<Bytes, Status> {
@@ -67,36 +82,63 @@ impl Messages {
         held: &BufferedBytes,
     ) -> Messages {
         let (read, scan, held) = (BytesMut::new(), Scan::default(), held.clone());
-        Messages { body, described, limit_bytes, read, scan, held }
+        Messages { body, described, limit_bytes, read, scan, held, counted_bytes: 0, claim: None }
     }
 
     /// The first message, framed. No body at all is an empty message, but for a stream, which ends with it.
     pub async fn first(&mut self, is_stream: bool) -> Result<Option<Bytes>, Status> {
-        let late = |_| Status::deadline_exceeded("timed out reading the request body");
-        match timeout(FIRST_MESSAGE_MAX, self.next()).await.map_err(late)?? {
+        match self.next(true).await? {
             Some(message) => Ok(Some(message)),
             None if is_stream => Ok(None),
             None => framed(&DynamicMessage::new(self.described.clone())).map(Some),
         }
     }
 
-    /// The next message, framed; `None` at the end.
-    async fn next(&mut self) -> Result<Option<Bytes>, Status> {
+    /// Discards the rest of the body. The first message keeps its memory until the result is dropped.
+    #[doc(hidden)]
+    pub fn finish(mut self) -> Option<Claim> {
+        self.claim.take()
+    }
+
+    /// The next message, framed; `None` at the end. Later messages of a stream do not wait for memory, because its call can
+    /// stop reading for ever and would then block the queue.
+    async fn next(&mut self, is_first: bool) -> Result<Option<Bytes>, Status> {
+        let silence_max = if is_first { SILENCE_MAX } else { Duration::MAX };
         loop {
             if let Some(end) = self.scan.end(&self.read) {
                 let text = self.take(end);
                 return self.encoded(&text).map(Some);
             }
-            let Some(frame) = self.body.frame().await else {
+            if is_first && self.read.len() > SMALL_BYTES && self.claim.is_none() {
+                self.reserve().await;
+            }
+            let late = |_| Status::deadline_exceeded("timed out reading the request body");
+            let Some(frame) = timeout(silence_max, self.next_frame()).await.map_err(late)? else {
                 let rest = self.take(self.read.len());
-                // A value that is cut, or none.
+                // A truncated value, or none.
                 return if rest.trim_ascii().is_empty() { Ok(None) } else { self.encoded(&rest).map(Some) };
             };
             if let Ok(data) = frame?.into_data() {
-                self.hold(data.len())?;
-                self.read.extend_from_slice(&data);
+                self.push(&data)?;
             }
         }
+    }
+
+    async fn reserve(&mut self) {
+        let rest_bytes = self.body.size_hint().upper().and_then(|bytes| usize::try_from(bytes).ok());
+        let size_bytes = rest_bytes.unwrap_or(usize::MAX).saturating_add(self.read.len());
+        let mut claim = Claim::new(&self.held.memory.for_connection(), size_bytes.min(self.text_bytes_max()));
+        poll_fn(|cx| claim.poll_granted(cx)).await;
+        self.claim = Some(claim);
+        self.count();
+    }
+
+    async fn next_frame(&mut self) -> Option<Result<Frame<Bytes>, Status>> {
+        poll_fn(|cx| match (Pin::new(&mut self.body).poll_frame(cx), &mut self.claim) {
+            (Poll::Pending, Some(claim)) => claim.poll_stalled(cx).map(|stalled| Some(Err(stalled))),
+            (polled, _) => polled,
+        })
+        .await
     }
 
     fn encoded(&self, text: &[u8]) -> Result<Bytes, Status> {
@@ -110,12 +152,14 @@ impl Messages {
     }
 
     /// As a body of gRPC: this message, then all others.
-    pub fn framed_after(self, first: Option<Bytes>) -> Body {
+    pub fn framed_after(mut self, first: Option<Bytes>) -> Body {
+        self.claim = None;
+        self.count();
         let messages = stream::unfold((first, Some(self)), async |(ready, messages)| {
             let mut messages = messages?;
             let (next, rest) = match ready {
                 Some(message) => (Ok(message), Some(messages)),
-                None => match messages.next().await {
+                None => match messages.next(false).await {
                     Ok(Some(message)) => (Ok(message), Some(messages)),
                     Ok(None) => return None,
                     Err(status) => (Err(status), None),
@@ -126,34 +170,49 @@ impl Messages {
         Body::new(StreamBody::new(messages))
     }
 
-    /// Bytes are text in JSON, a third longer, and each may be written as an escape.
-    fn hold(&mut self, bytes: usize) -> Result<(), Status> {
-        let text_bytes_max = self.limit_bytes.saturating_mul(2);
-        if self.read.len() + bytes > text_bytes_max {
+    /// Base64 is a third longer than its bytes, and JSON adds names and escapes.
+    fn text_bytes_max(&self) -> usize {
+        self.limit_bytes.saturating_mul(2)
+    }
+
+    fn push(&mut self, data: &[u8]) -> Result<(), Status> {
+        let text_bytes_max = self.text_bytes_max();
+        if self.read.len() + data.len() > text_bytes_max {
             let text =
                 format!("grpc: received message larger than max (JSON of more than {text_bytes_max} bytes)");
             return Err(Status::resource_exhausted(text));
         }
-        let before = self.held.0.fetch_add(bytes, Ordering::Relaxed);
-        if before + bytes > HELD_BYTES_MAX {
-            self.held.0.fetch_sub(bytes, Ordering::Relaxed);
-            return Err(Status::resource_exhausted(
-                "too much data is buffered for incomplete requests; retry later",
-            ));
+        self.read.extend_from_slice(data);
+        self.count();
+        match &self.claim {
+            Some(claim) => claim.note_arrival(),
+            None if self.held.bytes() > self.held.memory.queued_bytes_max() => {
+                return Err(Status::resource_exhausted(
+                    "too much data is buffered for incomplete requests; retry later",
+                ));
+            }
+            None => {}
         }
         Ok(())
     }
 
     fn take(&mut self, bytes: usize) -> BytesMut {
-        self.held.0.fetch_sub(bytes, Ordering::Relaxed);
         self.scan = Scan::default();
-        self.read.split_to(bytes)
+        let taken = self.read.split_to(bytes);
+        self.count();
+        taken
+    }
+
+    fn count(&mut self) {
+        let bytes = if self.claim.is_some() { 0 } else { self.read.len() };
+        let before = std::mem::replace(&mut self.counted_bytes, bytes);
+        self.held.unreserved_bytes.fetch_add(bytes.wrapping_sub(before), Ordering::Relaxed);
     }
 }
 
 impl Drop for Messages {
     fn drop(&mut self) {
-        self.held.0.fetch_sub(self.read.len(), Ordering::Relaxed);
+        self.held.unreserved_bytes.fetch_sub(self.counted_bytes, Ordering::Relaxed);
     }
 }
 

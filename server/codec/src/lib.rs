@@ -7,5 +7,7 @@
 pub mod frame;
 pub mod json;
 pub mod json_body;
+#[doc(hidden)]
+pub mod request_memory;
 pub mod sniff;
 pub mod timeout;

@@ -265,6 +265,7 @@ struct ClientPorts<'a> {
     settings: &'a Settings,
     tls: Arc<Tls>,
     workers: Workers,
+    memory: workers::RequestMemory,
     stopping: watch::Receiver<bool>,
 }
 
@@ -279,11 +280,11 @@ impl<'a> ClientPorts<'a> {
         let ServerConfig { txn_ops_max, learner_serves_reads, request_bytes_max, .. } = settings.server;
         let service = grpc::service(handle.clone(), ServiceConfig { txn_ops_max, learner_serves_reads });
         let services = Arc::new(Services::of_clients(service, request_bytes_max, &metrics.calls).await);
-        let unread_bytes_max = handle.waiting_bytes_max().max(request_bytes_max.saturating_mul(4));
+        let memory = workers::RequestMemory::new(handle.request_memory_bytes());
         let (workers, others) =
-            (Workers::start_within(&stopping, unread_bytes_max)?, Arc::new(Others::new(dialer)));
+            (Workers::start_within(&stopping, memory.clone())?, Arc::new(Others::new(dialer)));
         tell_tasks(handle.metrics().registry(), workers.runtimes());
-        Ok(ClientPorts { services, handle, others, metrics, settings, tls, workers, stopping })
+        Ok(ClientPorts { services, handle, others, metrics, settings, tls, workers, memory, stopping })
     }
 
     /// Opens the client ports and announces that the member is ready.
@@ -318,7 +319,8 @@ impl<'a> ClientPorts<'a> {
             services: has_grpc.then(|| Arc::clone(&self.services)),
             http: paths.map(|paths| {
                 let has_gateway = settings.has_gateway && paths == Paths::Clients;
-                let gateway = has_gateway.then(|| Gateway::new(Arc::clone(&self.services)));
+                let gateway = has_gateway
+                    .then(|| Gateway::new(Arc::clone(&self.services)).with_memory(self.memory.clone()));
                 let (access, metrics) = (settings.access.clone(), Arc::clone(&self.metrics));
                 let http = Http::new(paths, access, self.handle.clone(), metrics, gateway);
                 let has_console = has_gateway && settings.access.console.is_served(bound.is_loopback());

@@ -4,6 +4,9 @@
 //! to the main loop and back. This needs less CPU time per request than one work-stealing runtime. Connections are assigned
 //! round-robin, which is fairer than SO_REUSEPORT's hashing and keeps a port in use an error.
 
+#[doc(hidden)]
+pub use detcd_codec::request_memory::RequestMemory;
+
 use crate::acceptor::Port;
 use crate::connection::{self, Pings, Unread};
 use detcd_member::admission;
@@ -26,10 +29,8 @@ use tracing::warn;
 
 /// Accepted connections that wait for their worker.
 const CONNECTIONS_WAITING: usize = 128;
-/// Bytes of requests that one connection holds unread: 32 of the largest requests there are by default.
+/// What one connection's calls may hold without reading it.
 const UNREAD_BYTES_MAX: usize = 64 * 1024 * 1024;
-/// The same for all connections together.
-const ALL_UNREAD_MAX_BYTES: usize = 1024 * 1024 * 1024;
 
 /// What a client's connection may cost. As with etcd, its life is not bounded: one that watches has much and says nothing.
 pub fn limits(calls_max: u32, pings: Option<Pings>) -> connection::Limits {
@@ -79,17 +80,17 @@ pub struct Workers {
 impl Workers {
     /// Starts a worker for each core. They end some time after `stop` has become true, when open calls have.
     pub fn start(stop: &watch::Receiver<bool>) -> io::Result<Workers> {
-        Workers::start_within(stop, usize::MAX)
+        Workers::start_within(stop, RequestMemory::default())
     }
 
-    /// Like `start`, with a lower limit on the incomplete and unread requests of all connections.
+    /// Like `start`, with this memory for the requests of all connections.
     #[doc(hidden)]
-    pub fn start_within(stop: &watch::Receiver<bool>, unread_bytes_max: usize) -> io::Result<Workers> {
+    pub fn start_within(stop: &watch::Receiver<bool>, memory: RequestMemory) -> io::Result<Workers> {
         let count = resources::cores().min(resources::workers_max());
         let runtimes = vec![Handle::current().metrics()];
         let mut workers =
             Workers { queues: Vec::new(), ends: Vec::new(), runtimes, abort: watch::Sender::new(()) };
-        let unread = Unread::new(unread_bytes_max.min(ALL_UNREAD_MAX_BYTES));
+        let unread = Unread::within(memory);
         for worker in 0..count {
             let (queue, connections) = mpsc::channel(CONNECTIONS_WAITING);
             let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;

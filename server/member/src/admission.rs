@@ -20,7 +20,7 @@ use queue::{FairQueue, Flow, Ticket};
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard};
 use tokio::sync::oneshot;
-use window::{SMALL_BYTES_MAX, Window};
+use window::Window;
 
 /// What an operation counts for besides its keys and value.
 const OPERATION_BYTES: u64 = 64;
@@ -41,7 +41,6 @@ pub(crate) struct Admission {
     state: Mutex<State>,
     clock: Arc<dyn Clock>,
     timeout_ms: u64,
-    pub(crate) waiting_bytes_max: u64,
 }
 
 #[derive(Debug, Default)]
@@ -64,9 +63,9 @@ pub(crate) struct Permit<'a> {
 }
 
 impl Admission {
-    /// A write waits for at most `timeout_ms`. One that is not small is rejected while `waiting_bytes_max` wait.
-    pub(crate) fn new(clock: Arc<dyn Clock>, timeout_ms: u64, waiting_bytes_max: u64) -> Admission {
-        Admission { state: Mutex::default(), clock, timeout_ms, waiting_bytes_max }
+    /// A write waits for at most `timeout_ms`. The frontend bounds the memory of those that wait.
+    pub(crate) fn new(clock: Arc<dyn Clock>, timeout_ms: u64) -> Admission {
+        Admission { state: Mutex::default(), clock, timeout_ms }
     }
 
     fn state(&self) -> MutexGuard<'_, State> {
@@ -80,9 +79,6 @@ impl Admission {
 
     /// Waits until a write of this size may go to the main loop.
     pub(crate) async fn admit(&self, caller: &Caller, bytes: u64) -> Result<Permit<'_>, RequestError> {
-        if bytes > SMALL_BYTES_MAX && self.state().queue.bytes() >= self.waiting_bytes_max {
-            return Err(RequestError::TooManyRequests);
-        }
         let (mut permit, admitted) = self.enter(caller, bytes);
         if let Some(admitted) = admitted {
             tokio::select! {

@@ -366,10 +366,10 @@ impl MemberHandle {
         self.store.damage.version_count()
     }
 
-    /// The memory for requests that wait, at each stage before the log.
+    /// The memory for large requests, from their arrival until they have been applied.
     #[doc(hidden)]
-    pub fn waiting_bytes_max(&self) -> usize {
-        usize::try_from(self.admission.waiting_bytes_max).unwrap_or(usize::MAX)
+    pub fn request_memory_bytes(&self) -> usize {
+        usize::try_from(self.store.limits().waiting_write_bytes).unwrap_or(usize::MAX)
     }
 
     /// Whether this member is a learner.

@@ -4,6 +4,7 @@
 mod deadlines;
 mod handshakes;
 pub(crate) mod http_requests;
+mod large_requests;
 mod odd_calls;
 mod peers;
 mod pings;

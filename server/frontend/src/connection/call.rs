@@ -111,6 +111,8 @@ async fn answer_unary(
 ) {
     let work = async {
         let message = poll_fn(|cx| messages.poll_message(cx)).await.unwrap_or_else(no_message)?;
+        // The message stays in memory until it has been applied.
+        let _memory = messages.take_claim();
         // HTTP/2 discards whatever else comes.
         drop(messages);
         call.received(message.len());
@@ -312,6 +314,10 @@ impl http_body::Body for RequestBody {
     type Error = Status;
 
     fn poll_frame(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Result<Frame<Bytes>, Status>>> {
-        Messages::lock(&self.messages).poll_framed(cx).map_ok(Frame::data)
+        let mut messages = Messages::lock(&self.messages);
+        let message = ready!(messages.poll_framed(cx));
+        // A call such as Campaign can wait for ever, so it keeps no reservation.
+        drop(messages.take_claim());
+        Poll::Ready(message.map(|message| message.map(Frame::data)))
     }
 }

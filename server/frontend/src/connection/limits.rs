@@ -45,7 +45,7 @@ pub(super) const ENDED_STREAMS_KEPT: Duration = Duration::from_secs(30);
 /// them ends the connection, since each reset waits in memory for a client that may not be reading.
 pub(super) const FAULTY_STREAMS_MAX: usize = 10_000;
 
-/// Request bytes of one call that the client may send before the call reads them.
+/// Request bytes of one call that the client may send before the call reads them. A small memory budget lowers it.
 pub(super) const STREAM_WINDOW_BYTES: u32 = 1024 * 1024;
 /// HTTP/2's largest: what a connection may hold is counted by us (`Unread`), so that one call which
 /// does not read cannot keep the others from being sent.

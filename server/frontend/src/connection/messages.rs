@@ -2,17 +2,19 @@
 //!
 //! The connection calls `begin_turn` once per iteration to move received data into the call's own buffer, which has
 //! no per-frame overhead. Flow control is separate: window capacity is released only for data that the call has
-//! requested, so a call that does not read slows only its own sender.
+//! requested, so a call that does not read slows only its own sender. A large unary request is requested only once
+//! it has a reservation (`detcd_codec::request_memory`).
 
 use super::gzip;
 use super::head::Encoding;
 use super::limits::TURN_BYTES;
-use super::unread::Unread;
+use super::unread::{Held, Unread};
 use bytes::{BufMut, Bytes, BytesMut};
 use detcd_codec::frame::PREFIX_BYTES;
+use detcd_codec::request_memory::{Claim, SMALL_BYTES};
 use h2::RecvStream;
 use std::sync::{Mutex, MutexGuard};
-use std::task::{Context, Poll, Waker};
+use std::task::{Context, Poll, Waker, ready};
 use tonic::Status;
 
 /// How a call's messages are read.
@@ -42,7 +44,9 @@ pub(super) struct Messages {
     reader: Option<Waker>,
     unread: Unread,
     /// This call's part of `unread`.
-    counted_bytes: usize,
+    counted: Held,
+    /// For the large request that is being received, or was handed over last.
+    claim: Option<Box<Claim>>,
     /// What may still be handed over in the present turn.
     turn_left_bytes: usize,
 }
@@ -60,7 +64,8 @@ impl Messages {
             failure: None,
             reader: None,
             unread,
-            counted_bytes: 0,
+            counted: Held::default(),
+            claim: None,
             turn_left_bytes: TURN_BYTES,
         }
     }
@@ -102,20 +107,18 @@ impl Messages {
             cx.waker().wake_by_ref();
             return Poll::Pending;
         }
-        let found = match self.split() {
-            Ok(Some(message)) => self.open(message),
-            Ok(None) if self.has_ended => return Poll::Ready(self.last_words().map(Err)),
-            Ok(None) => {
-                // What came belongs to the message that is awaited. It is kept in memory of our own: a piece of
-                // HTTP/2's would keep the whole buffer of that read.
+        let found = match self.poll_whole(cx) {
+            Poll::Ready(Ok(Some(message))) => self.open(message),
+            Poll::Ready(Ok(None)) => return Poll::Ready(self.last_words().map(Err)),
+            Poll::Ready(Err(refusal)) => Err(refusal),
+            Poll::Pending => {
+                // A piece from HTTP/2 would keep the whole buffer of its read alive.
                 if !self.piece.is_empty() {
                     self.copied.extend_from_slice(&std::mem::take(&mut self.piece));
                 }
-                self.release_all_but(0);
                 self.reader = Some(cx.waker().clone());
                 return Poll::Pending;
             }
-            Err(refusal) => Err(refusal),
         };
         match &found {
             Ok(framed) => {
@@ -137,6 +140,13 @@ impl Messages {
         self.poll_framed(cx).map_ok(|framed| framed.slice(PREFIX_BYTES..))
     }
 
+    /// The reservation of the last message. Until it is taken, the next message cannot get one.
+    pub(super) fn take_claim(&mut self) -> Option<Box<Claim>> {
+        let claim = self.claim.take()?;
+        self.count();
+        Some(claim)
+    }
+
     /// For a call whose service reads them while the connection adds to them.
     pub(super) fn lock(shared: &Mutex<Messages>) -> MutexGuard<'_, Messages> {
         shared.lock().expect("no panic while it is held")
@@ -155,30 +165,73 @@ impl Messages {
             self.copied.extend_from_slice(&std::mem::take(&mut self.piece));
             self.copied.extend_from_slice(&data);
         }
+        if let Some(claim) = &self.claim {
+            claim.note_arrival();
+        }
         self.count();
-        self.failure = self.unread.rejection(self.counted_bytes);
+        self.failure = self.unread.rejection(self.counted);
     }
 
-    /// Cuts the next message off, with its prefix, when all of it is there.
-    fn split(&mut self) -> Result<Option<Bytes>, Status> {
-        let bytes: &[u8] = if self.piece.is_empty() { &self.copied } else { &self.piece };
-        let Some((prefix, rest)) = bytes.split_first_chunk::<PREFIX_BYTES>() else { return Ok(None) };
-        let [_, length @ ..] = *prefix;
+    /// The next message with its prefix, or `None` if the client has ended without one.
+    fn poll_whole(&mut self, cx: &mut Context<'_>) -> Poll<Result<Option<Bytes>, Status>> {
+        if let Some(length) = self.next_length()? {
+            ready!(self.poll_memory(cx, length));
+            let whole_bytes = PREFIX_BYTES + length;
+            if self.piece.len() >= whole_bytes {
+                return Poll::Ready(Ok(Some(self.piece.split_to(whole_bytes))));
+            } else if self.copied.len() >= whole_bytes {
+                return Poll::Ready(Ok(Some(self.copied.split_to(whole_bytes).freeze())));
+            } else if self.claim.is_some() {
+                self.copied.reserve(whole_bytes - self.copied.len());
+            }
+        }
+        if self.has_ended {
+            return Poll::Ready(Ok(None));
+        }
+        self.release_all_but(0);
+        self.claim.as_mut().map_or(Poll::Pending, |claim| claim.poll_stalled(cx).map(Err))
+    }
+
+    fn received(&self) -> &[u8] {
+        if self.piece.is_empty() { &self.copied } else { &self.piece }
+    }
+
+    /// The length in the next message's prefix, if that has arrived.
+    fn next_length(&self) -> Result<Option<usize>, Status> {
+        let Some(&[_, length @ ..]) = self.received().first_chunk::<PREFIX_BYTES>() else { return Ok(None) };
         let (length, max) = (u32::from_be_bytes(length) as usize, self.rules.message_bytes_max);
         if length > max {
             let text = format!("grpc: received message larger than max ({length} vs. {max})");
             return Err(Status::resource_exhausted(text));
         }
-        if rest.len() < length {
-            return Ok(None);
+        Ok(Some(length))
+    }
+
+    /// A stream's messages do not wait, because its call can stop reading for ever and would then block the queue.
+    fn poll_memory(&mut self, cx: &mut Context<'_>, length: usize) -> Poll<()> {
+        if self.claim.is_none()
+            && self.rules.is_unary
+            && let size_bytes = self.inflated_bytes(length)
+            && size_bytes > SMALL_BYTES
+            && let Some(memory) = self.unread.memory()
+        {
+            self.claim = Some(Box::new(Claim::new(memory, size_bytes)));
         }
-        let whole = PREFIX_BYTES + length;
-        let message = if self.piece.is_empty() {
-            self.copied.split_to(whole).freeze()
-        } else {
-            self.piece.split_to(whole)
-        };
-        Ok(Some(message))
+        let Some(claim) = &mut self.claim else { return Poll::Ready(()) };
+        let polled = claim.poll_granted(cx);
+        self.count();
+        polled
+    }
+
+    /// The memory that the next message will take. gzip states the size only at the end.
+    fn inflated_bytes(&self, length: usize) -> usize {
+        let (received, max_bytes) = (self.received(), self.rules.message_bytes_max);
+        match received.get(PREFIX_BYTES..PREFIX_BYTES + length).and_then(<[u8]>::last_chunk) {
+            _ if received[0] == 0 || self.rules.encoding == Encoding::Identity => length,
+            Some(size) => (u32::from_le_bytes(*size) as usize).clamp(length, max_bytes),
+            None if length > SMALL_BYTES => max_bytes,
+            None => length,
+        }
     }
 
     /// Inflates a message where it is compressed.
@@ -214,7 +267,7 @@ impl Messages {
 
     fn clear(&mut self) {
         self.piece.clear();
-        self.copied.clear();
+        (self.copied, self.claim) = (BytesMut::new(), None);
         self.count();
     }
 
@@ -230,14 +283,18 @@ impl Messages {
     }
 
     fn count(&mut self) {
-        let (held, counted) = (self.held_bytes(), self.counted_bytes);
-        self.unread.update(counted, held);
-        self.counted_bytes = held;
+        let granted_bytes = self.claim.as_ref().map(|claim| claim.granted_bytes());
+        let reserved_bytes = granted_bytes.flatten().map_or(0, |bytes| PREFIX_BYTES + bytes);
+        let held = Held {
+            bytes: self.held_bytes().saturating_sub(reserved_bytes),
+            is_queued: granted_bytes == Some(None),
+        };
+        self.unread.update(std::mem::replace(&mut self.counted, held), held);
     }
 }
 
 impl Drop for Messages {
     fn drop(&mut self) {
-        self.unread.update(self.counted_bytes, 0);
+        self.unread.update(self.counted, Held::default());
     }
 }

@@ -37,7 +37,7 @@ use futures_util::{FutureExt, StreamExt};
 use http::HeaderValue;
 use limits::{
     CANCELLED_UNSEEN_MAX, CONNECTION_WINDOW_BYTES, ENDED_STREAMS_KEPT, ENDED_STREAMS_KEPT_MAX,
-    FAULTY_STREAMS_MAX, HANDSHAKE_MAX, HEADER_LIST_BYTES_MAX, SMALL_FRAMES_BUDGET_BYTES, STREAM_WINDOW_BYTES,
+    FAULTY_STREAMS_MAX, HANDSHAKE_MAX, HEADER_LIST_BYTES_MAX, SMALL_FRAMES_BUDGET_BYTES,
 };
 use malformed::MalformedRequests;
 use paced::{Paced, Turn};
@@ -85,7 +85,7 @@ async fn drive(
 ) {
     let (turn, malformed) = (Turn::first(), MalformedRequests::new(answers.remote));
     let handshake =
-        settings(&limits).handshake::<_, Bytes>(Paced::new(socket, turn.clone(), malformed.clone()));
+        settings(&limits, &unread).handshake::<_, Bytes>(Paced::new(socket, turn.clone(), malformed.clone()));
     let Ok(Ok(mut connection)) = timeout(HANDSHAKE_MAX, handshake).await else {
         return;
     };
@@ -147,10 +147,10 @@ fn idle_sleep(limits: &Limits) -> Option<tokio::time::Sleep> {
     limits.idle_max.map(tokio::time::sleep)
 }
 
-fn settings(limits: &Limits) -> h2::server::Builder {
+fn settings(limits: &Limits, unread: &Unread) -> h2::server::Builder {
     let mut settings = h2::server::Builder::new();
     settings
-        .initial_window_size(STREAM_WINDOW_BYTES)
+        .initial_window_size(unread.stream_window_bytes())
         .initial_connection_window_size(CONNECTION_WINDOW_BYTES)
         .max_send_buffer_size(limits::SEND_BUFFER_BYTES)
         .max_frame_size(limits.frame_bytes_max)

@@ -1,53 +1,92 @@
-//! Bounds the memory of requests that are incomplete or that their call has not read yet.
+//! Bounds the memory of requests that are incomplete, or that their call has not read, and that have no reservation.
 
+use super::limits::STREAM_WINDOW_BYTES;
+use detcd_codec::request_memory::{ConnectionMemory, RequestMemory, SMALL_BYTES};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use tonic::Status;
-
-/// A call that holds no more is exempt from the shared limit. Small requests are then served while large ones are rejected,
-/// and they do not contend for the shared counter.
-const SMALL_BYTES: usize = 16 * 1024;
 
 /// A byte limit for a group of calls. The call that exceeds it is rejected.
 #[derive(Clone, Debug)]
 pub struct Unread(Arc<Counter>);
 
-#[derive(Debug)]
+#[derive(Debug, Default)]
 struct Counter {
     bytes: AtomicUsize,
     max_bytes: usize,
     shared: Option<Unread>,
+    /// Set for all clients together, and for each of their connections. Peers do not wait for memory.
+    memory: Option<RequestMemory>,
+    connection_memory: Option<Arc<ConnectionMemory>>,
+}
+
+/// What one call holds.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(super) struct Held {
+    pub(super) bytes: usize,
+    /// It waits for a reservation.
+    pub(super) is_queued: bool,
+}
+
+impl Held {
+    /// A connection's own limit is for calls that do not read. A queued one is waiting for the member.
+    fn own_bytes(self) -> usize {
+        if self.is_queued { 0 } else { self.bytes }
+    }
+
+    /// Small requests are exempt from the shared limit. They are then served while large ones are rejected, and do not
+    /// contend for the shared counter.
+    fn shared(self) -> Held {
+        let bytes = if self.is_queued { self.bytes } else { self.bytes.saturating_sub(SMALL_BYTES) };
+        Held { bytes, is_queued: false }
+    }
 }
 
 impl Unread {
     pub fn new(max_bytes: usize) -> Unread {
-        Unread(Arc::new(Counter { bytes: AtomicUsize::new(0), max_bytes, shared: None }))
+        Unread(Arc::new(Counter { max_bytes, ..Counter::default() }))
+    }
+
+    /// The limit for all clients, whose large requests wait for `memory`.
+    pub(crate) fn within(memory: RequestMemory) -> Unread {
+        let max_bytes = memory.queued_bytes_max();
+        Unread(Arc::new(Counter { max_bytes, memory: Some(memory), ..Counter::default() }))
     }
 
     /// A limit for one connection, whose calls also count against this one.
     pub fn share(&self, max_bytes: usize) -> Unread {
-        Unread(Arc::new(Counter { bytes: AtomicUsize::new(0), max_bytes, shared: Some(self.clone()) }))
+        let (shared, memory) = (Some(self.clone()), self.0.memory.clone());
+        let connection_memory = memory.as_ref().map(RequestMemory::for_connection);
+        Unread(Arc::new(Counter { bytes: AtomicUsize::new(0), max_bytes, shared, memory, connection_memory }))
+    }
+
+    pub(super) fn memory(&self) -> Option<&Arc<ConnectionMemory>> {
+        self.0.connection_memory.as_ref()
+    }
+
+    pub(super) fn stream_window_bytes(&self) -> u32 {
+        self.0.memory.as_ref().map_or(STREAM_WINDOW_BYTES, RequestMemory::stream_window_bytes)
     }
 
     /// Records a change in what one call holds.
-    pub(super) fn update(&self, old_bytes: usize, new_bytes: usize) {
-        if old_bytes == new_bytes {
+    pub(super) fn update(&self, old: Held, new: Held) {
+        if old == new {
             return;
         }
-        self.0.bytes.fetch_add(new_bytes.wrapping_sub(old_bytes), Ordering::Relaxed);
+        self.0.bytes.fetch_add(new.own_bytes().wrapping_sub(old.own_bytes()), Ordering::Relaxed);
         if let Some(shared) = &self.0.shared {
-            shared.update(old_bytes.saturating_sub(SMALL_BYTES), new_bytes.saturating_sub(SMALL_BYTES));
+            shared.update(old.shared(), new.shared());
         }
     }
 
-    /// The error for a call that holds `held_bytes`, if a limit is exceeded.
-    pub(super) fn rejection(&self, held_bytes: usize) -> Option<Status> {
+    /// The error for a call that holds this much, if a limit is exceeded.
+    pub(super) fn rejection(&self, held: Held) -> Option<Status> {
         let (total, max) = (self.0.bytes.load(Ordering::Relaxed), self.0.max_bytes);
-        if total > max {
+        if total > max && held.own_bytes() > 0 {
             let text = format!("grpc: requests that wait to be read are larger than max ({total} vs. {max})");
             return Some(Status::resource_exhausted(text));
         }
-        self.0.shared.as_ref().filter(|_| held_bytes > SMALL_BYTES)?.rejection(held_bytes)
+        self.0.shared.as_ref().filter(|_| held.shared().bytes > 0)?.rejection(held.shared())
     }
 }
 
@@ -55,14 +94,28 @@ impl Unread {
 mod tests {
     use super::*;
 
+    fn unread(bytes: usize) -> Held {
+        Held { bytes, is_queued: false }
+    }
+
     #[test]
     fn the_shared_limit_rejects_only_large_requests_and_only_while_it_is_exceeded() {
         let shared = Unread::new(300_000);
         let [one, other] = [(); 2].map(|()| shared.share(250_000));
-        one.update(0, 200_000);
-        other.update(0, 200_000);
-        assert!(other.rejection(200_000).is_some() && other.rejection(SMALL_BYTES).is_none());
-        one.update(200_000, 0);
-        assert!(other.rejection(200_000).is_none());
+        one.update(unread(0), unread(200_000));
+        other.update(unread(0), unread(200_000));
+        assert!(other.rejection(unread(200_000)).is_some() && other.rejection(unread(SMALL_BYTES)).is_none());
+        one.update(unread(200_000), unread(0));
+        assert!(other.rejection(unread(200_000)).is_none());
+    }
+
+    #[test]
+    fn queued_requests_count_only_against_the_shared_limit() {
+        let (connection, queued) =
+            (Unread::new(300_000).share(1000), Held { bytes: 200_000, is_queued: true });
+        connection.update(unread(0), queued);
+        assert!(connection.rejection(queued).is_none());
+        connection.update(unread(0), queued);
+        assert!(connection.rejection(queued).is_some() && connection.rejection(unread(100)).is_none());
     }
 }

@@ -40,23 +40,17 @@ pub(super) struct FairQueue<T> {
     /// The finish time of the last item that left.
     now: u128,
     last_number: u64,
-    /// Of all items.
-    bytes: u64,
 }
 
 impl<T> Default for FairQueue<T> {
     fn default() -> Self {
-        FairQueue { waiting: BTreeMap::new(), backlogs: BTreeMap::new(), now: 0, last_number: 0, bytes: 0 }
+        FairQueue { waiting: BTreeMap::new(), backlogs: BTreeMap::new(), now: 0, last_number: 0 }
     }
 }
 
 impl<T> FairQueue<T> {
     pub(super) fn is_empty(&self) -> bool {
         self.waiting.is_empty()
-    }
-
-    pub(super) fn bytes(&self) -> u64 {
-        self.bytes
     }
 
     pub(super) fn len(&self) -> usize {
@@ -73,7 +67,6 @@ impl<T> FairQueue<T> {
         backlog.last_finish = backlog.last_finish.max(self.now) + cost;
         backlog.items += 1;
         self.last_number += 1;
-        self.bytes += bytes;
         let ticket = Ticket { finish: backlog.last_finish, number: self.last_number };
         self.waiting.insert(ticket, Waiting { flow, bytes, item });
         ticket
@@ -88,8 +81,7 @@ impl<T> FairQueue<T> {
 
     /// `None` if the item has left already.
     pub(super) fn remove(&mut self, ticket: Ticket) -> Option<T> {
-        let Waiting { flow, item, bytes } = self.waiting.remove(&ticket)?;
-        self.bytes -= bytes;
+        let Waiting { flow, item, .. } = self.waiting.remove(&ticket)?;
         let connections = self.backlogs.get_mut(&flow.user).expect("the user has an item");
         let backlog = connections.get_mut(&flow.connection).expect("the connection has an item");
         backlog.items -= 1;

@@ -84,12 +84,10 @@ fn the_window_fills_a_slow_cluster_without_building_a_queue() {
 
 #[tokio::test]
 async fn a_small_write_passes_a_bulk_load_and_a_large_one_times_out() {
-    let admission = Admission::new(Arc::new(Hasty::default()), 7000, 256 * KIB);
+    let admission = Admission::new(Arc::new(Hasty::default()), 7000);
     let _bulk = admission.admit(&Caller::Anonymous, 1024 * KIB).await.unwrap();
     let mut waiting = Box::pin(admission.admit(&Caller::Anonymous, 256 * KIB));
     assert!(waiting.as_mut().now_or_never().is_none());
-    let rejected = admission.admit(&Caller::Anonymous, 17 * KIB).await.unwrap_err();
-    assert_eq!(rejected, RequestError::TooManyRequests, "the queue is full");
     assert!(connection(admission.admit(&Caller::Anonymous, 100)).await.is_ok());
     assert_eq!(waiting.await.unwrap_err(), RequestError::Timeout);
 }
@@ -97,8 +95,7 @@ async fn a_small_write_passes_a_bulk_load_and_a_large_one_times_out() {
 #[test]
 fn cancelled_writes_return_their_bytes_at_every_stage() {
     for seed in 0..50 {
-        let (mut random, admission) =
-            (Random::new(seed), Admission::new(Arc::new(Standing::default()), 1, u64::MAX));
+        let (mut random, admission) = (Random::new(seed), Admission::new(Arc::new(Standing::default()), 1));
         let mut permits = BTreeMap::new();
         for _ in 0..200 {
             let (permit, _) = admission.enter(&Caller::Anonymous, 1 << random.below(20));
@@ -106,7 +103,7 @@ fn cancelled_writes_return_their_bytes_at_every_stage() {
         }
         drop(permits);
         let state = admission.state();
-        let is_idle = state.window.is_empty() && state.queue.is_empty() && state.queue.bytes() == 0;
+        let is_idle = state.window.is_empty() && state.queue.is_empty();
         assert!(is_idle, "seed {seed}: {state:?}; replay: cargo test -p detcd-member cancelled_writes");
     }
 }

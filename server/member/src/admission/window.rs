@@ -8,7 +8,7 @@ const LIMIT_BYTES_MIN: u64 = 512 * 1024;
 const LIMIT_BYTES_MAX: u64 = 16 * 1024 * 1024;
 const DELAY_FACTOR: u64 = 3;
 /// A write up to this size adds no noticeable latency, so it does not wait for larger ones to leave the window.
-pub(super) const SMALL_BYTES_MAX: u64 = 16 * 1024;
+const SMALL_BYTES_MAX: u64 = 16 * 1024;
 
 #[derive(Debug)]
 pub(super) struct Window {

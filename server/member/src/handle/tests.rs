@@ -32,7 +32,7 @@ fn member(status: Status) -> (MemberHandle, MainLoop) {
         diagnostics: Arc::default(),
         cluster: ClusterId(0xc),
         me: MemberId(1),
-        admission: Arc::new(Admission::new(Arc::new(clock.clone()), 7000, u64::MAX)),
+        admission: Arc::new(Admission::new(Arc::new(clock.clone()), 7000)),
         requests,
         watches,
         events: mpsc::unbounded_channel().0,

@@ -113,11 +113,7 @@ fn start(recovery: Recovery, mut setup: Setup, deps: Deps, seed: u64) -> Member 
     let handle = MemberHandle {
         cluster,
         me,
-        admission: Arc::new(Admission::new(
-            Arc::clone(&clock),
-            request_timeout_ms,
-            setup.limits.waiting_write_bytes,
-        )),
+        admission: Arc::new(Admission::new(Arc::clone(&clock), request_timeout_ms)),
         requests,
         watches,
         events: events.clone(),

@@ -4,7 +4,7 @@ use super::http_requests::{address, get, say};
 use bytes::Bytes;
 use detcd::pb;
 use detcd::pb::watch_request::RequestUnion;
-use detcd_testkit::raw::{Connection, KEEP_ALIVE, PUT, WATCH, framed, head};
+use detcd_testkit::raw::{Connection, KEEP_ALIVE, WATCH, framed, head};
 use detcd_testkit::{Cluster, Process};
 use tokio::net::TcpStream;
 
@@ -72,7 +72,7 @@ async fn a_message_may_come_byte_by_byte() {
     let cluster = Cluster::alone(&[]).await;
     let mut connection = Connection::to(&cluster.members[0]).await;
     let put = detcd_testkit::put("k", vec![b'v'; 50_000]);
-    let mut call = connection.begin(head(PUT)).await;
+    let mut call = connection.begin(head(WATCH)).await;
     call.send_in_pieces(framed(&put), 1).await;
     call.send.send_data(Bytes::new(), true).unwrap();
     assert_eq!(call.end().await.unwrap().code(), Some(0));
@@ -129,8 +129,7 @@ async fn watch_requests_received(member: &Process) -> usize {
     metrics.lines().find(is_wanted).unwrap().rsplit(' ').next().unwrap().parse().unwrap()
 }
 
-/// Messages that are begun and never ended: the memory of a connection is bounded, and the call that goes beyond is
-/// refused, alone.
+/// The messages of streams have no reservation. If they never end, only the call that exceeds the connection's limit is rejected.
 #[tokio::test]
 async fn what_a_connection_holds_unread_is_bounded() {
     let cluster = Cluster::alone(&[]).await;
@@ -140,11 +139,11 @@ async fn what_a_connection_holds_unread_is_bounded() {
     let mut open = Vec::new();
     // 64 MiB in all.
     for _ in 0..32 {
-        let mut call = connection.begin(head(PUT)).await;
+        let mut call = connection.begin(head(WATCH)).await;
         call.send_in_pieces(begun.clone(), 1 << 16).await;
         open.push(call);
     }
-    let mut beyond = connection.begin(head(PUT)).await;
+    let mut beyond = connection.begin(head(WATCH)).await;
     beyond.send.send_data(begun.slice(..1 << 16), false).unwrap();
     open.push(beyond);
     // Whichever goes beyond: what was sent last need not come last.

@@ -17,6 +17,7 @@ use crate::services::{Handler, Services, UnaryHandler};
 use bindings::Binding;
 use bytes::Bytes;
 use detcd_codec::frame::PREFIX_BYTES;
+use detcd_codec::request_memory::RequestMemory;
 use detcd_codec::{json, json_body, timeout};
 use detcd_member::grpc::CERTIFICATE_NAME;
 use detcd_telemetry::metrics::Call;
@@ -62,6 +63,13 @@ pub struct Gateway {
 impl Gateway {
     pub fn new(services: Arc<Services>) -> Gateway {
         Gateway { services, described: OnceLock::new(), held: BufferedBytes::default() }
+    }
+
+    /// Large requests wait for this memory.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn with_memory(self, memory: RequestMemory) -> Gateway {
+        Gateway { held: BufferedBytes::within(memory), ..self }
     }
 
     /// Answers a request below `/v3/`. A status of 101 says that the call goes on in `serve`.
@@ -110,7 +118,7 @@ impl Gateway {
         let output = method.output();
         let body = match self.services.handler(&grpc_path) {
             Some(Handler::Unary(handler)) => {
-                drop(messages);
+                let _memory = messages.finish();
                 return self.call_unary(handler, metadata, first.unwrap_or_default(), &call, output).await;
             }
             Some(Handler::Stream(handler)) => {

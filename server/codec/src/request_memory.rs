@@ -1,0 +1,194 @@
+//! Makes large requests wait for memory before they are received.
+//!
+//! A request reserves its whole size at once, so partly received requests cannot deadlock. Until then it is not read, and flow
+//! control stops its sender. A connection may reserve a quarter of the pool, and has one request at a time in the pool's queue,
+//! so connections take turns. Small requests reserve nothing and never wait here.
+
+use futures_util::future::BoxFuture;
+use std::fmt;
+use std::pin::Pin;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
+use std::task::{Context, Poll, ready};
+use std::time::Duration;
+use tokio::sync::{Mutex, OwnedSemaphorePermit, Semaphore};
+use tokio::time::{Instant, Sleep, sleep};
+use tonic::Status;
+
+const KIB: usize = 1024;
+const MIB: usize = 1024 * KIB;
+/// A request up to this size needs no reservation.
+pub const SMALL_BYTES: usize = 16 * KIB;
+/// More would only wait for the log, where a request can time out.
+const POOL_BYTES_MAX: usize = 512 * MIB;
+const CONNECTION_BYTES_MAX: usize = 32 * MIB;
+/// Each queued request holds up to one stream window, which is sized so that this many fit.
+const QUEUED_REQUESTS: usize = 1024;
+/// Silence is counted in checks, so that a pause of this process counts only once.
+const CHECK_INTERVAL: Duration = Duration::from_secs(1);
+const SILENT_CHECKS_MAX: u32 = 5;
+
+#[derive(Debug)]
+struct Pool {
+    /// One permit for each byte.
+    free: Arc<Semaphore>,
+    size_bytes: usize,
+    waiting: AtomicUsize,
+}
+
+struct Waiting<'a>(&'a Pool);
+
+impl Drop for Waiting<'_> {
+    fn drop(&mut self) {
+        self.0.waiting.fetch_sub(1, Ordering::Relaxed);
+    }
+}
+
+impl Pool {
+    fn new(size_bytes: usize) -> Pool {
+        Pool { free: Arc::new(Semaphore::new(size_bytes)), size_bytes, waiting: AtomicUsize::new(0) }
+    }
+
+    /// A request that is larger than the pool runs alone.
+    async fn take(&self, size_bytes: usize) -> OwnedSemaphorePermit {
+        self.waiting.fetch_add(1, Ordering::Relaxed);
+        let _waiting = Waiting(self);
+        let permits = u32::try_from(size_bytes.min(self.size_bytes)).expect("a pool is below 4 GiB");
+        Arc::clone(&self.free).acquire_many_owned(permits).await.expect("the semaphore is never closed")
+    }
+
+    fn is_contended(&self) -> bool {
+        self.waiting.load(Ordering::Relaxed) > 0
+    }
+}
+
+/// The memory for the large requests of all clients.
+#[derive(Clone, Debug)]
+pub struct RequestMemory {
+    pool: Arc<Pool>,
+    queued_bytes_max: usize,
+}
+
+impl RequestMemory {
+    /// Requests may reserve `size_bytes`. Those that wait may hold twice as much in their stream windows.
+    pub fn new(size_bytes: usize) -> RequestMemory {
+        let pool = Arc::new(Pool::new(size_bytes.clamp(MIB, POOL_BYTES_MAX)));
+        RequestMemory { pool, queued_bytes_max: size_bytes.max(MIB).saturating_mul(2) }
+    }
+
+    /// What requests without a reservation may hold together.
+    pub fn queued_bytes_max(&self) -> usize {
+        self.queued_bytes_max
+    }
+
+    /// What a client may send of one HTTP/2 request before it is read.
+    pub fn stream_window_bytes(&self) -> u32 {
+        (self.queued_bytes_max / QUEUED_REQUESTS).clamp(64 * KIB, MIB) as u32
+    }
+
+    pub fn for_connection(&self) -> Arc<ConnectionMemory> {
+        let own = Pool::new((self.pool.size_bytes / 4).min(CONNECTION_BYTES_MAX));
+        let (turn, arrivals) = Default::default();
+        Arc::new(ConnectionMemory { shared: Arc::clone(&self.pool), own, turn, arrivals })
+    }
+}
+
+/// For a process without a memory budget.
+impl Default for RequestMemory {
+    fn default() -> RequestMemory {
+        RequestMemory::new(POOL_BYTES_MAX)
+    }
+}
+
+/// One connection's part of the [`RequestMemory`].
+#[derive(Debug)]
+pub struct ConnectionMemory {
+    shared: Arc<Pool>,
+    own: Pool,
+    /// Held by the request that is next.
+    turn: Mutex<()>,
+    /// Counts the pieces of large requests. On a slow link, one request can get nothing for long while others arrive.
+    arrivals: AtomicUsize,
+}
+
+/// The memory of one request, from its first bytes until this is dropped.
+pub struct Claim {
+    connection: Arc<ConnectionMemory>,
+    size_bytes: usize,
+    state: State,
+    checked_arrivals: usize,
+    silent_checks: u32,
+}
+
+enum State {
+    Queued(BoxFuture<'static, [OwnedSemaphorePermit; 2]>),
+    Granted { _permits: [OwnedSemaphorePermit; 2], check: Pin<Box<Sleep>> },
+}
+
+impl Claim {
+    /// It enters the queue when it is first polled.
+    pub fn new(connection: &Arc<ConnectionMemory>, size_bytes: usize) -> Claim {
+        let memory = Arc::clone(connection);
+        let permits = Box::pin(async move {
+            let _turn = memory.turn.lock().await;
+            [memory.own.take(size_bytes).await, memory.shared.take(size_bytes).await]
+        });
+        Claim {
+            connection: Arc::clone(connection),
+            size_bytes,
+            state: State::Queued(permits),
+            checked_arrivals: 0,
+            silent_checks: 0,
+        }
+    }
+
+    /// `None` while it is queued.
+    pub fn granted_bytes(&self) -> Option<usize> {
+        matches!(self.state, State::Granted { .. }).then_some(self.size_bytes)
+    }
+
+    /// Ready once the request may be read.
+    pub fn poll_granted(&mut self, cx: &mut Context<'_>) -> Poll<()> {
+        if let State::Queued(permits) = &mut self.state {
+            let _permits = ready!(permits.as_mut().poll(cx));
+            self.state = State::Granted { _permits, check: Box::pin(sleep(CHECK_INTERVAL)) };
+        }
+        Poll::Ready(())
+    }
+
+    /// Call for each piece of the request.
+    pub fn note_arrival(&self) {
+        self.connection.arrivals.fetch_add(1, Ordering::Relaxed);
+    }
+
+    /// Poll while the request is incomplete. Ready if its client has gone silent and other requests need the memory.
+    pub fn poll_stalled(&mut self, cx: &mut Context<'_>) -> Poll<Status> {
+        while let State::Granted { check, .. } = &mut self.state {
+            ready!(check.as_mut().poll(cx));
+            check.as_mut().reset(Instant::now() + CHECK_INTERVAL);
+            if self.check_stalled() {
+                return Poll::Ready(Status::unavailable(
+                    "grpc: the rest of the request did not arrive while others waited for its memory; send it again",
+                ));
+            }
+        }
+        Poll::Pending
+    }
+
+    fn check_stalled(&mut self) -> bool {
+        let ConnectionMemory { shared, own, arrivals, .. } = &*self.connection;
+        let latest = arrivals.load(Ordering::Relaxed);
+        let is_silent = std::mem::replace(&mut self.checked_arrivals, latest) == latest;
+        self.silent_checks = if is_silent { self.silent_checks.saturating_add(1) } else { 0 };
+        self.silent_checks >= SILENT_CHECKS_MAX && (shared.is_contended() || own.is_contended())
+    }
+}
+
+impl fmt::Debug for Claim {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Claim").field("granted_bytes", &self.granted_bytes()).finish_non_exhaustive()
+    }
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,85 @@
+use super::*;
+use detcd_engine::random::Random;
+use futures_util::FutureExt;
+use std::future::poll_fn;
+use tokio::task::unconstrained;
+
+fn is_granted(claim: &mut Claim) -> bool {
+    unconstrained(poll_fn(|cx| claim.poll_granted(cx))).now_or_never().is_some()
+}
+
+/// A grant can let the next request of its connection into the queue, so this polls until nothing changes.
+fn settle(claims: &mut [(usize, Claim)]) {
+    let mut granted = usize::MAX;
+    loop {
+        let now = claims.iter_mut().map(|(_, claim)| is_granted(claim)).filter(|granted| *granted).count();
+        if std::mem::replace(&mut granted, now) == now {
+            return;
+        }
+    }
+}
+
+#[tokio::test]
+async fn grants_stay_within_the_pool_and_some_request_can_always_finish() {
+    const POOL_BYTES: usize = 4 * MIB;
+    for seed in 0..200 {
+        let replay = format!("seed {seed}; replay: cargo test -p detcd-codec grants_stay_within");
+        let (mut random, memory) = (Random::new(seed), RequestMemory::new(POOL_BYTES));
+        let connections = Vec::from_iter((0..=random.below(8)).map(|_| memory.for_connection()));
+        let mut claims: Vec<(usize, Claim)> = Vec::new();
+        for _ in 0..100 {
+            if claims.is_empty() || random.below(5) < 3 {
+                let place = random.below(connections.len() as u64) as usize;
+                claims.push((place, Claim::new(&connections[place], SMALL_BYTES << random.below(10))));
+            } else {
+                claims.remove(random.below(claims.len() as u64) as usize);
+            }
+            settle(&mut claims);
+            let fit = |connection: Option<usize>, limit_bytes| {
+                let chosen = claims.iter().filter(|(place, _)| connection.is_none_or(|own| own == *place));
+                let sizes = Vec::from_iter(chosen.filter_map(|(_, claim)| claim.granted_bytes()));
+                sizes.len() == 1 || sizes.iter().sum::<usize>() <= limit_bytes
+            };
+            assert!(fit(None, POOL_BYTES), "{replay}");
+            assert!((0..connections.len()).all(|place| fit(Some(place), POOL_BYTES / 4)), "{replay}");
+            let can_finish = claims.iter().any(|(_, claim)| claim.granted_bytes().is_some());
+            assert!(claims.is_empty() || can_finish, "deadlock with {replay}");
+        }
+        drop(claims);
+        assert_eq!(memory.pool.free.available_permits(), POOL_BYTES, "{replay}");
+        assert!(!memory.pool.is_contended(), "{replay}");
+    }
+}
+
+#[tokio::test]
+async fn a_connection_waits_for_one_request_of_each_other_connection() {
+    let memory = RequestMemory::new(4 * MIB);
+    let busy = Vec::from_iter((0..8).map(|_| memory.for_connection()));
+    let mut claims = Vec::from_iter((0..800).map(|number| (0, Claim::new(&busy[number / 100], 256 * KIB))));
+    settle(&mut claims);
+    claims.push((1, Claim::new(&memory.for_connection(), 256 * KIB)));
+    for _ in 0..=busy.len() {
+        settle(&mut claims);
+        let finished = claims.iter().position(|(_, claim)| claim.granted_bytes().is_some()).unwrap();
+        claims.remove(finished);
+    }
+    assert!(is_granted(&mut claims.last_mut().unwrap().1));
+}
+
+#[tokio::test]
+async fn a_silent_request_is_ended_only_if_another_needs_its_memory() {
+    let memory = RequestMemory::new(MIB);
+    let mut slow = Claim::new(&memory.for_connection(), MIB);
+    assert!(is_granted(&mut slow));
+    let stalls_within = |claim: &mut Claim, checks| (0..checks).any(|_| claim.check_stalled());
+    assert!(!stalls_within(&mut slow, 60));
+    let mut waiting = Claim::new(&memory.for_connection(), MIB);
+    assert!(!is_granted(&mut waiting));
+    for _ in 0..10 {
+        slow.note_arrival();
+        assert!(!stalls_within(&mut slow, SILENT_CHECKS_MAX));
+    }
+    assert!(stalls_within(&mut slow, 1));
+    drop(slow);
+    assert!(is_granted(&mut waiting));
+}

@@ -1,0 +1,110 @@
+//! Large requests wait for memory instead of being rejected, and any size that `--max-request-bytes` allows is served.
+
+use super::http_requests::{address, say};
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
+use bytes::Bytes;
+use detcd::pb;
+use detcd_testkit::raw::{Connection, PUT, framed, framed_bytes, head};
+use detcd_testkit::{Cluster, Process, local_range, put};
+use flate2::write::GzEncoder;
+use futures_util::future::join_all;
+use prost::Message;
+use std::io::Write;
+use tokio::net::TcpStream;
+
+const MIB: usize = 1024 * 1024;
+/// 16 MiB for large requests.
+const BUDGET: &str = "--memory-budget-bytes=134217728";
+
+async fn count(member: &Process) -> i64 {
+    let request = pb::RangeRequest { count_only: true, ..local_range("key/") };
+    member.kv().range(request).await.unwrap().into_inner().count
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn more_concurrent_puts_than_fit_in_memory_are_all_stored() {
+    let cluster = Cluster::alone(&[BUDGET]).await;
+    let member = &cluster.members[0];
+    for (connections, puts, value_bytes) in [(1, 300, 100_000), (1, 100, 1_000_000), (100, 100, 900_000)] {
+        let connections = join_all((0..connections).map(|_| Connection::to(member))).await;
+        let request = framed(&put("key/", vec![7; value_bytes]));
+        let revision = member.revision().await;
+        let write = async |mut connection: Connection| connection.call(head(PUT), request.clone()).await;
+        for end in join_all(connections.iter().cycle().take(puts).cloned().map(write)).await {
+            assert_eq!(end.code(), Some(0), "{puts} puts of {value_bytes} bytes: {}", end.text());
+        }
+        assert_eq!(member.revision().await, revision + puts as i64);
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn compressed_and_json_puts_wait_too() {
+    let cluster = Cluster::alone(&[BUDGET]).await;
+    let member = &cluster.members[0];
+    let (connection, value) = (Connection::to(member).await, vec![7; 500_000]);
+    let mut encoder = GzEncoder::new(Vec::new(), flate2::Compression::fast());
+    encoder.write_all(&put("key/gzip", value.clone()).encode_to_vec()).unwrap();
+    let request = framed_bytes(1, &encoder.finish().unwrap());
+    let gzip = async |_| {
+        let end = connection.clone().call(head(PUT).header("grpc-encoding", "gzip"), request.clone()).await;
+        assert_eq!(end.code(), Some(0), "{}", end.text());
+    };
+    let body =
+        format!(r#"{{"key":"{}","value":"{}"}}"#, STANDARD.encode("key/json"), STANDARD.encode(&value));
+    let post = format!("POST /v3/kv/put HTTP/1.0\r\nContent-Length: {}\r\n\r\n{body}", body.len());
+    let json = async |_| {
+        let answer = say(TcpStream::connect(address(&member.client_url)).await.unwrap(), &post).await;
+        assert_eq!(answer.status, 200, "{answer:?}");
+    };
+    tokio::join!(join_all((0..40).map(gzip)), join_all((0..40).map(json)));
+    assert_eq!((count(member).await, member.revision().await), (2, 81));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn clients_that_stop_sending_do_not_keep_the_memory() {
+    let cluster = Cluster::alone(&[BUDGET]).await;
+    let member = &cluster.members[0];
+    let mut stalled = Vec::new();
+    for _ in 0..8 {
+        let mut call = Connection::to(member).await.begin(head(PUT)).await;
+        // More than one stream window, so this returns only once the member reads the request.
+        call.send_in_pieces(framed_bytes(0, &vec![0; 2 * MIB]).slice(..MIB / 2), 16 * 1024).await;
+        stalled.push(Box::pin(call.end()));
+    }
+    let mut connection = Connection::to(member).await;
+    connection.still_serves().await;
+    let end = connection.call(head(PUT), framed(&put("key/large", vec![7; MIB]))).await;
+    assert_eq!(end.code(), Some(0), "{}", end.text());
+    let ended = futures_util::future::select_all(stalled).await.0.unwrap();
+    assert!(ended.code() == Some(14) && ended.text().contains("did not arrive"), "{ended:?}");
+}
+
+/// The member that catches up has the default limit, as during a rolling change of the flag.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_put_that_exceeds_a_peer_frame_is_forwarded_replicated_and_recovered() {
+    let mut cluster = Cluster::of(3, &["--max-request-bytes=104857600", "--election-timeout=3000"]);
+    cluster.start_all();
+    for member in &cluster.members {
+        member.ready().await;
+    }
+    let leader = cluster.leader().await;
+    let [follower, late] = [1, 2].map(|offset| (leader + offset) % 3);
+    cluster.members[late].kill();
+    let value = Bytes::from(vec![7; 65 * MIB]);
+    let mut connection = Connection::to(&cluster.members[follower]).await;
+    // A busy machine may not finish within the request timeout, but the put is applied all the same.
+    connection.call(head(PUT), framed(&put("key/large", value.clone()))).await;
+    cluster.members[late].remove_flags("--max-request-bytes");
+    cluster.members[late].start();
+    let is_stored = async |member: &Process| {
+        let mut kv = member.kv();
+        kv.put(put("other", "")).await.ok()?;
+        let found = kv.range(local_range("key/")).await.ok()?.into_inner().kvs;
+        (found.first()?.value() == &value[..]).then_some(())
+    };
+    detcd_testkit::eventually("the value to arrive", || is_stored(&cluster.members[late])).await;
+    cluster.members[late].kill();
+    cluster.members[late].start();
+    detcd_testkit::eventually("the value to be recovered", || is_stored(&cluster.members[late])).await;
+}
