@@ -126,6 +126,14 @@ pub fn decode(bytes: Bytes, cluster: ClusterId, me: MemberId) -> Result<PeerMess
     decode_checked(Decoder::new(bytes.slice(8..length)), cluster, me)
 }
 
+/// The recipient's incarnation as the start of a frame states it, if it does. Nothing is verified.
+#[doc(hidden)]
+pub fn recipient_incarnation(start: &[u8]) -> Option<Incarnation> {
+    // After the magic, the version, the cluster, the sender, its incarnation and the recipient.
+    let &[is_known, incarnation @ ..] = start.get(40..)?.first_chunk::<9>()?;
+    (is_known == 1).then_some(Incarnation(u64::from_le_bytes(incarnation)))
+}
+
 fn decode_checked(mut decoder: Decoder, cluster: ClusterId, me: MemberId) -> Result<PeerMessage, FrameError> {
     let from_cluster = ClusterId(decoder.u64("cluster")?);
     let from = MemberId(decoder.u64("from")?);

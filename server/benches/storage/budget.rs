@@ -16,7 +16,6 @@ use detcd_testkit::load::keys::Keys;
 use detcd_testkit::{Cluster, Process, put};
 use futures_util::future::join_all;
 use std::cell::Cell;
-use std::time::Duration;
 use tonic::transport::Channel;
 use tonic::{Code, Status};
 

@@ -10,6 +10,7 @@ pub(crate) use direct::{Handler, Responses, StreamHandler, UnaryHandler};
 use crate::forward::Forward;
 use crate::probe;
 use bytes::Bytes;
+use detcd_codec::frame::PREFIX_BYTES;
 use detcd_engine::request::RequestError;
 use detcd_member::grpc::Service;
 use detcd_member::pb;
@@ -21,7 +22,7 @@ use detcd_member::pb::lease_server::LeaseServer;
 use detcd_member::pb::maintenance_server::MaintenanceServer;
 use detcd_member::pb::v3electionpb::election_server::ElectionServer;
 use detcd_member::pb::v3lockpb::lock_server::LockServer;
-use detcd_member::peer::grpc::{FRAME_BYTES_MAX, PeerService, StartingService};
+use detcd_member::peer::grpc::{FRAME_BYTES_MAX, PeerService, StartingService, check_field_count};
 use detcd_member::peer::pb::control_server::ControlServer;
 use detcd_member::peer::pb::fallback_server::FallbackServer;
 use detcd_member::peer::pb::fallback_snapshots_server::FallbackSnapshotsServer;
@@ -29,8 +30,11 @@ use detcd_member::peer::pb::peer_server::PeerServer;
 use detcd_member::peer::pb::probe_server::ProbeServer;
 use detcd_member::peer::pb::repair_server::RepairServer;
 use detcd_telemetry::metrics::{Call, CallMetrics, MethodMetrics, counted};
+use futures_util::StreamExt;
 use futures_util::future::BoxFuture;
 use http::HeaderMap;
+use http_body::Frame;
+use http_body_util::{BodyExt, StreamBody};
 use prometheus::Registry;
 use prost::Message;
 use std::net::SocketAddr;
@@ -200,6 +204,8 @@ pub struct Services {
 enum Others {
     /// Services of tonic's.
     Here(Routes),
+    /// The same, for the peer port.
+    Peers(Routes),
     /// The cluster that this process is a proxy of.
     Cluster(Forward),
 }
@@ -311,7 +317,7 @@ impl Services {
         Services {
             methods: PEER_METHODS,
             direct: None,
-            others: Others::Here(routes.prepare()),
+            others: Others::Peers(routes.prepare()),
             message_bytes_max: FRAME_BYTES_MAX,
             // etcd's members do not talk in gRPC: nobody asks for these.
             metrics: counted_methods(
@@ -386,10 +392,25 @@ impl Services {
                     call.metered(pin!(tower::Service::call(&mut routes.clone(), request))).await;
                 response
             }
+            Others::Peers(routes) => {
+                let Ok(response) =
+                    tower::Service::call(&mut routes.clone(), with_bounded_lists(request)).await;
+                response
+            }
             Others::Cluster(cluster) => cluster.answer(request).await,
         };
         counted::response(response, call)
     }
+}
+
+/// Each frame of a request's body is one whole message.
+fn with_bounded_lists(request: http::Request<Body>) -> http::Request<Body> {
+    let uri = request.uri().clone();
+    let check = move |framed: Result<Bytes, Status>| {
+        let framed = framed?;
+        check_field_count(uri.path(), &framed[PREFIX_BYTES..]).map(|()| Frame::data(framed))
+    };
+    request.map(|body| Body::new(StreamBody::new(body.into_data_stream().map(check))))
 }
 
 fn counted_methods(methods: Methods, metrics: &Arc<CallMetrics>) -> Vec<Vec<Arc<MethodMetrics>>> {

@@ -72,6 +72,7 @@ fn start(recovery: Recovery, mut setup: Setup, deps: Deps, seed: u64) -> Member 
         election_timeout_ms,
         request_timeout_ms,
         quota_bytes,
+        request_bytes_max,
         ..
     } = config;
     setup.checkpoints_wanted = checkpoints_wanted;
@@ -154,6 +155,7 @@ fn start(recovery: Recovery, mut setup: Setup, deps: Deps, seed: u64) -> Member 
         cluster,
         me,
         incarnation,
+        request_bytes_max,
         addresses: Arc::clone(&addresses),
         messages: peer_messages,
         waiting_bytes: Arc::new(Semaphore::new(WAITING_BYTES_MAX)),

@@ -3,14 +3,16 @@
 mod control;
 mod fallback;
 mod fallback_snapshots;
+mod field_count;
 mod link;
+mod parts;
 mod probe;
 mod repair;
 mod repeated_acks;
 mod sending;
 
 #[doc(hidden)]
-pub use repair::StartingService;
+pub use {field_count::check_field_count, repair::StartingService};
 
 use super::addresses::STRANGERS_MAX;
 use super::pb::fetch_request::Wanted;
@@ -28,6 +30,7 @@ use detcd_engine::ids::{Incarnation, MemberId};
 use detcd_engine::membership::Member;
 use detcd_engine::peer_message::PeerMessage;
 use link::{Link, cause};
+use parts::Parts;
 use probe::Prober;
 use repeated_acks::RepeatedAcks;
 use sending::{PeerStream, tell_stranger};
@@ -52,7 +55,7 @@ const FRAMES_IN_FLIGHT: usize = 64;
 const STRANGER_QUEUE_MESSAGES: usize = 64;
 /// The timeout of one connection attempt by [`DialPlain`]. The server derives its own from `--election-timeout`.
 pub const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
-/// One frame: the largest entry that a command of `--max-request-bytes` can make, many times over.
+/// The largest message of a peer call. A larger frame is sent in parts.
 pub const FRAME_BYTES_MAX: usize = 64 * 1024 * 1024;
 /// The delay before the control connection or a fallback call is opened again.
 const RETRY_MS: u64 = 1000;
@@ -373,6 +376,7 @@ impl PeerService {
 
     async fn receive(&self, request: Request<Streaming<Frame>>, mut place: Place) -> Result<Done, Status> {
         let (certificate, mut frames) = (Certificate::of(&request), request.into_inner());
+        let mut parts = Parts::default();
         loop {
             // The other side has no reason to end this, and a server that stops waits for its calls.
             let frame = tokio::select! {
@@ -389,7 +393,9 @@ impl PeerService {
                     }
                 },
             };
-            let Some(Frame { frame, urls }) = frame else { return Ok(Done {}) };
+            let Some(frame) = frame else { return Ok(Done {}) };
+            let admit = |start: &_, length| self.inbox.check_frame_length(start, length);
+            let Some(Frame { frame, urls }) = parts.push(frame, admit)? else { continue };
             let refused = |reason: FrameError| Status::failed_precondition(reason.to_string());
             let (length, message) = (frame.len(), self.inbox.decode(frame).map_err(refused)?);
             self.inbox.check_certificate(&certificate, message.from)?;
@@ -405,7 +411,9 @@ impl Peer for PeerService {
     }
 
     async fn snapshot(&self, request: Request<SnapshotChunk>) -> Result<Response<SnapshotAck>, Status> {
-        if let Ok(message) = self.inbox.decode(request.get_ref().announcement.clone()) {
+        let announcement = &request.get_ref().announcement;
+        self.inbox.check_frame_length(announcement, announcement.len())?;
+        if let Ok(message) = self.inbox.decode(announcement.clone()) {
             self.inbox.check_certificate(&Certificate::of(&request), message.from)?;
         }
         Ok(Response::new(self.inbox.deliver_chunk(request.into_inner()).await))

@@ -42,6 +42,9 @@ pub(crate) const WAITING_BYTES_MAX: usize = 64 * 1024 * 1024;
 /// Of pieces of snapshots that wait for their turn: a leader sends one of 256 KiB or of one large value at a time.
 pub(crate) const WAITING_PIECES_BYTES_MAX: usize = 64 * 1024 * 1024;
 
+/// How far a frame may exceed `--max-request-bytes`: an entry's layout, and the entries before it in an append.
+const FRAME_OVERHEAD_BYTES: usize = 6 * 1024 * 1024;
+
 /// The way to the other members.
 pub trait Transport: Send + Sync + fmt::Debug {
     /// Begins: what arrives goes to `inbox`. Called once, before anything else.
@@ -101,6 +104,8 @@ pub struct PeerInbox {
     pub(crate) cluster: ClusterId,
     pub(crate) me: MemberId,
     pub(crate) incarnation: Incarnation,
+    /// `--max-request-bytes`.
+    pub(crate) request_bytes_max: usize,
     pub(crate) addresses: Arc<Addresses>,
     pub(crate) messages: mpsc::Sender<Delivered>,
     pub(crate) waiting_bytes: Arc<Semaphore>,
@@ -149,6 +154,21 @@ impl PeerInbox {
     ) -> Result<(), tonic::Status> {
         let log = |denied: &tonic::Status| log_refusal(&self.refusals, self.clock.now(), denied.message());
         self.addresses.check_certificate(certificate, claimed).inspect_err(log)
+    }
+
+    /// A frame takes several times its length to decode. The sender's `--max-request-bytes` may be larger than this member's, but
+    /// then it must know this member's incarnation, which only members do.
+    fn check_frame_length(&self, start: &Bytes, length: usize) -> Result<(), tonic::Status> {
+        let bytes_max = self.request_bytes_max.saturating_add(FRAME_OVERHEAD_BYTES);
+        if length <= bytes_max || frame::recipient_incarnation(start) == Some(self.incarnation) {
+            return Ok(());
+        }
+        let reason = format!(
+            "peer frame of {length} bytes exceeds {bytes_max}, and its sender does not know this member's incarnation; \
+             give all members the same --max-request-bytes"
+        );
+        log_refusal(&self.refusals, self.clock.now(), &reason);
+        Err(tonic::Status::resource_exhausted(reason))
     }
 
     /// Returns the sender. `urls` are those that it announced, if any.

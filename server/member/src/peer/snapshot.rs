@@ -23,6 +23,8 @@ use std::sync::Arc;
 
 /// How long a piece may take: longer than any sync of its few bytes.
 const ANSWER_MS: u64 = 5000;
+/// A large value is sent in several chunks, each of which fits a peer message and its timeout.
+const CHUNK_BYTES_MAX: usize = 4 * 1024 * 1024;
 /// Between two attempts.
 const RETRY_MS: u64 = 200;
 /// Attempts without progress before it is given up; raft asks again when it hears of the member.
@@ -126,6 +128,8 @@ struct Pieces {
     next: Option<Bytes>,
     /// The piece after `next`, which is encoded while `current` is on its way.
     ahead: Option<Bytes>,
+    /// What follows `ahead` in the writer's last piece.
+    uncut: Bytes,
 }
 
 impl Pieces {
@@ -134,11 +138,21 @@ impl Pieces {
         loader: Loader,
         resume_revision: i64,
     ) -> Result<Pieces, DiskError> {
-        let mut writer =
+        let writer =
             Writer::sequential(outgoing.meta.clone(), outgoing.state.clone()).resuming_at(resume_revision);
-        let current = loader.next_piece(&mut writer).await?.map(Bytes::from);
-        let next = loader.next_piece(&mut writer).await?.map(Bytes::from);
-        Ok(Pieces { writer, loader, resume_revision, offset: 0, current, next, ahead: None })
+        let (current, next, ahead, uncut) = Default::default();
+        let mut pieces = Pieces { writer, loader, resume_revision, offset: 0, current, next, ahead, uncut };
+        pieces.current = pieces.cut().await?;
+        pieces.next = pieces.cut().await?;
+        Ok(pieces)
+    }
+
+    async fn cut(&mut self) -> Result<Option<Bytes>, DiskError> {
+        if self.uncut.is_empty() {
+            let Some(piece) = self.loader.next_piece(&mut self.writer).await? else { return Ok(None) };
+            self.uncut = piece.into();
+        }
+        Ok(Some(self.uncut.split_to(self.uncut.len().min(CHUNK_BYTES_MAX))))
     }
 
     fn current(&self) -> Option<(Bytes, bool)> {
@@ -147,7 +161,7 @@ impl Pieces {
 
     async fn read_ahead(&mut self) -> Result<(), DiskError> {
         if self.ahead.is_none() {
-            self.ahead = self.loader.next_piece(&mut self.writer).await?.map(Bytes::from);
+            self.ahead = self.cut().await?;
         }
         Ok(())
     }

@@ -42,6 +42,7 @@ pub(super) fn inbox(me: u64, members: &[Member]) -> (PeerInbox, Arrived) {
         cluster: CLUSTER,
         me: MemberId(me),
         incarnation: Incarnation(1),
+        request_bytes_max: 0,
         addresses: Arc::new(Addresses::new(MemberId(me), members)),
         messages: delivered,
         waiting_bytes: Arc::new(Semaphore::new(WAITING_BYTES_MAX)),

@@ -1,6 +1,7 @@
 //! The peer port, which speaks the same HTTP/2: small frames do no harm there either, and what nobody needs is bounded.
 
-use detcd::peer::pb::{Frame, InspectRequest};
+use detcd::peer::pb::fetch_request::Wanted;
+use detcd::peer::pb::{FetchRequest, Frame, InspectRequest, WantedValue, WantedValues};
 use detcd_testkit::raw::{connect_to, framed, head};
 use detcd_testkit::{Cluster, eventually};
 use std::time::Duration;
@@ -36,4 +37,22 @@ async fn the_connections_of_a_peer_port_are_bounded() {
     assert!(matches!(read, Ok(Ok(0) | Err(_))), "{read:?}");
     drop(connections);
     eventually("the port to serve again", || async { cluster.members[0].inspect().await }).await;
+}
+
+#[tokio::test]
+async fn long_lists_and_large_frames_of_an_unknown_sender_are_rejected_before_they_are_decoded() {
+    let cluster = Cluster::alone(&[]).await;
+    let mut connection = connect_to(&cluster.members[0].peer_url).await;
+    let wanted = Some(Wanted::Values(WantedValues { values: vec![WantedValue::default(); 2000] }));
+    let fetch = framed(&FetchRequest { wanted, ..FetchRequest::default() });
+    let frame = |bytes: Vec<u8>| framed(&Frame { frame: bytes.into(), urls: Vec::new() });
+    let first_part = [&b"dtpp"[..], &(1_u64 << 30).to_le_bytes(), &[0; 100]].concat();
+    for (method, request, reason) in [
+        ("Repair/Fetch", fetch, "more than 1024 fields"),
+        ("Peer/Messages", frame(vec![0; 8 << 20]), "peer frame of 8388608 bytes exceeds"),
+        ("Peer/Messages", frame(first_part), "peer frame of 1073741824 bytes exceeds"),
+    ] {
+        let end = connection.call(head(&format!("/detcd.peer.{method}")), request).await;
+        assert!(end.text().contains(reason), "{method}: {end:?}");
+    }
 }

@@ -4,7 +4,7 @@
 //! The connection also carries the pings, whose round-trip time would otherwise include the wait behind log entries.
 
 use super::probe::Prober;
-use super::{FRAMES_IN_FLIGHT, PeerService, QUEUE_MESSAGES, RETRY_MS};
+use super::{FRAMES_IN_FLIGHT, PeerService, QUEUE_MESSAGES, RETRY_MS, parts};
 use crate::peer::PeerInbox;
 use crate::peer::pb::control_client::ControlClient;
 use crate::peer::pb::control_server::Control;
@@ -119,7 +119,7 @@ impl Lane {
             while let Some(message) = self.messages.recv().await {
                 let frame = frame::encode(&message, inbox.cluster());
                 sent(frame.len());
-                if frames.send(Frame { frame: frame.into(), urls: take(&mut urls) }).await.is_err() {
+                if parts::send(&frames, frame, take(&mut urls)).await.is_err() {
                     return;
                 }
             }

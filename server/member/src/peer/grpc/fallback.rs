@@ -8,6 +8,7 @@
 //! therefore trusted, as its frames are, until the cluster records an incarnation: that ends the subscription of any other.
 
 use super::link::Link;
+use super::parts::{self, Parts};
 use super::{FRAME_BYTES_MAX, PeerService, QUEUE_MESSAGES, RETRY_MS, UNKNOWN_SUBSCRIBER, fallback_snapshots};
 use crate::config::has_started;
 use crate::peer::PeerInbox;
@@ -19,7 +20,7 @@ use crate::query::{Query, ask};
 use detcd_engine::frame;
 use detcd_engine::ids::{Incarnation, MemberId};
 use futures_util::StreamExt;
-use futures_util::stream::BoxStream;
+use futures_util::stream::{self, BoxStream};
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::transport::Channel;
@@ -54,10 +55,10 @@ impl Fallback for PeerService {
             return Err(Status::permission_denied(UNKNOWN_SUBSCRIBER));
         }
         let (metrics, label) = (inbox.metrics.clone(), from.to_string());
-        let frames = ReceiverStream::new(messages).map(move |message| {
+        let frames = ReceiverStream::new(messages).flat_map(move |message| {
             let frame = frame::encode(&message, cluster);
             metrics.sent(&label, frame.len());
-            Ok(Frame { frame: frame.into(), urls: Vec::new() })
+            stream::iter(parts::split(frame, Vec::new()).map(Ok))
         });
         Ok(Response::new(frames.take_until(async move { inbox.closed().await }).boxed()))
     }
@@ -79,7 +80,10 @@ pub(super) async fn receive(channel: Channel, inbox: &PeerInbox, link: &Link) ->
                 inbox.log_established(link.peer);
                 let mut frames = response.into_inner();
                 let deliver = async {
-                    while let Some(Frame { frame, .. }) = frames.message().await? {
+                    let mut parts = Parts::default();
+                    while let Some(message) = frames.message().await? {
+                        let admit = |start: &_, length| inbox.check_frame_length(start, length);
+                        let Some(Frame { frame, .. }) = parts.push(message, admit)? else { continue };
                         let length = frame.len();
                         let message =
                             inbox.decode(frame).map_err(|error| Status::data_loss(error.to_string()))?;

@@ -107,7 +107,11 @@ pub(super) fn fetch(channel: io::Result<Channel>, request: FetchRequest) -> Fetc
 }
 
 async fn call(channel: Channel, request: FetchRequest) -> io::Result<Fetched> {
-    let mut client = RepairClient::new(channel).max_decoding_message_size(FRAME_BYTES_MAX);
+    // A value can be as large as any member's `--max-request-bytes` has ever been.
+    let has_values =
+        matches!(request.wanted, Some(Wanted::Values(_) | Wanted::Entries(_) | Wanted::State(_)));
+    let bytes_max = if has_values { usize::MAX } else { FRAME_BYTES_MAX };
+    let mut client = RepairClient::new(channel).max_decoding_message_size(bytes_max);
     let responses = client.fetch(Request::new(request)).await.map_err(error)?.into_inner();
     let responses = stream::try_unfold(responses, |mut responses| async move {
         Ok(responses.message().await.map_err(error)?.map(|response| (response, responses)))

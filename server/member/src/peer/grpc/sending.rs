@@ -3,10 +3,9 @@
 use super::control::Lane;
 use super::link::{Link, cause};
 use super::probe::Prober;
-use super::{FRAMES_IN_FLIGHT, fallback};
+use super::{FRAMES_IN_FLIGHT, fallback, parts};
 use crate::clock::Clock;
 use crate::metrics::PeerMetrics;
-use crate::peer::pb::Frame;
 use crate::peer::pb::peer_client::PeerClient;
 use crate::peer::race::first_success;
 use detcd_engine::frame;
@@ -144,7 +143,7 @@ impl PeerStream {
             while let Some(message) = messages.recv().await {
                 let frame = frame::encode(&message, inbox.cluster());
                 let bytes = frame.len();
-                if frames.send(Frame { frame: frame.into(), urls: take(&mut urls) }).await.is_err() {
+                if parts::send(&frames, frame, take(&mut urls)).await.is_err() {
                     metrics.not_sent(label);
                     return;
                 }
@@ -187,8 +186,8 @@ pub(super) async fn tell_stranger(
         let forward = async {
             let mut urls = inbox.addresses.own();
             while let Some(message) = messages.recv().await {
-                let frame = frame::encode(&message, inbox.cluster()).into();
-                if frames.send(Frame { frame, urls: take(&mut urls) }).await.is_err() {
+                let frame = frame::encode(&message, inbox.cluster());
+                if parts::send(&frames, frame, take(&mut urls)).await.is_err() {
                     return;
                 }
             }
