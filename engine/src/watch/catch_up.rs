@@ -76,7 +76,7 @@ impl Hub {
             let watcher = self.watchers[slot.0 as usize].as_ref().expect("a lagging watcher exists");
             // Otherwise the revision is prepared again.
             if let Some((batch, parts)) = large.parts_for(watcher, &mut self.ready.batches) {
-                let unsent = self.send_parts(slot, batch, &parts, store);
+                let unsent = self.send_parts(slot, batch, &parts, large.revision);
                 self.place(slot, unsent.unwrap_or(large.revision + 1));
             }
         }

@@ -215,23 +215,26 @@ impl Hub {
             });
         }
         let mut shared = FanOut::new(window, store, self.fragment_bytes);
-        let mut stopped = Vec::new();
+        let (mut stopped, through) = (Vec::new(), window.last().map_or(0, RecordRef::mod_revision));
         for (slot, positions) in by_watcher(pairs) {
             let watcher = self.watchers[slot.0 as usize].as_mut().expect("a mapped slot is taken");
             let (prev_kv, fragment) = (watcher.prev_kv, watcher.fragment);
             let (batch, parts) = shared.batch(&positions, prev_kv, fragment, &mut self.ready.batches);
-            stopped.extend(self.send_parts(slot, batch, parts, store).map(|revision| (slot, revision)));
+            stopped.extend(self.send_parts(slot, batch, parts, through).map(|revision| (slot, revision)));
         }
         stopped
     }
 
     /// Sends a watcher parts of a batch. If its stream fills up, returns the first revision that was not sent.
+    ///
+    /// The watcher has no other events up to the revision `through`. A header never runs ahead of the events, because some
+    /// clients resume from it, or take a repeated one for a restart of the cluster.
     pub(super) fn send_parts(
         &mut self,
         slot: Slot,
         batch: usize,
         parts: &[Part],
-        store: &Store,
+        through: i64,
     ) -> Option<i64> {
         let watcher = self.watchers[slot.0 as usize].as_mut().expect("a mapped slot is taken");
         let stream = self.streams.get_mut(&watcher.stream).expect("a watcher's stream is open");
@@ -241,7 +244,10 @@ impl Hub {
                 probe!("stream_ran_full");
                 return Some(part.revision);
             }
-            let (id, revision) = (watcher.id, store.revision());
+            let is_last = parts.last() == Some(part);
+            let last_event = &self.ready.batches[batch].events[part.end - 1];
+            let (id, revision) =
+                (watcher.id, if is_last { through } else { last_event.record.mod_revision() });
             let events = EventRange { batch, first: part.first, end: part.end };
             let response = WatchResponse::Events { id, revision, events, fragment: part.fragment };
             stream.outstanding_bytes += part.bytes;

@@ -68,7 +68,7 @@ pub enum WatchResponse<E> {
     Events {
         /// Its id.
         id: WatchId,
-        /// The store's revision when they were sent; not below any of them.
+        /// Not below any of the events, and below every later revision that the watcher is sent.
         revision: i64,
         /// At least one.
         events: E,

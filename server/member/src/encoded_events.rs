@@ -23,6 +23,13 @@ impl EncodedEvents {
         EncodedEvents { batch: Arc::default(), first: 0, end: 0 }
     }
 
+    /// Removes the first `count` events and returns them.
+    pub(crate) fn split_to(&mut self, count: usize) -> EncodedEvents {
+        let first = self.first;
+        self.first += count;
+        EncodedEvents { batch: Arc::clone(&self.batch), first, end: self.first }
+    }
+
     /// Each event as an encoded `mvccpb.Event` (body only, no field tag).
     pub fn bodies(&self) -> &[Bytes] {
         &self.batch[self.first..self.end]

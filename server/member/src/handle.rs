@@ -10,7 +10,7 @@ pub(crate) use replacement::ReplaceError;
 
 pub use crate::query::QueueLengths;
 pub use watch_stream::WatchStream;
-pub(crate) use watch_stream::{SizedResponse, WatchCall};
+pub(crate) use watch_stream::{QueuedResponse, WatchCall};
 
 use crate::admission::{Admission, write_bytes};
 use crate::audit::Audited;

@@ -26,7 +26,7 @@ use crate::callers::Callers;
 use crate::clock::{Clock, Stopwatch};
 use crate::compaction_hashes::CompactionHashes;
 use crate::failure::MemberError;
-use crate::handle::{Flags, RequestCall, SizedResponse, WatchCall};
+use crate::handle::{Flags, QueuedResponse, RequestCall, WatchCall};
 use crate::logging::Logs;
 use crate::metrics::Metrics;
 use crate::peer::{Addresses, Delivered, Transport};
@@ -93,9 +93,11 @@ pub(crate) struct MainLoop {
     inboxes: Inboxes,
     outlets: Outlets,
     replies: Replies,
-    streams: BTreeMap<StreamId, mpsc::UnboundedSender<SizedResponse>>,
+    streams: BTreeMap<StreamId, mpsc::UnboundedSender<QueuedResponse>>,
     /// Received snapshots that wait for the engine's verdict.
     offered: Vec<TakenSnapshot>,
+    /// The store's revision after the previous turn.
+    dispatched_revision: i64,
     wake_at: Time,
     survey_at: Time,
 }
@@ -109,7 +111,18 @@ impl MainLoop {
         replies: Replies,
     ) -> MainLoop {
         let (streams, offered, now) = (BTreeMap::new(), Vec::new(), clock.now());
-        MainLoop { engine, clock, inboxes, outlets, replies, streams, offered, wake_at: now, survey_at: now }
+        MainLoop {
+            engine,
+            clock,
+            inboxes,
+            outlets,
+            replies,
+            streams,
+            offered,
+            dispatched_revision: 0,
+            wake_at: now,
+            survey_at: now,
+        }
     }
 
     /// Runs until the member stops. `first_output` is that of recovery.

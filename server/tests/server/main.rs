@@ -42,3 +42,4 @@ mod traces;
 mod users;
 mod volumes;
 mod wal_dir;
+mod watch_responses;

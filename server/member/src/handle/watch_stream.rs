@@ -16,14 +16,41 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use tokio::sync::{mpsc, watch};
 
-/// A response with the size that the engine counts, in bytes. That is 0 for large events until they are measured.
-pub(crate) type SizedResponse = (WatchResponse<QueuedEvents>, usize);
+/// A response in a stream's queue.
+#[derive(Debug)]
+pub(crate) struct QueuedResponse {
+    pub(crate) response: WatchResponse<QueuedEvents>,
+    /// As the engine counts it. That is 0 for large events until they are measured.
+    pub(crate) size_bytes: usize,
+    /// Set if each revision gets a response of its own: the revisions of a batch's events, and the position of the next event.
+    ///
+    /// etcd does that for a watcher that keeps up, and clients rely on it. The stream does it here, so that the main loop
+    /// queues one response per turn.
+    pub(crate) revisions: Option<(Arc<[i64]>, usize)>,
+}
+
+impl QueuedResponse {
+    /// Removes the first revision, unless it is the only one. The events must be ready.
+    fn split_first_revision(&mut self) -> Option<WatchResponse<QueuedEvents>> {
+        let (revisions, next) = self.revisions.as_mut()?;
+        let WatchResponse::Events { id, revision: last, events: QueuedEvents::Ready(events), .. } =
+            &mut self.response
+        else {
+            return None;
+        };
+        let revision = Some(revisions[*next]).filter(|revision| revision < last)?;
+        let count = revisions[*next..].partition_point(|later| *later == revision);
+        *next += count;
+        let events = QueuedEvents::Ready(events.split_to(count));
+        Some(WatchResponse::Events { id: *id, revision, events, fragment: false })
+    }
+}
 
 /// A watch stream's message to the main loop.
 #[derive(Debug)]
 pub(crate) enum WatchCall {
     /// The stream was opened.
-    Open { require_leader: bool, responses: mpsc::UnboundedSender<SizedResponse> },
+    Open { require_leader: bool, responses: mpsc::UnboundedSender<QueuedResponse> },
     /// It creates a watcher.
     Create { caller: Result<Caller, RequestError>, create: WatchCreate, is_application: bool },
     /// It was dropped, after asking for this many watchers.
@@ -38,9 +65,9 @@ pub struct WatchStream {
     id: StreamId,
     watches: mpsc::UnboundedSender<(StreamId, WatchCall)>,
     /// Bounded by the room that the engine gives a stream.
-    responses: mpsc::UnboundedReceiver<SizedResponse>,
+    responses: mpsc::UnboundedReceiver<QueuedResponse>,
     /// The next response, while its events are being loaded. Later responses wait behind it.
-    front: Option<SizedResponse>,
+    front: Option<QueuedResponse>,
     /// Received by the client, and not yet reported to the engine.
     drained_bytes: usize,
     creates: AtomicUsize,
@@ -77,7 +104,8 @@ impl WatchStream {
     /// response would cost more than the event.
     pub async fn recv(&mut self) -> Option<WatchResponse<EncodedEvents>> {
         self.prepare_front().await.ok()?;
-        if let Some((WatchResponse::Events { events: QueuedEvents::Ready(events), .. }, _)) = &mut self.front
+        if let Some(QueuedResponse { response, .. }) = &mut self.front
+            && let WatchResponse::Events { events: QueuedEvents::Ready(events), .. } = response
             && let Events::Large(large) = events
         {
             *events = Events::Encoded(unless_stopped(&self.watches, large.encode()).await.ok()?);
@@ -106,7 +134,8 @@ impl WatchStream {
         if self.front.is_none() {
             self.front = Some(self.responses.recv().await.ok_or(RequestError::Stopped)?);
         }
-        if let Some((WatchResponse::Events { events, .. }, size_bytes)) = &mut self.front
+        if let Some(QueuedResponse { response: WatchResponse::Events { events, .. }, size_bytes, .. }) =
+            &mut self.front
             && let QueuedEvents::Lazy { events: lazy, .. } = events
         {
             // A clone, so that this function can be cancelled and called again.
@@ -120,7 +149,12 @@ impl WatchStream {
     }
 
     fn take_front(&mut self) -> WatchResponse<Events> {
-        let (response, bytes) = self.front.take().expect("it was prepared");
+        let (response, bytes) = match self.front.as_mut().and_then(QueuedResponse::split_first_revision) {
+            Some(first) => (first, 0),
+            None => {
+                self.front.take().map(|front| (front.response, front.size_bytes)).expect("it was prepared")
+            }
+        };
         self.taken(&response, bytes);
         response.map_events(|events| match events {
             QueuedEvents::Ready(events) => events,
@@ -166,7 +200,9 @@ impl Drop for WatchStream {
     fn drop(&mut self) {
         self.call(WatchCall::Close { watchers: self.creates.load(Ordering::Relaxed) });
         self.responses.close();
-        while let Some((response, _)) = self.front.take().or_else(|| self.responses.try_recv().ok()) {
+        while let Some(QueuedResponse { response, .. }) =
+            self.front.take().or_else(|| self.responses.try_recv().ok())
+        {
             self.metrics.events_taken(event_count(&response), false);
         }
     }

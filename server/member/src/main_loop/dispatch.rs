@@ -5,9 +5,10 @@
 //! stopping, in which case that task has reported the cause.
 
 use super::MainLoop;
-use super::watch_output::WatchOutput;
+use super::watch_output::{NewRevisions, WatchOutput};
 use crate::background::log_task::LogJob;
 use crate::failure::MemberError;
+use crate::handle::QueuedResponse;
 use crate::query::Fate;
 use crate::reads::{LargeEvents, MaybeLoaded, event_count};
 use crate::replies::Answer;
@@ -154,8 +155,11 @@ impl MainLoop {
         self.replies.answer(id, answer);
     }
 
-    fn send_to_watchers(&self, effects: WatchEffects) {
-        let WatchEffects { batches, responses } = effects;
+    fn send_to_watchers(&mut self, effects: WatchEffects) {
+        let WatchEffects { batches, mut responses } = effects;
+        let earlier =
+            std::mem::replace(&mut self.dispatched_revision, self.engine.state().store().revision());
+        let mut new_revisions = NewRevisions::after(earlier, &batches);
         let share_bytes = self.outlets.store.read_memory.share_bytes(self.streams.len());
         let are_large: Vec<bool> =
             batches.iter().map(|batch| LargeEvents::is_large(batch, share_bytes)).collect();
@@ -164,7 +168,10 @@ impl MainLoop {
             WatchResponse::Events { events: EventRange { batch, .. }, .. } if are_large[*batch] => 0,
             _ => response.size_bytes(&batches),
         };
-        let sizes: Vec<usize> = responses.iter().map(|(_, response)| size_bytes(response)).collect();
+        let details: Vec<_> = responses
+            .iter_mut()
+            .map(|(_, response)| (size_bytes(response), new_revisions.separate(response)))
+            .collect();
         let (outlets, values, batches) =
             (&self.outlets, self.engine.state().values(), batches.into_iter().zip(are_large));
         let mut output = WatchOutput::new(
@@ -175,13 +182,13 @@ impl MainLoop {
             values,
             &outlets.readers,
         );
-        for ((stream, response), size_bytes) in responses.into_iter().zip(sizes) {
+        for ((stream, response), (size_bytes, revisions)) in responses.into_iter().zip(details) {
             // The `Close` of a dropped stream is already queued.
             let Some(responses) = self.streams.get(&stream) else { continue };
             let response = response.map_events(|events| output.events(events));
             let events = event_count(&response);
             outlets.metrics.requests.events_wait(events);
-            if responses.send((response, size_bytes)).is_err() {
+            if responses.send(QueuedResponse { response, size_bytes, revisions }).is_err() {
                 outlets.metrics.requests.events_taken(events, false);
             }
         }

@@ -11,7 +11,7 @@ use crate::storage::value_store::ValueStore;
 use bytes::Bytes;
 use detcd_engine::probe;
 use detcd_engine::storage::Values;
-use detcd_engine::watch::{EventBatch, EventRange};
+use detcd_engine::watch::{EventBatch, EventRange, WatchResponse};
 use futures_util::FutureExt;
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -99,5 +99,40 @@ impl<'a> WatchOutput<'a> {
             prepared.boxed().shared()
         });
         QueuedEvents::Lazy { count: end - first, events: lazy.clone() }
+    }
+}
+
+/// Finds the responses of watchers that keep up: those whose events were all applied in this turn.
+pub(super) struct NewRevisions<'a> {
+    earlier_revision: i64,
+    batches: &'a [EventBatch],
+    /// The revision of each event, by batch.
+    revisions: BTreeMap<usize, Arc<[i64]>>,
+}
+
+impl<'a> NewRevisions<'a> {
+    pub(super) fn after(earlier_revision: i64, batches: &'a [EventBatch]) -> NewRevisions<'a> {
+        NewRevisions { earlier_revision, batches, revisions: BTreeMap::new() }
+    }
+
+    /// Gives such a response the header of its last event, as etcd does, and returns `QueuedResponse::revisions`.
+    pub(super) fn separate(
+        &mut self,
+        response: &mut WatchResponse<EventRange>,
+    ) -> Option<(Arc<[i64]>, usize)> {
+        let WatchResponse::Events { revision, events: EventRange { batch, first, end }, .. } = response
+        else {
+            return None;
+        };
+        let events = &self.batches[*batch].events;
+        let [oldest, newest] = [*first, *end - 1].map(|at| events[at].record.mod_revision());
+        if oldest <= self.earlier_revision {
+            return None;
+        }
+        *revision = newest;
+        (oldest < newest).then(|| {
+            let all = || events.iter().map(|event| event.record.mod_revision()).collect();
+            (Arc::clone(self.revisions.entry(*batch).or_insert_with(all)), *first)
+        })
     }
 }

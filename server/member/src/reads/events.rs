@@ -24,6 +24,22 @@ pub(crate) enum Events {
     Large(LargeEvents),
 }
 
+impl Events {
+    /// Removes the first `count` events and returns them.
+    pub(crate) fn split_to(&mut self, count: usize) -> Events {
+        match self {
+            Events::Encoded(events) => Events::Encoded(events.split_to(count)),
+            Events::Large(rest) => {
+                let range = rest.range.start..rest.range.start + count;
+                let first = LargeEvents::measure(Arc::clone(&rest.batch), range, rest.source.clone());
+                rest.range.start += count;
+                rest.encoded_bytes -= first.encoded_bytes;
+                Events::Large(first)
+            }
+        }
+    }
+}
+
 /// Events that are prepared when a stream first polls them.
 pub(crate) type LazyEvents = Shared<BoxFuture<'static, Result<Events, ReadError>>>;
 
@@ -51,7 +67,7 @@ pub(crate) struct LargeEvents {
     range: Range<usize>,
     pub(super) source: Source,
     pub(super) encoded_bytes: usize,
-    /// What the engine counts for the response.
+    /// What the engine counts for the response. `split_to` does not lower it.
     pub(crate) size_bytes: usize,
 }
 

@@ -1,6 +1,6 @@
 //! Sends a frame that exceeds `FRAME_BYTES_MAX` in parts, so that `--max-request-bytes` alone limits a write.
 //!
-//! Each part is a `Frame` message of its own (docs/data-format.md#peer-frames):
+//! Each part is a `Frame` message of its own (docs/data-format.md#peer-frame):
 //!
 //! ```text
 //!   magic  length of the whole frame  bytes ...
