@@ -83,7 +83,7 @@ impl Engine {
             }
             Request::Put(put) => state.authorize_put(caller, put),
             Request::DeleteRange(delete) => state.authorize_delete(caller, delete),
-            Request::LeaseGrant(_) => state.authorize_somebody(caller),
+            Request::LeaseGrant(_) => state.authorize_grant(caller),
             Request::LeaseRevoke(id) => state.authorize_renewal(caller, *id),
             Request::LeaseLeases => state.authorize_lease_list(caller),
             Request::Compact(_) => state.authorize_administrator(caller),

@@ -106,9 +106,17 @@ impl State {
         self.leases.iter().try_for_each(|lease| self.authorize_lease_read(caller, lease.id))
     }
 
-    /// What every user may: to see members and alarms.
-    pub(crate) fn authorize_somebody(&self, caller: &Caller) -> Decision {
+    pub(crate) fn authorize_grant(&self, caller: &Caller) -> Decision {
         self.auth.decide(caller, Asked::BeSomebody)
+    }
+
+    /// Reading the status, the members and the alarms takes only valid credentials, as in etcd. Probes and backup tools use
+    /// certificates whose name is no user.
+    pub(crate) fn authorize_somebody(&self, caller: &Caller) -> Decision {
+        match caller {
+            Caller::User(_) => Ok(()),
+            Caller::Anonymous | Caller::Member => self.auth.decide(caller, Asked::BeSomebody),
+        }
     }
 
     /// What only administrators may.

@@ -208,6 +208,21 @@ async fn a_certificate_names_the_user_unless_a_call_comes_with_a_token() {
     for request in [tonic::Request::new(put("a", "3")), signed(name, "root")] {
         assert_eq!(by_mallory.put(request).await.unwrap_err().message(), "etcdserver: permission denied");
     }
+    // The name is no user. As in etcd, it may still read the status, the members and the alarms.
+    for (channel, is_served) in
+        [(site.channel(&url, Some(&mallory)).await, true), (cluster.members[0].channel(), false)]
+    {
+        let mut maintenance = pb::maintenance_client::MaintenanceClient::new(channel.clone());
+        let mut members = pb::cluster_client::ClusterClient::new(channel);
+        let served = [
+            maintenance.status(pb::StatusRequest {}).await.is_ok(),
+            maintenance.alarm(pb::AlarmRequest::default()).await.is_ok(),
+            members.member_list(pb::MemberListRequest { linearizable: true }).await.is_ok(),
+            members.member_list(pb::MemberListRequest { linearizable: false }).await.is_ok(),
+        ];
+        assert_eq!(served, [is_served; 4]);
+        assert!(maintenance.defragment(pb::DefragmentRequest {}).await.is_err());
+    }
     let refused = cluster.members[0].kv().put(signed(name, "root")).await.unwrap_err();
     assert_eq!(refused.message(), "etcdserver: user name is empty", "without TLS there is no certificate");
 }
