@@ -1,14 +1,18 @@
 //! Serves an HTTP/1.1 connection with hyper: sequential requests, the last of which may upgrade it to a WebSocket.
 
+mod shared_body;
+
 use crate::acceptor::linger::Linger;
 use crate::http::Site;
 use detcd_net::stream::Stream;
 use detcd_telemetry::audit_log;
-use http::{Request, Response, StatusCode};
+use http::header::CONNECTION;
+use http::{HeaderValue, Request, Response, StatusCode};
 use hyper::body::Incoming;
 use hyper::server::conn::http1;
 use hyper::service::service_fn;
 use hyper_util::rt::{TokioIo, TokioTimer};
+use shared_body::SharedBody;
 use std::convert::Infallible;
 use std::future::Future;
 use std::net::SocketAddr;
@@ -40,14 +44,17 @@ pub(crate) async fn serve(
             let upgrade = hyper::upgrade::on(&mut request);
             request.extensions_mut().insert(remote);
             let (parts, body) = request.into_parts();
-            let response: Response<Body> = audit_log::audited(
+            let body = SharedBody::new(body);
+            let mut response: Response<Body> = audit_log::audited(
                 audited.as_ref(),
                 parts.uri.path(),
-                http.answer(&parts, Body::new(body), is_tls),
+                http.answer(&parts, Body::new(body.clone()), is_tls),
             )
             .await;
             if response.status() == StatusCode::SWITCHING_PROTOCOLS {
                 *upgraded.lock().expect("no panic while it is held") = Some((parts, upgrade));
+            } else if !body.discard_rest().await {
+                response.headers_mut().insert(CONNECTION, HeaderValue::from_static("close"));
             }
             Ok::<_, Infallible>(response)
         }

@@ -54,6 +54,23 @@ async fn who_says_more_than_is_listened_to_reads_the_answer() {
 }
 
 #[tokio::test]
+async fn a_connection_survives_a_body_whose_end_arrives_late() {
+    let cluster = Cluster::alone(&[]).await;
+    let mut stream = TcpStream::connect(address(&cluster.members[0].client_url)).await.unwrap();
+    stream.set_nodelay(true).unwrap();
+    for path in ["/v3/kv/put", "/v3/maintenance/status", "/nowhere", "/health"] {
+        let head = format!("POST {path} HTTP/1.1\r\nHost: localhost\r\nTransfer-Encoding: chunked\r\n\r\n");
+        for piece in [&format!("{head}e\r\n{{\"key\":\"YQ==\"}}\r\n"), "1\r\n\n\r\n", "0\r\n\r\n"] {
+            stream.write_all(piece.as_bytes()).await.unwrap();
+            tokio::time::sleep(std::time::Duration::from_millis(20)).await;
+        }
+    }
+    let rest = say(stream, &get("/livez")).await;
+    let statuses = Vec::from_iter(rest.body.split("HTTP/1.1 ").skip(1).map(|response| &response[..3]));
+    assert_eq!((rest.status, statuses), (200, vec!["200", "404", "405", "200"]), "{rest:?}");
+}
+
+#[tokio::test]
 async fn probes_are_answered_as_etcd_answers_them() {
     let cluster = Cluster::alone(&[]).await;
     let member = &cluster.members[0];
