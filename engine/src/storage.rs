@@ -106,7 +106,7 @@ pub struct Limits {
     pub pending_value_bytes: u64,
     /// The large values in responses that wait for their clients.
     pub held_response_bytes: u64,
-    /// The compacted versions that a stalled client may keep in memory.
+    /// The compacted versions that a stalled client may keep in memory even if the index is full.
     pub stalled_reader_bytes: u64,
 }
 
@@ -133,6 +133,11 @@ impl Limits {
             held_response_bytes: sixteenth_bytes,
             stalled_reader_bytes: sixteenth_bytes,
         }
+    }
+
+    /// The compacted versions that a stalled client may keep in memory beside an index of this size.
+    pub fn pinnable_bytes(&self, index_bytes: u64) -> u64 {
+        self.index_peak_bytes.saturating_sub(index_bytes).max(self.stalled_reader_bytes)
     }
 }
 

@@ -220,8 +220,8 @@ impl MainLoop {
         self.outlets.store.survey(now, self.engine.status().leader.is_some(), metrics);
         let (state, limits) = (self.engine.state(), self.outlets.store.limits());
         metrics.index_bytes.set(index_bytes(state, &limits).cast_signed());
-        let revoked =
-            self.outlets.store.stalls.survey(now, full_index_bytes(state), limits.stalled_reader_bytes);
+        let live_bytes = full_index_bytes(state);
+        let revoked = self.outlets.store.stalls.survey(now, live_bytes, limits.pinnable_bytes(live_bytes));
         if !revoked.is_empty() {
             tracing::warn!(
                 streams = revoked.len(),

@@ -47,7 +47,7 @@ async fn start_with_switches(size: usize) -> Cluster {
     cluster
 }
 
-async fn http_get(member: &Process, path: &str) -> String {
+pub(crate) async fn http_get(member: &Process, path: &str) -> String {
     let mut stream = tokio::net::TcpStream::connect(&member.client_url["http://".len()..]).await.unwrap();
     stream.write_all(format!("GET {path} HTTP/1.0\r\n\r\n").as_bytes()).await.unwrap();
     let mut response = String::new();

@@ -189,7 +189,8 @@ async fn txns_deletes_and_watches_return_more_than_the_request_limit() {
 async fn a_watcher_that_does_not_read_cannot_keep_compacted_keys_in_memory() {
     let cluster = Cluster::alone(&[BUDGET]).await;
     let member = &cluster.members[0];
-    for number in 0..10 {
+    // With their tombstones, these exceed the 32 MiB that the index may take.
+    for number in 0..18 {
         member.kv().put(put([&b"k"[..], &vec![number; MIB as usize]].concat(), "")).await.unwrap();
     }
     let mut stalled = watch(member, 0, false).await;
@@ -200,6 +201,34 @@ async fn a_watcher_that_does_not_read_cannot_keep_compacted_keys_in_memory() {
     member.kv().compact(pb::CompactionRequest { revision, physical: true }).await.unwrap();
     member.has_logged("ending responses that their clients do not read").await;
     stalled.message().await.unwrap_err();
+}
+
+#[tokio::test]
+async fn a_backup_that_pauses_across_a_compaction_completes_while_there_is_room() {
+    let cluster = filled(100).await;
+    let (member, mut kv) = (&cluster.members[0], cluster.members[0].kv());
+    for number in 0..6 {
+        kv.put(put([&b"k"[..], &vec![number; MIB as usize]].concat(), "")).await.unwrap();
+    }
+    let mut maintenance = pb::maintenance_client::MaintenanceClient::new(member.channel());
+    let mut backup = maintenance.snapshot(pb::SnapshotRequest {}).await.unwrap().into_inner();
+    let mut left_bytes = backup.message().await.unwrap().unwrap().remaining_bytes;
+    kv.delete_range(pb::DeleteRangeRequest { key: "k".into(), range_end: "l".into(), prev_kv: false })
+        .await
+        .unwrap();
+    let revision = kv.put(put("last", "")).await.unwrap().into_inner().header.unwrap().revision;
+    kv.compact(pb::CompactionRequest { revision, physical: true }).await.unwrap();
+    eventually("the backup to pin the old files", || async {
+        let metrics = crate::half_broken::http_get(member, "/metrics").await;
+        (!metrics.contains("\ndetcd_pinned_file_bytes 0\n")).then_some(())
+    })
+    .await;
+    // A stream counts as stalled after 5 s.
+    tokio::time::sleep(std::time::Duration::from_secs(7)).await;
+    while let Some(response) = backup.message().await.unwrap() {
+        left_bytes = response.remaining_bytes;
+    }
+    assert_eq!(left_bytes, 0);
 }
 
 #[tokio::test]

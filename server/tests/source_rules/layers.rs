@@ -106,7 +106,7 @@ const SERVER: &[Layer] = &[
     ("recipes", "wire handle"),
     (
         "grpc",
-        "clock pb metrics timeline readers key_scan activity replies encoded_events callers wire reads peer handle doctor log_in recipes",
+        "clock pb metrics timeline readers key_scan activity storage replies encoded_events callers wire reads peer handle doctor log_in recipes",
     ),
     ("logging", "clock line_limit metrics disk peer"),
     (

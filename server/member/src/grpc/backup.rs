@@ -8,6 +8,7 @@ use crate::handle::MemberHandle;
 use crate::metrics::HeldView;
 use crate::pb;
 use crate::reads::{Purpose, ReadError, Source};
+use crate::storage::value_store::OpenBackup;
 use bytes::{Bytes, BytesMut};
 use detcd_engine::etcd_file::Export;
 use detcd_engine::request::RequestError;
@@ -40,7 +41,7 @@ pub struct Backup {
 struct Rest {
     export: Export,
     source: Source,
-    _held: HeldView,
+    _held: (HeldView, OpenBackup),
     /// Of the file.
     version: String,
     sha256: Sha256,
@@ -56,7 +57,7 @@ impl Backup {
     /// # Errors
     /// The member has stopped, or its memory is damaged.
     pub async fn begin(member: MemberHandle) -> Result<Backup, RequestError> {
-        let held = member.metrics().views.hold();
+        let held = (member.metrics().views.hold(), member.store.open_backup());
         let state = member.state().await?;
         let (source, export) = (Source::new(&member.store, state.store().values()), Export::new(state));
         let (left_bytes, export) = member.elsewhere_in_pieces(export, Export::measure).await?;

@@ -31,6 +31,7 @@ use detcd_engine::time::Time;
 use quick_cache::Weighter;
 use quick_cache::unsync::Cache;
 use read_memory::ReadMemory;
+pub(crate) use registry::OpenBackup;
 use registry::Registry;
 use reserve::Reserve;
 use resume::Resumable;
@@ -205,6 +206,10 @@ impl ValueStore {
         let growth_bytes =
             charged_bytes(state).saturating_sub(self.checkpointed_bytes.load(Ordering::Relaxed));
         growth_bytes.min(state.store().values().buffered_bytes())
+    }
+
+    pub(crate) fn open_backup(&self) -> OpenBackup {
+        lock(&self.registry).backups.clone()
     }
 
     /// Enforces the limit on pinned files, and updates the gauges. Called about twice a second.

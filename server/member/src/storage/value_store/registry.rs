@@ -9,7 +9,7 @@ use detcd_engine::probe;
 use detcd_engine::storage::{FileId, Values};
 use detcd_engine::time::Time;
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::Weak;
+use std::sync::{Arc, Weak};
 
 /// A view that has read no value for this long is stalled.
 const STALLED_MS: u64 = 5000;
@@ -42,7 +42,12 @@ pub(super) struct Registry {
     peak_bytes: u64,
     /// Since when the pinned files have exceeded their limit.
     excess_since: Option<Time>,
+    pub(super) backups: OpenBackup,
 }
+
+/// Counts as a backup in progress until it is dropped.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct OpenBackup(Arc<()>);
 
 impl Registry {
     /// Of the files that a start finds.
@@ -114,13 +119,19 @@ impl Registry {
 
     /// Revokes pins, oldest first, and returns how many. Stalled views may pin two write buffers or a quarter of the
     /// data. Views that are being read may pin twice the data, so that a slow backup completes. On a full disk neither may.
+    ///
+    /// A slow backup can look stalled for minutes, while its client reads what it has buffered. So while a backup is open, the
+    /// larger limit applies to all views.
     pub(super) fn revoke_excess(&mut self, now: Time, buffer_bytes: u64, is_disk_full: bool) -> u64 {
         let mut pinned_bytes = self.pinned_bytes();
         let stalled_bytes_max = (2 * buffer_bytes).max(self.current_bytes / 4);
+        let read_bytes_max = stalled_bytes_max.max(2 * self.peak_bytes);
         let limits = if is_disk_full {
             [0, 0]
+        } else if Arc::strong_count(&self.backups.0) > 1 {
+            [read_bytes_max; 2]
         } else {
-            [stalled_bytes_max, stalled_bytes_max.max(2 * self.peak_bytes)]
+            [stalled_bytes_max, read_bytes_max]
         };
         if pinned_bytes == 0 {
             self.peak_bytes = self.current_bytes;

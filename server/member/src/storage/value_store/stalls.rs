@@ -1,4 +1,4 @@
-//! Ends the streams whose clients have stopped reading, once they may hold much memory that a compaction has freed.
+//! Ends the streams whose clients have stopped reading, once the memory that they may hold after a compaction is needed.
 //!
 //! A response that waits for its client keeps its versions alive. That costs nothing while they are in the index too, so
 //! the measure is how far the index has shrunk since the client last read.
