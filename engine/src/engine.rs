@@ -30,6 +30,7 @@ mod membership;
 mod peers;
 mod pending;
 mod proposals;
+mod queries;
 mod raft_output;
 mod reads;
 mod releases;

@@ -34,20 +34,6 @@ impl Engine {
         if is_full { Err(RequestError::TooManyRequests) } else { Ok(()) }
     }
 
-    /// `command` is encoded for the log. One that etcd would accept at the same limit is accepted.
-    pub(super) fn admit_size(&self, command: &Bytes) -> Result<(), RequestError> {
-        let max_bytes = self.config.request_bytes_max;
-        let fits_in_etcd = || {
-            command.len() - max_bytes <= LAYOUT_OVERHEAD_MAX_BYTES
-                && decode(command.clone())
-                    .ok()
-                    .as_ref()
-                    .and_then(etcd_size)
-                    .is_some_and(|bytes| bytes <= max_bytes)
-        };
-        if command.len() <= max_bytes || fits_in_etcd() { Ok(()) } else { Err(RequestError::RequestTooLarge) }
-    }
-
     /// Limits the stored values that this member's pending writes copy or compare. Such a write is small in the log, and
     /// every member would run out of memory applying it, again at each start.
     pub(super) fn admit_value_reads(&mut self, number: u64, size_bytes: u64) -> Result<(), RequestError> {
@@ -143,6 +129,19 @@ impl Engine {
             }
         }
     }
+}
+
+/// `command` is encoded for the log. One that etcd would accept at the same `--max-request-bytes` is accepted.
+pub(super) fn admit_size(command: &Bytes, max_bytes: usize) -> Result<(), RequestError> {
+    let fits_in_etcd = || {
+        command.len() - max_bytes <= LAYOUT_OVERHEAD_MAX_BYTES
+            && decode(command.clone())
+                .ok()
+                .as_ref()
+                .and_then(etcd_size)
+                .is_some_and(|bytes| bytes <= max_bytes)
+    };
+    if command.len() <= max_bytes || fits_in_etcd() { Ok(()) } else { Err(RequestError::RequestTooLarge) }
 }
 
 /// Estimates the bytes that a command adds. Releases may differ in this, so apply uses `grows` instead.

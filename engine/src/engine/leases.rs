@@ -1,8 +1,8 @@
 //! The leader's work on leases: keepalives, remaining times, expiry (the rules are told in `crate::lease`).
 
-use super::Engine;
 use super::pending::{WaitsFor, lease_of};
 use super::reads::{Asker, WaitingRead};
+use super::{Engine, queries};
 use crate::command::Command;
 use crate::ids::{Grant, RequestId};
 use crate::lease::Lease;
@@ -42,7 +42,7 @@ impl Engine {
         if !self.leadership.committed_in_term {
             return self.tell_about_lease(asker, Err(RequestError::NotLeader));
         }
-        if let Err(refusal) = self.authorize_lease_request(caller, request) {
+        if let Err(refusal) = queries::authorize_lease(&self.state, caller, request) {
             return self.tell_about_lease(asker, Err(refusal));
         }
         match request {

@@ -9,6 +9,7 @@
 
 use super::Engine;
 use super::pending::WaitsFor;
+use super::replacement::replaced_by;
 use crate::cluster::{Rejection, Role};
 use crate::command::{self, Command, EntryBuilder, LeaderRefusal, Proposal};
 use crate::ids::{MemberId, RequestId};
@@ -105,7 +106,7 @@ impl Engine {
         let Command::Membership(change, rules) = command else {
             unreachable!("{command:?} waits among changes of members")
         };
-        if let Some(old) = self.replaced_by(change) {
+        if let Some(old) = replaced_by(&self.state, change) {
             // An operator may have removed the old member since the request was made, and then it stays out.
             let has_place = [old, change.member()].iter().any(|id| self.state.members().contains_key(id));
             return match has_place {

@@ -2,6 +2,7 @@
 
 use super::Engine;
 use super::reads::{Asker, WaitingRead};
+use super::releases::check_entries;
 use crate::command::{self, Command, Proposal};
 use crate::effects::{LogLost, SnapshotVerdict};
 use crate::ids::{CommandId, Incarnation, MemberId};
@@ -86,7 +87,8 @@ impl Engine {
         if let Err(reason) = self.check_history(from, &message) {
             return self.refuse(from, reason);
         }
-        if let Err(too_new) = self.check_readable(&message.entries) {
+        if let Err(too_new) = check_entries(&message.entries, self.config.release) {
+            probe!("entry_of_a_later_release_refused");
             if message.index <= self.raft.last_index() {
                 return self.refuse(from, too_new.to_string());
             }

@@ -4,6 +4,7 @@
 //! beyond what the disk and the links carry, both would take the place of those that are waited for.
 
 use super::Engine;
+use super::admission::admit_size;
 use super::pending::WaitsFor;
 use crate::command::{Caller, Command, Encoded, EntryBuilder, Proposal, encode};
 use crate::ids::{CommandId, MemberId, RequestId};
@@ -151,8 +152,8 @@ impl Engine {
         let number = self.proposals.next_number();
         let read_bytes = self.state.read_bytes(&caller, &command);
         let command = self.encode_own(number, caller, command);
-        if let Err(refusal) =
-            self.admit_size(&command.bytes).and_then(|()| self.admit_value_reads(number, read_bytes))
+        if let Err(refusal) = admit_size(&command.bytes, self.config.request_bytes_max)
+            .and_then(|()| self.admit_value_reads(number, read_bytes))
         {
             return self.push_reply(id, Err(refusal));
         }

@@ -8,7 +8,7 @@
 //! A follower's request carries its term. If that is the leader's term and the two are a quorum, the leader responds
 //! without a round: both were still in that term after the read began, so no later leader had been elected before it.
 
-use super::Engine;
+use super::{Engine, queries};
 use crate::cluster::TWO_HISTORIES;
 use crate::effects::ReadQuery;
 use crate::ids::{LeaseId, MemberId, RequestId};
@@ -340,7 +340,7 @@ impl Engine {
         match read {
             WaitingRead::Query(id, query) => {
                 let Some(caller) = self.pending.reader(id) else { return };
-                match self.authorize_query(&caller, &query) {
+                match queries::authorize_read(&self.state, &caller, &query) {
                     Ok(()) if self.state.alarms.contains(&TWO_HISTORIES) => {
                         self.reply(id, Err(RequestError::Corrupt))
                     }
@@ -355,20 +355,18 @@ impl Engine {
                 });
             }
             WaitingRead::Members(id) => {
-                self.answer_reader(id, |engine, caller| {
-                    engine.state.authorize_somebody(caller).map(|()| engine.member_list())
-                });
+                self.answer_reader(id, |engine, caller| queries::member_list(&engine.state, caller));
             }
             WaitingRead::Alarms(id, kind) => {
-                self.answer_reader(id, |engine, caller| {
-                    engine.state.authorize_somebody(caller).map(|()| engine.alarm_list(kind))
-                });
+                self.answer_reader(id, |engine, caller| queries::alarm_list(&engine.state, caller, kind));
             }
             WaitingRead::Downgrade(id, to) => {
-                self.answer_reader(id, |engine, caller| engine.validate_downgrade(caller, to));
+                self.answer_reader(id, |engine, caller| {
+                    queries::validate_downgrade(&engine.state, caller, to)
+                });
             }
             WaitingRead::Auth(id, read) => {
-                self.answer_reader(id, |engine, caller| engine.read_auth(caller, &read));
+                self.answer_reader(id, |engine, caller| queries::read_auth(&engine.state, caller, &read));
             }
             WaitingRead::Lease(asker, caller, request) => self.answer_about_lease(asker, &caller, request),
             WaitingRead::UnknownSender(from) => self.check_unknown_sender(from),

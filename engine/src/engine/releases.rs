@@ -7,7 +7,6 @@ use crate::engine::Recovered;
 use crate::ids::MemberId;
 use crate::raft::LogEntry;
 use crate::release::{Release, TooNew};
-use crate::request::{Caller, RequestError, Response};
 use crate::state::State;
 
 impl Recovered {
@@ -46,13 +45,7 @@ impl Engine {
         }
     }
 
-    /// Entries of another member's that this one could not apply do not come into its log.
-    pub(super) fn check_readable(&self, entries: &[LogEntry]) -> Result<(), TooNew> {
-        probe!("entry_of_a_later_release_refused", check_entries(entries, self.config.release).is_err());
-        check_entries(entries, self.config.release)
-    }
-
-    /// As for entries, of a whole state.
+    /// A received state that this release cannot read must not be installed.
     pub(super) fn check_readable_state(&self, state: &State) -> Result<(), TooNew> {
         state.check_version(self.config.member, self.config.release)
     }
@@ -60,12 +53,6 @@ impl Engine {
     /// The others have come to a release beyond this one: what they write next cannot be read here.
     pub(super) fn note_newer_cluster(&mut self) {
         self.effects.too_new = self.state.check_version(self.config.member, self.config.release).err();
-    }
-
-    pub(super) fn validate_downgrade(&self, caller: &Caller, to: Release) -> Result<Response, RequestError> {
-        self.state.authorize_administrator(caller)?;
-        self.state.admits_downgrade(to)?;
-        Ok(Response::Downgrade(self.state.cluster_version()))
     }
 }
 
@@ -111,8 +98,5 @@ mod tests {
         let engine = Engine::recover(config, recovered(Release::THIS), 1, Time::ZERO);
         assert_eq!(engine.check_readable_state(&recovered(Release::THIS).state), Ok(()));
         assert_eq!(engine.check_readable_state(&recovered(later).state), refused);
-        let entry =
-            LogEntry { term: 1, index: 9, kind: EntryKind::default(), data: vec![FORMAT_MAX + 1].into() };
-        assert!(engine.check_readable(&[entry]).is_err());
     }
 }

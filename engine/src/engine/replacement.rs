@@ -6,20 +6,21 @@ use crate::command::Command;
 use crate::ids::MemberId;
 use crate::membership::{ChangeRules, MembershipChange};
 use crate::replacement::Replacement;
+use crate::state::State;
 
 /// The new member takes an existing place, so `--max-learners` does not apply.
 const RULES: ChangeRules = ChangeRules { is_strict: true, learners_max: u32::MAX };
 
-impl Engine {
-    /// The member whose replacement this change begins.
-    pub(super) fn replaced_by(&self, change: &MembershipChange) -> Option<MemberId> {
-        let MembershipChange::Add { id, is_learner: true, .. } = change else { return None };
-        Some(self.state.replacements().of_new(*id)?.old)
-    }
+/// The member whose replacement this change begins.
+pub(super) fn replaced_by(state: &State, change: &MembershipChange) -> Option<MemberId> {
+    let MembershipChange::Add { id, is_learner: true, .. } = change else { return None };
+    Some(state.replacements().of_new(*id)?.old)
+}
 
+impl Engine {
     /// The rules of a client's change.
     pub(super) fn admit_change(&self, change: &MembershipChange) -> Result<ChangeRules, Rejection> {
-        match self.replaced_by(change) {
+        match replaced_by(&self.state, change) {
             Some(_) if self.cluster.leader_supports_replacement(&self.raft) => Ok(RULES),
             Some(old) => Err(Rejection::OldLeader(old)),
             None => self.admit_witness(change).map(|()| self.config.change_rules),

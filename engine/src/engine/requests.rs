@@ -2,12 +2,12 @@
 
 use super::pending::WaitsFor;
 use super::reads::WaitingRead;
-use super::{Engine, auth};
+use super::{Engine, auth, queries};
 use crate::command::{Command, DowngradeStep};
 use crate::effects::{Read, ReadQuery};
 use crate::ids::RequestId;
 use crate::peer_message::LeaseRequest;
-use crate::request::{AlarmKind, AlarmRequest, Caller, DowngradeRequest, Request, RequestError, Response};
+use crate::request::{AlarmRequest, Caller, DowngradeRequest, Request, RequestError};
 use crate::txn;
 
 impl Engine {
@@ -35,11 +35,11 @@ impl Engine {
                 self.read_now(id, &caller, ReadQuery::Txn(txn));
             }
             Request::MemberList { linearizable: false } => {
-                let members = self.state.authorize_somebody(&caller).map(|()| self.member_list());
+                let members = queries::member_list(&self.state, &caller);
                 self.push_reply(id, members);
             }
             Request::Auth(request) if auth::is_answered_here(&request) => {
-                let answer = self.answer_auth(&caller, &request);
+                let answer = queries::answer_auth(&self.state, &caller, &request);
                 self.push_reply(id, answer);
             }
             request => match self.admit_waiting() {
@@ -113,7 +113,7 @@ impl Engine {
 
     /// A read of the state as it is here.
     fn read_now(&mut self, id: RequestId, caller: &Caller, query: ReadQuery) {
-        if let Err(refusal) = self.authorize_query(caller, &query) {
+        if let Err(refusal) = queries::authorize_read(&self.state, caller, &query) {
             return self.push_reply(id, Err(refusal));
         }
         self.hand_out(id, query);
@@ -129,14 +129,5 @@ impl Engine {
     pub(super) fn read(&mut self, id: RequestId, caller: Caller, waiting: WaitingRead) {
         self.wait_for(id, WaitsFor::Read(caller));
         self.reads.push(waiting);
-    }
-
-    pub(super) fn member_list(&self) -> Response {
-        Response::MemberList(self.state.members().values().cloned().collect())
-    }
-
-    pub(super) fn alarm_list(&self, kind: Option<AlarmKind>) -> Response {
-        let alarms = self.state.alarms.iter().filter(|alarm| kind.is_none_or(|kind| alarm.kind == kind));
-        Response::Alarm(alarms.copied().collect())
     }
 }

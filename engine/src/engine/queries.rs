@@ -1,0 +1,64 @@
+//! The requests that only read the state, and their authorization. The engine decides when the state is recent enough.
+
+use crate::effects::ReadQuery;
+use crate::peer_message::LeaseRequest;
+use crate::release::Release;
+use crate::request::{AlarmKind, AuthRead, AuthRequest, AuthResponse, Caller, RequestError, Response};
+use crate::state::State;
+
+type Answer = Result<Response, RequestError>;
+
+pub(super) fn member_list(state: &State, caller: &Caller) -> Answer {
+    state.authorize_somebody(caller)?;
+    Ok(Response::MemberList(state.members().values().cloned().collect()))
+}
+
+pub(super) fn alarm_list(state: &State, caller: &Caller, kind: Option<AlarmKind>) -> Answer {
+    state.authorize_somebody(caller)?;
+    let alarms = state.alarms.iter().filter(|alarm| kind.is_none_or(|kind| alarm.kind == kind));
+    Ok(Response::Alarm(alarms.copied().collect()))
+}
+
+pub(super) fn validate_downgrade(state: &State, caller: &Caller, to: Release) -> Answer {
+    state.authorize_administrator(caller)?;
+    state.admits_downgrade(to)?;
+    Ok(Response::Downgrade(state.cluster_version()))
+}
+
+/// For the requests that `auth::is_answered_here` selects.
+pub(super) fn answer_auth(state: &State, caller: &Caller, request: &AuthRequest) -> Answer {
+    let answer = match request {
+        AuthRequest::PasswordOf(name) => state.auth().password_of(name).map(AuthResponse::Password),
+        AuthRequest::MayAdminister => state.authorize_administrator(caller).map(|()| AuthResponse::Done),
+        AuthRequest::IsSomebody => state.authorize_somebody(caller).map(|()| AuthResponse::Done),
+        AuthRequest::Change(_) | AuthRequest::Authenticate(_) | AuthRequest::Read(_) => {
+            unreachable!("{request:?} is answered once it is confirmed or applied")
+        }
+    };
+    answer.map(Response::Auth)
+}
+
+pub(super) fn read_auth(state: &State, caller: &Caller, read: &AuthRead) -> Answer {
+    state.authorize_auth_read(caller, read)?;
+    state.auth().read(read).map(Response::Auth)
+}
+
+pub(super) fn authorize_read(state: &State, caller: &Caller, query: &ReadQuery) -> Result<(), RequestError> {
+    match query {
+        ReadQuery::Range(range) => state.authorize_range(caller, range),
+        ReadQuery::Txn(txn) => state.authorize_txn(caller, txn),
+        // Apply has authorized the transaction that these ranges belong to.
+        ReadQuery::Rest(_) => Ok(()),
+    }
+}
+
+pub(super) fn authorize_lease(
+    state: &State,
+    caller: &Caller,
+    request: LeaseRequest,
+) -> Result<(), RequestError> {
+    match request {
+        LeaseRequest::KeepAlive(lease) => state.authorize_renewal(caller, lease),
+        LeaseRequest::TimeToLive(asked) => state.authorize_time_to_live(caller, asked.id, asked.keys),
+    }
+}
