@@ -3,7 +3,6 @@
 //! They depend on flags, which differ between members, so they cannot run at apply. `state::apply` has the replicated checks.
 
 use super::Engine;
-use super::proposals::Proposals;
 use crate::command::{Command, Proposal, decode, etcd_size};
 use crate::request::{Alarm, AlarmKind, LeaseGrantRequest, LeaseId, PutValue, RequestError, Txn, TxnOp};
 use crate::state::grows;
@@ -44,7 +43,8 @@ impl Engine {
         if size_bytes > limit_bytes {
             return Err(RequestError::RequestTooLarge);
         }
-        let Proposals { value_reads, value_read_bytes, .. } = &mut self.proposals;
+        let (value_reads, value_read_bytes) =
+            (&mut self.proposals.value_reads, &mut self.proposals.value_read_bytes);
         while let Some((_, bytes)) =
             value_reads.pop_front_if(|(number, _)| !self.pending.waits_for_command(*number))
         {

@@ -5,6 +5,7 @@
 mod cancelled;
 mod fairness;
 mod floods;
+mod huge_put;
 mod survives_kill;
 
 /// Tests that saturate every core lock it exclusively, and the others share it.

@@ -1,9 +1,8 @@
-//! Large requests wait for memory instead of being rejected, and any size that `--max-request-bytes` allows is served.
+//! Large requests wait for memory instead of being rejected.
 
 use super::http_requests::{address, say};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
-use bytes::Bytes;
 use detcd::pb;
 use detcd_testkit::raw::{Connection, PUT, framed, framed_bytes, head};
 use detcd_testkit::{Cluster, Process, local_range, put};
@@ -78,33 +77,4 @@ async fn clients_that_stop_sending_do_not_keep_the_memory() {
     assert_eq!(end.code(), Some(0), "{}", end.text());
     let ended = futures_util::future::select_all(stalled).await.0.unwrap();
     assert!(ended.code() == Some(14) && ended.text().contains("did not arrive"), "{ended:?}");
-}
-
-/// The member that catches up has the default limit, as during a rolling change of the flag.
-#[tokio::test(flavor = "multi_thread")]
-async fn a_put_that_exceeds_a_peer_frame_is_forwarded_replicated_and_recovered() {
-    let mut cluster = Cluster::of(3, &["--max-request-bytes=104857600", "--election-timeout=3000"]);
-    cluster.start_all();
-    for member in &cluster.members {
-        member.ready().await;
-    }
-    let leader = cluster.leader().await;
-    let [follower, late] = [1, 2].map(|offset| (leader + offset) % 3);
-    cluster.members[late].kill();
-    let value = Bytes::from(vec![7; 65 * MIB]);
-    let mut connection = Connection::to(&cluster.members[follower]).await;
-    // A busy machine may not finish within the request timeout, but the put is applied all the same.
-    connection.call(head(PUT), framed(&put("key/large", value.clone()))).await;
-    cluster.members[late].remove_flags("--max-request-bytes");
-    cluster.members[late].start();
-    let is_stored = async |member: &Process| {
-        let mut kv = member.kv();
-        kv.put(put("other", "")).await.ok()?;
-        let found = kv.range(local_range("key/")).await.ok()?.into_inner().kvs;
-        (found.first()?.value() == &value[..]).then_some(())
-    };
-    detcd_testkit::eventually("the value to arrive", || is_stored(&cluster.members[late])).await;
-    cluster.members[late].kill();
-    cluster.members[late].start();
-    detcd_testkit::eventually("the value to be recovered", || is_stored(&cluster.members[late])).await;
 }

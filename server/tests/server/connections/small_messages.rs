@@ -4,7 +4,7 @@ use super::http_requests::{address, get, say};
 use bytes::Bytes;
 use detcd::pb;
 use detcd::pb::watch_request::RequestUnion;
-use detcd_testkit::raw::{Connection, KEEP_ALIVE, WATCH, framed, head};
+use detcd_testkit::raw::{Connection, KEEP_ALIVE, PUT, WATCH, framed, head};
 use detcd_testkit::{Cluster, Process};
 use tokio::net::TcpStream;
 
@@ -72,7 +72,7 @@ async fn a_message_may_come_byte_by_byte() {
     let cluster = Cluster::alone(&[]).await;
     let mut connection = Connection::to(&cluster.members[0]).await;
     let put = detcd_testkit::put("k", vec![b'v'; 50_000]);
-    let mut call = connection.begin(head(WATCH)).await;
+    let mut call = connection.begin(head(PUT)).await;
     call.send_in_pieces(framed(&put), 1).await;
     call.send.send_data(Bytes::new(), true).unwrap();
     assert_eq!(call.end().await.unwrap().code(), Some(0));
