@@ -21,6 +21,9 @@ use tracing::{info, warn};
 
 type MemberWithDialer = (Member, Arc<DialPeers>);
 
+/// A large write is in memory about six times at once: as a request, a command, an entry, frames and a WAL record. The rest is a margin.
+const COPIES_OF_A_WRITE: u64 = 8;
+
 /// Starts the member, and returns it with the dialer of its peers.
 pub(crate) fn start<'a>(
     settings: &'a mut Settings,
@@ -53,6 +56,15 @@ pub(crate) fn start<'a>(
                 "--initial-cluster-witness is ignored: this is a data member; remove it, and add a witness instead"
             );
         }
+        match (ids.1.is_witness(), peer_tls.has_witness_mark()) {
+            (true, Some(false)) => warn!(
+                "this witness's peer certificate is not marked, so it is not always restricted; see docs/witness.md#security"
+            ),
+            (false, Some(true)) => warn!(
+                "this data member has a witness's peer certificate, which its peers reject; issue one without --witness"
+            ),
+            _ => {}
+        }
         let wal_dir = config.wal_dir.as_deref();
         if let Some(found) = wal_dir.and_then(|wal_dir| log_dir::found_elsewhere(&config.data_dir, wal_dir)) {
             warn!(wal_dir = %found.display(), "--wal-dir is ignored: this member's WAL is already in another directory");
@@ -71,6 +83,14 @@ fn member_options(settings: &Settings) -> Options {
     }
     let mut options = Options::default();
     options.memory_budget_bytes = budget_bytes.or(available_bytes);
+    let request_bytes_max = settings.server.request_bytes_max as u64;
+    if options.memory_budget_bytes.is_some_and(|budget| request_bytes_max > budget / COPIES_OF_A_WRITE) {
+        warn!(
+            request_bytes_max,
+            budget_bytes = options.memory_budget_bytes,
+            "a write of --max-request-bytes can exceed the memory budget; lower it to an eighth of the budget, or provide more memory"
+        );
+    }
     options.catch_up_entries =
         settings.flags_given.contains("snapshot-catchup-entries").then_some(settings.catchup_entries);
     options.leader_priority = settings.leader_priority;

@@ -123,7 +123,7 @@ impl Repairer {
         };
         match rejoin::decide(state.replacements(), &peer_urls, MemberId(old_member)) {
             Decision::Unregistered => Err(io::Error::other(
-                "no member has the URLs of --initial-advertise-peer-urls; correct them, or run `member add`",
+                "no member has the URLs of --initial-advertise-peer-urls; if this lasts, correct them, or run `member add`",
             )),
             Decision::Premature => Err(io::Error::other("the old member has not been removed yet")),
             Decision::Grant(found) => {

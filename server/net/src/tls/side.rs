@@ -1,6 +1,6 @@
 //! The TLS state of the client or the peer side: the configuration for each handshake, and the additional checks.
 
-use super::common_name::all_names;
+use super::common_name::{all_names, is_of_witness};
 use super::config::Configs;
 use super::expiry::Expiry;
 use super::sources::Sources;
@@ -67,6 +67,13 @@ impl Tls {
         let (own, names) = (self.configs().own.clone(), all_names(leaf));
         let is_shared = own.is_some_and(|own| own.cert.first().is_some_and(|own| all_names(own) == names));
         if is_shared { Vec::new() } else { names }
+    }
+
+    /// Whether this member's certificate is marked as a witness's; `None` without mutual TLS.
+    #[doc(hidden)]
+    pub fn has_witness_mark(&self) -> Option<bool> {
+        let own = self.configs().own.clone().filter(|_| self.settings.client_cert_auth)?;
+        own.cert.first().map(is_of_witness)
     }
 
     /// All loaded certificates.

@@ -68,9 +68,11 @@ fn availability(members: &[ExaminedMember]) -> Vec<Finding> {
             "{running} of {voters} voters can be reached, and writes need {quorum}"
         )));
     } else if reports(members).all(|(_, report)| report.leader == 0) {
-        findings.push(Finding::no_quorum(&format!(
-            "{running} of {voters} voters are running, but they have no leader"
-        )));
+        let mut cause = format!("{running} of {voters} voters are running, but they have no leader");
+        if running < voters && reports(members).any(|(member, _)| member.role == "witness") {
+            cause += "; a data member that is down may have the only copy of acknowledged writes, so do not replace it";
+        }
+        findings.push(Finding::no_quorum(&cause));
     }
     for member in members.iter().filter(|member| member.report.is_none() && !member.is_earlier_release) {
         let finding = if TLS_REJECTIONS.iter().any(|text| member.error.contains(text)) {
