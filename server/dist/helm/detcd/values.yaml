@@ -23,6 +23,8 @@ autoRejoin: true
 
 # After an upgrade or a rollback, a Job restarts the outdated members in a safe order. Without it, delete the pods yourself.
 automaticRollout: true
+# The Job fails if the rollout takes longer.
+rolloutDeadlineSeconds: 1800
 
 # Additional flags for each member (see `detcd --help`), such as ["--auto-compaction-retention=1h"]. Do not put secrets
 # here: anyone who can list pods can read them.

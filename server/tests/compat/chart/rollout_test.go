@@ -16,6 +16,9 @@ func TestOnlyTheHookRestartsMembers(t *testing.T) {
 		!slices.Equal(pod.Spec.Containers[0].Command[1:], []string{"util", "rollout", all.members.Name}) {
 		t.Errorf("hook %v", pod)
 	}
+	if deadline := all.rollout.Spec.ActiveDeadlineSeconds; deadline == nil || *deadline != 1800 {
+		t.Errorf("deadline %v", deadline)
+	}
 	if name := install(t, "automaticRollout: false").rollout.Name; name != "" {
 		t.Errorf("the disabled hook %s exists", name)
 	}

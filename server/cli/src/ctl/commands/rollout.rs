@@ -35,7 +35,7 @@ pub(in crate::ctl) const COMMAND: Command = Command {
     ..PLAIN
 };
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum Health {
     /// Missing, terminating, or without a started container.
     Down,
@@ -48,6 +48,8 @@ enum Health {
 struct Pod {
     health: Health,
     is_outdated: bool,
+    /// At some time during this rollout.
+    was_ready: bool,
 }
 
 impl Pod {
@@ -64,23 +66,35 @@ impl Pod {
             (true, false, true) => Health::Unready,
             _ => Health::Down,
         };
-        Pod { health, is_outdated: exists && metadata["labels"]["controller-revision-hash"] != *revision }
+        let is_outdated = exists && metadata["labels"]["controller-revision-hash"] != *revision;
+        Pod { health, is_outdated, was_ready: health == Health::Ready }
     }
 }
 
 /// The ordinal of an outdated pod that the cluster does not need now.
 fn next_restart(pods: &[Pod]) -> Option<usize> {
     let ready = pods.iter().filter(|pod| pod.health == Health::Ready).count();
+    // A pod that looks broken may only be restarting, or have lost its quorum to a bad template, which must not spread to it.
+    let best_updated = pods.iter().filter(|pod| !pod.is_outdated).map(|pod| pod.health).max();
     pods.iter().rposition(|pod| {
         pod.is_outdated
             && match pod.health {
+                // Stopping at the first unready pod confines a bad upgrade to one member.
+                Health::Ready => ready == pods.len(),
+                _ if pod.was_ready && best_updated != Some(Health::Ready) => false,
+                _ if best_updated == Some(Health::Down) => false,
                 Health::Down => true,
                 // A ready minority shows that an unready member completes its quorum.
                 Health::Unready => ready == 0 || ready > pods.len() / 2,
-                // Stopping at the first unready pod also confines a bad upgrade to one member.
-                Health::Ready => ready == pods.len(),
             }
     })
+}
+
+/// The ordinals that this process has seen ready, and those that it has restarted.
+#[derive(Default)]
+struct History {
+    ready: BTreeSet<usize>,
+    restarted: BTreeSet<usize>,
 }
 
 struct Api {
@@ -153,7 +167,7 @@ impl Api {
     }
 
     /// Restarts at most one pod. Returns a line of progress, or `None` when the rollout is complete.
-    async fn step(&self, name: &str, restarted: &mut BTreeSet<usize>) -> Result<Option<String>, Failure> {
+    async fn step(&self, name: &str, history: &mut History) -> Result<Option<String>, Failure> {
         let set = self.call(Method::GET, &format!("statefulsets/{name}"), None).await?;
         if set["spec"]["updateStrategy"]["type"] != "OnDelete" {
             return Err(Failure::error(format!(
@@ -168,19 +182,23 @@ impl Api {
         for ordinal in 0..set["spec"]["replicas"].as_u64().unwrap_or(0) {
             objects.push(self.call(Method::GET, &format!("pods/{name}-{ordinal}"), None).await?);
         }
-        let pods: Vec<Pod> =
+        let mut pods: Vec<Pod> =
             objects.iter().map(|object| Pod::of(object, &set["status"]["updateRevision"])).collect();
+        for (ordinal, pod) in pods.iter_mut().enumerate() {
+            history.ready.extend(pod.was_ready.then_some(ordinal));
+            pod.was_ready = history.ready.contains(&ordinal);
+        }
         if let Some(ordinal) = next_restart(&pods) {
             let pod = format!("{name}-{ordinal}");
             if !self.restart(&pod, &objects[ordinal], pods[ordinal].health).await? {
                 return Ok(Some(format!("Waiting for the disruption budget to allow a restart of {pod}")));
             }
-            restarted.insert(ordinal);
+            history.restarted.insert(ordinal);
             return Ok(Some(format!("Restarting {pod}")));
         }
         let has_outdated = pods.iter().any(|pod| pod.is_outdated);
         let is_awaited = |ordinal: &usize| {
-            pods[*ordinal].health != Health::Ready && (has_outdated || restarted.contains(ordinal))
+            pods[*ordinal].health != Health::Ready && (has_outdated || history.restarted.contains(ordinal))
         };
         let awaited: Vec<String> =
             (0..pods.len()).filter(is_awaited).map(|ordinal| format!("{name}-{ordinal}")).collect();
@@ -204,8 +222,8 @@ async fn rollout(call: Call) -> Result<(), Failure> {
             _ => output::line("The update strategy is OnDelete"),
         };
     }
-    let (mut restarted, mut last_line) = (BTreeSet::new(), String::new());
-    while let Some(line) = api.step(&name, &mut restarted).await? {
+    let (mut history, mut last_line) = (History::default(), String::new());
+    while let Some(line) = api.step(&name, &mut history).await? {
         if line != last_line {
             output::line(&line)?;
         }
@@ -226,8 +244,9 @@ mod tests {
             [3, 4, 5].into_iter().flat_map(|size| (0..6_usize.pow(size)).map(move |number| (size, number)))
         {
             let digits = (0..size).map(|place| number / 6_usize.pow(place) % 6);
-            let pods: Vec<Pod> =
-                digits.map(|digit| Pod { health: states[digit / 2], is_outdated: digit % 2 == 1 }).collect();
+            let pods: Vec<Pod> = digits
+                .map(|digit| Pod { health: states[digit / 2], is_outdated: digit % 2 == 1, was_ready: false })
+                .collect();
             let (ready, broken): (Vec<usize>, Vec<usize>) =
                 (0..pods.len()).partition(|at| pods[*at].health == Health::Ready);
             let next = next_restart(&pods);
@@ -239,6 +258,34 @@ mod tests {
                 [only] => assert_eq!(next, pods[only].is_outdated.then_some(only), "{pods:?}"),
                 _ => {}
             }
+        }
+    }
+
+    #[test]
+    fn a_template_that_does_not_work_reaches_no_second_healthy_pod() {
+        let states = [Health::Down, Health::Unready, Health::Ready];
+        for number in 0..18 {
+            let [first, second, updated] = [1, 3, 9].map(|place| states[number / place % 3]);
+            let outdated = |health, was_ready| Pod { health, is_outdated: true, was_ready };
+            let pods = |was_ready| {
+                [
+                    outdated(first, was_ready),
+                    outdated(second, was_ready),
+                    Pod { health: updated, is_outdated: false, was_ready },
+                ]
+            };
+            assert_eq!(next_restart(&pods(true)), None, "{:?}", pods(true));
+            // A hook that was restarted itself has not seen them ready.
+            assert!(updated != Health::Down || next_restart(&pods(false)).is_none(), "{:?}", pods(false));
+        }
+    }
+
+    #[test]
+    fn an_upgrade_repairs_a_cluster_whose_pods_are_all_broken() {
+        let mut pods = [Pod { health: Health::Down, is_outdated: true, was_ready: false }; 3];
+        for expected in [2, 1, 0] {
+            assert_eq!(next_restart(&pods), Some(expected));
+            pods[expected] = Pod { health: Health::Unready, is_outdated: false, was_ready: false };
         }
     }
 }

@@ -71,6 +71,7 @@ metadata:
     {{- include "detcd.labels" . | nindent 4 }}
   annotations: {{ toJson $job }}
 spec:
+  activeDeadlineSeconds: {{ .Values.rolloutDeadlineSeconds | default 1800 | int }}
   template:
     metadata:
       labels:
