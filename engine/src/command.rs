@@ -106,12 +106,14 @@ pub(crate) struct Encoded {
     pub(crate) bytes: Bytes,
     /// It needs an entry of its own.
     pub(crate) changes_members: bool,
+    /// The leader may have to evaluate its compares before it proposes it.
+    pub(crate) may_be_costly: bool,
 }
 
 impl Encoded {
     /// `bytes` are this command's.
     pub(crate) fn new(bytes: Bytes, command: &Command) -> Encoded {
-        Encoded { bytes, changes_members: matches!(command, Command::Membership(..)) }
+        Encoded { bytes, changes_members: matches!(command, Command::Membership(..)), may_be_costly: false }
     }
 }
 

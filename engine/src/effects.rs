@@ -6,11 +6,13 @@
 
 use crate::ids::{MemberId, PersistId, RequestId};
 use crate::membership::Member;
-use crate::mvcc::{Missing, View};
+use crate::mvcc::{Listing, ListingBytes, Missing, View};
 use crate::peer_message::PeerMessage;
 use crate::raft::LogRecord;
 use crate::release::TooNew;
-use crate::request::{CompareOperand, RangeRequest, Reply, RequestError, Response, SortTarget, Txn, TxnOp};
+use crate::request::{
+    CompareOperand, RangeRequest, Reply, RequestError, Response, SortTarget, Txn, TxnOp, TxnResponse,
+};
 use crate::snapshot::{Checkpoint, OutgoingSnapshot};
 use crate::state::TokenChange;
 use crate::time::Time;
@@ -192,6 +194,33 @@ impl Read {
             ReadQuery::Txn(txn) => txn::missing_for_read(&self.view, txn),
             ReadQuery::Rest(rest) => rest.missing(&self.view),
         })
+    }
+
+    /// The memory for the records that `evaluate` finds. With `scans`, ranges in key order take none.
+    #[doc(hidden)]
+    pub fn listing_bytes(&self, scans: bool) -> ListingBytes {
+        let of_range = |range| self.view.listing_bytes(range, scans);
+        match &self.query {
+            ReadQuery::Range(range) => of_range(range),
+            ReadQuery::Txn(txn) => {
+                let ops = txn.success.iter().chain(&txn.failure);
+                ops.filter_map(|op| if let TxnOp::Range(range) = op { Some(of_range(range)) } else { None })
+                    .sum()
+            }
+            ReadQuery::Rest(rest) => {
+                rest.ranges().into_iter().map(|range| self.view.later_listing_bytes(range, scans)).sum()
+            }
+        }
+    }
+
+    /// Like `evaluate` for a transaction, but leaves ranges in key order to be scanned.
+    #[doc(hidden)]
+    pub fn list_txn(self) -> Result<TxnResponse<Listing>, RequestError> {
+        match self.query {
+            ReadQuery::Range(_) => unreachable!("only a Txn has the response of one"),
+            ReadQuery::Txn(txn) => txn::list(&self.view, &txn),
+            ReadQuery::Rest(rest) => Ok(rest.list(&self.view)),
+        }
     }
 
     /// Evaluates the read. The time that this takes is not bounded.

@@ -22,6 +22,7 @@ mod backlog;
 mod checkpoints;
 mod cluster;
 mod conflict;
+mod costly_compares;
 mod divergence;
 mod leadership;
 mod leases;
@@ -44,6 +45,7 @@ mod storage;
 #[cfg(test)]
 mod tests;
 mod timers;
+mod value_reads;
 mod witness;
 
 use crate::cluster::{Coordinator, Handover, Rejection};
@@ -65,6 +67,7 @@ use crate::watch::{DRAINED_BYTES_DUE, Hub, WatchInput};
 use auto_compaction::AutoCompactor;
 use backlog::Backlog;
 use checkpoints::Checkpoints;
+use costly_compares::CostlyCompares;
 use divergence::ToldHashes;
 use leadership::Leadership;
 use leases::WaitingForClear;
@@ -74,6 +77,7 @@ use proposals::Proposals;
 use reads::Reads;
 use retention::CatchUpLimit;
 use standby::Standby;
+use value_reads::ValueReads;
 use witness::Roster;
 
 pub use measurements::{Counters, LEASE_TTL_CLASSES, LeaseTtls, Measurements};
@@ -116,6 +120,8 @@ pub struct Engine {
     watches: Hub,
     pending: Pending,
     proposals: Proposals,
+    costly: CostlyCompares,
+    value_reads: ValueReads,
     reads: Reads,
     waiting_for_clear: WaitingForClear,
     checkpoints: Checkpoints,
@@ -148,6 +154,7 @@ pub struct Engine {
     jobs: Vec<Job>,
     handover: Option<Handover>,
     rejection: Option<Rejection>,
+    deletable_keys: Option<u64>,
     pub(crate) garbage: Vec<State>,
 }
 
@@ -178,6 +185,7 @@ struct Backoff {
 #[doc(hidden)]
 impl Engine {
     /// Starts a member from what its disk holds. `replayed` is present if a `StateReplay` produced `recovered`.
+    #[expect(clippy::too_many_lines, reason = "most of it is the list of fields")]
     pub fn start(
         mut config: Config,
         recovered: Recovered,
@@ -215,6 +223,8 @@ impl Engine {
             watches,
             pending: Pending::default(),
             proposals: Proposals::new(),
+            costly: CostlyCompares::default(),
+            value_reads: ValueReads::default(),
             reads: Reads::new(config.boot),
             waiting_for_clear: WaitingForClear::default(),
             checkpoints,
@@ -237,6 +247,7 @@ impl Engine {
             jobs: Vec::new(),
             handover: None,
             rejection: None,
+            deletable_keys: None,
             garbage: Vec::new(),
             random,
             config,
@@ -299,7 +310,8 @@ impl Engine {
         self.finish_moves();
         self.depart();
         self.note_newer_cluster();
-        let is_busy = is_compacting || has_watch_work || self.should_propose_more();
+        let has_resumed = self.resume_value_reads();
+        let is_busy = is_compacting || has_watch_work || has_resumed || self.should_propose_more();
         self.effects.wake_at = Some(if is_busy { self.now } else { self.next_timer() });
         self.request_storage_jobs();
         self.coordinate(Coordinator::announce_full_disk);
@@ -317,6 +329,7 @@ impl Engine {
             handover: self.handover.take(),
             rejection: self.rejection.take(),
             is_index_full: self.is_index_full(),
+            deletable_keys: self.deletable_keys.take(),
             has_more_work: is_compacting || has_watch_work,
             is_on_standby: self.standby.is_some(),
             is_stale: std::mem::take(&mut self.cluster.condition.is_stale),

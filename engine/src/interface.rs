@@ -4,11 +4,12 @@
 //! [`Input`] and [`Effects`] are released types that cannot grow, so these types contain them. Anything new goes here.
 
 use crate::effects::Effects;
-use crate::ids::MemberId;
+use crate::ids::{CommandId, MemberId};
 use crate::input::Input;
 use crate::raft::LogRead;
 use crate::state::State;
 use crate::storage::{CleanupPlan, FilesUpdate, Limits, Missing, Provided};
+use crate::txn::Evaluation;
 
 pub use crate::cluster::{DiskWork, Handover, HandoverCause, Health, Rejection};
 
@@ -72,6 +73,10 @@ impl From<StorageEvent> for Event {
 pub enum StorageEvent {
     /// Answers `Job::Load`. After a failure it has only some of the values, and the engine asks again.
     Loaded(Provided),
+    /// Answers `Job::Compare`, also after a failure.
+    Compared(CommandId, Box<Evaluation>),
+    /// The memory budget has changed.
+    Resized(Limits),
     /// Answers `Job::ReadLog`, also after a failure.
     LogRead(LogRead),
     /// A checkpoint wrote these files. It precedes that checkpoint's `Input::CheckpointWritten`.
@@ -123,6 +128,8 @@ pub struct Output {
     pub rejection: Option<Rejection>,
     /// Whether the index exceeds `Limits::index_bytes`, so that writes raise NOSPACE.
     pub is_index_full: bool,
+    /// A delete was rejected in this turn, because the memory budget has room only for this many deletions.
+    pub deletable_keys: Option<u64>,
     /// Whether a compaction or a watcher's catch-up has more slices to run. The next turn should then begin without a pause.
     pub has_more_work: bool,
     /// Whether the member still holds the leases of a restored cluster.
@@ -136,6 +143,8 @@ pub struct Output {
 pub enum Job {
     /// Load the values that apply is waiting for.
     Load(Missing),
+    /// Advance the compares of this command by one slice, and provide the values that it returns.
+    Compare(CommandId, Box<Evaluation>),
     /// Read entries from the WAL for a follower.
     ReadLog(LogRead),
     /// Keep this much of the WAL from now on. It has no answer.

@@ -14,7 +14,7 @@ use crate::config::Config;
 use crate::effects::{Effects, Persist, SnapshotVerdict};
 use crate::engine::Engine;
 use crate::frame;
-use crate::ids::{ClusterId, MemberId, RequestId};
+use crate::ids::{ClusterId, CommandId, MemberId, RequestId};
 use crate::input::Input;
 use crate::interface::{Job, Setup, StorageEvent};
 use crate::membership::{InitialCluster, Member};
@@ -26,6 +26,7 @@ use crate::state::{State, StateView};
 use crate::storage::{CleanupPlan, Missing};
 use crate::survivor::{self, Unfit};
 use crate::time::Time;
+use crate::txn::Evaluation;
 use std::collections::VecDeque;
 
 /// The cluster of all members in memory.
@@ -52,6 +53,7 @@ pub struct MemoryMember {
     checkpoint: Option<(Checkpoint, Option<CleanupPlan>)>,
     /// Values that apply is waiting for.
     loads: VecDeque<Missing>,
+    compares: VecDeque<(CommandId, Box<Evaluation>)>,
     /// The last one that no script has printed yet.
     pub(crate) rejection: Option<crate::interface::Rejection>,
     pub(crate) setup: Setup,
@@ -78,6 +80,7 @@ impl MemoryMember {
             request_counter: 0,
             checkpoint: None,
             loads: VecDeque::new(),
+            compares: VecDeque::new(),
             rejection: None,
             setup: Setup::default(),
             arrived: VecDeque::new(),
@@ -116,6 +119,7 @@ impl MemoryMember {
         (self.engine, self.checkpoint, self.wake_at) = (None, None, None);
         self.arrived.clear();
         self.loads.clear();
+        self.compares.clear();
         self.request_counter = 0;
     }
 
@@ -182,11 +186,14 @@ impl MemoryMember {
         let output = self.running().poll();
         let mut effects = output.effects;
         self.rejection = output.rejection.or(self.rejection);
-        self.loads.extend(output.jobs.into_iter().filter_map(|job| match job {
-            Job::Load(missing) => Some(missing),
-            // This member keeps all of its log and files, and followers catch up from memory.
-            Job::ReadLog(_) | Job::Retain(_) | Job::Collect(_) => None,
-        }));
+        for job in output.jobs {
+            match job {
+                Job::Load(missing) => self.loads.push_back(missing),
+                Job::Compare(id, evaluation) => self.compares.push_back((id, evaluation)),
+                // This member keeps all of its log and files, and followers catch up from memory.
+                Job::ReadLog(_) | Job::Retain(_) | Job::Collect(_) => {}
+            }
+        }
         self.wake_at = effects.wake_at;
         if let Some(members) = &effects.members {
             self.reached = addresses(members);

@@ -72,7 +72,10 @@ pub fn run(input: &[u8]) {
 /// What is decoded level by level is what prost makes of the whole, with the same error where there is none.
 fn whole(bytes: Bytes, request: &Result<EncodedTxn, DecodeError>) {
     let whole = pb::TxnRequest::decode(bytes);
-    assert_eq!(request.as_ref().err(), whole.as_ref().err(), "well formed, or not");
+    // detcd allows deeper nesting than prost.
+    if !whole.as_ref().is_err_and(|error| error.to_string().ends_with("recursion limit reached")) {
+        assert_eq!(request.as_ref().err(), whole.as_ref().err(), "well formed, or not");
+    }
     if let (Ok(request), Ok(whole)) = (request, whole) {
         let parsed = txn::txn_request(request.clone(), OPS_MAX);
         assert_eq!(parsed, txn::txn_request(whole, OPS_MAX), "the same from its bytes, made anew");

@@ -108,6 +108,10 @@ impl Swarm {
         if seed.stream("swarm/catch-up").happens(600_000) {
             small_sizes.push(SizeGroup::CatchUpEntries);
         }
+        // It is rare, because apply would otherwise evaluate few compares.
+        if !small_sizes.is_empty() && seed.stream("swarm/compares").happens(150_000) {
+            small_sizes.push(SizeGroup::Compares);
+        }
         Swarm {
             seed,
             members,

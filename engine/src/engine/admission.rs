@@ -6,15 +6,13 @@ use super::Engine;
 use crate::command::{Command, Proposal, decode, etcd_size};
 use crate::request::{Alarm, AlarmKind, LeaseGrantRequest, LeaseId, PutValue, RequestError, Txn, TxnOp};
 use crate::state::grows;
-use crate::storage::deletion_fits;
+use crate::storage::{deletable_keys, deletion_fits};
 use bytes::Bytes;
 
 /// How far a command in the log may exceed `--max-request-bytes`, because its layout is less compact than protobuf.
 const LAYOUT_OVERHEAD_MAX_BYTES: usize = 2 << 20;
 /// What a put costs beyond its key and value, as etcd's quota counts.
 const PUT_COST_BYTES: u64 = 256;
-/// A request takes this much memory anyway.
-const COUNTED_READ_BYTES_MIN: u64 = 4096;
 
 impl Engine {
     /// `require_leader` is etcd's `hasleader` metadata.
@@ -33,35 +31,11 @@ impl Engine {
         if is_full { Err(RequestError::TooManyRequests) } else { Ok(()) }
     }
 
-    /// Limits the stored values that this member's pending writes copy or compare. Such a write is small in the log, and
-    /// every member would run out of memory applying it, again at each start.
-    pub(super) fn admit_value_reads(&mut self, number: u64, size_bytes: u64) -> Result<(), RequestError> {
-        if size_bytes < COUNTED_READ_BYTES_MIN {
-            return Ok(());
-        }
-        let limit_bytes = self.limits.pending_value_bytes.max(2 * self.config.request_bytes_max as u64);
-        if size_bytes > limit_bytes {
-            return Err(RequestError::RequestTooLarge);
-        }
-        let (value_reads, value_read_bytes) =
-            (&mut self.proposals.value_reads, &mut self.proposals.value_read_bytes);
-        while let Some((_, bytes)) =
-            value_reads.pop_front_if(|(number, _)| !self.pending.waits_for_command(*number))
-        {
-            *value_read_bytes -= bytes;
-        }
-        if *value_read_bytes + size_bytes > limit_bytes {
-            return Err(RequestError::TooManyRequests);
-        }
-        value_reads.push_back((number, size_bytes));
-        *value_read_bytes += size_bytes;
-        Ok(())
-    }
-
     /// Checks the disk and the quota. Above the quota, it returns an alarm to propose instead of the command, so that a client that
     /// gets NOSPACE finds the alarm raised.
-    pub(super) fn admit_growth(&self, command: &Command) -> Result<Option<Alarm>, RequestError> {
+    pub(super) fn admit_growth(&mut self, command: &Command) -> Result<Option<Alarm>, RequestError> {
         if self.state.values().is_paged() && !deletion_fits(&self.state, command, &self.limits) {
+            self.deletable_keys = Some(deletable_keys(&self.state, &self.limits));
             return Err(RequestError::RequestTooLarge);
         }
         if !grows(command) {

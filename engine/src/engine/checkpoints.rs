@@ -199,7 +199,7 @@ impl Engine {
             self.cluster.condition.begin(self.now, DiskWork::Checkpoint);
         }
         self.note_disk_pressure();
-        self.raft.set_congested(is_being_written && self.are_buffers_overfull());
+        self.raft.set_congested(self.are_buffers_overfull());
     }
 
     /// Snapshots are named by their index, so an idle member needs one more entry to replace a manifest.

@@ -75,6 +75,7 @@ impl Engine {
         if leader.is_some() {
             // The previous leader may have dropped the pending requests.
             self.proposals.clear();
+            self.costly.clear();
             self.send_again(0);
             self.reads.leader_changed();
         }
@@ -90,6 +91,7 @@ impl Engine {
     fn step_down(&mut self) {
         probe!("leader_deposed_with_commands_queued", self.proposals.len() > 0);
         self.proposals.clear();
+        self.costly.clear();
         for read in self.reads.take_for_leader() {
             probe!("read_lost_with_leadership");
             match read {

@@ -57,6 +57,8 @@ pub(super) enum WaitsFor {
         /// When it was last asked.
         sent_at: Time,
     },
+    /// Memory for the stored values that its command reads. The command has no number yet.
+    Memory,
     /// A compaction's physical work.
     Compaction,
     /// Another leader (`leadership` knows which).
@@ -72,6 +74,7 @@ impl PendingRequest {
             WaitsFor::Command { refusal, .. } => refusal,
             WaitsFor::Read(_)
             | WaitsFor::Lease { .. }
+            | WaitsFor::Memory
             | WaitsFor::Compaction
             | WaitsFor::Leader
             | WaitsFor::Others => None,
@@ -84,6 +87,7 @@ impl PendingRequest {
             WaitsFor::Command { number, .. } => Some(number),
             WaitsFor::Read(_)
             | WaitsFor::Lease { .. }
+            | WaitsFor::Memory
             | WaitsFor::Compaction
             | WaitsFor::Leader
             | WaitsFor::Others => None,
@@ -103,6 +107,11 @@ impl Pending {
         }
         let before = self.by_counter.insert(id.counter, PendingRequest { id, since, until, what });
         assert!(before.is_none(), "request id {id} was used before");
+    }
+
+    /// Removes a request that waits for memory, and returns when it came and when it times out.
+    pub(super) fn take_times(&mut self, id: RequestId) -> Option<(Time, Time)> {
+        self.take(id).map(|waiting| (waiting.since, waiting.until))
     }
 
     /// The client left: the number of its command, if it waited for one. If that is in the log, it is applied all the
@@ -256,6 +265,7 @@ impl Pending {
             WaitsFor::Read(caller) => Some(caller.clone()),
             WaitsFor::Command { .. }
             | WaitsFor::Lease { .. }
+            | WaitsFor::Memory
             | WaitsFor::Compaction
             | WaitsFor::Leader
             | WaitsFor::Others => None,
@@ -277,6 +287,7 @@ impl Pending {
             WaitsFor::Lease { request, .. } => Some(request),
             WaitsFor::Command { .. }
             | WaitsFor::Read(_)
+            | WaitsFor::Memory
             | WaitsFor::Compaction
             | WaitsFor::Leader
             | WaitsFor::Others => None,

@@ -6,11 +6,13 @@
 use super::Engine;
 use super::admission::admit_size;
 use super::pending::WaitsFor;
+use super::value_reads::COUNTED_BYTES_MIN;
 use crate::command::{Caller, Command, Encoded, EntryBuilder, Proposal, encode};
 use crate::ids::{CommandId, MemberId, RequestId};
 use crate::peer_message::PeerBody;
 use crate::request::RequestError;
 use crate::time::Time;
+use crate::txn::is_costly;
 use bytes::{Bytes, BytesMut};
 use std::collections::{BTreeSet, VecDeque};
 
@@ -46,9 +48,6 @@ pub(super) struct Proposals {
     rejected_at: Option<u64>,
     /// The next change of members was looked at, and waits for time to pass or for an acknowledgement.
     pub(super) is_change_deferred: bool,
-    /// The numbers of this member's commands that read large stored values, with their sizes, and the sum of those.
-    pub(super) value_reads: VecDeque<(u64, u64)>,
-    pub(super) value_read_bytes: u64,
 }
 
 /// A command that waits to be proposed or forwarded.
@@ -57,6 +56,11 @@ pub(super) struct Queued {
     pub(super) id: CommandId,
     since: Time,
     pub(super) command: Encoded,
+}
+
+fn encoded(bytes: Bytes, command: &Command) -> Encoded {
+    let may_be_costly = matches!(command, Command::Txn(txn) if is_costly(txn, None));
+    Encoded { may_be_costly, ..Encoded::new(bytes, command) }
 }
 
 impl Proposals {
@@ -72,8 +76,6 @@ impl Proposals {
             adopted_boot: 0,
             rejected_at: None,
             is_change_deferred: false,
-            value_reads: VecDeque::new(),
-            value_read_bytes: 0,
         }
     }
 
@@ -119,7 +121,7 @@ impl Proposals {
             probe!("forward_already_in_flight");
             return;
         }
-        self.push(id, since, Encoded::new(command, &proposal.command));
+        self.push(id, since, encoded(command, &proposal.command));
     }
 
     /// It was applied, or whoever forwarded it has nobody who waits for it any more. In the log it stays.
@@ -141,25 +143,44 @@ impl Proposals {
 }
 
 impl Engine {
-    /// Proposes a client's command, from wherever this member stands.
+    /// Proposes or forwards a client's command.
     pub(super) fn propose_request(&mut self, id: RequestId, caller: Caller, command: Command) {
+        match self.state.read_bytes(&caller, &command) {
+            ..COUNTED_BYTES_MIN => {
+                let until = self.now.plus_ms(self.config.request_timeout_ms);
+                self.queue_request(id, caller, command, (self.now, until));
+            }
+            read_bytes => self.defer_value_reads(id, caller, command, read_bytes),
+        }
+    }
+
+    /// Returns the command's number, unless it is rejected. The request came at `since`, and times out at `until`.
+    pub(super) fn queue_request(
+        &mut self,
+        id: RequestId,
+        caller: Caller,
+        command: Command,
+        (since, until): (Time, Time),
+    ) -> Option<u64> {
         let (caller, command, refusal) = match self.admit_growth(&command) {
             Ok(None) => (caller, command, None),
             Ok(Some(alarm)) => (Caller::Member, Command::AlarmActivate(alarm), Some(RequestError::NoSpace)),
-            Err(refusal) => return self.push_reply(id, Err(refusal)),
+            Err(refusal) => {
+                self.push_reply(id, Err(refusal));
+                return None;
+            }
         };
         self.skip_used_ids();
         let number = self.proposals.next_number();
-        let read_bytes = self.state.read_bytes(&caller, &command);
         let command = self.encode_own(number, caller, command);
-        if let Err(refusal) = admit_size(&command.bytes, self.config.request_bytes_max)
-            .and_then(|()| self.admit_value_reads(number, read_bytes))
-        {
-            return self.push_reply(id, Err(refusal));
+        if let Err(refusal) = admit_size(&command.bytes, self.config.request_bytes_max) {
+            self.push_reply(id, Err(refusal));
+            return None;
         }
-        let sent_at = self.now;
-        self.wait_for(id, WaitsFor::Command { number, command: command.clone(), sent_at, refusal });
+        let what = WaitsFor::Command { number, command: command.clone(), sent_at: self.now, refusal };
+        self.pending.add(id, since, until, what);
         self.proposals.push(self.own_id(number), self.now, command);
+        Some(number)
     }
 
     /// An old image of the disk has an old boot count, so the cluster would drop this member's commands as repeats. The skip is
@@ -193,13 +214,13 @@ impl Engine {
     pub(super) fn encode_own(&mut self, number: u64, caller: Caller, command: Command) -> Encoded {
         let proposal = Proposal { id: self.own_id(number), caller, command };
         let bytes = encode(&mut self.proposals.buffer, &proposal);
-        Encoded::new(bytes, &proposal.command)
+        encoded(bytes, &proposal.command)
     }
 
     /// In place of a command that this leader does not propose, under its id.
     pub(super) fn propose_instead(&mut self, proposal: &Proposal) {
         let bytes = encode(&mut self.proposals.buffer, proposal);
-        self.proposals.push(proposal.id, self.now, Encoded::new(bytes, &proposal.command));
+        self.proposals.push(proposal.id, self.now, encoded(bytes, &proposal.command));
     }
 
     /// Hands what has gathered to raft, or to whoever leads. Without a leader it stays, until its clients are told
@@ -246,24 +267,31 @@ impl Engine {
         self.raft.is_leader()
             && self.raft.lead_transferee().is_none()
             && has_room
-            && !self.proposals.queue.is_empty()
+            && (!self.proposals.queue.is_empty() && !self.costly.is_holding()
+                || self.costly.has_work(self.state.applied().0 == self.raft.last_index()))
     }
 
     fn propose_entries(&mut self) {
         self.proposals.rejected_at = None;
         for _ in 0..ENTRIES_AT_ONCE {
+            self.release_abandoned_hold();
             if !self.can_propose_more() {
                 return;
             }
-            let taken = self.take_from_queue(self.config.entry_commands_max, self.config.entry_bytes_max);
-            if taken.is_empty() {
+            let decided = self.decide_compares();
+            if decided.is_none() && self.costly.is_holding() {
                 return;
             }
-            let bytes: usize = taken.iter().map(|queued| queued.command.bytes.len() + 4).sum();
-            let mut entry = EntryBuilder::new(self.entry_format(), bytes);
-            for queued in &taken {
-                entry.push(&queued.command.bytes);
+            let taken = self.take_from_queue(self.config.entry_commands_max, self.config.entry_bytes_max);
+            let taken: Vec<Queued> =
+                taken.into_iter().filter_map(|queued| self.divert_costly(queued)).collect();
+            if decided.is_none() && taken.is_empty() {
+                continue;
             }
+            let commands = || decided.iter().chain(taken.iter().map(|queued| &queued.command.bytes));
+            let mut entry =
+                EntryBuilder::new(self.entry_format(), commands().map(|bytes| bytes.len() + 4).sum());
+            commands().for_each(|command| entry.push(command));
             if !self.raft.propose(entry.finish()) {
                 // Raft has too much uncommitted, or hands leadership on: they wait at the front.
                 for queued in taken.into_iter().rev() {
@@ -272,6 +300,9 @@ impl Engine {
                 self.proposals.rejected_at = Some(self.state.applied().0);
                 probe!("proposal_refused_by_raft");
                 return;
+            }
+            if decided.is_some() {
+                self.costly.finish_first();
             }
         }
     }

@@ -3,7 +3,7 @@
 use super::Engine;
 use crate::interface::{DiskWork, Job, StorageEvent, Survey};
 use crate::state::FilesUpdate;
-use crate::storage::index_exceeds;
+use crate::storage::{index_exceeds, used_index_bytes};
 
 /// A leader stops proposing while this many write buffers wait for the disk.
 const BUFFERS_MAX: u64 = 8;
@@ -16,6 +16,8 @@ impl Engine {
                 self.cluster.condition.end(self.now, DiskWork::Load);
                 self.backlog.provide(provided);
             }
+            StorageEvent::Compared(id, evaluation) => self.costly.slice_ended(id, evaluation),
+            StorageEvent::Resized(limits) => self.limits = limits,
             StorageEvent::LogRead(read) => self.raft.provide_log(self.now, read),
             StorageEvent::Flushed(update) => {
                 assert!(self.checkpoints.is_being_written(), "buffers were flushed outside a checkpoint");
@@ -87,8 +89,12 @@ impl Engine {
         self.checkpoints.has_failed() && self.state.values().buffered_bytes() >= self.limits.buffer_bytes
     }
 
-    /// Like `are_buffers_full`, for a follower. Its limit is higher, so that the leader normally slows down first.
+    /// Whether a follower must stop taking entries. Its limit is higher than the leader's, so that the leader normally slows
+    /// down first. On a full disk it goes on while there is memory, because later entries may free space.
     pub(super) fn are_buffers_overfull(&self) -> bool {
-        self.state.values().buffered_bytes() > 2 * BUFFERS_MAX * self.limits.buffer_bytes
+        let buffered_bytes = self.state.values().buffered_bytes();
+        let lacks_memory = || buffered_bytes > self.limits.spare_bytes(used_index_bytes(&self.state)) / 4 * 3;
+        buffered_bytes > 2 * BUFFERS_MAX * self.limits.buffer_bytes
+            && (self.checkpoints.is_being_written() || self.checkpoints.has_failed() && lacks_memory())
     }
 }

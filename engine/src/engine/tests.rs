@@ -8,6 +8,7 @@ mod chances;
 mod cluster;
 mod command;
 mod inputs;
+mod memory;
 mod parse;
 mod script;
 mod slices;

@@ -98,6 +98,7 @@ impl Engine {
             WaitsFor::Command { .. }
             | WaitsFor::Read(_)
             | WaitsFor::Lease { .. }
+            | WaitsFor::Memory
             | WaitsFor::Compaction
             | WaitsFor::Others => RequestError::Timeout,
         }

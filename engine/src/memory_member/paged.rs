@@ -28,13 +28,20 @@ impl MemoryMember {
         self.running().handle(now, event);
     }
 
-    /// Whether apply is waiting for `finish_load`.
+    /// Whether apply, or the evaluation of costly compares, is waiting for `finish_load`.
     pub fn is_loading(&self) -> bool {
-        !self.loads.is_empty()
+        !self.loads.is_empty() || !self.compares.is_empty()
     }
 
-    /// Completes the oldest read of values for apply. Returns false if there is none.
+    /// Completes the oldest slice of compares, or else the oldest read of values for apply. Returns false if there is none.
     pub fn finish_load(&mut self, now: Time) -> bool {
+        if let Some((id, mut evaluation)) = self.compares.pop_front() {
+            if let Some(missing) = evaluation.advance() {
+                evaluation.provide(self.files().provide(missing));
+            }
+            self.handle(now, StorageEvent::Compared(id, evaluation).into());
+            return true;
+        }
         let Some(missing) = self.loads.pop_front() else { return false };
         let provided = self.files().provide(missing);
         self.handle(now, StorageEvent::Loaded(provided).into());

@@ -64,6 +64,10 @@ pub enum Tunable {
     RangePieceBytes,
     /// The keys that are scanned for one such piece.
     RangePieceKeys,
+    /// The costliest compares that the leader leaves to apply.
+    AppliedCompareLooks,
+    /// One slice of the compares that the leader evaluates.
+    CompareSliceLooks,
     /// Changes that one turn applies.
     ApplySliceKeys,
     /// How long each slice of a staged entry takes. The shipped value is 0.

@@ -49,6 +49,8 @@ impl State {
         let (view, mut looks_left) = (self.mvcc.current(), txn::COMPARE_LOOKS_MAX);
         let size_bytes = match command {
             Command::Put(put) => txn::kept_bytes(view, put),
+            // The leader evaluates costly compares, a few values at a time.
+            Command::Txn(txn) if txn::is_costly(txn, Some(view)) => txn::read_bytes(view, txn, &mut 0),
             Command::Txn(txn) => txn::read_bytes(view, txn, &mut looks_left),
             _ => 0,
         };

@@ -4,12 +4,11 @@ use crate::mvcc::{Need, RecordRef, View};
 use crate::request::{Compare, CompareOperand, CompareResult, Txn, TxnOp};
 use std::cmp::Ordering;
 
-/// Looks, at most, that the compares of a writing transaction may take, nested ones included: 3 to 8 ms of a member that
-/// does nothing else meanwhile, and up to 50 ms where many deleted keys lie between the live ones. Replicated: members that differ in it, or in how looks are counted, would differ in
-/// their state.
+/// The most looks that apply spends on the compares of a transaction, including nested ones: a few milliseconds. The leader
+/// evaluates costlier compares before it proposes them. Members that differ in this limit, or in how they count, would diverge.
 pub const COMPARE_LOOKS_MAX: u64 = 20_000;
-/// Finding the first key of a compare takes the time of so many looks at the next one.
-const COMPARE_LOOKS: u64 = 8;
+/// Finding the first key of a compare takes as long as this many looks at the next one.
+pub(super) const COMPARE_LOOKS: u64 = 8;
 /// Comparing so many bytes of a value takes the time of a look at a key.
 const BYTES_PER_LOOK: usize = 1024;
 
@@ -104,18 +103,23 @@ fn holds(view: &View, compare: &Compare, looks_left: &mut u64, missing: &mut Vec
         }
         is_any = true;
     }
-    // The API cannot tell an absent value from an empty one, so etcd lets no comparison with it hold.
-    let is_value = matches!(compare.operand, CompareOperand::Value(_));
-    Some(
-        is_any
-            || !is_value && ordering(view, compare, None).is_ok_and(|ordering| holds_for(compare, ordering)),
-    )
+    Some(is_any || holds_if_absent(view, compare))
 }
 
-/// What comparing with one key counts for.
-fn looks(compare: &Compare, record: &RecordRef) -> u64 {
+/// The API cannot tell an absent value from an empty one, so etcd lets no comparison with it hold.
+pub(super) fn holds_if_absent(view: &View, compare: &Compare) -> bool {
+    !matches!(compare.operand, CompareOperand::Value(_))
+        && ordering(view, compare, None).is_ok_and(|ordering| holds_for(compare, ordering))
+}
+
+/// The cost of comparing with one key.
+pub(super) fn looks(compare: &Compare, record: &RecordRef) -> u64 {
+    looks_per_key(compare, record.value_bytes())
+}
+
+pub(super) fn looks_per_key(compare: &Compare, value_bytes: usize) -> u64 {
     match &compare.operand {
-        CompareOperand::Value(value) => 1 + (value.len().min(record.value_bytes()) / BYTES_PER_LOOK) as u64,
+        CompareOperand::Value(value) => 1 + (value.len().min(value_bytes) / BYTES_PER_LOOK) as u64,
         CompareOperand::Version(_)
         | CompareOperand::Create(_)
         | CompareOperand::Mod(_)
@@ -124,7 +128,7 @@ fn looks(compare: &Compare, record: &RecordRef) -> u64 {
     }
 }
 
-fn ordering(view: &View, compare: &Compare, record: Option<&RecordRef>) -> Result<Ordering, Need> {
+pub(super) fn ordering(view: &View, compare: &Compare, record: Option<&RecordRef>) -> Result<Ordering, Need> {
     Ok(match &compare.operand {
         CompareOperand::Version(version) => record.map_or(0, RecordRef::version).cmp(version),
         CompareOperand::Create(revision) => record.map_or(0, RecordRef::create_revision).cmp(revision),
@@ -153,7 +157,7 @@ fn value_ordering(
     Ok(prefix.cmp(operand).then(by_length))
 }
 
-fn holds_for(compare: &Compare, ordering: Ordering) -> bool {
+pub(super) fn holds_for(compare: &Compare, ordering: Ordering) -> bool {
     match compare.result {
         CompareResult::Equal => ordering.is_eq(),
         CompareResult::Greater => ordering.is_gt(),

@@ -4,7 +4,7 @@
 //! within the transaction's own revision, and can still be read when the transaction is done, from a view, on any thread
 //! (`Unfinished::finish`). Members without a waiting client drop it.
 
-use crate::mvcc::{LaterRange, Need, View};
+use crate::mvcc::{LaterRange, Listing, Need, View};
 use crate::request::{RangeResponse, TxnOpResponse, TxnResponse};
 
 /// Looks at a key, at most, for all ranges of a transaction together while it is applied: below half a millisecond. The
@@ -44,9 +44,22 @@ impl Unfinished {
         &self.0
     }
 
+    /// The ranges that are left.
+    pub(crate) fn ranges(&self) -> Vec<&LaterRange> {
+        later_ranges(&self.0)
+    }
+
     /// The values that `finish` would have to sort and that are not in memory.
     pub(crate) fn missing(&self, view: &View) -> Vec<Need> {
-        missing(&self.0, view)
+        self.ranges().into_iter().flat_map(|range| view.missing_for_later_range(range)).collect()
+    }
+
+    /// Like `finish`, but leaves ranges in key order to be scanned.
+    pub(crate) fn list(self, view: &View) -> TxnResponse<Listing> {
+        with_ranges(self.0, &|range| match range {
+            TxnRange::Found(found) => Listing::Found(found),
+            TxnRange::Later(range) => view.list_later(&range),
+        })
     }
 
     /// Evaluates what was left, however long it takes. The view is of the state as the transaction left it.
@@ -58,15 +71,15 @@ impl Unfinished {
     }
 }
 
-fn missing(response: &TxnResponse<TxnRange>, view: &View) -> Vec<Need> {
-    let of_op = |op: &TxnOpResponse<TxnRange>| match op {
-        TxnOpResponse::Range { response: TxnRange::Later(range), .. } => view.missing_for_later_range(range),
-        TxnOpResponse::Txn(nested) => missing(nested, view),
+fn later_ranges(response: &TxnResponse<TxnRange>) -> Vec<&LaterRange> {
+    let ranges = response.responses.iter().flat_map(|op| match op {
+        TxnOpResponse::Range { response: TxnRange::Later(range), .. } => vec![&**range],
+        TxnOpResponse::Txn(nested) => later_ranges(nested),
         TxnOpResponse::Range { .. } | TxnOpResponse::Put { .. } | TxnOpResponse::DeleteRange { .. } => {
             Vec::new()
         }
-    };
-    response.responses.iter().flat_map(of_op).collect()
+    });
+    ranges.collect()
 }
 
 fn has_later(response: &TxnResponse<TxnRange>) -> bool {
@@ -77,7 +90,7 @@ fn has_later(response: &TxnResponse<TxnRange>) -> bool {
     })
 }
 
-fn with_ranges(response: TxnResponse<TxnRange>, answer: &impl Fn(TxnRange) -> RangeResponse) -> TxnResponse {
+fn with_ranges<R>(response: TxnResponse<TxnRange>, answer: &impl Fn(TxnRange) -> R) -> TxnResponse<R> {
     let responses = response.responses.into_iter().map(|op| match op {
         TxnOpResponse::Range { revision, response } => {
             TxnOpResponse::Range { revision, response: answer(response) }

@@ -8,27 +8,30 @@
 //!    against the store as it was (`refusals` in `execute`);
 //! 3. only then are the operations run, each seeing the writes before it (`execute`). Nothing can fail any more.
 //!
-//! A member does nothing else while it applies a transaction that writes. So what it looks at meanwhile is bounded:
-//! comparisons, which decide what is written, by a refusal (`COMPARE_LOOKS_MAX`); ranges, which decide nothing, by being
-//! left for later (`later`). Deletes can be suspended (`Execution`).
+//! A member does nothing else while it applies a transaction, so that work is bounded. The leader evaluates costly compares
+//! beforehand (`evaluation`), large ranges are evaluated afterwards (`later`), and deletes can be suspended (`Execution`).
 //!
 //! What can be refused without looking at the store (list sizes, duplicate keys) is refused by `check` before the
 //! transaction is proposed.
 
 mod check;
 mod compare;
+mod evaluation;
 mod execute;
 mod later;
 mod missing;
 #[cfg(test)]
 mod tests;
 
-use crate::mvcc::{View, Write};
-use crate::request::{RequestError, Txn, TxnOp, TxnResponse};
+use crate::mvcc::{Listing, View, Write};
+use crate::request::{RequestError, Txn, TxnOp, TxnOpResponse, TxnResponse};
 
 pub use check::check;
 pub use compare::COMPARE_LOOKS_MAX;
 pub(crate) use compare::resolve_excessive_compares;
+#[doc(hidden)]
+pub use evaluation::Evaluation;
+pub(crate) use evaluation::is_costly;
 pub(crate) use execute::{Execution, begin, delete_range, nothing_deleted, put};
 pub use later::{RANGE_LOOKS_MAX, Unfinished};
 pub(crate) use missing::{
@@ -100,4 +103,17 @@ pub fn evaluate_small(view: &View, txn: &Txn, keys_max: u64) -> Option<Result<Tx
         Ok(()) => execute::read(view, txn, &path, &mut keys_left),
         Err(refusal) => Some(Err(refusal)),
     }
+}
+
+/// Like `evaluate`, but leaves ranges in key order to be scanned.
+pub(crate) fn list(view: &View, txn: &Txn) -> Result<TxnResponse<Listing>, RequestError> {
+    let path = compare::path(view, txn, &mut { u64::MAX }).expect("its values were provided");
+    execute::refusals(view, None, txn, &path)?;
+    let responses = path.ops(txn).map(|(op, _)| match op {
+        TxnOp::Range(range) => {
+            Ok(TxnOpResponse::Range { revision: view.revision(), response: view.list(range)? })
+        }
+        TxnOp::Put(_) | TxnOp::DeleteRange(_) | TxnOp::Txn(_) => unreachable!("the transaction is read-only"),
+    });
+    Ok(TxnResponse { succeeded: path.succeeded, responses: responses.collect::<Result<_, RequestError>>()? })
 }

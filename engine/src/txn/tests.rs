@@ -1,5 +1,6 @@
 //! The rules of etcd's txn, as tables (docs/etcd-notes.md#transactions).
 
+mod evaluation;
 mod execute;
 mod hold;
 mod large;

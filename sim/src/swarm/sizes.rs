@@ -47,6 +47,8 @@ pub enum SizeGroup {
     Memory,
     /// Members have a `--snapshot-catchup-entries` that matches their `log_bytes_max`, so snapshots are frequent.
     CatchUpEntries,
+    /// The leader evaluates all compares before it proposes them, a few keys at a time.
+    Compares,
 }
 
 impl SizeGroup {
@@ -137,6 +139,7 @@ impl SizeGroup {
                 (T::RangePieceBytes, 100),
                 (T::RangePieceKeys, 2),
             ],
+            SizeGroup::Compares => &[(T::AppliedCompareLooks, 0), (T::CompareSliceLooks, 12)],
             SizeGroup::Memory | SizeGroup::CatchUpEntries => &[],
             SizeGroup::ApplySlices => &[(T::ApplySliceKeys, 1), (T::ApplySliceMs, 30)],
         }

@@ -14,7 +14,10 @@ use pb::request_op::Request as WireOp;
 use prost::encoding::{DecodeContext, WireType, message, skip_field};
 use prost::{DecodeError, Message, Oneof};
 
-/// A request's bytes, which prost can decode: what is nested deeper than prost's 100 levels is refused with the rest.
+/// prost allows 49 nested transactions, so its count starts again at each of the first this many. The log allows 200 in all.
+const UNCOUNTED_DEPTH: u8 = 140;
+
+/// A request's bytes, which are valid protobuf with at most 189 nested transactions.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct EncodedTxn(Bytes);
 
@@ -92,7 +95,7 @@ impl Message for EncodedTxn {
     /// Takes the whole buffer. To merge two messages is to decode one after the other.
     fn merge(&mut self, mut buf: impl Buf) -> Result<(), DecodeError> {
         let encoded = buf.copy_to_bytes(buf.remaining());
-        Walk::Txn.merge(encoded.clone())?;
+        Walk::Txn(0).merge(encoded.clone())?;
         self.0 = if self.0.is_empty() { encoded } else { [&self.0[..], &encoded].concat().into() };
         Ok(())
     }
@@ -112,11 +115,12 @@ impl Message for EncodedTxn {
     }
 }
 
-/// Goes through a message as `pb::TxnRequest` and `pb::RequestOp` do, with their errors, and keeps nothing.
+/// Goes through a message as `pb::TxnRequest` and `pb::RequestOp` do, with their errors, and keeps nothing. It counts the
+/// enclosing transactions.
 #[derive(Clone, Copy, Debug, PartialEq)]
 enum Walk {
-    Txn,
-    Op,
+    Txn(u8),
+    Op(u8),
 }
 
 impl Message for Walk {
@@ -134,14 +138,23 @@ impl Message for Walk {
         ctx: DecodeContext,
     ) -> Result<(), DecodeError> {
         let (within, field, walked) = match (*self, tag) {
-            (Walk::Txn, 1) => {
+            (Walk::Txn(_), 1) => {
                 let walked = message::merge(wire_type, &mut pb::Compare::default(), buf, ctx);
                 ("TxnRequest", "compare", walked)
             }
-            (Walk::Txn, 2) => ("TxnRequest", "success", message::merge(wire_type, &mut Walk::Op, buf, ctx)),
-            (Walk::Txn, 3) => ("TxnRequest", "failure", message::merge(wire_type, &mut Walk::Op, buf, ctx)),
-            (Walk::Op, 1..=3) => ("RequestOp", "request", WireOp::merge(&mut None, tag, wire_type, buf, ctx)),
-            (Walk::Op, 4) => ("RequestOp", "request", message::merge(wire_type, &mut Walk::Txn, buf, ctx)),
+            (Walk::Txn(depth), 2) => {
+                ("TxnRequest", "success", message::merge(wire_type, &mut Walk::Op(depth), buf, ctx))
+            }
+            (Walk::Txn(depth), 3) => {
+                ("TxnRequest", "failure", message::merge(wire_type, &mut Walk::Op(depth), buf, ctx))
+            }
+            (Walk::Op(_), 1..=3) => {
+                ("RequestOp", "request", WireOp::merge(&mut None, tag, wire_type, buf, ctx))
+            }
+            (Walk::Op(depth), 4) => {
+                let ctx = if depth < UNCOUNTED_DEPTH { DecodeContext::default() } else { ctx };
+                ("RequestOp", "request", message::merge(wire_type, &mut Walk::Txn(depth + 1), buf, ctx))
+            }
             _ => return skip_field(wire_type, tag, buf, ctx),
         };
         walked.map_err(|mut error| {
@@ -190,18 +203,19 @@ mod tests {
             ("a torn key, one level down", field(2, &field(4, &field(3, &field(2, &[0x0a, 5, b'k']))))),
             ("a field that is none", vec![0x02, 0]),
             ("a group without an end", vec![0x4b]),
-            ("as deep as it may be", nested(50)),
-            ("deeper", nested(51)),
+            ("as deep as prost allows", nested(50)),
         ];
         for (what, bytes) in table {
             let whole = pb::TxnRequest::decode(bytes.as_slice()).map(drop);
             assert_eq!(EncodedTxn::decode(bytes.as_slice()).map(drop), whole, "{what}");
         }
-        assert!(pb::TxnRequest::decode(nested(50).as_slice()).is_ok(), "the bound is where the table has it");
-        assert!(
-            pb::TxnRequest::decode(nested(51).as_slice()).is_err(),
-            "the bound is where the table has it"
-        );
+    }
+
+    #[test]
+    fn nesting_is_limited_to_what_the_log_allows() {
+        let is_valid = |depth| EncodedTxn::decode(nested(depth).as_slice()).is_ok();
+        assert_eq!([189, 190, 1000].map(is_valid), [true, false, false]);
+        const { assert!(189 < detcd_engine::command::TXN_DEPTH_MAX) };
     }
 
     #[test]

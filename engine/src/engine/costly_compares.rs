@@ -1,0 +1,140 @@
+//! Proposes transactions whose compares are too costly for apply.
+//!
+//! `COMPARE_LOOKS_MAX` is replicated, so it cannot be raised. Instead the leader evaluates such compares in the background.
+//! It then holds other commands until it has applied its whole log, brings the result up to date, and proposes the
+//! transaction with that result as the first command of the next entry. Raft commits that entry only after the same
+//! entries, so every member applies it to the state that it was evaluated on.
+
+use super::Engine;
+use super::proposals::Queued;
+use crate::command::{Command, Proposal, decode, encode};
+use crate::ids::CommandId;
+use crate::interface::Job;
+use crate::request::Caller;
+use crate::txn::{Evaluation, is_costly};
+use bytes::{Bytes, BytesMut};
+use std::collections::VecDeque;
+
+/// After this many results were outdated by more than a slice, other commands wait for the next one.
+const OUTDATED_MAX: u32 = 3;
+
+/// The leader's transactions with costly compares.
+#[derive(Debug, Default)]
+pub(super) struct CostlyCompares {
+    /// They take turns, one slice each.
+    waiting: VecDeque<(Waiting, Box<Evaluation>)>,
+    /// Its evaluation is in a `Job::Compare`.
+    running: Option<Waiting>,
+    /// Other commands wait for the one that is running, or else first.
+    is_holding: bool,
+}
+
+#[derive(Debug)]
+struct Waiting {
+    queued: Queued,
+    caller: Caller,
+    outdated: u32,
+}
+
+impl CostlyCompares {
+    /// The leader has changed, so the members send their commands again.
+    pub(super) fn clear(&mut self) {
+        *self = CostlyCompares::default();
+    }
+
+    pub(super) fn is_holding(&self) -> bool {
+        self.is_holding
+    }
+
+    /// Whether `Engine::decide_compares` would make progress. `is_applied` is whether the whole log is applied.
+    pub(super) fn has_work(&self, is_applied: bool) -> bool {
+        let can_continue =
+            |(_, first): &(_, Box<Evaluation>)| !self.is_holding || is_applied || !first.is_done();
+        self.running.is_none() && self.waiting.front().is_some_and(can_continue)
+    }
+
+    /// Takes the result of a `Job::Compare`. One from an earlier term is as good, if it is for the same command.
+    pub(super) fn slice_ended(&mut self, id: CommandId, evaluation: Box<Evaluation>) {
+        let Some(waiting) = self.running.take_if(|running| running.queued.id == id) else { return };
+        if self.is_holding || evaluation.is_done() {
+            self.waiting.push_front((waiting, evaluation));
+        } else {
+            self.waiting.push_back((waiting, evaluation));
+        }
+    }
+
+    /// Removes the first transaction, and lets other commands continue.
+    pub(super) fn finish_first(&mut self) {
+        self.waiting.pop_front();
+        self.is_holding = false;
+    }
+}
+
+impl Engine {
+    /// Returns the command, unless its compares must be evaluated first.
+    pub(super) fn divert_costly(&mut self, queued: Queued) -> Option<Queued> {
+        let view = self.state.mvcc.current();
+        match queued.command.may_be_costly.then(|| decode(queued.command.bytes.clone())) {
+            Some(Ok(Proposal { caller, command: Command::Txn(txn), .. }))
+                if is_costly(&txn, Some(view)) && self.state.authorize_txn(&caller, &txn).is_ok() =>
+            {
+                let evaluation = Box::new(Evaluation::new(txn, view.clone()));
+                self.costly.waiting.push_back((Waiting { queued, caller, outdated: 0 }, evaluation));
+                None
+            }
+            _ => Some(queued),
+        }
+    }
+
+    /// A slice that hangs on a disk must not hold other commands for longer than its own client waits.
+    pub(super) fn release_abandoned_hold(&mut self) {
+        let running = self.costly.running.as_ref();
+        if let Some(Waiting { queued, .. }) = running.filter(|running| !self.is_waited_for(&running.queued)) {
+            self.proposals.forget(queued.id);
+            self.costly.running = None;
+            self.costly.is_holding = false;
+        }
+    }
+
+    /// Returns the command that must begin the next entry, if there is one. It stays first until `finish_first`.
+    pub(super) fn decide_compares(&mut self) -> Option<Bytes> {
+        while self.costly.running.is_none() {
+            let (first, _) = self.costly.waiting.front()?;
+            if !self.is_waited_for(&first.queued) {
+                self.proposals.forget(first.queued.id);
+                self.costly.finish_first();
+                continue;
+            }
+            let (costly, view) = (&mut self.costly, self.state.mvcc.current());
+            let (Waiting { queued, caller, outdated }, evaluation) = costly.waiting.front_mut()?;
+            // The released interface has no jobs, and no values to load.
+            while !view.values().is_paged() && !evaluation.is_done() {
+                evaluation.advance();
+            }
+            if evaluation.is_done() {
+                costly.is_holding = true;
+                if self.state.applied().0 < self.raft.last_index() {
+                    return None;
+                }
+                // The result would drop compares that the caller may no longer make. Apply rejects the original.
+                if self.state.authorize_txn(caller, evaluation.txn()).is_err() {
+                    return Some(queued.command.bytes.clone());
+                }
+                if let Some(txn) = evaluation.decide_at(view) {
+                    probe!("compares_decided_by_leader");
+                    let proposal =
+                        Proposal { id: queued.id, caller: caller.clone(), command: Command::Txn(txn) };
+                    return Some(encode(&mut BytesMut::new(), &proposal));
+                }
+                *outdated += 1;
+                costly.is_holding = *outdated >= OUTDATED_MAX;
+            }
+            if view.values().is_paged() {
+                let (waiting, evaluation) = costly.waiting.pop_front()?;
+                self.jobs.push(Job::Compare(waiting.queued.id, evaluation));
+                costly.running = Some(waiting);
+            }
+        }
+        None
+    }
+}

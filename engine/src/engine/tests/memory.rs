@@ -1,0 +1,156 @@
+//! Requests that wait for memory or for their compares, and estimates of memory against a counting allocator.
+
+use super::cluster::Cluster;
+use super::parse::{key_range, parse_txn, put_request};
+use crate::input::Input;
+use crate::interface::StorageEvent;
+use crate::request::{
+    CompactRequest, PutRequest, PutValue, RangeRequest, Request, SortOrder, SortTarget, Txn, TxnOp,
+};
+use crate::storage::{Limits, budget_for, used_index_bytes};
+
+const MIB: u64 = 1024 * 1024;
+
+fn cluster(members: u64) -> Cluster {
+    let mut cluster = Cluster::default();
+    cluster
+        .create(members, |config| (config.snapshot_commands_min, config.reports_hashes) = (u64::MAX, true));
+    cluster.pass(3000, None).unwrap();
+    cluster
+}
+
+fn leader(cluster: &mut Cluster) -> u64 {
+    cluster.engine(1).status().leader.unwrap().0
+}
+
+fn resize(cluster: &mut Cluster, id: u64, memory_bytes: u64) {
+    let now = cluster.now;
+    cluster.node(id).member.handle(now, StorageEvent::Resized(Limits::of_budget(memory_bytes)).into());
+}
+
+fn run(cluster: &mut Cluster, id: u64, request: Request) -> String {
+    cluster.out.clear();
+    cluster.ask(id, false, request);
+    cluster.pass(50, None).unwrap();
+    std::mem::take(&mut cluster.out)
+}
+
+/// Keys of 40 bytes that share little, with values that go to files.
+fn fill(cluster: &mut Cluster, id: u64, keys: u64) {
+    for first in (0..keys).step_by(5000) {
+        let key = |number: u64| {
+            format!("k{:039x}", u128::from(number).wrapping_mul(0x9e37_79b9_7f4a_7c15_f39c_c060_5ced_c835))
+        };
+        let puts = (first..first + 5000)
+            .map(|number| TxnOp::Put(put_request(&key(number), &"v".repeat(40), 0, false)));
+        run(
+            cluster,
+            id,
+            Request::Txn(Txn { compares: Vec::new(), success: puts.collect(), failure: Vec::new() }),
+        );
+    }
+    cluster.step(id, Input::CheckpointsWanted(1));
+    run(cluster, id, Request::Put(put_request("last", "", 0, false)));
+}
+
+#[test]
+fn costly_compares_are_decided_on_the_state_that_they_are_applied_to() {
+    let _probe = crate::simulation::require_probe("compares_decided_by_leader");
+    let mut cluster = cluster(3);
+    let leader = leader(&mut cluster);
+    let follower = leader % 3 + 1;
+    fill(&mut cluster, leader, 25_000);
+    let costly = || {
+        Request::Txn(
+            parse_txn(&format!("if value(k..l)={} then put a 1 else put a 2", "v".repeat(40))).unwrap(),
+        )
+    };
+    assert!(run(&mut cluster, follower, costly()).contains("then: put"));
+
+    cluster.node(leader).boot.holds_loads = true;
+    assert!(!run(&mut cluster, follower, costly()).contains("put"));
+    let overtaking = run(&mut cluster, leader, Request::Put(put_request("k0", "other", 0, false)));
+    assert!(overtaking.contains("put"), "other writes do not wait for the evaluation");
+    cluster.node(leader).boot.holds_loads = false;
+    cluster.pass(50, None).unwrap();
+    assert!(cluster.out.contains("else: put"), "{}", cluster.out);
+}
+
+#[test]
+fn writes_that_copy_stored_values_wait_for_each_other() {
+    let mut cluster = cluster(1);
+    run(&mut cluster, 1, Request::Put(put_request("a", &"v".repeat(MIB as usize), 0, false)));
+    resize(&mut cluster, 1, 64 * MIB);
+    for _ in 0..12 {
+        cluster.ask(
+            1,
+            false,
+            Request::Put(PutRequest { value: PutValue::Keep, ..put_request("a", "", 0, false) }),
+        );
+    }
+    assert_eq!(cluster.engine(1).pending.commands_waiting(), 4, "a sixteenth of the budget");
+    cluster.pass(50, None).unwrap();
+    assert_eq!(cluster.out.matches(": put (").count(), 12, "{}", cluster.out);
+}
+
+#[test]
+fn a_follower_that_cannot_flush_stops_taking_entries_before_its_memory_is_full() {
+    let mut cluster = cluster(3);
+    let leader = leader(&mut cluster);
+    let follower = leader % 3 + 1;
+    resize(&mut cluster, follower, 8 * MIB);
+    cluster.node(follower).boot.is_full = true;
+    for _ in 0..60 {
+        let put = Request::Put(put_request("a", &"v".repeat(200_000), 0, false));
+        assert!(run(&mut cluster, leader, put).contains(": put ("));
+    }
+    let buffered_bytes = cluster.engine(follower).state().values().buffered_bytes();
+    assert!((2 * MIB..4 * MIB).contains(&buffered_bytes), "{buffered_bytes}");
+    cluster.node(follower).boot.is_full = false;
+    cluster.pass(11_000, None).unwrap();
+    assert_eq!(cluster.engine(follower).state().hash(), cluster.engine(leader).state().hash());
+}
+
+/// The allocator counts what is requested, and the estimates add its rounding.
+#[track_caller]
+fn assert_covers(estimate_bytes: u64, counted_bytes: u64) {
+    assert!(
+        (counted_bytes..counted_bytes * 3 / 2).contains(&estimate_bytes),
+        "{estimate_bytes} for {counted_bytes}"
+    );
+}
+
+/// Returns the estimate for the index, and what dropping it frees.
+fn drop_index(mut cluster: Cluster) -> (u64, u64) {
+    let state = cluster.engine(1).state().clone();
+    drop(cluster);
+    (used_index_bytes(&state), allocation_counter::measure(|| drop(state)).bytes_current.unsigned_abs())
+}
+
+#[test]
+fn the_estimate_for_recent_keys_matches_the_allocator() {
+    let mut cluster = cluster(1);
+    fill(&mut cluster, 1, 20_000);
+    let (estimate_bytes, counted_bytes) = drop_index(cluster);
+    assert_covers(estimate_bytes, counted_bytes);
+}
+
+#[test]
+fn the_estimates_for_compacted_keys_and_their_sorts_match_the_allocator() {
+    let mut cluster = cluster(1);
+    fill(&mut cluster, 1, 20_000);
+    let revision = cluster.engine(1).state().store().revision();
+    run(&mut cluster, 1, Request::Compact(CompactRequest { revision, physical: true }));
+    let view = cluster.engine(1).state().store().view();
+    for (keys, limit) in [("k..", 0), ("k00000008..l", 0), ("k..", 2000)] {
+        let (order, target) = (SortOrder::Descend, SortTarget::Mod);
+        let request = RangeRequest { order, target, limit, ..RangeRequest::of(key_range(keys)) };
+        let counted = allocation_counter::measure(|| drop(view.range(&request)));
+        assert_covers(view.listing_bytes(&request, true).peak_bytes, counted.bytes_max);
+    }
+    drop(view);
+    assert!(budget_for(cluster.engine(1).state()) < 6 * MIB);
+    let (estimate_bytes, counted_bytes) = drop_index(cluster);
+    assert_covers(estimate_bytes, counted_bytes);
+    assert!(estimate_bytes * 500 < 1024 * MIB, "10 million such keys must fit in a budget of 2 GiB");
+}

@@ -1,0 +1,78 @@
+//! Limits the stored values that this member's pending writes copy or compare.
+//!
+//! Such a write is small in the log, so the other limits miss it, and every member would run out of memory applying many
+//! of them, again at each start. Those that do not fit wait here, before they get a number.
+
+use super::Engine;
+use super::pending::WaitsFor;
+use crate::command::Command;
+use crate::ids::RequestId;
+use crate::request::{Caller, RequestError};
+use crate::storage::used_index_bytes;
+use std::collections::VecDeque;
+
+/// A request takes this much memory anyway.
+pub(super) const COUNTED_BYTES_MIN: u64 = 4096;
+/// More would only wait in the log, where it delays all other writes.
+const SHARED_BYTES_MAX: u64 = 512 * 1024 * 1024;
+/// A value is read, provided, copied and buffered.
+const COPIES: u64 = 4;
+
+#[derive(Debug, Default)]
+pub(super) struct ValueReads {
+    /// With the bytes that each reads.
+    deferred: VecDeque<(RequestId, Caller, Command, u64)>,
+    /// The numbers of the commands that were queued, with their bytes, and the sum of those.
+    queued: VecDeque<(u64, u64)>,
+    queued_bytes: u64,
+}
+
+impl Engine {
+    pub(super) fn defer_value_reads(
+        &mut self,
+        id: RequestId,
+        caller: Caller,
+        command: Command,
+        size_bytes: u64,
+    ) {
+        let alone_bytes = self.limits.spare_bytes(used_index_bytes(&self.state)) / COPIES;
+        if size_bytes > alone_bytes.max(self.shared_value_bytes()) {
+            return self.push_reply(id, Err(RequestError::RequestTooLarge));
+        }
+        self.wait_for(id, WaitsFor::Memory);
+        self.value_reads.deferred.push_back((id, caller, command, size_bytes));
+        self.resume_value_reads();
+    }
+
+    fn shared_value_bytes(&self) -> u64 {
+        (self.limits.memory_bytes / 16).min(SHARED_BYTES_MAX).max(2 * self.config.request_bytes_max as u64)
+    }
+
+    /// Queues the deferred commands that fit, and returns whether there were any. A larger one runs alone.
+    pub(super) fn resume_value_reads(&mut self) -> bool {
+        let ValueReads { queued, queued_bytes, .. } = &mut self.value_reads;
+        while let Some((_, bytes)) =
+            queued.pop_front_if(|(number, _)| !self.pending.waits_for_command(*number))
+        {
+            *queued_bytes -= bytes;
+        }
+        let mut has_resumed = false;
+        while let Some(&(id, _, _, size_bytes)) = self.value_reads.deferred.front() {
+            let queued_bytes = self.value_reads.queued_bytes;
+            if queued_bytes > 0
+                && queued_bytes + size_bytes > self.shared_value_bytes()
+                && self.pending.contains(id)
+            {
+                break;
+            }
+            let (_, caller, command, _) = self.value_reads.deferred.pop_front().expect("it is the first");
+            let times = self.pending.take_times(id);
+            if let Some(number) = times.and_then(|times| self.queue_request(id, caller, command, times)) {
+                self.value_reads.queued.push_back((number, size_bytes));
+                self.value_reads.queued_bytes += size_bytes;
+                has_resumed = true;
+            }
+        }
+        has_resumed
+    }
+}
