@@ -12,7 +12,7 @@ use crate::bbolt::{Bucket, ReadError, Reader, Source};
 use crate::ids::{LeaseId, MemberId};
 use crate::lease::{Lease, Lessor};
 use crate::membership::InitialCluster;
-use crate::mvcc::{Forgotten, Rebuilt, RecordRef, rebuild};
+use crate::mvcc::{Forgotten, Merge, Rebuilt, rebuild};
 use crate::release::Release;
 use crate::request::{Alarm, AlarmKind};
 use crate::snapshot::attach_keys;
@@ -37,7 +37,8 @@ impl<E> From<ReadError<E>> for ImportError<E> {
 /// What a file holds.
 #[derive(Debug)]
 pub struct Contents {
-    versions: Vec<RecordRef>,
+    versions: Merge,
+    version_count: usize,
     leases: Vec<Lease>,
     alarms: BTreeSet<Alarm>,
     users: ReadUsers,
@@ -86,7 +87,8 @@ impl Contents {
             return Err(ImportError::Content("not an etcd database: bucket \"key\" is missing".to_owned()));
         }
         let mut contents = Contents {
-            versions: Vec::new(),
+            versions: Merge::default(),
+            version_count: 0,
             leases: Vec::new(),
             alarms: BTreeSet::new(),
             users: ReadUsers::default(),
@@ -139,6 +141,7 @@ impl Contents {
         if version.key().is_empty() {
             return Ok(());
         }
+        self.version_count += 1;
         self.versions.push(match &mut self.pager {
             Some(file_pager) => {
                 let indexed = file_pager.page(&version);
@@ -205,7 +208,7 @@ impl Contents {
 
     /// How many versions and leases there are.
     pub fn counts(&self) -> (usize, usize) {
-        (self.versions.len(), self.leases.len())
+        (self.version_count, self.leases.len())
     }
 
     /// Whether a member can go on from it without the log beside it. It can where nothing was asked for since
@@ -259,8 +262,7 @@ impl Contents {
     /// No run of requests could have made such a state.
     pub fn into_state(self, cluster: &InitialCluster) -> Result<State, String> {
         let Contents { versions, mut leases, alarms, users, revision, compacted, pager, .. } = self;
-        let Rebuilt { store: mut mvcc, leased } =
-            rebuild(revision, compacted, versions.into_iter().collect(), Forgotten::LeftOut)?;
+        let Rebuilt { store: mut mvcc, leased } = rebuild(revision, compacted, versions, Forgotten::LeftOut)?;
         if let Some(FilePager { pager, .. }) = pager {
             *mvcc.values_mut() = pager.finish(Vec::new(), Vec::new(), None)?;
         }

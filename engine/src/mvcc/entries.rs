@@ -130,6 +130,20 @@ fn lengths(from: &mut &[u8]) -> Option<[usize; 3]> {
     Some([length()?, length()?, length()?])
 }
 
+/// Calls `visit` with each version and its encoded size.
+pub(crate) fn for_each_entry(
+    bytes: &[u8],
+    mut visit: impl FnMut(&Version<'_>, u64),
+) -> Result<(), &'static str> {
+    let mut cursor = EntryCursor { bytes, ..EntryCursor::default() };
+    while cursor.has_next() {
+        let start = cursor.body.end;
+        let version = cursor.advance().and_then(|()| cursor.version()).ok_or("invalid index entry")?;
+        visit(&version, (cursor.body.end - start) as u64);
+    }
+    Ok(())
+}
+
 /// Reads entries in order. It starts before the first.
 #[derive(Debug, Default)]
 pub(super) struct EntryCursor<B> {

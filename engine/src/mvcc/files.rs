@@ -134,7 +134,7 @@ impl Files {
         self.sealed.drain(..update.flushed_buffers);
         self.values.retain(|file| is_kept(&file.id));
         self.values.extend(update.values);
-        self.values.sort_by_key(|file| file.extents[0].address);
+        self.values.sort_by_key(|file| (file.span().start, file.span().end));
         assert!(self.are_disjoint(), "value files overlap");
         let replaced = self.runs.iter().take_while(|run| !is_kept(&run.id)).count();
         let place = if update.is_whole_index { 0..replaced } else { self.runs.len()..self.runs.len() };

@@ -113,6 +113,7 @@ impl Versions {
 pub(crate) struct IndexBuilder {
     keys: Builder<Versions>,
     pub(super) packed: BlockWriter,
+    pub(super) packed_resident_bytes: u64,
 }
 
 impl IndexBuilder {
@@ -126,7 +127,7 @@ impl IndexBuilder {
 
     /// The index of all that was pushed.
     pub(crate) fn finish(self) -> KeyIndex {
-        KeyIndex { recent: self.keys.finish(), packed: self.packed.finish() }
+        KeyIndex { recent: self.keys.finish(), packed: self.packed.finish(self.packed_resident_bytes) }
     }
 }
 

@@ -3,7 +3,7 @@
 //! Versions wait in their packed encoding, and each chunk is freed once it is merged. Building a store therefore takes
 //! little more memory than the store itself.
 
-use super::entries::{EntryCursor, EntryWriter, decode_head};
+use super::entries::{EntryCursor, EntryWriter, decode, decode_head};
 use super::record::RecordRef;
 use super::version::Version;
 use bytes::Bytes;
@@ -23,7 +23,7 @@ pub(crate) fn sort_by_key(records: &mut [RecordRef]) {
     records.sort_by(|left, right| (left.key(), left.position()).cmp(&(right.key(), right.position())));
 }
 
-#[derive(Debug, Default)]
+#[derive(Clone, Debug, Default)]
 pub(crate) struct Merge {
     /// Each is a list of chunks of entries.
     sequences: Vec<Vec<Bytes>>,
@@ -62,6 +62,14 @@ impl Merge {
         chunks.push(Bytes::copy_from_slice(entries.bytes()));
         self.sequences.push(chunks);
         self.unsorted_bytes = 0;
+    }
+
+    /// Like `for_each`, with decoded versions.
+    pub(crate) fn for_each_version(self, mut visit: impl FnMut(&Version<'_>)) -> Result<(), String> {
+        self.for_each(|key, body| {
+            visit(&decode(key, body).ok_or(INVALID_ENTRY)?);
+            Ok(())
+        })
     }
 
     /// Calls `visit` with the key and the encoded body of each version. They ascend only if every sequence does.

@@ -21,7 +21,7 @@
 //! | `record`, `version`, `entries`, `varint` | One version: owned, borrowed and encoded |
 //! | `key_index`, `packed`, `history` | Versions by key and by revision |
 //! | `store`, `write` | Changes and compaction |
-//! | `view`, `range_request`, `range`, `scan` | Reads |
+//! | `view`, `range_request`, `range`, `scan`, `listing` | Reads |
 //! | `kept_versions`, `by_revision`, `by_address`, `lowest` | Traversals of all versions |
 //! | `merge`, `rebuild`, `pager` | Building a store from files or a snapshot |
 //! | `hash`, `rehash` | The state hash |
@@ -38,6 +38,7 @@ mod hash;
 mod history;
 mod kept_versions;
 mod key_index;
+mod listing;
 mod lowest;
 mod merge;
 mod packed;
@@ -60,13 +61,16 @@ mod write;
 #[doc(hidden)]
 pub use by_address::{AddressPass, ByAddress};
 pub use by_revision::ByRevision;
-pub(crate) use entries::EntryWriter;
+pub(crate) use entries::{EntryWriter, for_each_entry};
 pub(crate) use files::{Extent, FileChanges, Files};
 #[doc(hidden)]
 pub use files::{FileId, IndexRun, ValueFile};
 pub(crate) use history::Total;
 pub(crate) use kept_versions::KeptVersions;
+#[doc(hidden)]
+pub use listing::{Listing, ListingBytes};
 pub(crate) use merge::{Merge, sort_by_key};
+pub(crate) use packed::is_packable;
 #[doc(hidden)]
 pub use pager::Received;
 pub(crate) use pager::{Pager, ReceivedValue};

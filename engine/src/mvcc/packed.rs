@@ -5,13 +5,16 @@
 use super::entries::{EntryCursor, EntryWriter, first_key, put_body, shared_bytes};
 use super::record::RecordRef;
 use super::version::Version;
-use crate::cow_tree::{Builder, CowTree, Item, Iter};
+use crate::cow_tree::{Builder, CowTree, Item, Iter, Summary};
+use crate::key_range::KeyRange;
 use std::cmp::Ordering;
 use std::sync::{Arc, OnceLock};
 use triomphe::ThinArc;
 
 /// A larger value stays in its record, because each read of a packed key copies it.
 const VALUE_BYTES_MAX: usize = 64;
+/// A block's header, and its place in the tree.
+const BLOCK_OVERHEAD_BYTES: u64 = 80;
 const CORRUPT: &str = "a block of the key index is corrupt in memory";
 
 /// A block is split when it grows beyond this.
@@ -19,12 +22,35 @@ fn block_bytes() -> usize {
     tunable!(PackedBlockBytes, 2048)
 }
 
-pub(super) fn is_packable(version: &Version<'_>) -> bool {
+pub(crate) fn is_packable(version: &Version<'_>) -> bool {
     !version.is_tombstone() && version.value.len() <= VALUE_BYTES_MAX
+}
+
+/// The size of some blocks.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) struct PackedSize {
+    pub(crate) keys: u64,
+    pub(crate) memory_bytes: u64,
+    /// Of their keys and bodies without prefix compression.
+    pub(crate) entry_bytes: u64,
+}
+
+impl Summary for PackedSize {
+    fn add(&mut self, other: PackedSize) {
+        self.keys += other.keys;
+        self.memory_bytes += other.memory_bytes;
+        self.entry_bytes += other.entry_bytes;
+    }
+    fn subtract(&mut self, other: PackedSize) {
+        self.keys -= other.keys;
+        self.memory_bytes -= other.memory_bytes;
+        self.entry_bytes -= other.entry_bytes;
+    }
 }
 
 struct BlockHeader {
     count: usize,
+    entry_bytes: usize,
     /// Filled only by `PackedKeys::records_from`.
     records: OnceLock<Box<[RecordRef]>>,
 }
@@ -42,8 +68,7 @@ impl Block {
 impl Item for Block {
     type Key<'a> = &'a [u8];
     type Separator = Arc<[u8]>;
-    /// The number of keys.
-    type Summary = u64;
+    type Summary = PackedSize;
 
     fn key(&self) -> &[u8] {
         first_key(&self.0.slice).expect(CORRUPT)
@@ -57,8 +82,11 @@ impl Item for Block {
     fn compare_separator(separator: &Arc<[u8]>, key: &[u8]) -> Ordering {
         separator.as_ref().cmp(key)
     }
-    fn summary(&self) -> u64 {
-        self.0.header.header.count as u64
+    fn summary(&self) -> PackedSize {
+        let (header, size_bytes) = (&self.0.header.header, self.0.slice.len() as u64);
+        // The allocator rounds a block up by a tenth on average.
+        let memory_bytes = size_bytes + size_bytes / 10 + BLOCK_OVERHEAD_BYTES;
+        PackedSize { keys: header.count as u64, memory_bytes, entry_bytes: header.entry_bytes as u64 }
     }
 }
 
@@ -131,6 +159,7 @@ pub(super) struct BlockWriter {
     entries: EntryWriter,
     /// A block ends once it has this size.
     target_bytes: usize,
+    entry_bytes: usize,
     blocks: Vec<Block>,
 }
 
@@ -146,12 +175,14 @@ impl BlockWriter {
         BlockWriter {
             entries: EntryWriter::with_capacity(2 * block_bytes()),
             target_bytes,
+            entry_bytes: 0,
             blocks: Vec::new(),
         }
     }
 
     pub(super) fn push(&mut self, key: &[u8], body: &[u8]) {
         self.entries.push_encoded(key, body);
+        self.entry_bytes += key.len() + body.len();
         if self.entries.bytes().len() >= self.target_bytes {
             self.end_block();
         }
@@ -159,17 +190,19 @@ impl BlockWriter {
 
     fn end_block(&mut self) {
         if self.entries.count() > 0 {
-            let header = BlockHeader { count: self.entries.count(), records: OnceLock::new() };
+            let entry_bytes = std::mem::take(&mut self.entry_bytes);
+            let header = BlockHeader { count: self.entries.count(), entry_bytes, records: OnceLock::new() };
             self.blocks.push(Block(ThinArc::from_header_and_slice(header, self.entries.bytes())));
             self.entries.clear();
         }
     }
 
-    pub(super) fn finish(mut self) -> PackedKeys {
+    /// `resident_bytes` is that of all pushed versions.
+    pub(super) fn finish(mut self, resident_bytes: u64) -> PackedKeys {
         self.end_block();
         let mut tree = Builder::default();
         self.blocks.into_iter().for_each(|block| tree.push(block));
-        PackedKeys { blocks: tree.finish() }
+        PackedKeys { blocks: tree.finish(), resident_bytes }
     }
 }
 
@@ -177,16 +210,34 @@ impl BlockWriter {
 #[derive(Clone, Default)]
 pub(super) struct PackedKeys {
     blocks: CowTree<Block>,
+    /// The sum of `RecordRef::resident_bytes`.
+    pub(super) resident_bytes: u64,
 }
 
 impl PackedKeys {
     pub(super) fn count(&self) -> u64 {
+        self.size().keys
+    }
+
+    pub(super) fn size(&self) -> PackedSize {
         self.blocks.summary()
+    }
+
+    /// Of the blocks that may hold keys of `range`.
+    pub(super) fn size_around(&self, range: &KeyRange) -> PackedSize {
+        let mut size = match range {
+            KeyRange::Span { end, .. } if !range.is_empty() => self.blocks.summary_before(end),
+            KeyRange::From(_) => self.size(),
+            KeyRange::Span { .. } | KeyRange::One(_) => return PackedSize::default(),
+        };
+        let first = self.blocks.last_up_to(range.start()).map_or(range.start(), Block::key);
+        size.subtract(self.blocks.summary_before(first));
+        size
     }
 
     pub(super) fn count_before(&self, key: &[u8]) -> u64 {
         let block = self.blocks.last_before(key);
-        block.map_or(0, |block| self.blocks.summary_before(block.key()) + block.cursor().seek(key))
+        block.map_or(0, |block| self.blocks.summary_before(block.key()).keys + block.cursor().seek(key))
     }
 
     pub(super) fn get(&self, key: &[u8]) -> Option<RecordRef> {
@@ -198,7 +249,7 @@ impl PackedKeys {
     /// The largest key below `end`, or the largest of all.
     pub(super) fn last_before(&self, end: Option<&[u8]>) -> Option<RecordRef> {
         let block = end.map_or_else(|| self.blocks.last(), |end| self.blocks.last_before(end))?;
-        let below = end.map_or(block.summary(), |end| block.cursor().seek(end));
+        let below = end.map_or(block.summary().keys, |end| block.cursor().seek(end));
         let mut cursor = block.cursor();
         (1..below).for_each(|_| cursor.advance());
         cursor.next()
@@ -224,6 +275,7 @@ impl PackedKeys {
 
     /// Adds keys, which ascend, and rewrites each block once. Panics if one is already packed.
     pub(super) fn insert_each(&mut self, mut records: &[RecordRef]) {
+        self.resident_bytes += records.iter().map(RecordRef::resident_bytes).sum::<u64>();
         let mut body = Vec::new();
         while let Some(first) = records.first() {
             let mut blocks = self.blocks_from(first.key());
@@ -257,6 +309,11 @@ impl PackedKeys {
 
     /// Removes those of `keys`, which ascend, that are packed, and passes them on. Rewrites each block once.
     pub(super) fn take_each(&mut self, mut keys: &[&[u8]], mut taken: impl FnMut(RecordRef)) {
+        let mut taken_bytes = 0;
+        let mut taken = |record: RecordRef| {
+            taken_bytes += record.resident_bytes();
+            taken(record);
+        };
         while let Some(first) = keys.split_off_first() {
             let Some(old) = self.blocks.last_up_to(first) else { continue };
             let mut cursor = old.cursor();
@@ -278,6 +335,7 @@ impl PackedKeys {
             }
             self.replace(Some(&old), new);
         }
+        self.resident_bytes -= taken_bytes;
     }
 
     fn replace(&mut self, old: Option<&Block>, mut new: BlockWriter) {

@@ -17,6 +17,8 @@ use std::cmp::Ordering;
 const SORTED_BYTES_PER_LOOK: usize = 64;
 /// A step to the key before walks from the root: it takes the time of so many steps to the next one.
 const LOOKS_BACKWARDS: u64 = 8;
+/// Keeps a small limit from causing a sort for every few keys.
+const SORTED_AT_ONCE: usize = 16;
 
 impl View {
     /// Answers `request` as of `end`, which the caller has found readable; the newest state is, inside a transaction,
@@ -79,16 +81,9 @@ impl View {
     /// The keys that pass the filters, in key order (or against it, where that is the order asked for); no more
     /// than the limit and one where the rest cannot matter. `None` where too many must be looked at.
     fn fetch(&self, request: &RangeRequest, end: End, keys_left: &mut u64) -> Option<Vec<RecordRef>> {
-        let first_keys_do = match request.target {
-            SortTarget::Key => true,
-            _ => request.order == SortOrder::None && !request.has_filters(),
-        };
-        let most = match request.limit {
-            limit if limit > 0 && first_keys_do => {
-                usize::try_from(limit).unwrap_or(usize::MAX).saturating_add(1)
-            }
-            _ => usize::MAX,
-        };
+        let wanted = wanted(request);
+        let most = if do_first_keys_suffice(request) { wanted } else { usize::MAX };
+        let held_max = held_max(request);
         let is_backwards = request.target == SortTarget::Key && request.order == SortOrder::Descend;
         let step = if is_backwards { LOOKS_BACKWARDS } else { 1 };
         let mut found = Vec::new();
@@ -98,6 +93,10 @@ impl View {
             let to_sort = to_sort.map_or(0, |record| record.value_bytes() / SORTED_BYTES_PER_LOOK);
             *keys_left = keys_left.checked_sub(step + to_sort as u64)?;
             found.extend(record.cloned());
+            if found.len() > held_max {
+                found.sort_by(|left, right| order(request.order, request.target, left, right));
+                found.truncate(wanted);
+            }
             Some(found.len() < most)
         };
         if is_backwards {
@@ -145,6 +144,27 @@ impl View {
         let gained: i64 = since.map(|change| change.live_delta()).sum();
         let count = head.checked_add_signed(-gained);
         Some(count.expect("the changes since cannot have made more keys than there are"))
+    }
+}
+
+/// One more than the limit, to tell whether there are more.
+pub(super) fn wanted(request: &RangeRequest) -> usize {
+    usize::try_from(request.limit)
+        .ok()
+        .filter(|limit| *limit > 0)
+        .map_or(usize::MAX, |limit| limit.saturating_add(1))
+}
+
+fn do_first_keys_suffice(request: &RangeRequest) -> bool {
+    request.target == SortTarget::Key || request.order == SortOrder::None && !request.has_filters()
+}
+
+/// The most records that `fetch` holds. A sort with a limit drops those that cannot be among the first.
+pub(super) fn held_max(request: &RangeRequest) -> usize {
+    match request.target {
+        _ if do_first_keys_suffice(request) => wanted(request),
+        SortTarget::Value => usize::MAX,
+        _ => wanted(request).saturating_mul(2).saturating_add(SORTED_AT_ONCE),
     }
 }
 

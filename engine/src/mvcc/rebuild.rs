@@ -125,6 +125,7 @@ impl StoreBuilder {
         match decode(&self.key, &self.older) {
             Some(older) if self.versions.is_empty() && is_packable(&older) => {
                 self.rebuilt.add(&older, None, true)?;
+                self.index.packed_resident_bytes += older.resident_bytes();
                 self.index.packed.push(&self.key, &self.older);
             }
             Some(older) => self.versions.insert(0, older.to_record()),

@@ -42,12 +42,15 @@ impl View {
     /// # Errors
     /// As `range`: a revision that is compacted or in the future.
     pub fn scan(&self, request: &RangeRequest) -> Result<Option<Scan>, RevisionError> {
-        let end = self.readable(request.revision)?;
+        Ok(self.scan_until(request, self.readable(request.revision)?))
+    }
+
+    pub(super) fn scan_until(&self, request: &RangeRequest, end: End) -> Option<Scan> {
         if request.target != SortTarget::Key || request.count_only {
-            return Ok(None);
+            return None;
         }
         let left = if request.limit == 0 { u64::MAX } else { request.limit };
-        Ok(Some(Scan { view: self.clone(), request: request.clone(), end, place: Place::Start, left }))
+        Some(Scan { view: self.clone(), request: request.clone(), end, place: Place::Start, left })
     }
 }
 

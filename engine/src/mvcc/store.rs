@@ -3,6 +3,7 @@
 use super::hash;
 use super::history::{History, Total};
 use super::key_index::KeyIndex;
+use super::packed::PackedSize;
 use super::range_request::{RangeRequest, RangeResponse, RevisionError};
 use super::record::RecordRef;
 use super::rehash::Rehash;
@@ -125,9 +126,9 @@ impl Store {
         charged
     }
 
-    /// How many keys are packed on this member.
-    pub(crate) fn packed_keys(&self) -> u64 {
-        self.current.index.packed.count()
+    /// The keys that are packed on this member, and their `Total::resident_bytes`.
+    pub(crate) fn packed(&self) -> (PackedSize, u64) {
+        (self.current.index.packed.size(), self.current.index.packed.resident_bytes)
     }
 
     pub(crate) fn values_mut(&mut self) -> &mut Values {

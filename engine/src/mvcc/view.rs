@@ -3,12 +3,13 @@
 //! A view shares its trees with the store it was taken from, and costs a few reference counts. The store copies what
 //! it changes while views of it live; a view kept for long keeps the memory of what was there.
 
-use super::hash::is_kept;
+use super::hash::{is_kept, of_state};
 use super::history::History;
 use super::key_index::{KeyIndex, Versions};
 use super::range_request::{RangeRequest, RangeResponse, RevisionError};
 use super::record::{Position, RecordRef};
 use super::values::{Need, Provided, Values};
+use crate::cow_tree::Summary;
 use crate::key_range::KeyRange;
 use bytes::Bytes;
 use itertools::Itertools;
@@ -56,6 +57,18 @@ impl View {
     /// The oldest readable revision; −1 where nothing was ever compacted.
     pub fn compacted_revision(&self) -> i64 {
         self.compacted
+    }
+
+    /// The store hash as of an earlier revision, and what it would be if the store were also compacted there. `kept` is the
+    /// store's total. It takes time in proportion to the later changes. `None` if the revision is not readable.
+    pub(crate) fn hashes_at(&self, mut kept: super::Total, revision: i64) -> Option<(u128, u128)> {
+        if !(self.compacted.max(1)..=self.revision).contains(&revision) {
+            return None;
+        }
+        self.history_from(revision + 1).for_each(|record| kept.subtract(super::Total::of(record)));
+        let whole = of_state(kept, revision, self.compacted);
+        kept.subtract(self.history.forgotten(self.compacted, revision));
+        Some((whole, of_state(kept, revision, revision)))
     }
 
     /// The versions that are kept only for watchers of the compacted revision.

@@ -8,11 +8,11 @@ use crate::mvcc::Total;
 use crate::state::State;
 
 /// What a version takes in addition to `RecordRef::resident_bytes`.
-const VERSION_BYTES: u64 = 56;
+pub(super) const VERSION_BYTES: u64 = 56;
 /// A lease with its deadline. Only the leader has deadlines, but any member may become the leader.
-const LEASE_BYTES: u64 = 320;
-/// The least that packing saves of a key's size.
-const PACKING_SAVES_BYTES: u64 = 100;
+pub(super) const LEASE_BYTES: u64 = 320;
+/// Released programs rely on a delete being admitted as if packing saved at least this much of each key.
+const PACKING_SAVES_BYTES_MIN: u64 = 100;
 /// A delete of this many keys is always admitted, so that a full member can be emptied in parts.
 const SMALL_DELETE_KEYS: u64 = 4096;
 
@@ -31,6 +31,25 @@ pub fn full_index_bytes(state: &State) -> u64 {
     with_versions(state, &state.mvcc.kept)
 }
 
+/// The memory that a paged state's index and leases take now.
+pub fn used_index_bytes(state: &State) -> u64 {
+    full_index_bytes(state).saturating_sub(packing_saves_bytes(state))
+}
+
+/// The smallest memory budget, in whole MiB, within which a paged state accepts writes.
+pub fn budget_for(state: &State) -> u64 {
+    smallest_budget(|limits| !index_exceeds(state, limits))
+}
+
+pub(super) fn smallest_budget(fits: impl Fn(&Limits) -> bool) -> u64 {
+    let (mut low_mib, mut high_mib) = (0u64, 1 << 40);
+    while high_mib - low_mib > 1 {
+        let middle_mib = low_mib.midpoint(high_mib);
+        *if fits(&Limits::of_budget(middle_mib << 20)) { &mut high_mib } else { &mut low_mib } = middle_mib;
+    }
+    high_mib << 20
+}
+
 /// Whether `index_bytes` is above the limit.
 pub(crate) fn index_exceeds(state: &State, limits: &Limits) -> bool {
     !is_small(state, limits) && index_bytes(state, limits) > limits.index_bytes
@@ -39,17 +58,29 @@ pub(crate) fn index_exceeds(state: &State, limits: &Limits) -> bool {
 /// Whether the budget has room for the tombstones of a command, and for the keys that it unpacks.
 pub(crate) fn deletion_fits(state: &State, command: &Command, limits: &Limits) -> bool {
     // `charge` has provided for the end of a lease.
-    if !matches!(command, Command::DeleteRange(_) | Command::Txn(_)) || is_small(state, limits) {
-        return true;
-    }
-    let kept = &state.mvcc.kept;
-    let keys = state.deletions_max(command).min(kept.versions);
-    if keys <= SMALL_DELETE_KEYS {
-        return true;
-    }
-    let tombstones_bytes = keys * (kept.resident_bytes() / kept.versions + VERSION_BYTES);
-    let saved_bytes = state.mvcc.packed_keys().saturating_sub(keys) * PACKING_SAVES_BYTES;
-    (full_index_bytes(state) + tombstones_bytes).saturating_sub(saved_bytes) <= limits.index_peak_bytes
+    !matches!(command, Command::DeleteRange(_) | Command::Txn(_))
+        || is_small(state, limits)
+        || state.deletions_max(command).min(state.mvcc.kept.versions) <= deletable_keys(state, limits)
+}
+
+/// The most keys that one command may delete. The packed keys are assumed to be among them.
+pub(crate) fn deletable_keys(state: &State, limits: &Limits) -> u64 {
+    let (kept, packed_keys) = (&state.mvcc.kept, state.mvcc.packed().0.keys);
+    let tombstone_bytes = kept.resident_bytes() / kept.versions.max(1) + VERSION_BYTES;
+    let unpacking_bytes = (packing_saves_bytes(state) / packed_keys.max(1)).max(PACKING_SAVES_BYTES_MIN);
+    let unpacked_room_bytes = limits.index_peak_bytes.saturating_sub(full_index_bytes(state));
+    let keys = if unpacked_room_bytes >= packed_keys * tombstone_bytes {
+        unpacked_room_bytes / tombstone_bytes
+    } else {
+        let used_bytes = full_index_bytes(state).saturating_sub(packed_keys * unpacking_bytes);
+        limits.index_peak_bytes.saturating_sub(used_bytes) / (tombstone_bytes + unpacking_bytes)
+    };
+    keys.max(SMALL_DELETE_KEYS)
+}
+
+fn packing_saves_bytes(state: &State) -> u64 {
+    let (packed, resident_bytes) = state.mvcc.packed();
+    (resident_bytes + packed.keys * VERSION_BYTES).saturating_sub(packed.memory_bytes)
 }
 
 /// No charge and no delete can more than double the full size. This saves tree lookups in every turn and for every write.
@@ -57,15 +88,18 @@ fn is_small(state: &State, limits: &Limits) -> bool {
     full_index_bytes(state) <= limits.index_bytes / 2
 }
 
-/// The larger of two measures: the memory in use, and the unpacked records in proportion to their own limit.
+/// The larger of two measures: the memory in use, and the records in proportion to their own limit.
 fn charge(state: &State, total: &Total, limits: &Limits) -> u64 {
     // An expiry cannot be rejected, so a leased key pays for being unpacked and for its tombstone. Its attachment is about
     // as large as either.
     let leased_bytes = state.leases.attachments_bytes();
-    let saved_bytes = (state.mvcc.packed_keys() * PACKING_SAVES_BYTES).saturating_sub(leased_bytes);
+    let saved_bytes = packing_saves_bytes(state).saturating_sub(leased_bytes);
     let used_bytes = (with_versions(state, total) + leased_bytes).saturating_sub(saved_bytes);
-    let scaled_bytes = u128::from(total.resident_bytes()) * u128::from(limits.index_bytes)
-        / u128::from(limits.records_bytes.max(1));
+    let (packed, packed_resident_bytes) = state.mvcc.packed();
+    let records_saved_bytes = packed_resident_bytes.saturating_sub(packed.memory_bytes + leased_bytes);
+    let records_bytes = total.resident_bytes().saturating_sub(records_saved_bytes);
+    let scaled_bytes =
+        u128::from(records_bytes) * u128::from(limits.index_bytes) / u128::from(limits.records_bytes.max(1));
     used_bytes.max(scaled_bytes as u64)
 }
 
