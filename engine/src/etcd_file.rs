@@ -20,6 +20,7 @@ mod small_buckets;
 #[cfg(test)]
 mod tests;
 mod users;
+mod value_lookup;
 mod value_pass;
 
 #[doc(hidden)]
@@ -33,6 +34,8 @@ pub use log::EtcdLog;
 pub use metadata::{BucketKey, Metadata};
 #[doc(hidden)]
 pub use rewrite::Rewrite;
+#[doc(hidden)]
+pub use value_lookup::ValueLookup;
 #[doc(hidden)]
 pub use value_pass::ValuePass;
 

@@ -100,6 +100,13 @@ impl StateView {
         self.store_hash
     }
 
+    /// The store hash as of a readable revision, and the *live hash*: the same after a compaction at that revision, which makes
+    /// it independent of earlier ones. It takes time in proportion to the later changes.
+    #[doc(hidden)]
+    pub fn hashes_at(&self, revision: i64) -> Option<(u128, u128)> {
+        self.mvcc.hashes_at(self.kept, revision)
+    }
+
     /// The members, by id.
     pub fn members(&self) -> &BTreeMap<MemberId, Member> {
         &self.members

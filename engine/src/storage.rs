@@ -29,11 +29,13 @@
 //! compare the paged store with it.
 
 mod cleanup;
+mod estimate;
 mod flush;
 mod index_size;
 mod offline;
 pub mod parity;
 mod receipt;
+mod relocate;
 mod run;
 mod run_v1;
 mod scheduler;
@@ -49,19 +51,22 @@ use crate::state::StateView;
 pub use crate::mvcc::{
     AddressPass, ByAddress, FileId, IndexRun, Location, Missing, Provided, Received, ValueFile, Values,
 };
-pub use crate::snapshot::reader::named_members;
+pub use crate::snapshot::reader::reindex::{Fidelity, Reindex, adopt_grants, may_have_made};
+pub use crate::snapshot::reader::{named_members, named_revisions};
 pub use crate::snapshot::{FileList, named_files};
 pub use crate::state::FilesUpdate;
 pub use cleanup::{
     Cleanup, NewIndex, Rewrite, Urgency, charged_bytes, encoded_bytes, reclaimable_bytes, reserve_bytes,
     sparse_bytes,
 };
+pub use estimate::BudgetEstimate;
 pub use flush::{Flush, FlushChunk};
-pub(crate) use index_size::{deletion_fits, index_exceeds};
-pub use index_size::{full_index_bytes, index_bytes};
+pub use index_size::{budget_for, full_index_bytes, index_bytes, used_index_bytes};
+pub(crate) use index_size::{deletable_keys, deletion_fits, index_exceeds};
 pub use offline::missing_for_entry;
 pub use receipt::Receipt;
-pub use run::RunReader;
+pub use relocate::relocate;
+pub use run::{RUN_END_BYTES, RunReader, is_run_end};
 pub use scheduler::CleanupPlan;
 pub(crate) use scheduler::Scheduler;
 pub use value_file::ValueFileWriter;
@@ -90,24 +95,16 @@ pub struct Limits {
     pub buffer_bytes: u64,
     /// Above this `index_bytes`, the member raises NOSPACE.
     pub index_bytes: u64,
-    /// Records of this size, counted as if none were packed, also fill the index.
+    /// Records of this size also fill the index, which leaves room for the second index that a snapshot builds.
     records_bytes: u64,
     /// A large delete may grow the index to this size.
     index_peak_bytes: u64,
-    /// The size of the server's value cache.
+    /// The most that the server's value cache takes.
     pub cache_bytes: u64,
-    /// The most that requests may load at once, all together. Streamed responses are not limited.
-    pub request_bytes: u64,
     /// The Raft log in memory. Older entries are read from the WAL.
     pub log_bytes: u64,
-    /// Large requests, from their arrival until they have been applied. Those that wait for this memory may hold twice as much.
-    pub waiting_write_bytes: u64,
-    /// The stored values that pending writes copy or compare.
-    pub pending_value_bytes: u64,
-    /// The large values in responses that wait for their clients.
-    pub held_response_bytes: u64,
-    /// The compacted versions that a stalled client may keep in memory even if the index is full.
-    pub stalled_reader_bytes: u64,
+    /// The whole budget.
+    pub memory_bytes: u64,
 }
 
 impl Limits {
@@ -118,26 +115,32 @@ impl Limits {
         let (program_bytes, cache_bytes) =
             ((memory_bytes / 2).min(64 * MIB), (memory_bytes / 8).min(128 * MIB));
         let buffer_bytes = tunable!(WriteBufferBytes, (memory_bytes / 64).clamp(1024, 16 * MIB));
-        let sixteenth_bytes = (memory_bytes / 16).min(512 * MIB);
         Limits {
             buffer_bytes,
             index_bytes: memory_bytes - (program_bytes + cache_bytes).max(memory_bytes / 5),
             records_bytes: memory_bytes / 2,
             index_peak_bytes: memory_bytes - program_bytes.max(memory_bytes / 10),
             cache_bytes: tunable!(ValueCacheBytes, cache_bytes),
-            request_bytes: (memory_bytes / 4).min(2048 * MIB),
             // At least two entries of the default maximum size.
             log_bytes: (2 * buffer_bytes).max(4 * MIB),
-            waiting_write_bytes: memory_bytes / 8,
-            pending_value_bytes: sixteenth_bytes,
-            held_response_bytes: sixteenth_bytes,
-            stalled_reader_bytes: sixteenth_bytes,
+            memory_bytes,
         }
     }
 
-    /// The compacted versions that a stalled client may keep in memory beside an index of this size.
-    pub fn pinnable_bytes(&self, index_bytes: u64) -> u64 {
-        self.index_peak_bytes.saturating_sub(index_bytes).max(self.stalled_reader_bytes)
+    /// The limits of a running member whose budget has changed. Its files and its log keep their sizes.
+    #[must_use]
+    pub fn resized(self, memory_bytes: u64) -> Limits {
+        Limits {
+            buffer_bytes: self.buffer_bytes,
+            log_bytes: self.log_bytes,
+            ..Limits::of_budget(memory_bytes)
+        }
+    }
+
+    /// The memory that the program and an index of this size leave for everything else. A full member must still serve
+    /// the requests that free it, so it is at least a sixteenth of the budget.
+    pub fn spare_bytes(&self, index_bytes: u64) -> u64 {
+        self.index_peak_bytes.saturating_sub(index_bytes).max(self.memory_bytes / 16)
     }
 }
 

@@ -171,6 +171,14 @@ pub fn salvaged(me: MemberId, mut state: State, term: u64, lost_keys: &[Bytes]) 
     Ok(state)
 }
 
+/// A member's state with the keys and leases of a backup, and with its users and roles if those are newer.
+#[doc(hidden)]
+pub fn with_backup(state: &State, backup: &State) -> State {
+    let State { mvcc, leases, flushed_leases, auth, .. } = backup.clone();
+    let auth = if auth.revision() > state.auth.revision() { auth } else { state.auth.clone() };
+    State { mvcc, leases, flushed_leases, auth, ..state.clone() }
+}
+
 fn is_only_voter(state: &State, me: MemberId) -> bool {
     state.members().len() == 1 && state.members().get(&me).is_some_and(|me| !me.is_learner)
 }

@@ -168,6 +168,48 @@ impl<S: Source> Reader<S> {
         })
     }
 
+    /// The value of one key. It does not count towards the pages that the walks may read.
+    pub(crate) fn get(
+        &mut self,
+        bucket: &Bucket,
+        key: &[u8],
+    ) -> Result<Option<Vec<u8>>, ReadError<S::Error>> {
+        let pages_left = std::mem::replace(&mut self.pages_left, self.meta.page_count);
+        let found = self.find_leaf(&bucket.0, key);
+        self.pages_left = pages_left;
+        let ((page, bytes), mut value) = (found?, None);
+        leaf(page, &bytes, &mut None, &mut |entry| {
+            if entry.key == key {
+                value = Some(entry.value.to_vec());
+            }
+            Ok(())
+        })?;
+        Ok(value)
+    }
+
+    /// A cycle of branches ends when the pages run out.
+    fn find_leaf(&mut self, root: &Root, key: &[u8]) -> Result<(u64, Vec<u8>), ReadError<S::Error>> {
+        let mut page = match root {
+            Root::Page(page) => *page,
+            Root::Inline { within, bytes } => return Ok((*within, bytes.clone())),
+        };
+        loop {
+            let bytes = self.page(page)?;
+            if header(&bytes).kind != kind::BRANCH {
+                return Ok((page, bytes));
+            }
+            let parent = page;
+            for (at, child) in branch(parent, &bytes)?.into_iter().enumerate() {
+                let start = element(parent, &bytes, at)?;
+                let place = (start, u32_at(&bytes, start).into(), u32_at(&bytes, start + 4).into());
+                if at > 0 && part(parent, &bytes, place)? > key {
+                    break;
+                }
+                page = child;
+            }
+        }
+    }
+
     fn walk_tree(
         &mut self,
         root: &Root,

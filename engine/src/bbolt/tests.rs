@@ -93,6 +93,13 @@ fn what_is_written_is_read() {
         ("one", numbered(1, 0)),
     ];
     let file = file(&buckets);
+    let mut reader = Reader::open(&file[..], file.len() as u64).unwrap();
+    for ((_, bucket), (_, entries)) in reader.buckets().unwrap().iter().zip(&buckets) {
+        for (key, value) in entries.iter().step_by(1 + entries.len() / 3000) {
+            assert_eq!(reader.get(bucket, key).unwrap().as_ref(), Some(value));
+            assert_eq!(reader.get(bucket, &[&key[..], b"!"].concat()), Ok(None));
+        }
+    }
     let expected: Vec<(String, Entries)> =
         buckets.into_iter().map(|(name, entries)| (name.to_owned(), entries)).collect();
     assert_eq!(read(&file), Ok(expected));

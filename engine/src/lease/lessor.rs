@@ -209,6 +209,14 @@ impl Lessor {
         });
     }
 
+    /// Gives a lease the number of this grant, if it exists.
+    pub(crate) fn renumber(&mut self, grant: Grant) {
+        if self.contains(grant.lease) && grant.number > 0 {
+            self.grants = self.grants.max(grant.number);
+            self.update(grant.lease, |lease| lease.grant_number = grant.number);
+        }
+    }
+
     /// Forgets what was recorded as left: the lease, which exists, has its full TTL again.
     pub fn clear_remaining(&mut self, id: LeaseId) {
         self.update(id, |lease| lease.remaining_ttl_secs = None);

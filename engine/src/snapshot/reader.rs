@@ -1,5 +1,7 @@
 //! Bytes, as they come, to a state.
 
+pub(crate) mod reindex;
+
 use super::sections::{Sections, read_counter};
 use super::{FileList, MAGIC, MANIFEST_MAGIC, SnapshotError, meta_of, section};
 use crate::auth::AuthReader;
@@ -38,6 +40,8 @@ pub struct Reader {
     pager: Option<Pager>,
     files: Option<FileList>,
     end: Option<End>,
+    /// Set by a salvage, which compares the hash itself.
+    skips_hash: bool,
 }
 
 /// The parts of a snapshot that differ between releases. The default is the current layout.
@@ -194,7 +198,7 @@ impl Reader {
         }
         // I16
         let hash = (self.layout.state_hash)(&state);
-        if hash != end.hash {
+        if hash != end.hash && !self.skips_hash {
             return Err(fail(format!("state hash {:032x} expected, {hash:032x} found", end.hash)));
         }
         Ok((header.meta, state))
@@ -257,6 +261,13 @@ pub fn named_members(prefix: &[u8]) -> Vec<Member> {
     // The header has a checksum of its own, so corruption behind it does not matter.
     _ = reader.push(prefix);
     reader.header.map(|header| header.members.into_values().collect()).unwrap_or_default()
+}
+
+/// The revision and the compacted revision of a `.snap` file, from its first bytes.
+pub fn named_revisions(prefix: &[u8]) -> Option<(i64, i64)> {
+    let mut reader = Reader::paged(true);
+    _ = reader.push(prefix);
+    reader.header.map(|header| (header.revision, header.compacted_revision))
 }
 
 fn read_header(mut from: Decoder) -> Result<Header, DecodeError> {

@@ -1,4 +1,4 @@
-//! The layout of a parity file, which restores one corrupt or unreadable page in each stripe of an index run.
+//! The layout of a parity file, which restores up to 64 KiB of adjacent pages in each stripe of an index run.
 //!
 //! Members have different runs, and a member needs all of its own to know which keys it has. So if each member lost one
 //! page, none could help another. A parity file is optional, and the run's own checksums verify what it restores.
@@ -7,12 +7,19 @@ use crate::codec::Encode;
 use bytes::Buf;
 
 /// The magic and the format version.
-pub const HEADER: [u8; 12] = *b"DETCDPAR\x01\0\0\0";
-/// The bytes of a run that share one page of parity.
-pub const STRIPE_BYTES: usize = 16 * PAGE_BYTES;
+pub const HEADER: [u8; 12] = *b"DETCDPAR\x02\0\0\0";
+const HEADER_1: [u8; 12] = *b"DETCDPAR\x01\0\0\0";
 const PAGE_BYTES: usize = 4096;
-/// The record of a whole stripe: its length, a checksum for each page, and the parity.
-const RECORD_BYTES: usize = 4 + 4 * STRIPE_BYTES / PAGE_BYTES + PAGE_BYTES;
+/// The pages of a column share one page of parity.
+const COLUMN_PAGES: usize = 16;
+
+/// The pages of a stripe go to its columns in turn, so adjacent ones have different parity.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Layout {
+    columns: usize,
+}
+
+const CURRENT: Layout = Layout { columns: 16 };
 
 /// Encodes the records that follow `HEADER`.
 #[derive(Debug, Default)]
@@ -25,56 +32,80 @@ impl ParityWriter {
     /// Takes the run's next bytes, and returns those of the parity file.
     pub fn push(&mut self, bytes: &[u8]) -> Vec<u8> {
         self.pending.extend_from_slice(bytes);
-        let stripes = self.pending.drain(..self.pending.len() / STRIPE_BYTES * STRIPE_BYTES);
-        encode(stripes.as_slice())
+        let stripe_bytes = CURRENT.stripe_bytes();
+        CURRENT.encode(self.pending.drain(..self.pending.len() / stripe_bytes * stripe_bytes).as_slice())
     }
 
     /// The last bytes of the parity file.
     pub fn finish(self) -> Vec<u8> {
-        encode(&self.pending)
+        CURRENT.encode(&self.pending)
     }
-}
-
-fn encode(bytes: &[u8]) -> Vec<u8> {
-    let mut out = Vec::new();
-    for stripe in bytes.chunks(STRIPE_BYTES) {
-        out.put_u32_field(stripe.len() as u32);
-        let mut parity = vec![0; stripe.len().min(PAGE_BYTES)];
-        for page in stripe.chunks(PAGE_BYTES) {
-            out.put_u32_field(crc32c::crc32c(page));
-            xor(&mut parity, page);
-        }
-        out.extend_from_slice(&parity);
-    }
-    out
 }
 
 fn xor(sum: &mut [u8], page: &[u8]) {
     sum.iter_mut().zip(page).for_each(|(sum, byte)| *sum ^= byte);
 }
 
-/// The offset and the greatest length of the record for the stripe at this offset of the run.
-pub fn locate(run_offset: u64) -> (u64, usize) {
-    (HEADER.len() as u64 + run_offset / STRIPE_BYTES as u64 * RECORD_BYTES as u64, RECORD_BYTES)
-}
-
-/// The original stripe. `None` if no page differs from it, or more than one does, or the record is corrupt.
-pub fn restore(stripe: &[u8], mut record: &[u8]) -> Option<Vec<u8>> {
-    let length = Some(record.try_get_u32_le().ok()? as usize).filter(|length| *length <= STRIPE_BYTES)?;
-    let (mut checksums, parity) = record.split_at_checked(4 * length.div_ceil(PAGE_BYTES))?;
-    let (mut restored, mut parity, mut corrupt) = (stripe.to_vec(), parity.to_vec(), None);
-    restored.resize(length, 0);
-    for page in restored.chunks_mut(PAGE_BYTES) {
-        let checksum = checksums.get_u32_le();
-        if crc32c::crc32c(page) == checksum {
-            xor(&mut parity, page);
-        } else if corrupt.replace((page, checksum)).is_some() {
-            return None;
-        }
+impl Layout {
+    /// Of the file that begins with this header. `None` for another version.
+    pub fn of(header: &[u8]) -> Option<Layout> {
+        [(HEADER_1, Layout { columns: 1 }), (HEADER, CURRENT)]
+            .into_iter()
+            .find(|(known, _)| known == header)
+            .map(|(_, layout)| layout)
     }
-    let (page, checksum) = corrupt?;
-    page.copy_from_slice(parity.get(..page.len())?);
-    (crc32c::crc32c(page) == checksum).then_some(restored)
+
+    /// The bytes of a run that one record covers.
+    pub fn stripe_bytes(self) -> usize {
+        COLUMN_PAGES * self.row_bytes()
+    }
+
+    fn row_bytes(self) -> usize {
+        self.columns * PAGE_BYTES
+    }
+
+    fn encode(self, bytes: &[u8]) -> Vec<u8> {
+        let mut out = Vec::new();
+        for stripe in bytes.chunks(self.stripe_bytes()) {
+            out.put_u32_field(stripe.len() as u32);
+            stripe.chunks(PAGE_BYTES).for_each(|page| out.put_u32_field(crc32c::crc32c(page)));
+            let mut parity = vec![0; stripe.len().min(self.row_bytes())];
+            stripe.chunks(self.row_bytes()).for_each(|row| xor(&mut parity, row));
+            out.extend_from_slice(&parity);
+        }
+        out
+    }
+
+    /// The offset and the greatest length of the record for the stripe at this offset of the run.
+    pub fn locate(self, run_offset: u64) -> (u64, usize) {
+        let record_bytes = 4 + 4 * self.stripe_bytes() / PAGE_BYTES + self.row_bytes();
+        (HEADER.len() as u64 + run_offset / self.stripe_bytes() as u64 * record_bytes as u64, record_bytes)
+    }
+
+    /// The original stripe. `None` if no page differs from it, or more than one of a column does, or the record is corrupt.
+    pub fn restore(self, stripe: &[u8], mut record: &[u8]) -> Option<Vec<u8>> {
+        let length =
+            Some(record.try_get_u32_le().ok()? as usize).filter(|length| *length <= self.stripe_bytes())?;
+        let (mut checksums, parity) = record.split_at_checked(4 * length.div_ceil(PAGE_BYTES))?;
+        let (mut restored, mut parity, mut corrupt) = (stripe.to_vec(), parity.to_vec(), Vec::new());
+        restored.resize(length, 0);
+        for (number, page) in restored.chunks_mut(PAGE_BYTES).enumerate() {
+            let (checksum, column_offset) = (checksums.get_u32_le(), number % self.columns * PAGE_BYTES);
+            if crc32c::crc32c(page) == checksum {
+                xor(parity.get_mut(column_offset..)?, page);
+            } else {
+                corrupt.push((page, checksum, column_offset));
+            }
+        }
+        let is_corrupt = !corrupt.is_empty();
+        for (page, checksum, column_offset) in corrupt {
+            page.copy_from_slice(parity.get(column_offset..column_offset + page.len())?);
+            if crc32c::crc32c(page) != checksum {
+                return None;
+            }
+        }
+        is_corrupt.then_some(restored)
+    }
 }
 
 #[cfg(test)]
@@ -89,36 +120,58 @@ mod tests {
     }
 
     #[test]
-    fn version_1_keeps_its_layout() {
-        assert_eq!(parity_file(b"123456789", 4), b"DETCDPAR\x01\0\0\0\x09\0\0\0\x83\x92\x06\xe3123456789");
-        assert_eq!(locate(2 * 65_536), (12 + 2 * 4164, 4164));
+    fn both_versions_keep_their_layouts() {
+        const RECORD: &[u8] = b"\x09\0\0\0\x83\x92\x06\xe3123456789";
+        assert_eq!(parity_file(b"123456789", 4), [b"DETCDPAR\x02\0\0\0", RECORD].concat());
+        assert_eq!(CURRENT.locate(2 << 20), (12 + 2 * 66_564, 66_564));
+        let first = Layout::of(b"DETCDPAR\x01\0\0\0").unwrap();
+        assert_eq!(first.locate(2 * 65_536), (12 + 2 * 4164, 4164));
+        assert_eq!(first.restore(b"1234", RECORD).unwrap(), b"123456789");
+        assert_eq!(Layout::of(b"DETCDPAR\x03\0\0\0"), None);
+        let pages = Vec::from_iter((1..=17).flat_map(|number| [number; PAGE_BYTES]));
+        let columns =
+            Vec::from_iter(CURRENT.encode(&pages)[4 + 4 * 17..].chunks(PAGE_BYTES).map(|page| page[0]));
+        assert_eq!(columns, Vec::from_iter([1 ^ 17].into_iter().chain(2..=16)));
     }
 
     #[test]
-    fn one_page_of_a_stripe_is_restored_and_nothing_is_invented() {
-        for seed in 0..300 {
-            let mut random = Random::new(seed);
-            let mut below = |bound: usize| random.below(bound as u64) as usize;
+    fn one_page_of_each_column_is_restored_and_nothing_is_invented() {
+        for seed in 0..200 {
+            let (mut random, layout) =
+                (Random::new(seed), [Layout { columns: 1 }, CURRENT][seed as usize % 2]);
+            let (mut below, stripe_bytes) =
+                (|bound: usize| random.below(bound as u64) as usize, layout.stripe_bytes());
             let run: Vec<u8> =
-                (0..=below(3 * STRIPE_BYTES) >> below(8)).map(|_| 1 + below(255) as u8).collect();
-            let (file, start) =
-                (parity_file(&run, 1 + below(100_000)), below(run.len()) / STRIPE_BYTES * STRIPE_BYTES);
+                (0..=below(3 * stripe_bytes) >> below(12)).map(|_| 1 + below(255) as u8).collect();
+            let file = [&HEADER[..], &layout.encode(&run)].concat();
+            assert!(layout != CURRENT || parity_file(&run, 1 + below(100_000)) == file, "seed {seed}");
+            let start = below(run.len()) / stripe_bytes * stripe_bytes;
             let (stripe, (offset, length)) =
-                (run[start..].chunks(STRIPE_BYTES).next().unwrap(), locate(start as u64));
+                (run[start..].chunks(stripe_bytes).next().unwrap(), layout.locate(start as u64));
             let record = file[offset as usize..].chunks(length).next().unwrap();
-            assert_eq!(restore(stripe, record), None, "seed {seed}");
-            assert_eq!(restore(&stripe[..stripe.len() - 1], record).as_deref(), Some(stripe), "seed {seed}");
+            let is_restored = |corrupt: &[u8], record: &[u8]| {
+                layout
+                    .restore(corrupt, record)
+                    .inspect(|restored| assert!(restored == stripe, "seed {seed}"))
+                    .is_some()
+            };
+            assert!(
+                !is_restored(stripe, record) && is_restored(&stripe[..stripe.len() - 1], record),
+                "seed {seed}"
+            );
 
-            let (mut corrupt, offsets) = (stripe.to_vec(), [below(stripe.len()), below(stripe.len())]);
-            corrupt[offsets[0]] = 0;
-            assert_eq!(restore(&corrupt, record).as_deref(), Some(stripe), "seed {seed}");
+            let (mut corrupt, first) = (stripe.to_vec(), below(stripe.len()));
+            let burst = first..stripe.len().min(first + 1 + below(layout.row_bytes() - first % PAGE_BYTES));
+            corrupt[burst].fill(0);
+            assert!(is_restored(&corrupt, record), "seed {seed}");
             let mut bad_record = record.to_vec();
             bad_record[below(record.len()) >> below(12)] ^= 1 << below(8);
-            assert_eq!(restore(stripe, &bad_record), None, "seed {seed}");
-            assert!(restore(&corrupt, &bad_record).is_none_or(|restored| restored == stripe), "seed {seed}");
-            corrupt[offsets[1]] = 0;
-            let expected = (offsets[0] / PAGE_BYTES == offsets[1] / PAGE_BYTES).then_some(stripe);
-            assert_eq!(restore(&corrupt, record).as_deref(), expected, "seed {seed}");
+            is_restored(stripe, &bad_record);
+            is_restored(&corrupt, &bad_record);
+            if let Some(in_same_column) = corrupt.get_mut(first + layout.row_bytes()) {
+                *in_same_column = 0;
+                assert!(!is_restored(&corrupt, record), "seed {seed}");
+            }
         }
     }
 }

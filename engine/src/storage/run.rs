@@ -4,6 +4,7 @@ use super::run_v1;
 use crate::codec::{Decoder, Encode};
 use crate::lease::Lease;
 use crate::mvcc::{EntryWriter, FileId, IndexRun, Merge, Version};
+use crate::snapshot::reader::reindex::Reindex;
 use crate::snapshot::{
     RUN_MAGIC, RUN_VERSION, Reader, Sections, SnapshotError, lease_payload, put_section, read_leases, section,
 };
@@ -12,6 +13,14 @@ use std::vec::IntoIter;
 
 /// No run is so large, and sums below it cannot overflow.
 const WEIGHT_LIMIT: u64 = 1 << 44;
+
+/// The last section's payload and checksum.
+pub const RUN_END_BYTES: usize = 20;
+
+/// Whether these last bytes of a file end the run with this number, in either version. It does not verify the checksum.
+pub fn is_run_end(bytes: &[u8], number: u64) -> bool {
+    [0, 8].into_iter().any(|at| bytes.get(at..at + 8) == Some(&number.to_le_bytes()))
+}
 
 /// Encodes a run, one section at a time.
 #[derive(Debug, Default)]
@@ -121,6 +130,7 @@ impl RunReader {
                 }
                 section::END => {
                     if payload.try_get_u64_le().ok() != Some(self.run.id.number()) {
+                        (self.sorted, self.entries, self.lease_changes) = Default::default();
                         return Err("the index run belongs to another file".to_owned());
                     }
                     self.run.weight_bytes = payload.try_get_u64_le().unwrap_or(self.run.weight_bytes);
@@ -143,5 +153,14 @@ impl RunReader {
         self.entries.push_sorted(self.sorted);
         manifest.add_run(self.entries, self.lease_changes);
         Ok(self.run)
+    }
+
+    /// Passes on the sections that could be read, in the same order. Returns whether those were all, which also requires
+    /// that every `push` has succeeded.
+    pub fn salvage(mut self, reindex: &mut Reindex, was_pushed: bool) -> bool {
+        let is_intact = was_pushed && self.sections.finish().is_ok();
+        self.entries.push_sorted(self.sorted);
+        reindex.add_run(self.entries, self.lease_changes, is_intact);
+        is_intact
     }
 }

@@ -219,6 +219,111 @@ fn compare_states(seed: u64) {
     assert_eq!(disk.transfer(&paged).hash(), resident.hash());
 }
 
+/// A flushed state, and the state after each of its commands.
+fn random_history(random: &mut Random, disk: &mut MemoryFiles) -> (State, Vec<State>) {
+    let (mut state, mut past) = (disk.page(&first_state(1).1), Vec::new());
+    for _ in 0..20 + random.below(100) {
+        let command = command(random, state.mvcc.revision());
+        _ = disk.apply(&mut state, &command);
+        state.mvcc.compact_slice(random.below(4) as usize);
+        past.push(state.clone());
+        if random.below(10) == 0 {
+            disk.flush_all(&mut state);
+            (random.below(4) == 0).then(|| disk.clean_up_all(&mut state));
+        }
+    }
+    disk.flush_all(&mut state);
+    (state, past)
+}
+
+#[test]
+fn the_hashes_of_a_past_revision_are_those_that_the_store_had_then() {
+    for seed in 0..100 {
+        let replay = format!("seed {seed}; replay: cargo test -p detcd-engine the_hashes_of_a_past");
+        let (state, past) = random_history(&mut Random::new(seed), &mut MemoryFiles::default());
+        for State { mvcc: mut then, .. } in past {
+            let mut hash_at = |compacted: i64| {
+                _ = then.compact(compacted);
+                (compacted <= then.revision()).then(|| (then.hash(), then.revision()))
+            };
+            let whole = hash_at(state.mvcc.compacted_revision());
+            let expected = whole.and_then(|(whole, revision)| Some((whole, hash_at(revision)?.0)));
+            assert_eq!(state.view().hashes_at(then.revision()), expected, "{replay}");
+        }
+    }
+}
+
+#[test]
+fn a_rebuilt_index_lacks_only_the_revisions_that_it_reports() {
+    let live = |state: &State| Vec::from_iter(state.mvcc.current().live(&KeyRange::From(Bytes::new())));
+    let mut outcomes = [0; 3];
+    for seed in 0..1500 {
+        let replay = format!("seed {seed}; replay: cargo test -p detcd-engine a_rebuilt_index");
+        let (mut random, mut disk) = (Random::new(seed), MemoryFiles::default());
+        let (state, past) = random_history(&mut random, &mut disk);
+        let backup = past.get(random.below(2 * past.len() as u64) as usize).unwrap_or(&state);
+        let backup = Some(backup).filter(|_| random.below(5) > 0);
+        let (mut manifest, mut reindex) = (Reader::paged(true), Reindex::default());
+        manifest.push(&write_manifest(meta_of(&state), state.view())).unwrap();
+        for number in state.values().run_numbers() {
+            let (mut run, file) = (RunReader::new(FileId::new(number)), &disk.files[&number]);
+            let length =
+                if random.below(4) == 0 { random.below(file.len() as u64) as usize } else { file.len() };
+            run.push(&file[..length]).unwrap();
+            assert_eq!(run.salvage(&mut reindex, true), length == file.len(), "{replay}");
+        }
+        let (_, rebuilt, fidelity) =
+            reindex.finish(manifest, Vec::new(), backup).unwrap_or_else(|error| panic!("{error}; {replay}"));
+        let gap = match fidelity {
+            Fidelity::Gap(gap) => Some(gap),
+            _ => None,
+        };
+        outcomes[usize::from(gap.is_some()) + usize::from(rebuilt.hash() != state.hash())] += 1;
+        let backed_up = backup.map_or(0, |backup| backup.mvcc.revision());
+        assert!(gap.as_ref().is_none_or(|gap| *gap.start() > backed_up), "{replay}");
+        for record in live(&state) {
+            let is_kept = rebuilt.mvcc.get(record.key()).is_some_and(|kept| kept.hash() == record.hash());
+            assert!(
+                is_kept || gap.as_ref().is_some_and(|gap| gap.contains(&record.mod_revision())),
+                "{replay}"
+            );
+        }
+        assert!(gap.is_some() || live(&rebuilt).len() == live(&state).len(), "{replay}");
+    }
+    assert!(!outcomes.contains(&0), "verified, unverified, and with a gap: {outcomes:?}");
+}
+
+#[test]
+fn the_budget_estimate_counts_every_change_of_a_revision() {
+    let (mut disk, mut random) = (MemoryFiles::default(), Random::new(1));
+    let mut state = disk.page(&first_state(1).1);
+    let success = (0..50_000u32).map(|number| {
+        let (key, value) = (format!("{number:040}").into(), PutValue::Set(vec![b'v'; 40].into()));
+        TxnOp::Put(PutRequest { key, value, lease: PutLease::Set(LeaseId(0)), prev_kv: false })
+    });
+    let puts = Txn { compares: Vec::new(), success: success.collect(), failure: Vec::new() };
+    disk.apply(&mut state, &Command::Txn(puts)).unwrap();
+    for is_compacted in [false, true] {
+        if is_compacted {
+            let put = PutRequest {
+                value: PutValue::Set("".into()),
+                lease: PutLease::Set(LeaseId(0)),
+                ..put(&mut random)
+            };
+            disk.apply(&mut state, &Command::Put(put)).unwrap();
+            disk.apply(&mut state, &Command::Compact(3)).unwrap();
+        }
+        disk.flush_all(&mut state);
+        let mut estimate = BudgetEstimate::new(state.mvcc.compacted_revision());
+        for number in state.values().run_numbers() {
+            disk.files[&number].chunks(1000).for_each(|chunk| estimate.push(chunk).unwrap());
+            estimate.end_run();
+        }
+        let needed_bytes = budget_for(&disk.restart(&state));
+        assert!(estimate.budget_bytes().abs_diff(needed_bytes) <= 1 << 20, "{estimate:?} for {needed_bytes}");
+    }
+}
+
 #[test]
 fn disk_use_falls_to_twice_the_kept_data_after_a_compaction() {
     let (mut random, mut disk) = (Random::new(1), MemoryFiles::default());

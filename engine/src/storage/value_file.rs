@@ -57,7 +57,7 @@ impl ValueFileWriter {
 }
 
 impl ValueFile {
-    /// The likely layout of a file whose footer is lost: its values follow those of the file before it, without gaps.
+    /// A layout for a file whose footer is lost, until `relocate` replaces it: its values follow those of the file before it.
     /// A wrong guess only makes values unreadable, because each is verified against its hash.
     pub fn guess(id: FileId, data_bytes: u64, previous: Option<&ValueFile>) -> ValueFile {
         let address = previous.map_or(0, |previous| previous.span().end);
