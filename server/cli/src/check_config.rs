@@ -1,5 +1,6 @@
 //! `--check-config`: reports what would prevent the member from starting or serving, warns of unsafe settings, and changes nothing.
 
+use detcd_embed::memory_budget;
 use detcd_flags::Settings;
 use detcd_net::tls::Tls;
 use detcd_net::{discovery, peer_urls};
@@ -14,6 +15,8 @@ pub(crate) async fn run(mut settings: Settings) -> ExitCode {
     if !settings.server.data_dir.join("member").exists() {
         peer_urls::match_advertised(&mut settings.server, Duration::ZERO).await;
         errors.extend(discovery::check(&settings).err().map(|error| error.to_string()));
+    } else {
+        warnings.extend(memory_budget::check_directory(&settings).await);
     }
     for side in [&settings.client_tls, &settings.peer_tls] {
         match Tls::new(side.settings.clone()) {

@@ -57,7 +57,7 @@ impl Framed {
     /// As `whole`.
     pub fn in_pieces(mut answer: RangeAnswer) -> Result<Framed, Status> {
         let length = answer.encoded_len();
-        let mut framed = prefix(length, length.min(RangeAnswer::PIECE_BYTES))?;
+        let mut framed = prefix(length, length.min(answer.piece_bytes()))?;
         answer.next_piece(&mut framed);
         let is_whole = framed.len() == PREFIX_BYTES + length && !answer.holds_memory();
         Ok(Framed { first: framed.freeze(), rest: (!is_whole).then(|| Box::new(answer)) })

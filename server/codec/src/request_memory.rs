@@ -1,9 +1,10 @@
 //! Makes large requests wait for memory before they are received.
 //!
 //! A request reserves its whole size at once, so partly received requests cannot deadlock. Until then it is not read, and flow
-//! control stops its sender. A connection may reserve a quarter of the pool, and has one request at a time in the pool's queue,
+//! control stops its sender. A connection may reserve a part of the memory, and has one request at a time in the account's queue,
 //! so connections take turns. Small requests reserve nothing and never wait here.
 
+use detcd_member::memory::{Account, Reservation, Use};
 use futures_util::future::BoxFuture;
 use std::fmt;
 use std::pin::Pin;
@@ -11,7 +12,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
-use tokio::sync::{Mutex, OwnedSemaphorePermit, Semaphore};
+use tokio::sync::Mutex;
 use tokio::time::{Instant, Sleep, sleep};
 use tonic::Status;
 
@@ -19,8 +20,9 @@ const KIB: usize = 1024;
 const MIB: usize = 1024 * KIB;
 /// A request up to this size needs no reservation.
 pub const SMALL_BYTES: usize = 16 * KIB;
-/// More would only wait for the log, where a request can time out.
-const POOL_BYTES_MAX: usize = 512 * MIB;
+/// A request is in memory as a message and as a command. The log has its own share.
+const COPIES: u64 = 2;
+const DEFAULT_BYTES: usize = 512 * MIB;
 const CONNECTION_BYTES_MAX: usize = 32 * MIB;
 /// Each queued request holds up to one stream window, which is sized so that this many fit.
 const QUEUED_REQUESTS: usize = 1024;
@@ -28,52 +30,30 @@ const QUEUED_REQUESTS: usize = 1024;
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 const SILENT_CHECKS_MAX: u32 = 5;
 
-#[derive(Debug)]
-struct Pool {
-    /// One permit for each byte.
-    free: Arc<Semaphore>,
-    size_bytes: usize,
-    waiting: AtomicUsize,
-}
-
-struct Waiting<'a>(&'a Pool);
-
-impl Drop for Waiting<'_> {
-    fn drop(&mut self) {
-        self.0.waiting.fetch_sub(1, Ordering::Relaxed);
-    }
-}
-
-impl Pool {
-    fn new(size_bytes: usize) -> Pool {
-        Pool { free: Arc::new(Semaphore::new(size_bytes)), size_bytes, waiting: AtomicUsize::new(0) }
-    }
-
-    /// A request that is larger than the pool runs alone.
-    async fn take(&self, size_bytes: usize) -> OwnedSemaphorePermit {
-        self.waiting.fetch_add(1, Ordering::Relaxed);
-        let _waiting = Waiting(self);
-        let permits = u32::try_from(size_bytes.min(self.size_bytes)).expect("a pool is below 4 GiB");
-        Arc::clone(&self.free).acquire_many_owned(permits).await.expect("the semaphore is never closed")
-    }
-
-    fn is_contended(&self) -> bool {
-        self.waiting.load(Ordering::Relaxed) > 0
-    }
-}
-
 /// The memory for the large requests of all clients.
 #[derive(Clone, Debug)]
 pub struct RequestMemory {
-    pool: Arc<Pool>,
+    account: Arc<Account>,
+    connection_bytes: usize,
     queued_bytes_max: usize,
 }
 
 impl RequestMemory {
-    /// Requests may reserve `size_bytes`. Those that wait may hold twice as much in their stream windows.
+    /// For a member with this account and budget. The requests that wait may hold a quarter of it in their stream windows.
+    pub fn within(account: Arc<Account>, budget_bytes: u64) -> RequestMemory {
+        let budget_bytes = usize::try_from(budget_bytes).unwrap_or(usize::MAX).max(8 * MIB);
+        let connection_bytes = (budget_bytes / 32).min(CONNECTION_BYTES_MAX);
+        RequestMemory { account, connection_bytes, queued_bytes_max: budget_bytes / 4 }
+    }
+
+    /// For a process that has no other use of memory. Requests may reserve `size_bytes`.
     pub fn new(size_bytes: usize) -> RequestMemory {
-        let pool = Arc::new(Pool::new(size_bytes.clamp(MIB, POOL_BYTES_MAX)));
-        RequestMemory { pool, queued_bytes_max: size_bytes.max(MIB).saturating_mul(2) }
+        RequestMemory::within(Account::for_requests(COPIES * size_bytes as u64), 8 * size_bytes as u64)
+    }
+
+    /// Records a change in what requests without a reservation hold.
+    pub fn note_queued(&self, old_bytes: usize, new_bytes: usize) {
+        self.account.note_unreserved(old_bytes as u64, new_bytes as u64);
     }
 
     /// What requests without a reservation may hold together.
@@ -87,24 +67,24 @@ impl RequestMemory {
     }
 
     pub fn for_connection(&self) -> Arc<ConnectionMemory> {
-        let own = Pool::new((self.pool.size_bytes / 4).min(CONNECTION_BYTES_MAX));
+        let own = Account::for_requests(self.connection_bytes as u64);
         let (turn, arrivals) = Default::default();
-        Arc::new(ConnectionMemory { shared: Arc::clone(&self.pool), own, turn, arrivals })
+        Arc::new(ConnectionMemory { shared: Arc::clone(&self.account), own, turn, arrivals })
     }
 }
 
 /// For a process without a memory budget.
 impl Default for RequestMemory {
     fn default() -> RequestMemory {
-        RequestMemory::new(POOL_BYTES_MAX)
+        RequestMemory::new(DEFAULT_BYTES)
     }
 }
 
 /// One connection's part of the [`RequestMemory`].
 #[derive(Debug)]
 pub struct ConnectionMemory {
-    shared: Arc<Pool>,
-    own: Pool,
+    shared: Arc<Account>,
+    own: Arc<Account>,
     /// Held by the request that is next.
     turn: Mutex<()>,
     /// Counts the pieces of large requests. On a slow link, one request can get nothing for long while others arrive.
@@ -121,8 +101,8 @@ pub struct Claim {
 }
 
 enum State {
-    Queued(BoxFuture<'static, [OwnedSemaphorePermit; 2]>),
-    Granted { _permits: [OwnedSemaphorePermit; 2], check: Pin<Box<Sleep>> },
+    Queued(BoxFuture<'static, [Reservation; 2]>),
+    Granted { _permits: [Reservation; 2], check: Pin<Box<Sleep>> },
 }
 
 impl Claim {
@@ -131,7 +111,8 @@ impl Claim {
         let memory = Arc::clone(connection);
         let permits = Box::pin(async move {
             let _turn = memory.turn.lock().await;
-            [memory.own.take(size_bytes).await, memory.shared.take(size_bytes).await]
+            let own = memory.own.reserve(Use::Requests, size_bytes as u64).await;
+            [own, memory.shared.reserve(Use::Requests, COPIES * size_bytes as u64).await]
         });
         Claim {
             connection: Arc::clone(connection),
@@ -180,7 +161,8 @@ impl Claim {
         let latest = arrivals.load(Ordering::Relaxed);
         let is_silent = std::mem::replace(&mut self.checked_arrivals, latest) == latest;
         self.silent_checks = if is_silent { self.silent_checks.saturating_add(1) } else { 0 };
-        self.silent_checks >= SILENT_CHECKS_MAX && (shared.is_contended() || own.is_contended())
+        self.silent_checks >= SILENT_CHECKS_MAX
+            && [shared, own].iter().any(|account| account.is_contended(Use::Requests))
     }
 }
 

@@ -10,6 +10,8 @@ mod founders;
 mod initial_flags;
 mod jwt;
 pub mod lifecycle;
+#[doc(hidden)]
+pub mod memory_budget;
 mod notices;
 #[doc(hidden)]
 pub mod owner;

@@ -1,5 +1,5 @@
 //! Hashes and verifies passwords with bcrypt on dedicated threads, because a hash takes tens of milliseconds by
-//! design. There is one thread per two cores and the queue is bounded, so a flood of logins leaves the other cores to
+//! design. There is one thread per two cores, so a flood of logins leaves the other cores to
 //! the main loop. The threads have normal priority, because clients allow a login only about 2 s, also on a busy host.
 
 use crate::reader_threads::{Priority, ReaderThreads};
@@ -12,8 +12,8 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 
 /// bcrypt looks at no more of a password. A longer one is refused rather than cut, as in etcd.
 const PASSWORD_BYTES_MAX: usize = 72;
-/// Passwords that wait for a thread, or are on one: beyond this a client would be told too late anyway.
-const WAITING_MAX: usize = 256;
+/// Bounds the memory of the passwords that wait for a thread. It is the limit of all other requests too.
+const WAITING_MAX: usize = 100_000;
 /// What the letters of tokens are drawn from: etcd's.
 const LETTERS: &[u8; 52] = b"abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXYZ";
 /// Of a token, as in etcd.

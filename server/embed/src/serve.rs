@@ -7,6 +7,7 @@
 //! Sockets are bound first, so that a port in use changes nothing on disk. Until the member is ready, client connections
 //! wait in the listen queue, as with etcd.
 
+use crate::memory_budget;
 use detcd_flags::{Access, Settings, SideTls};
 use detcd_frontend::acceptor::Port;
 use detcd_frontend::acceptor::handshake::{Handshake, Side};
@@ -33,7 +34,7 @@ use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::{Semaphore, oneshot, watch};
-use tokio::task::JoinHandle;
+use tokio::task::{JoinHandle, JoinSet};
 use tracing::{info, warn};
 
 /// How long open calls may take to end once the member has stopped.
@@ -147,6 +148,11 @@ where
         tokio::spawn(tls.keep_current());
     }
     register_certificates(handle.metrics().registry(), sides);
+    // Dropping the set ends the task, which would otherwise keep an embedded member's memory.
+    let mut following = JoinSet::new();
+    if settings.memory_budget_bytes.is_none() {
+        following.spawn(memory_budget::follow(handle.clone()));
+    }
     let (traces, exporter) = settings.traces.as_ref().map(traces::start).unzip();
     let metrics = Arc::new(ServingMetrics::new(
         handle.metrics().registry(),
@@ -280,7 +286,8 @@ impl<'a> ClientPorts<'a> {
         let ServerConfig { txn_ops_max, learner_serves_reads, request_bytes_max, .. } = settings.server;
         let service = grpc::service(handle.clone(), ServiceConfig { txn_ops_max, learner_serves_reads });
         let services = Arc::new(Services::of_clients(service, request_bytes_max, &metrics.calls).await);
-        let memory = workers::RequestMemory::new(handle.request_memory_bytes());
+        let (account, budget_bytes) = handle.memory();
+        let memory = workers::RequestMemory::within(account, budget_bytes);
         let (workers, others) =
             (Workers::start_within(&stopping, memory.clone())?, Arc::new(Others::new(dialer)));
         tell_tasks(handle.metrics().registry(), workers.runtimes());

@@ -2,7 +2,7 @@
 
 use crate::dependencies::{dependencies, seed};
 use crate::recover::standalone;
-use crate::{bootstrap, initial_flags, restore};
+use crate::{bootstrap, initial_flags, memory_budget, restore};
 use detcd_flags::{FirstMembers, Settings};
 use detcd_frontend::peers::serve_repair;
 use detcd_member::disk::wal::SEGMENT_BYTES;
@@ -12,17 +12,14 @@ use detcd_member::member::{Deps, Member, Options};
 use detcd_member::metrics::Metrics;
 use detcd_net::dial::DialPeers;
 use detcd_net::listen::Bound;
+use detcd_net::peer_urls;
 use detcd_net::tls::Tls;
-use detcd_net::{peer_urls, resources};
 use futures_util::future::LocalBoxFuture;
 use std::error::Error;
 use std::sync::Arc;
 use tracing::{info, warn};
 
 type MemberWithDialer = (Member, Arc<DialPeers>);
-
-/// A large write is in memory about six times at once: as a request, a command, an entry, frames and a WAL record. The rest is a margin.
-const COPIES_OF_A_WRITE: u64 = 8;
 
 /// Starts the member, and returns it with the dialer of its peers.
 pub(crate) fn start<'a>(
@@ -74,28 +71,12 @@ pub(crate) fn start<'a>(
 }
 
 fn member_options(settings: &Settings) -> Options {
-    let (budget_bytes, available_bytes) = (settings.memory_budget_bytes, resources::available_memory_bytes());
-    if budget_bytes.zip(available_bytes).is_some_and(|(budget, available)| budget > available) {
-        warn!(
-            budget_bytes,
-            available_bytes, "--memory-budget-bytes exceeds the cgroup limit or the host's memory"
-        );
-    }
     let mut options = Options::default();
-    options.memory_budget_bytes = budget_bytes.or(available_bytes);
-    let request_bytes_max = settings.server.request_bytes_max as u64;
-    if options.memory_budget_bytes.is_some_and(|budget| request_bytes_max > budget / COPIES_OF_A_WRITE) {
-        warn!(
-            request_bytes_max,
-            budget_bytes = options.memory_budget_bytes,
-            "a write of --max-request-bytes can exceed the memory budget; lower it to an eighth of the budget, or provide more memory"
-        );
-    }
+    options.memory_budget_bytes = memory_budget::choose(settings);
     options.catch_up_entries =
         settings.flags_given.contains("snapshot-catchup-entries").then_some(settings.catchup_entries);
     options.leader_priority = settings.leader_priority;
     options.is_on_standby = detcd_frontend::standby::is_marked(&settings.server.data_dir);
-    info!(budget_bytes = options.memory_budget_bytes, "set the memory budget");
     options
 }
 

@@ -198,7 +198,8 @@ impl Reading<'_> {
         let initial_cluster = self.initial_cluster(&name, &initial_advertise_peer_urls);
         let is_new = values.text("initial-cluster-state") != "existing";
         let number = |flag| u64::try_from(values.number(flag)).expect("its form has no less");
-        let size = |flag| usize::try_from(values.number(flag)).expect("its form fits");
+        // No gRPC message is larger.
+        let size = |flag| u32::try_from(values.number(flag)).unwrap_or(u32::MAX) as usize;
         ServerConfig {
             data_dir: data_dir(values).into(),
             wal_dir: Some(values.text("wal-dir")).filter(|dir| !dir.is_empty()).map(PathBuf::from),

@@ -424,7 +424,7 @@ pub(crate) fn decoded<M: Message + Default>(message: Bytes) -> Result<M, Status>
     M::decode(message).map_err(|error| match error.to_string() {
         // prost allows 100 levels, two per transaction, and its error lists them all.
         text if text.ends_with("recursion limit reached") && text.contains("RequestOp") => {
-            Status::invalid_argument("etcdserver: txn request is nested too deeply; the limit is 49 levels")
+            Status::invalid_argument("etcdserver: txn request is nested too deeply; the limit is 188 levels")
         }
         text => Status::internal(format!("grpc: error unmarshalling request: {text}")),
     })

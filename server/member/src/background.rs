@@ -7,7 +7,7 @@ use crate::disk::{Disk, DiskError};
 use crate::failure::MemberError;
 use crate::metrics::Metrics;
 use crate::peer::{Transport, snapshot};
-use crate::readers::Readers;
+use crate::readers::{Readers, run_on};
 use crate::storage::checkpoint::{CHECKPOINT, clean_up, frees_space, is_cleanup_due, write_manifest};
 use crate::storage::data_dir;
 use crate::storage::pending_reads::PendingReads;
@@ -15,7 +15,7 @@ use crate::storage::snapshot_file::{self, SnapshotWriter};
 use crate::storage::value_store::{Caching, Unreadable, ValueStore, Verdict, WriteError};
 use crate::storage::wal::WalReader;
 use detcd_engine::cluster::start::Defect;
-use detcd_engine::ids::{ClusterId, MemberId};
+use detcd_engine::ids::{ClusterId, CommandId, MemberId};
 use detcd_engine::input::Input;
 use detcd_engine::interface::{Event, StorageEvent};
 use detcd_engine::probe;
@@ -23,6 +23,7 @@ use detcd_engine::raft::LogRead;
 use detcd_engine::snapshot::{Checkpoint, OutgoingSnapshot};
 use detcd_engine::state::StateView;
 use detcd_engine::storage::{CleanupPlan, Missing, Urgency};
+use detcd_engine::txn::Evaluation;
 use log_task::LogJob;
 use std::collections::BTreeMap;
 use std::io;
@@ -190,6 +191,23 @@ impl Background {
             }
             drop(events.send(StorageEvent::Loaded(provided.unwrap_or_default()).into()));
             Ok(())
+        });
+    }
+
+    /// Evaluates a slice of costly compares, and loads the values for the next. After a failure the engine asks again.
+    pub(crate) fn compare(&mut self, id: CommandId, mut evaluation: Box<Evaluation>) {
+        let (store, events, clock) = (Arc::clone(&self.store), self.events.clone(), Arc::clone(&self.clock));
+        let readers = Arc::clone(&self.readers);
+        self.spawn(async move {
+            let slice = run_on(&*readers, move || (evaluation.advance(), evaluation));
+            let Ok((missing, mut evaluation)) = slice.await else { return };
+            if let Some(missing) = missing {
+                match store.provide(missing).await {
+                    Ok(provided) => evaluation.provide(provided),
+                    Err(_) => clock.sleep_until(clock.now().plus_ms(LOAD_RETRY_MS)).await,
+                }
+            }
+            drop(events.send(StorageEvent::Compared(id, evaluation).into()));
         });
     }
 

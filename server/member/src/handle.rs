@@ -17,6 +17,7 @@ use crate::audit::Audited;
 use crate::callers::{Callers, Proof};
 use crate::clock::{Clock, Stopwatch};
 use crate::compaction_hashes::CompactionHashes;
+use crate::memory::Account;
 use crate::metrics::{Kind, Metrics};
 use crate::observation::diagnostics::Diagnostics;
 use crate::query::{Query, ask};
@@ -24,10 +25,11 @@ use crate::readers::{Readers, run_on};
 use crate::reads::{Evaluator, MaybeLoaded, ReadError};
 use crate::replies::Answer;
 use crate::storage::value_store::ValueStore;
+use detcd_engine::effects::Read;
 use detcd_engine::engine::{Measurements, Status};
 use detcd_engine::ids::{ClusterId, MemberId, StreamId};
 use detcd_engine::input::Input;
-use detcd_engine::interface::{Event, Health};
+use detcd_engine::interface::{Event, Health, StorageEvent};
 use detcd_engine::membership::Member;
 use detcd_engine::request::{Alarm, AlarmKind, Caller, Reply, Request, RequestError};
 use detcd_engine::state::StateView;
@@ -150,14 +152,27 @@ impl MemberHandle {
         request: Request,
         require_leader: bool,
     ) -> Result<MaybeLoaded<Reply>, ReadError> {
+        match self.answer_by(proof, request, require_leader).await? {
+            Ok(reply) => Ok(reply),
+            Err(read) => self.evaluator().reply(read).await,
+        }
+    }
+
+    /// Like `reply_by`, but returns a read that is too large to be evaluated on this task.
+    pub(crate) async fn answer_by(
+        &self,
+        proof: &Proof,
+        request: Request,
+        require_leader: bool,
+    ) -> Result<Result<MaybeLoaded<Reply>, Box<Read>>, ReadError> {
         if self.store.damage.has_versions() {
             Box::pin(self.reject_doomed_write(proof, &request)).await?;
         }
-        match self.ask_by(proof, request, require_leader).await {
+        Ok(match self.ask_by(proof, request, require_leader).await {
             Answer::Done(reply) => Ok(MaybeLoaded::Loaded(reply?)),
             Answer::Unloaded(reply) => Ok(MaybeLoaded::Unloaded(reply)),
-            Answer::Read(read) => self.evaluator().reply(read).await,
-        }
+            Answer::Read(read) => self.evaluator().small_reply(&read).transpose()?.ok_or(read),
+        })
     }
 
     pub(crate) fn evaluator(&self) -> Evaluator<'_> {
@@ -366,10 +381,18 @@ impl MemberHandle {
         self.store.damage.version_count()
     }
 
-    /// The memory for large requests, from their arrival until they have been applied.
+    /// The account from which large requests reserve memory, and the whole budget.
     #[doc(hidden)]
-    pub fn request_memory_bytes(&self) -> usize {
-        usize::try_from(self.store.limits().waiting_write_bytes).unwrap_or(usize::MAX)
+    pub fn memory(&self) -> (Arc<Account>, u64) {
+        (Arc::clone(&self.store.memory), self.store.limits().memory_bytes)
+    }
+
+    /// Changes the memory budget of the running member.
+    #[doc(hidden)]
+    pub fn set_memory_budget(&self, memory_bytes: u64) {
+        let limits = self.store.set_budget(memory_bytes);
+        self.metrics.storage.index_limit_bytes.set(i64::try_from(limits.index_bytes).unwrap_or(i64::MAX));
+        self.report(StorageEvent::Resized(limits));
     }
 
     /// Whether this member is a learner.

@@ -20,6 +20,8 @@ pub mod log_in;
 mod logging;
 mod main_loop;
 pub mod member;
+#[doc(hidden)]
+pub mod memory;
 pub mod metrics;
 #[doc(hidden)]
 pub mod observation;

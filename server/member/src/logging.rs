@@ -10,7 +10,7 @@ pub(crate) use membership::MembershipLog;
 
 use crate::clock::Clock;
 use crate::line_limit::LineLimit;
-use crate::metrics::TaskMetrics;
+use crate::metrics::{Metrics, TaskMetrics};
 use crate::peer::log_refusal;
 use compactions::CompactionLog;
 use detcd_engine::effects::Installed;
@@ -35,18 +35,12 @@ pub(crate) struct Logs {
     releases: ReleaseLog,
     refusals: LineLimit,
     slow_turns: LineLimit,
-    index_limit_bytes: u64,
+    large_deletes: LineLimit,
     is_index_full: bool,
 }
 
 impl Logs {
-    pub(crate) fn new(
-        cluster: ClusterId,
-        me: MemberId,
-        state: &State,
-        wal_dir: &Path,
-        index_limit_bytes: u64,
-    ) -> Logs {
+    pub(crate) fn new(cluster: ClusterId, me: MemberId, state: &State, wal_dir: &Path) -> Logs {
         Logs {
             compactions: CompactionLog::default(),
             elections: ElectionLog::new(me),
@@ -55,13 +49,14 @@ impl Logs {
             releases: ReleaseLog::new(cluster, me, state.cluster_version()),
             refusals: LineLimit::new(),
             slow_turns: LineLimit::new(),
-            index_limit_bytes,
+            large_deletes: LineLimit::new(),
             is_index_full: false,
         }
     }
 
     /// Logs and measures the output of one turn.
-    pub(crate) fn note(&mut self, now: Time, output: &Output, status: &Status, metrics: &TaskMetrics) {
+    pub(crate) fn note(&mut self, now: Time, output: &Output, status: &Status, metrics: &Metrics) {
+        let Metrics { tasks: metrics, storage, .. } = metrics;
         let effects = &output.effects;
         self.elections.note(status, effects, now);
         self.releases.note(status);
@@ -81,12 +76,22 @@ impl Logs {
         }
         if output.is_index_full && !self.is_index_full {
             tracing::error!(
-                limit_bytes = self.index_limit_bytes,
+                limit_bytes = storage.index_limit_bytes.get(),
                 "the key index exceeds its share of the memory budget, so writes raise NOSPACE; delete keys and compact, \
                  revoke leases, or raise --memory-budget-bytes, and then disarm the alarm"
             );
         }
         self.is_index_full = output.is_index_full;
+        if let Some(keys_max) = output.deletable_keys
+            && let Some(left_out) = self.large_deletes.due(now)
+        {
+            tracing::warn!(
+                keys_max,
+                left_out,
+                "rejected a delete whose tombstones would exceed the memory budget; delete fewer keys at a time, and compact \
+                 in between"
+            );
+        }
     }
 
     /// Measures a turn, and warns if it was slow.

@@ -28,6 +28,7 @@ use crate::compaction_hashes::CompactionHashes;
 use crate::failure::MemberError;
 use crate::handle::{Flags, QueuedResponse, RequestCall, WatchCall};
 use crate::logging::Logs;
+use crate::memory::Use;
 use crate::metrics::Metrics;
 use crate::peer::{Addresses, Delivered, Transport};
 use crate::query::{Inspection, Query, QueueLengths};
@@ -41,7 +42,7 @@ use detcd_engine::engine::{Engine, Status};
 use detcd_engine::ids::StreamId;
 use detcd_engine::input::Input;
 use detcd_engine::interface::{Event, Output, StorageEvent, Survey};
-use detcd_engine::storage::{full_index_bytes, index_bytes};
+use detcd_engine::storage::{full_index_bytes, index_bytes, used_index_bytes};
 use detcd_engine::time::Time;
 use detcd_engine::watch::{EventBatch, WatchInput};
 use std::collections::BTreeMap;
@@ -220,12 +221,14 @@ impl MainLoop {
         self.outlets.store.survey(now, self.engine.status().leader.is_some(), metrics);
         let (state, limits) = (self.engine.state(), self.outlets.store.limits());
         metrics.index_bytes.set(index_bytes(state, &limits).cast_signed());
-        let live_bytes = full_index_bytes(state);
-        let revoked = self.outlets.store.stalls.survey(now, live_bytes, limits.pinnable_bytes(live_bytes));
+        self.outlets.store.fit_around(state);
+        let (store, spare_bytes) = (&self.outlets.store, limits.spare_bytes(used_index_bytes(state)));
+        let is_contended = store.memory.is_contended(Use::Sorts);
+        let revoked = store.stalls.survey(now, full_index_bytes(state), spare_bytes, is_contended);
         if !revoked.is_empty() {
             tracing::warn!(
                 streams = revoked.len(),
-                "ending responses that their clients do not read, because they hold compacted keys in memory"
+                "ending responses that their clients do not read, because their memory is needed"
             );
             metrics.revoked_streams.inc_by(revoked.len() as u64);
             self.outlets.readers.run(Box::new(move || drop(revoked)));

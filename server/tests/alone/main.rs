@@ -2,6 +2,7 @@
 
 #![allow(clippy::unwrap_used, reason = "a test ends by a panic")]
 
+mod budget;
 mod cancelled;
 mod fairness;
 mod floods;

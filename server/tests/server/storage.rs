@@ -18,7 +18,7 @@ use tokio_tungstenite::WebSocketStream;
 use tokio_tungstenite::tungstenite::protocol::{Message, Role, WebSocketConfig};
 use tonic::{Code, Streaming};
 
-/// Write buffers of 1 MiB, a cache of 8 MiB, and an index of at most 10.7 MiB.
+/// Write buffers of 1 MiB, a cache of 8 MiB, and an index of at most 24 MiB.
 const BUDGET: &str = "--memory-budget-bytes=67108864";
 const READYZ: &str = "GET /readyz HTTP/1.0\r\nHost: a\r\n\r\n";
 const MIB: u64 = 1024 * 1024;
@@ -297,28 +297,25 @@ pub(crate) async fn put_small_keys(
     Ok(revision)
 }
 
-/// Release bfecb36e charges 136 bytes for each of these keys, against half of the budget.
+/// Release bfecb36e charges 136 bytes for each of these keys, against half of the budget. That is ten parts.
 #[tokio::test]
-async fn a_budget_holds_as_many_compacted_keys_as_in_bfecb36e_and_they_can_be_deleted_in_parts() {
+async fn a_budget_holds_more_compacted_keys_than_in_bfecb36e_and_they_can_be_deleted_in_parts() {
     const PART: usize = 24_000;
     let cluster = Cluster::alone(&[BUDGET, "--unsafe-no-fsync"]).await;
     let member = &cluster.members[0];
     let compact = async |revision| {
         member.kv().compact(pb::CompactionRequest { revision, physical: true }).await.unwrap()
     };
-    for part in 0..10 {
+    for part in 0..13 {
         compact(put_small_keys(member, part * PART..(part + 1) * PART).await.unwrap()).await;
     }
-    assert_eq!(
-        put_small_keys(member, 10 * PART..11 * PART).await.unwrap_err().code(),
-        Code::ResourceExhausted
-    );
     let delete_below = async |end: usize| {
         let range_end = format!("{end:040}").into();
         member.kv().delete_range(pb::DeleteRangeRequest { key: "0".into(), range_end, prev_kv: false }).await
     };
-    assert_eq!(delete_below(11 * PART).await.unwrap_err().message(), "etcdserver: request is too large");
-    for part in (1..=8).chain([11]) {
+    assert_eq!(delete_below(13 * PART).await.unwrap_err().message(), "etcdserver: request is too large");
+    member.has_logged("delete fewer keys at a time").await;
+    for part in (2..=12).step_by(2).chain([13]) {
         compact(delete_below(part * PART).await.unwrap().into_inner().header.unwrap().revision).await;
     }
 }
@@ -328,10 +325,10 @@ fn touch(key: &str) -> pb::PutRequest {
     pb::PutRequest { ignore_value: true, ..put(key.to_owned(), "") }
 }
 
-/// Pending writes may read 4 MiB.
+/// Pending writes may read 4 MiB together, and one alone 8 MiB.
 #[tokio::test]
-async fn a_write_that_would_load_too_many_values_is_rejected_before_the_log() {
-    let cluster = filled(40).await;
+async fn writes_that_copy_values_wait_and_are_rejected_only_if_they_can_never_fit() {
+    let cluster = filled(70).await;
     let mut kv = cluster.members[0].kv();
     let op = |number| pb::RequestOp {
         request: Some(pb::request_op::Request::RequestPut(touch(&format!("key/{number:03}")))),
@@ -344,12 +341,46 @@ async fn a_write_that_would_load_too_many_values_is_rejected_before_the_log() {
         target_union: Some(pb::compare::TargetUnion::Value(value(0).into())),
         ..Default::default()
     };
-    for txn in [touches(33), pb::TxnRequest { compare: vec![compare], ..touches(1) }] {
-        assert_eq!(kv.txn(txn).await.unwrap_err().message(), "etcdserver: request is too large");
+    assert_eq!(kv.txn(touches(70)).await.unwrap_err().message(), "etcdserver: request is too large");
+    let compared =
+        kv.txn(pb::TxnRequest { compare: vec![compare], ..touches(1) }).await.unwrap().into_inner();
+    assert!(!compared.succeeded);
+    let concurrent =
+        [60, 20, 20, 20].map(async |count| cluster.members[0].kv().txn(touches(count)).await.unwrap());
+    futures_util::future::join_all(concurrent).await;
+    assert_eq!(cluster.members[0].revision().await, 75);
+}
+
+#[tokio::test]
+async fn as_many_compares_as_max_txn_ops_allows_are_applied_through_any_member() {
+    let mut cluster = Cluster::of(3, &["--max-txn-ops=16384"]);
+    cluster.start_all();
+    for member in &cluster.members {
+        member.ready().await;
     }
-    for revision in 42..45 {
-        assert_eq!(kv.txn(touches(32)).await.unwrap().into_inner().header.unwrap().revision, revision);
+    cluster.leader().await;
+    let absent = |number| pb::Compare { key: format!("key/{number}").into(), ..Default::default() };
+    let op = pb::RequestOp { request: Some(pb::request_op::Request::RequestPut(put("key/16383", ""))) };
+    let txn =
+        pb::TxnRequest { compare: (0..16384).map(absent).collect(), success: vec![op], failure: Vec::new() };
+    for (member, expected) in cluster.members.iter().zip([true, false, false]) {
+        assert_eq!(member.kv().txn(txn.clone()).await.unwrap().into_inner().succeeded, expected);
     }
+}
+
+#[tokio::test]
+async fn check_config_warns_of_keys_that_exceed_the_budget() {
+    let cluster = Cluster::alone(&["--memory-budget-bytes=268435456"]).await;
+    let member = &cluster.members[0];
+    for number in 0..48 {
+        member.kv().put(put(vec![number; MIB as usize], "")).await.unwrap();
+    }
+    let check = |budget: &str| {
+        let checked = output(detcd().args(["--check-config", budget, "--data-dir"]).arg(&member.data_dir));
+        String::from_utf8_lossy(&checked.stdout).contains("need a memory budget of about")
+    };
+    eventually("a checkpoint with enough keys", || async { check(BUDGET).then_some(()) }).await;
+    assert!(!check("--memory-budget-bytes=268435456"));
 }
 
 /// Responses may hold 4 MiB of large values, so these are always sent in slices.

@@ -49,7 +49,7 @@ const ENGINE: &[Layer] = &[
     ("watch", "time ids key_range mvcc"),
     ("input", "ids request peer_message snapshot watch"),
     ("effects", "time ids release membership mvcc request txn state raft peer_message snapshot watch"),
-    ("interface", "ids state raft cluster storage input effects"),
+    ("interface", "ids txn state raft cluster storage input effects"),
     (
         "engine",
         "simulation time random ids codec key_range release membership replacement config mvcc request lease command txn state raft cluster peer_message snapshot storage wal watch input effects interface",
@@ -57,7 +57,7 @@ const ENGINE: &[Layer] = &[
     ("survivor", "ids codec key_range release membership replacement state cluster engine"),
     (
         "memory_member",
-        "time ids membership config mvcc request state raft peer_message snapshot storage wal frame input effects interface engine survivor",
+        "time ids membership config mvcc request txn state raft peer_message snapshot storage wal frame input effects interface engine survivor",
     ),
     (
         "released",
@@ -83,7 +83,8 @@ const SERVER: &[Layer] = &[
     ("compaction_hashes", "readers"),
     ("disk", "clock metrics"),
     ("failure", "disk"),
-    ("storage", "clock metrics readers disk"),
+    ("memory", ""),
+    ("storage", "clock metrics readers disk memory"),
     ("query", "storage"),
     ("diagnostics", "clock pb timeline activity storage"),
     ("peer", "clock url config line_limit metrics readers disk failure storage query"),
@@ -93,11 +94,11 @@ const SERVER: &[Layer] = &[
     ("admission", "clock"),
     ("callers", "clock readers audit"),
     ("wire", "url pb encoded_events"),
-    ("reads", "clock pb metrics cost readers disk storage encoded_events wire"),
+    ("reads", "clock pb metrics cost readers disk memory storage encoded_events wire"),
     ("replies", "reads"),
     (
         "handle",
-        "clock metrics readers compaction_hashes storage query diagnostics replies encoded_events audit admission callers reads",
+        "clock metrics readers compaction_hashes memory storage query diagnostics replies encoded_events audit admission callers reads",
     ),
     ("timekeeper", "clock timeline disk storage callers handle"),
     ("doctor", "clock pb storage diagnostics callers handle"),
@@ -111,7 +112,7 @@ const SERVER: &[Layer] = &[
     ("logging", "clock line_limit metrics disk peer"),
     (
         "main_loop",
-        "clock metrics readers compaction_hashes failure storage query peer background replies encoded_events callers reads handle logging",
+        "clock metrics readers compaction_hashes failure memory storage query peer background replies encoded_events callers reads handle logging",
     ),
     (
         "member",

@@ -46,8 +46,8 @@ async fn grants_stay_within_the_pool_and_some_request_can_always_finish() {
             assert!(claims.is_empty() || can_finish, "deadlock with {replay}");
         }
         drop(claims);
-        assert_eq!(memory.pool.free.available_permits(), POOL_BYTES, "{replay}");
-        assert!(!memory.pool.is_contended(), "{replay}");
+        assert_eq!(memory.account.used_bytes(Use::Requests), 0, "{replay}");
+        assert!(!memory.account.is_contended(Use::Requests), "{replay}");
     }
 }
 

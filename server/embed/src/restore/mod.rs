@@ -9,12 +9,13 @@ pub mod file;
 mod take_over;
 
 use crate::owner::Owner;
-use crate::status_line;
+use crate::{memory_budget, status_line};
 use detcd_engine::config::Config;
 use detcd_engine::etcd_file::{Contents, ValuePass};
 use detcd_engine::ids::MemberId;
 use detcd_engine::membership::InitialCluster;
 use detcd_engine::state::State;
+use detcd_engine::storage::budget_for;
 use detcd_flags::Settings;
 use detcd_frontend::standby;
 use detcd_member::config::ServerConfig;
@@ -68,9 +69,9 @@ pub fn restore(arguments: Arguments, seed: u64) -> Result<String, String> {
 #[doc(hidden)]
 pub fn restore_with_standby(arguments: Arguments, seed: u64, has_standby: bool) -> Result<String, String> {
     let Arguments { file: path, bump_revision, skips_hash_check, settings } = arguments;
-    let Settings { server, .. } = *settings;
+    let server = &settings.server;
     let dir = server.data_dir.clone();
-    let (initial_cluster, me) = check_destination(&server)?;
+    let (initial_cluster, me) = check_destination(server)?;
     let (owner, mut contents) = (Owner::of_new(&dir), read(&path, skips_hash_check)?);
     let value_pass = contents.value_pass();
     let in_file = |problem: String| format!("{}: {problem}; nothing was written", path.display());
@@ -80,6 +81,12 @@ pub fn restore_with_standby(arguments: Arguments, seed: u64, has_standby: bool) 
     let (revision, compacted, (versions, leases)) =
         (contents.revision(), contents.compacted_revision(), contents.counts());
     let state = first_state(&path, contents, &initial_cluster)?;
+    // Without a pass, the state holds its values and would count them.
+    if let Some(shortage) =
+        value_pass.as_ref().and_then(|_| memory_budget::shortage(&settings, budget_for(&state)))
+    {
+        eprintln!("warning: {shortage}");
+    }
     let cluster = initial_cluster.id;
     // A line each, as etcdutl has it.
     let added = initial_cluster.members.iter().map(|(id, member)| {
@@ -92,7 +99,7 @@ pub fn restore_with_standby(arguments: Arguments, seed: u64, has_standby: bool) 
     if values.is_none() {
         status.set_message(format!("writing {}", dir.display()));
     }
-    runtime.block_on(found(&server, (initial_cluster, me), (state, values), seed))?;
+    runtime.block_on(found(server, (initial_cluster, me), (state, values), seed))?;
     if has_standby {
         standby::mark(&dir).map_err(|error| format!("{}: {error}", dir.display()))?;
         told += STANDBY_NOTICE;

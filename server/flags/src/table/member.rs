@@ -94,13 +94,13 @@ pub(super) const FLAGS: &[Flag] = &[
     ),
     works(
         "max-txn-ops",
-        Form::Number { of: "operations", min: 1, max: u32::MAX as i128 },
+        Form::Number { of: "operations", min: 1, max: u64::MAX as i128 },
         "128",
         "Maximum operations per transaction",
     ),
     works(
         "max-request-bytes",
-        Form::Number { of: "bytes", min: 1, max: u32::MAX as i128 },
+        Form::Number { of: "bytes", min: 1, max: u64::MAX as i128 },
         "1572864",
         "Maximum size of a client request in bytes",
     ),

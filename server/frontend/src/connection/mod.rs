@@ -103,31 +103,43 @@ async fn drive(
     let mut calls_open = 0_usize;
     let mut idle = pin!(idle_sleep(&limits));
     poll_fn(|cx| {
-        turn.begin();
-        while let Poll::Ready(accepted) = connection.poll_accept(cx) {
-            let Some(Ok((request, respond))) = accepted else { return Poll::Ready(()) };
-            malformed.stop();
-            let method = answers.audited.as_ref().map_or(String::new(), |_| request.uri().path().to_owned());
-            let call = call::serve(answers.clone(), request, respond, unread.clone());
-            let call = audit_log::audited(answers.audited.as_ref(), &method, call);
-            calls.push(Either::Right(call.map(|()| Ended::Call)));
-            calls_open += 1;
-        }
-        while let Poll::Ready(Some(ended)) = calls.poll_next_unpin(cx) {
-            match ended {
-                Ended::Stop => {
-                    connection.graceful_shutdown();
-                    // The GOAWAY frame is written by the next turn.
-                    cx.waker().wake_by_ref();
-                }
-                Ended::Client => return Poll::Ready(()),
-                Ended::Call => {
-                    calls_open -= 1;
-                    idle.set(idle_sleep(&limits));
+        // The calls run first, so that the connection writes their responses in the same turn. Otherwise the send buffers of
+        // all connections that wait for their next turn would be full at once.
+        for is_first_pass in [true, false] {
+            while let Poll::Ready(Some(ended)) = calls.poll_next_unpin(cx) {
+                match ended {
+                    Ended::Stop => {
+                        connection.graceful_shutdown();
+                        // Polling the connection writes the GOAWAY frame.
+                        cx.waker().wake_by_ref();
+                    }
+                    Ended::Client => return Poll::Ready(()),
+                    Ended::Call => {
+                        calls_open -= 1;
+                        idle.set(idle_sleep(&limits));
+                    }
                 }
             }
+            if !is_first_pass {
+                break;
+            }
+            turn.begin();
+            let calls_before = calls_open;
+            while let Poll::Ready(accepted) = connection.poll_accept(cx) {
+                let Some(Ok((request, respond))) = accepted else { return Poll::Ready(()) };
+                malformed.stop();
+                let method =
+                    answers.audited.as_ref().map_or(String::new(), |_| request.uri().path().to_owned());
+                let call = call::serve(answers.clone(), request, respond, unread.clone());
+                let call = audit_log::audited(answers.audited.as_ref(), &method, call);
+                calls.push(Either::Right(call.map(|()| Ended::Call)));
+                calls_open += 1;
+            }
+            // A call that has got input or room has woken this task, but a new one has not.
+            if calls_open == calls_before {
+                break;
+            }
         }
-        // What the calls had to say was put into the connection, which has woken this task to write it.
         match idle.as_mut().as_pin_mut() {
             Some(sleep) if calls_open == 0 => sleep.poll(cx),
             _ => Poll::Pending,

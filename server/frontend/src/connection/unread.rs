@@ -74,8 +74,10 @@ impl Unread {
             return;
         }
         self.0.bytes.fetch_add(new.own_bytes().wrapping_sub(old.own_bytes()), Ordering::Relaxed);
-        if let Some(shared) = &self.0.shared {
-            shared.update(old.shared(), new.shared());
+        match (&self.0.shared, &self.0.memory) {
+            (Some(shared), _) => shared.update(old.shared(), new.shared()),
+            (None, Some(memory)) => memory.note_queued(old.bytes, new.bytes),
+            (None, None) => {}
         }
     }
 

@@ -113,7 +113,15 @@ impl Service {
         convert: fn(Option<pb::ResponseHeader>, C::Response) -> M,
     ) -> Result<Outgoing<M>, ReadError> {
         let member = self.handle_for(&metadata);
-        match member.reply_by(&metadata.proof, call.into_request(), metadata.require_leader).await? {
+        let reply =
+            match member.answer_by(&metadata.proof, call.into_request(), metadata.require_leader).await? {
+                Ok(reply) => reply,
+                Err(read) => {
+                    let response = Box::pin(member.evaluator().txn(read, self.headers)).await?;
+                    return Ok(Outgoing::Streamed(Box::new(response)));
+                }
+            };
+        match reply {
             MaybeLoaded::Unloaded(large) if !is_small(&large.item.response) => {
                 Ok(Outgoing::Streamed(Box::new(Box::pin(self.stream(*large)).await?)))
             }
@@ -171,7 +179,7 @@ impl pb::kv_server::Kv for Service {
         let metadata = self.read_metadata(request.metadata(), request.get_ref().serializable)?;
         let range = kv::range_stream_request(request.into_inner())?;
         let (chunks, source) = self.find::<RangeChunks>(metadata, range).await?;
-        let member = self.member.clone();
+        let (member, has_reservation) = (self.member.clone(), source.has_reservation());
         let chunks = stream::unfold(Some(chunks), move |chunks| {
             let (member, source) = (member.clone(), source.clone());
             async move {
@@ -181,7 +189,7 @@ impl pb::kv_server::Kv for Service {
                 }
             }
         });
-        Ok(Response::new(revocable(&self.member.store, Box::pin(chunks))))
+        Ok(Response::new(revocable(&self.member.store, Box::pin(chunks), has_reservation)))
     }
 
     async fn put(&self, request: Request<pb::PutRequest>) -> Result<Response<pb::PutResponse>, Status> {

@@ -131,7 +131,7 @@ impl pb::maintenance_server::Maintenance for Service {
                 }
             }
         });
-        Ok(Response::new(revocable(&self.member.store, Box::pin(messages))))
+        Ok(Response::new(revocable(&self.member.store, Box::pin(messages), false)))
     }
 
     async fn defragment(

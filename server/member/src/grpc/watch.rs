@@ -52,7 +52,7 @@ impl Service {
             client_half_closed: false,
         });
         let responses = stream::try_unfold(open, async |mut open| Ok(Some((open.next().await?, open))));
-        Ok(revocable(&self.member.store, responses.boxed()))
+        Ok(revocable(&self.member.store, responses.boxed(), false))
     }
 }
 

@@ -28,7 +28,7 @@ impl MainLoop {
         if let Some(observer) = &self.outlets.observer {
             observer.turn(now, &output.effects, &status);
         }
-        self.outlets.logs.note(now, &output, &status, &self.outlets.metrics.tasks);
+        self.outlets.logs.note(now, &output, &status, &self.outlets.metrics);
         // Before the status: a client that waits for its token looks it up as soon as the status shows the entry.
         self.outlets.callers.on_changes(std::mem::take(&mut output.effects.tokens));
         // Before the replies: a client that has its reply must not read an older status.
@@ -63,6 +63,7 @@ impl MainLoop {
         let outlets = &mut self.outlets;
         match job {
             Job::Load(missing) => outlets.background.provide(missing),
+            Job::Compare(id, evaluation) => outlets.background.compare(id, evaluation),
             Job::ReadLog(read) => outlets.background.read_log(outlets.wal.clone(), read),
             Job::Retain(retention) => drop(outlets.log.send(LogJob::Retain(retention))),
             Job::Collect(unused) => outlets.background.collect(unused),
@@ -160,9 +161,15 @@ impl MainLoop {
         let earlier =
             std::mem::replace(&mut self.dispatched_revision, self.engine.state().store().revision());
         let mut new_revisions = NewRevisions::after(earlier, &batches);
-        let share_bytes = self.outlets.store.read_memory.share_bytes(self.streams.len());
-        let are_large: Vec<bool> =
-            batches.iter().map(|batch| LargeEvents::is_large(batch, share_bytes)).collect();
+        let (share_bytes, mut users) =
+            (self.outlets.store.share_bytes(self.streams.len()), vec![0; batches.len()]);
+        for (_, response) in &responses {
+            if let WatchResponse::Events { events, .. } = response {
+                users[events.batch] += 1;
+            }
+        }
+        let is_large = |(batch, users)| LargeEvents::is_large(batch, share_bytes, users);
+        let are_large: Vec<bool> = batches.iter().zip(users).map(is_large).collect();
         let size_bytes = |response: &WatchResponse<_>| match response {
             // It is measured on a reader thread.
             WatchResponse::Events { events: EventRange { batch, .. }, .. } if are_large[*batch] => 0,

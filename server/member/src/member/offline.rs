@@ -8,6 +8,7 @@ use crate::config::ServerConfig;
 use crate::disk::Disk;
 use crate::repair::Peers;
 use crate::storage::data_dir::{DataDir, Meta};
+use crate::storage::snapshot_file;
 use crate::storage::value_store::ValueStore;
 use crate::storage::wal::SEGMENT_BYTES;
 use detcd_engine::cluster::start::Defect;
@@ -50,6 +51,25 @@ fn opening(config: &ServerConfig) -> Opening {
 /// Reads only the member's ID.
 pub async fn member_of(disk: &dyn Disk, dir: &Path) -> Option<MemberId> {
     DataDir::owner(disk, dir).await
+}
+
+/// Estimates the memory budget that the directory's last checkpoint needs. It takes no lock and changes nothing.
+#[doc(hidden)]
+pub async fn estimate_budget(disk: &dyn Disk, dir: &Path) -> Option<u64> {
+    ValueStore::estimate_budget(disk, &dir.join("member/snap"), &manifest_prefix(disk, dir).await?).await
+}
+
+/// The revision and the compacted revision of the directory's last checkpoint. It takes no lock.
+#[doc(hidden)]
+pub async fn checkpoint_revisions(disk: &dyn Disk, dir: &Path) -> Option<(i64, i64)> {
+    detcd_engine::storage::named_revisions(&manifest_prefix(disk, dir).await?)
+}
+
+/// Holds the header and the file list of the newest manifest.
+async fn manifest_prefix(disk: &dyn Disk, dir: &Path) -> Option<Vec<u8>> {
+    let snap = dir.join("member/snap");
+    let newest = snapshot_file::list(disk, &snap).await.ok()?.pop()?;
+    disk.open(&newest.path(&snap)).await.ok()?.read_at(0, 8 * 1024 * 1024).await.ok()
 }
 
 /// Replays the directory as a start would, but repairs nothing.

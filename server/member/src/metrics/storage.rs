@@ -52,7 +52,7 @@ impl StorageMetrics {
                 .gauge("detcd_index_limit_bytes", "Size of the index above which writes raise NOSPACE."),
             read_memory_bytes: names.gauge(
                 "detcd_read_memory_bytes",
-                "Size of the values that reads hold to sort or compare them.",
+                "Memory that reads have reserved to sort, compare or load records.",
             ),
             read_memory_waits: names.counter(
                 "detcd_read_memory_waits_total",
@@ -74,7 +74,7 @@ impl StorageMetrics {
             ),
             revoked_streams: names.counter(
                 "detcd_revoked_streams_total",
-                "Total stalled responses that were ended because they held compacted keys.",
+                "Total stalled responses that were ended because their memory was needed.",
             ),
             revoked_files: names.counter(
                 "detcd_revoked_files_total",

@@ -41,11 +41,12 @@ impl From<ReadError> for Status {
 pub(crate) fn revocable<T: Send + 'static>(
     store: &ValueStore,
     stream: BoxStream<'static, Result<T, Status>>,
+    has_reservation: bool,
 ) -> BoxStream<'static, Result<T, Status>> {
     let revoked = || {
         Err(Status::unavailable(
-            "etcdserver: the response was not read while its keys were compacted; retry, and read it without pauses",
+            "etcdserver: the response was not read while its memory was needed; retry, and read it without pauses",
         ))
     };
-    store.stalls.watch(stream, revoked)
+    store.stalls.watch(stream, has_reservation, revoked)
 }

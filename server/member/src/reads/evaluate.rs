@@ -2,6 +2,7 @@
 
 use super::error::ReadError;
 use super::load::{MaybeLoaded, Source};
+use super::streamed::StreamedResponse;
 use crate::clock::Stopwatch;
 use crate::metrics::{HeldView, Metrics};
 use crate::observation::cost;
@@ -24,6 +25,16 @@ pub(crate) trait RangeEncoding: Send + 'static {
     fn of_scan(header: Option<pb::ResponseHeader>, scan: Scan, held: HeldView) -> Self;
 }
 
+impl RangeEncoding for StreamedResponse {
+    fn of_found(header: Option<pb::ResponseHeader>, found: RangeResponse) -> Self {
+        StreamedResponse::of_found(header, found)
+    }
+
+    fn of_scan(header: Option<pb::ResponseHeader>, scan: Scan, held: HeldView) -> Self {
+        StreamedResponse::of_scan(header, scan, held)
+    }
+}
+
 /// What a read needs of its member.
 #[derive(Clone, Copy)]
 pub(crate) struct Evaluator<'a> {
@@ -33,15 +44,32 @@ pub(crate) struct Evaluator<'a> {
 }
 
 impl Evaluator<'_> {
-    /// Evaluates a read, and loads the values of a small reply if that takes no I/O.
+    /// Evaluates a small read, and loads the values of a small reply if that takes no I/O. `None` for a large read.
+    pub(crate) fn small_reply(self, read: &Read) -> Option<Result<MaybeLoaded<Reply>, RequestError>> {
+        let reply = self.evaluate_small(read)?;
+        Some(reply.map(|reply| MaybeLoaded::of_reply(reply, self.store, read.view.values())))
+    }
+
+    /// Finds all records of a large read.
     pub(crate) async fn reply(self, read: Box<Read>) -> Result<MaybeLoaded<Reply>, ReadError> {
-        if let Some(reply) = self.evaluate_small(&read) {
-            return Ok(MaybeLoaded::of_reply(reply?, self.store, read.view.values()));
-        }
-        let source =
-            Source::new(self.store, read.view.values()).after_write(matches!(read.query, ReadQuery::Rest(_)));
-        let reply = Box::pin(self.evaluate_large(read, &source, |read, _| read.evaluate())).await;
+        let mut source = self.source(&read);
+        let reply = Box::pin(self.evaluate_large(read, &mut source, false, |read, _| read.evaluate())).await;
         Ok(MaybeLoaded::deferred(reply.map_err(|error| source.reported(error))?, source))
+    }
+
+    /// Evaluates a large Txn, whose ranges in key order are found as they are sent.
+    pub(crate) async fn txn(self, read: Box<Read>, headers: Headers) -> Result<StreamedResponse, ReadError> {
+        let (mut source, header) = (self.source(&read), headers.at(read.view.revision(), read.term));
+        let list =
+            move |read: Read, held| Ok(StreamedResponse::of_listed_txn(header, read.list_txn()?, held));
+        let listed = self.evaluate_large(read, &mut source, true, list).await;
+        let mut response = listed.map_err(|error| source.reported(error))?;
+        response.load_from(source).await?;
+        Ok(response)
+    }
+
+    fn source(self, read: &Read) -> Source {
+        Source::new(self.store, read.view.values()).after_write(matches!(read.query, ReadQuery::Rest(_)))
     }
 
     /// Evaluates a Range whose response is streamed. Its records are loaded from the returned source as they are sent.
@@ -54,11 +82,11 @@ impl Evaluator<'_> {
             let Reply { revision, term, response } = reply.to::<RangeRequest>();
             T::of_found(headers.at(revision, term), response)
         };
-        let source = Source::new(self.store, read.view.values());
+        let mut source = Source::new(self.store, read.view.values());
         if let Some(reply) = self.evaluate_small(&read) {
             return Ok((of_reply(reply?), source));
         }
-        let response = Box::pin(self.evaluate_large(read, &source, move |read, held| {
+        let response = Box::pin(self.evaluate_large(read, &mut source, true, move |read, held| {
             if let ReadQuery::Range(range) = &read.query
                 && let Some(scan) = read.view.scan(range)?
             {
@@ -66,8 +94,9 @@ impl Evaluator<'_> {
                 return Ok(T::of_scan(headers.at(read.view.revision(), read.term), scan, held));
             }
             read.evaluate().map(of_reply)
-        }));
-        Ok((response.await?, source))
+        }))
+        .await?;
+        Ok((response, source))
     }
 
     /// `None` if the read looks at too many keys, or needs a value that is not in memory.
@@ -88,22 +117,25 @@ impl Evaluator<'_> {
         Some(response.map(|response| Reply { revision: view.revision(), term: *term, response }))
     }
 
-    /// Provides the values that the read compares or sorts, and then runs `evaluate` on a reader thread.
+    /// Reserves memory, provides the values that the read compares or sorts, and then runs `evaluate` on a reader thread.
+    /// `source` keeps the memory of the records. With `scans`, `evaluate` finds none for a range in key order.
     async fn evaluate_large<T: Send + 'static>(
         self,
         mut read: Box<Read>,
-        source: &Source,
+        source: &mut Source,
+        scans: bool,
         evaluate: impl FnOnce(Read, HeldView) -> Result<T, RequestError> + Send + 'static,
     ) -> Result<T, ReadError> {
-        let (held, mut provided_bytes, mut memory) = (self.metrics.views.hold(), 0, None);
+        let (held, listing, mut provided_bytes) = (self.metrics.views.hold(), read.listing_bytes(scans), 0);
+        let mut memory = source.reserve(listing.peak_bytes, 0).await?;
         while read.may_read_values() {
             let missing;
             (missing, read) = run_on(self.readers, move || (read.missing_values(), read)).await?;
             let Some(missing) = missing else { break };
             provided_bytes += missing.size_bytes() as u64;
-            // Two reads that kept their first shares while they waited for more could deadlock.
+            // Two reads that kept their first reservations while they waited for more could deadlock.
             drop(memory);
-            memory = source.reserve(provided_bytes).await?;
+            memory = source.reserve(listing.peak_bytes, provided_bytes).await?;
             read.view.provide(source.provide(missing).await?);
         }
         let metrics = Arc::clone(&self.metrics.requests);
@@ -111,8 +143,11 @@ impl Evaluator<'_> {
             let began = Stopwatch::start();
             let evaluated = evaluate(*read, held);
             metrics.evaluated(evaluated.is_ok(), began.elapsed());
-            evaluated
+            // The job holds the memory, because it goes on if its client leaves.
+            (evaluated, memory)
         };
-        Ok(run_on(self.readers, timed).await??)
+        let (evaluated, memory) = run_on(self.readers, timed).await?;
+        source.keep(memory, listing.kept_bytes);
+        Ok(evaluated?)
     }
 }

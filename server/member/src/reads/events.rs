@@ -16,6 +16,8 @@ use std::sync::Arc;
 
 /// Encoding more events than this would delay the main loop, or a client thread, by milliseconds.
 const ENCODED_EVENTS_MAX: usize = 4096;
+/// The most that streams pool for a batch. One that stalls keeps the whole batch.
+const SHARED_BYTES_MAX: usize = 64 * 1024;
 
 /// The events of one response.
 #[derive(Clone, Debug)]
@@ -72,11 +74,12 @@ pub(crate) struct LargeEvents {
 }
 
 impl LargeEvents {
-    /// `share_bytes` is the memory of one watch stream, whose queue holds a few batches.
-    pub(crate) fn is_large(batch: &EventBatch, share_bytes: usize) -> bool {
+    /// `share_bytes` is the memory of one watch stream, whose queue holds a few batches. `users` responses share this one.
+    pub(crate) fn is_large(batch: &EventBatch, share_bytes: usize, users: usize) -> bool {
         let size_bytes = || batch.events.iter().flat_map(records).map(RecordRef::size_bytes).sum::<u64>();
+        let shared_bytes = share_bytes.max(share_bytes.saturating_mul(users).min(SHARED_BYTES_MAX));
         batch.events.len() > ENCODED_EVENTS_MAX
-            || size_bytes() > share_bytes.min(4 * small_bytes_max()) as u64
+            || size_bytes() > shared_bytes.min(4 * small_bytes_max()) as u64
     }
 
     /// Takes time for each event.

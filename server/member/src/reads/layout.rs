@@ -3,15 +3,19 @@
 //! The parts are in the order of the field numbers, so together they are the bytes that prost would produce.
 
 use super::event_cursor::EventCursor;
-use super::records::{Records, Rest, field_bytes, key_value};
+use super::records::{Records, Rest, field_bytes, key_value, piece_keys};
+use super::size::small_bytes_max;
+use crate::metrics::HeldView;
 use crate::pb;
 use crate::wire::kv::count;
 use crate::wire::within_txn;
 use bytes::Bytes;
+use detcd_engine::mvcc::Scan;
 use detcd_engine::request::{DeleteRangeResponse, RangeResponse, RecordRef, TxnOpResponse, TxnResponse};
 use prost::Message;
 use prost::encoding::{WireType, encode_key, encode_varint};
 use std::collections::VecDeque;
+use std::sync::Arc;
 
 /// `RangeResponse.kvs` and `PutResponse.prev_kv`.
 const KVS: u32 = 2;
@@ -60,20 +64,6 @@ impl Layout {
         Layout::range(header, found_field(KVS, kvs, keys_only), more, count)
     }
 
-    pub(super) fn of_scanned_range(
-        header: Header,
-        (records, records_bytes): (Records, usize),
-        keys_only: bool,
-        (more, count): (bool, u64),
-    ) -> Layout {
-        Layout::range(
-            header,
-            RecordField { records, number: KVS, keys_only, bytes_left: records_bytes },
-            more,
-            count,
-        )
-    }
-
     fn range(header: Header, kvs: RecordField, more: bool, counted: u64) -> Layout {
         Layout::default()
             .fields(&pb::RangeResponse { header, ..Default::default() })
@@ -91,18 +81,22 @@ impl Layout {
             .records(found_field(PREV_KVS, response.prev_kvs, false))
     }
 
-    pub(super) fn of_txn(header: Header, response: TxnResponse) -> Layout {
+    pub(super) fn of_txn<R>(
+        header: Header,
+        response: TxnResponse<R>,
+        of_range: &mut dyn FnMut(Header, R) -> Layout,
+    ) -> Layout {
         let head = pb::TxnResponse { header, succeeded: response.succeeded, responses: Vec::new() };
         response.responses.into_iter().fold(Layout::default().fields(&head), |txn, op| {
-            let (case, response) = Layout::of_operation(op);
+            let (case, response) = Layout::of_operation(op, of_range);
             txn.nested(RESPONSES, Layout::default().nested(case, response))
         })
     }
 
-    fn of_operation(op: TxnOpResponse) -> (u32, Layout) {
+    fn of_operation<R>(op: TxnOpResponse<R>, of_range: &mut dyn FnMut(Header, R) -> Layout) -> (u32, Layout) {
         match op {
             TxnOpResponse::Range { revision, response } => {
-                (OP_RANGE, Layout::of_range(within_txn(revision), response))
+                (OP_RANGE, of_range(within_txn(revision), response))
             }
             TxnOpResponse::Put { revision, prev_kv } => {
                 let head = Layout::default()
@@ -113,7 +107,7 @@ impl Layout {
                 (OP_DELETE, Layout::of_delete(within_txn(revision), response))
             }
             TxnOpResponse::Txn(nested) => {
-                (OP_TXN, Layout::of_txn(Some(pb::ResponseHeader::default()), nested))
+                (OP_TXN, Layout::of_txn(Some(pb::ResponseHeader::default()), nested, of_range))
             }
         }
     }
@@ -155,6 +149,46 @@ impl Layout {
             self.length += length;
         }
         self
+    }
+}
+
+/// Measures the scans of one response. It keeps the records of those that are small, which are then found only once.
+pub(super) struct Scans {
+    held: Arc<HeldView>,
+    room_bytes: usize,
+    room_records: usize,
+}
+
+impl Scans {
+    /// A record of a short key takes several times its encoded size.
+    const KEPT_RECORDS_MAX: usize = 4096;
+
+    pub(super) fn new(held: HeldView) -> Scans {
+        Scans { held: Arc::new(held), room_bytes: small_bytes_max(), room_records: Scans::KEPT_RECORDS_MAX }
+    }
+
+    pub(super) fn layout(&mut self, header: Header, scan: Scan) -> Layout {
+        let (keys_only, count) = (scan.request().keys_only, scan.count());
+        let (mut ahead, mut size_bytes, mut kept) = (scan.clone(), 0, Some(Vec::new()));
+        while !ahead.is_done() {
+            let found = ahead.next_keys(piece_keys());
+            let bytes = |record: &RecordRef| field_bytes(&key_value(record.clone(), keys_only));
+            size_bytes += found.iter().map(bytes).sum::<usize>();
+            kept.take_if(|kept| size_bytes > self.room_bytes || kept.len() + found.len() > self.room_records);
+            if let Some(kept) = &mut kept {
+                kept.extend(found);
+            }
+        }
+        let records = match kept {
+            Some(kept) => {
+                self.room_bytes -= size_bytes;
+                self.room_records -= kept.len();
+                Records::of_found(kept)
+            }
+            None => Records::of_scan(scan, Arc::clone(&self.held)),
+        };
+        let kvs = RecordField { records, number: KVS, keys_only, bytes_left: size_bytes };
+        Layout::range(header, kvs, ahead.has_more(), count)
     }
 }
 

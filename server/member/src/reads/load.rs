@@ -6,9 +6,8 @@
 use super::error::ReadError;
 use super::size::is_small;
 use crate::disk::DiskError;
-use crate::storage::value_store::{
-    Caching, Held, OpenStream, Unreadable, ValueStore, Verdict, window_len_within,
-};
+use crate::memory::{Reservation, Use};
+use crate::storage::value_store::{Caching, OpenStream, Unreadable, ValueStore, Verdict, window_len_within};
 use crate::wire::KeyValue;
 use detcd_engine::mvcc::RecordRef;
 use detcd_engine::request::{Reply, RequestError};
@@ -16,7 +15,6 @@ use detcd_engine::storage::{Missing, Provided, Values};
 use detcd_engine::watch::EventBatch;
 use detcd_engine::{probe, tunable};
 use std::sync::Arc;
-use tokio::sync::SemaphorePermit;
 
 /// Bounds the time that one window takes on a client's thread, if the values are small.
 const WINDOW_RECORDS_MAX: usize = 4096;
@@ -24,11 +22,16 @@ const WINDOW_RECORDS_MAX: usize = 4096;
 const CACHED_BYTES_MAX: u64 = 4 * 1024 * 1024;
 /// A value is read, verified and encoded in three copies, and the allocator keeps freed ones for a while.
 const LOAD_COPIES: u64 = 8;
+/// Less is not reserved, so that small reads do not queue behind large ones.
+const RESERVED_BYTES_MIN: u64 = 64 * 1024;
+
+/// Memory that a response holds until this is dropped.
+pub(super) type Held = Arc<Reservation>;
 
 /// Why values are loaded. It decides the memory limit and whether they are cached.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Purpose {
-    /// A response that is held in memory as a whole. For a read, the limit is `Limits::request_bytes`.
+    /// A response that is held in memory as a whole. For a read, the limit is `ValueStore::read_bytes_max`.
     Whole,
     /// A part of a response of this size. There is no limit, because the caller bounds each part.
     Part { response_bytes: u64 },
@@ -85,11 +88,13 @@ pub(crate) struct Source {
     /// The request has been applied. It can no longer be rejected, so there is no limit, and no error may say that it
     /// failed. The values are not cached, because most are obsolete.
     is_after_write: bool,
+    /// For records that were found before they are sent.
+    reservation: Option<Held>,
 }
 
 impl Source {
     pub(crate) fn new(store: &Arc<ValueStore>, values: &Values) -> Source {
-        Source { store: Arc::clone(store), values: values.clone(), is_after_write: false }
+        Source { store: Arc::clone(store), values: values.clone(), is_after_write: false, reservation: None }
     }
 
     pub(crate) fn after_write(self, is_after_write: bool) -> Source {
@@ -127,26 +132,56 @@ impl Source {
 
     /// What a streamed response may hold without `try_hold`.
     pub(super) fn window_bytes(&self) -> usize {
-        tunable!(LoadWindowBytes, self.store.read_memory.window_bytes())
+        tunable!(LoadWindowBytes, self.store.window_bytes())
+    }
+
+    pub(super) fn share_bytes(&self) -> usize {
+        self.store.window_bytes()
     }
 
     /// Memory for a large value or response, if some is free.
     pub(super) fn try_hold(&self, size_bytes: usize) -> Option<Held> {
-        self.store.read_memory.try_hold(size_bytes)
+        self.store.memory.try_hold(size_bytes as u64).map(Arc::new)
     }
 
     /// Waits for the memory to load a value that is dropped at once.
-    pub(super) async fn reserve_for_load(&self, stub: &RecordRef) -> Option<SemaphorePermit<'_>> {
-        self.store
-            .read_memory
-            .take((LOAD_COPIES * stub.size_bytes()).min(self.store.limits().request_bytes))
-            .await
+    pub(super) async fn reserve_for_load(&self, stub: &RecordRef) -> Option<Reservation> {
+        self.take(Use::Loads, LOAD_COPIES * stub.size_bytes()).await
     }
 
-    /// Waits until a read may hold this much in memory, to compare or sort it.
-    pub(super) async fn reserve(&self, size_bytes: u64) -> Result<Option<SemaphorePermit<'_>>, ReadError> {
-        self.admit(size_bytes).map_err(|error| self.reported(error))?;
-        Ok(self.store.read_memory.take(size_bytes).await)
+    /// Waits until a read may hold these records, and the values that it compares or sorts.
+    pub(super) async fn reserve(
+        &self,
+        record_bytes: u64,
+        value_bytes: u64,
+    ) -> Result<Option<Reservation>, ReadError> {
+        self.admit(value_bytes).map_err(|error| self.reported(error))?;
+        let reservation = self.take(Use::Sorts, record_bytes + value_bytes).await;
+        Ok(reservation.inspect(|_| self.store.resize_cache()))
+    }
+
+    /// Keeps this much of a reservation until the response has been sent.
+    pub(super) fn keep(&mut self, reservation: Option<Reservation>, size_bytes: u64) {
+        self.reservation = reservation.filter(|_| self.is_counted(size_bytes)).map(|mut reservation| {
+            reservation.shrink_to(size_bytes);
+            Arc::new(reservation)
+        });
+    }
+
+    pub(crate) fn has_reservation(&self) -> bool {
+        self.reservation.is_some()
+    }
+
+    async fn take(&self, purpose: Use, size_bytes: u64) -> Option<Reservation> {
+        if self.is_counted(size_bytes) {
+            Some(self.store.memory.reserve(purpose, size_bytes).await)
+        } else {
+            None
+        }
+    }
+
+    fn is_counted(&self, size_bytes: u64) -> bool {
+        size_bytes > RESERVED_BYTES_MIN.min(self.store.limits().memory_bytes / 64)
     }
 
     /// Loads the values that a read compares or sorts.
@@ -159,7 +194,7 @@ impl Source {
     }
 
     pub(super) fn open_stream(&self) -> OpenStream {
-        self.store.read_memory.open_stream()
+        self.store.open_stream()
     }
 
     /// Whether some value is known to be unreadable.
@@ -186,7 +221,7 @@ impl Source {
     }
 
     fn admit(&self, size_bytes: u64) -> Result<(), ReadError> {
-        let limit_bytes = self.store.limits().request_bytes;
+        let limit_bytes = self.store.read_bytes_max();
         if size_bytes > limit_bytes {
             probe!("request_exceeded_memory_budget");
             tracing::warn!(

@@ -34,8 +34,8 @@ impl Records {
         Records { found: found.into_iter(), rest: Rest::None }
     }
 
-    pub(super) fn of_scan(scan: Scan, held: HeldView) -> Records {
-        Records::of_rest(Rest::Scan { scan: Box::new(scan), _held: Arc::new(held) })
+    pub(super) fn of_scan(scan: Scan, held: impl Into<Arc<HeldView>>) -> Records {
+        Records::of_rest(Rest::Scan { scan: Box::new(scan), _held: held.into() })
     }
 
     pub(super) fn of_rest(rest: Rest) -> Records {

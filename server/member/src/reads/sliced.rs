@@ -4,8 +4,7 @@
 //! it loads its value again for each slice. That costs CPU time, because only a whole value can be verified.
 
 use super::error::ReadError;
-use super::load::{Purpose, Source};
-use crate::storage::value_store::Held;
+use super::load::{Held, Purpose, Source};
 use crate::wire::KeyValue;
 use bytes::{Bytes, BytesMut};
 use detcd_engine::mvcc::RecordRef;

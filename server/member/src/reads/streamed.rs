@@ -8,19 +8,18 @@
 //! two results, so a piece ends after a bounded number of scanned keys, whether they match or not.
 
 use super::error::{ReadError, revocable};
-use super::evaluate::RangeEncoding;
 use super::events::LargeEvents;
-use super::layout::{LEASE_KEYS, Layout, Part, RecordField};
-use super::load::{Purpose, Source};
-use super::records::{Records, Rest, field_bytes, key_value, piece_keys};
+use super::layout::{LEASE_KEYS, Layout, Part, RecordField, Scans};
+use super::load::{Held, Purpose, Source};
+use super::records::{Records, Rest, key_value};
 use super::size::{SMALL_BYTES_MAX, UNCOUNTED_BYTES_MAX, small_bytes_max};
 use super::sliced::Sliced;
 use crate::metrics::HeldView;
 use crate::pb;
-use crate::storage::value_store::{Held, OpenStream};
+use crate::storage::value_store::OpenStream;
 use bytes::{BufMut, Bytes, BytesMut};
-use detcd_engine::mvcc::Scan;
-use detcd_engine::request::{RangeResponse, RecordRef, Response};
+use detcd_engine::mvcc::{Listing, Scan};
+use detcd_engine::request::{RangeResponse, Response, TxnResponse};
 use detcd_engine::{probe, tunable};
 use futures_util::StreamExt;
 use futures_util::stream::{self, BoxStream};
@@ -74,16 +73,6 @@ pub struct StreamedResponse {
     sliced: Option<Box<Sliced>>,
 }
 
-impl RangeEncoding for StreamedResponse {
-    fn of_found(header: Option<pb::ResponseHeader>, found: RangeResponse) -> Self {
-        StreamedResponse::of_found(header, found)
-    }
-
-    fn of_scan(header: Option<pb::ResponseHeader>, scan: Scan, held: HeldView) -> Self {
-        StreamedResponse::of_scan(header, scan, held)
-    }
-}
-
 impl StreamedResponse {
     /// A piece ends with the record that reaches this size.
     pub const PIECE_BYTES: usize = 64 * 1024;
@@ -108,23 +97,20 @@ impl StreamedResponse {
 
     /// A Range response whose keys are found as they are sent. This scans all of them once.
     pub fn of_scan(header: Option<pb::ResponseHeader>, scan: Scan, held: HeldView) -> StreamedResponse {
-        let (keys_only, count) = (scan.request().keys_only, scan.count());
-        let mut ahead = scan.clone();
-        let (mut records_bytes, mut kept) = (0, Vec::new());
-        while !ahead.is_done() {
-            let found = ahead.next_keys(piece_keys());
-            let bytes = |record: &RecordRef| field_bytes(&key_value(record.clone(), keys_only));
-            records_bytes += found.iter().map(bytes).sum::<usize>();
-            if records_bytes <= small_bytes_max() {
-                kept.extend(found);
-            } else {
-                kept = Vec::new();
-            }
-        }
-        let is_kept = records_bytes <= small_bytes_max();
-        let records = if is_kept { Records::of_found(kept) } else { Records::of_scan(scan, held) };
-        let totals = (ahead.has_more(), count);
-        StreamedResponse::new(Layout::of_scanned_range(header, (records, records_bytes), keys_only, totals))
+        StreamedResponse::new(Scans::new(held).layout(header, scan))
+    }
+
+    /// The response to a Txn. This scans all keys of its ranges once.
+    pub(super) fn of_listed_txn(
+        header: Option<pb::ResponseHeader>,
+        response: TxnResponse<Listing>,
+        held: HeldView,
+    ) -> StreamedResponse {
+        let mut scans = Scans::new(held);
+        StreamedResponse::new(Layout::of_txn(header, response, &mut |header, listing| match listing {
+            Listing::Found(found) => Layout::of_range(header, found),
+            Listing::Scan(scan) => scans.layout(header, *scan),
+        }))
     }
 
     /// The response to a Txn or a DeleteRange. This takes time for each record.
@@ -132,7 +118,7 @@ impl StreamedResponse {
         probe!("reply_streamed");
         StreamedResponse::new(match response {
             Response::DeleteRange(delete) => Layout::of_delete(header, delete),
-            Response::Txn(txn) => Layout::of_txn(header, txn),
+            Response::Txn(txn) => Layout::of_txn(header, txn, &mut Layout::of_range),
             _ => unreachable!("every other response is small"),
         })
     }
@@ -154,6 +140,13 @@ impl StreamedResponse {
     /// How many bytes all pieces have together.
     pub fn encoded_len(&self) -> usize {
         self.layout.length
+    }
+
+    /// The size of the next piece. It shrinks with the window when there are many responses.
+    #[doc(hidden)]
+    pub fn piece_bytes(&self) -> usize {
+        let share_bytes = self.source.as_deref().map_or(usize::MAX, |(source, _)| source.share_bytes());
+        tunable!(RangePieceBytes, Self::PIECE_BYTES).min(share_bytes)
     }
 
     /// Whether `next_piece` alone can encode the rest.
@@ -239,8 +232,10 @@ impl StreamedResponse {
         let next = async |mut response: StreamedResponse| {
             Ok(response.load_piece().await?.map(|piece| (piece, response)))
         };
-        match self.source.as_deref().map(|(source, _)| source.store()) {
-            Some(store) => revocable(&store, stream::try_unfold(self, next).boxed()),
+        match self.source.as_deref().map(|(source, _)| (source.store(), source.has_reservation())) {
+            Some((store, has_reservation)) => {
+                revocable(&store, stream::try_unfold(self, next).boxed(), has_reservation)
+            }
             None => stream::try_unfold(self, next).boxed(),
         }
     }
@@ -284,7 +279,7 @@ impl StreamedResponse {
                 source.load_window(records, purpose).await?;
             }
         }
-        let capacity = (self.layout.length - self.encoded_bytes).min(Self::PIECE_BYTES + 1024);
+        let capacity = (self.layout.length - self.encoded_bytes).min(self.piece_bytes() + 1024);
         let mut piece = BytesMut::with_capacity(capacity);
         Ok(self.next_piece(&mut piece).then(|| piece.freeze()))
     }
@@ -321,7 +316,7 @@ impl StreamedResponse {
             return false;
         }
         let start = piece.len();
-        let (end, mut may_scan) = (start + tunable!(RangePieceBytes, Self::PIECE_BYTES), true);
+        let (end, mut may_scan) = (start + self.piece_bytes(), true);
         let window_bytes = self.source.as_deref().map_or(usize::MAX, |(source, _)| source.window_bytes());
         while piece.len() < end
             && let Some(part) = self.layout.parts.front_mut()

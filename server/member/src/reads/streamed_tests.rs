@@ -6,6 +6,7 @@ use crate::wire::txn::txn_response;
 use crate::wire::{Event, encode_batch};
 use detcd_engine::key_range::KeyRange;
 use detcd_engine::mvcc::RecordHeader;
+use detcd_engine::mvcc::RecordRef;
 use detcd_engine::mvcc::Store;
 use detcd_engine::request::{DeleteRangeResponse, LeaseId, RangeRequest, TxnOpResponse, TxnResponse};
 use detcd_engine::watch::{self, EventBatch};

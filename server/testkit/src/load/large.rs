@@ -56,7 +56,7 @@ fn put_and_look_at_all() -> pb::TxnRequest {
     pb::TxnRequest { success: [put].into_iter().chain(vec![look; LOOKS]).collect(), ..Default::default() }
 }
 
-/// Asks for it again and again; and in between, with compares that look at all keys too, which is refused.
+/// Repeats `put_and_look_at_all`, every other time with 128 compares of all keys.
 pub async fn put_and_look(mut connection: Connection, stop: watch::Receiver<bool>) -> usize {
     let looks_at_all = pb::Compare {
         result: pb::compare::CompareResult::Greater.into(),
@@ -64,14 +64,12 @@ pub async fn put_and_look(mut connection: Connection, stop: watch::Receiver<bool
         range_end: "large0".into(),
         ..Default::default()
     };
-    let too_many = pb::TxnRequest { compare: vec![looks_at_all; 128], ..put_and_look_at_all() };
+    let comparing = pb::TxnRequest { compare: vec![looks_at_all; 128], ..put_and_look_at_all() };
     let mut answers = 0;
     while !*stop.borrow() {
-        let end = connection.call(head(TXN), framed(&too_many)).await;
-        assert_eq!(
-            (end.code(), end.text().as_str()),
-            (Some(3), "etcdserver: too many keys compared in txn request")
-        );
+        let end = connection.call(head(TXN), framed(&comparing)).await;
+        assert_eq!(end.code(), Some(0), "{}", end.text());
+        assert!(pb::TxnResponse::decode(&end.data[5..]).unwrap().succeeded);
         let end = connection.call(head(TXN), framed(&put_and_look_at_all())).await;
         assert_eq!(end.code(), Some(0));
         let answer = pb::TxnResponse::decode(&end.data[5..]).unwrap();

@@ -191,10 +191,10 @@ async fn a_transaction_beyond_the_nesting_limit_is_rejected_in_one_line() {
     let cluster = Cluster::alone(&[]).await;
     let mut connection = detcd_testkit::raw::connect_to(&cluster.members[0].client_url).await;
     // prost cannot decode the response at this depth.
-    assert_eq!(connection.call(head("/etcdserverpb.KV/Txn"), framed(&nested(49))).await.code(), Some(0));
-    for depth in [50, 127] {
+    assert_eq!(connection.call(head("/etcdserverpb.KV/Txn"), framed(&nested(127))).await.code(), Some(0));
+    for depth in [189, 250] {
         let error = cluster.members[0].kv().txn(nested(depth)).await.unwrap_err();
         assert_eq!(error.code(), tonic::Code::InvalidArgument);
-        assert_eq!(error.message(), "etcdserver: txn request is nested too deeply; the limit is 49 levels");
+        assert_eq!(error.message(), "etcdserver: txn request is nested too deeply; the limit is 188 levels");
     }
 }

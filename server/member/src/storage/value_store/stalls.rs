@@ -1,7 +1,8 @@
-//! Ends the streams whose clients have stopped reading, once the memory that they may hold after a compaction is needed.
+//! Ends the streams whose clients have stopped reading, once the memory that they hold is needed.
 //!
 //! A response that waits for its client keeps its versions alive. That costs nothing while they are in the index too, so
-//! the measure is how far the index has shrunk since the client last read.
+//! the measure is how far the index has shrunk since the client last read. A response that holds a reservation is also ended
+//! if other reads wait for that memory.
 
 use super::lock;
 use detcd_engine::probe;
@@ -39,19 +40,20 @@ struct Slot<T> {
     awaits_client: bool,
     /// The first survey since that poll.
     idle_since: Option<Moment>,
+    has_reservation: bool,
 }
 
 trait Watched: Send + Sync {
-    /// Takes the stream if it has been idle since a moment that `is_too_old` accepts.
-    fn survey(&self, now: Moment, is_too_old: &dyn Fn(Moment) -> bool) -> Option<Garbage>;
+    /// Takes the stream if it has been idle since a moment that `is_too_old` accepts, given `has_reservation`.
+    fn survey(&self, now: Moment, is_too_old: &dyn Fn(Moment, bool) -> bool) -> Option<Garbage>;
 }
 
 impl<T: 'static> Watched for Mutex<Slot<T>> {
-    fn survey(&self, now: Moment, is_too_old: &dyn Fn(Moment) -> bool) -> Option<Garbage> {
+    fn survey(&self, now: Moment, is_too_old: &dyn Fn(Moment, bool) -> bool) -> Option<Garbage> {
         // If it is locked, it is being polled.
         let mut slot = self.try_lock().ok().filter(|slot| slot.awaits_client)?;
-        let since = *slot.idle_since.get_or_insert(now);
-        slot.stream.take_if(|_| is_too_old(since)).map(|stream| Box::new(stream) as Garbage)
+        let (since, has_reservation) = (*slot.idle_since.get_or_insert(now), slot.has_reservation);
+        slot.stream.take_if(|_| is_too_old(since, has_reservation)).map(|stream| Box::new(stream) as Garbage)
     }
 }
 
@@ -60,9 +62,11 @@ impl Stalls {
     pub(crate) fn watch<T: Send + 'static>(
         &self,
         stream: BoxStream<'static, T>,
+        has_reservation: bool,
         revoked: fn() -> T,
     ) -> BoxStream<'static, T> {
-        let slot = Arc::new(Mutex::new(Slot { stream: Some(stream), awaits_client: true, idle_since: None }));
+        let slot = Slot { stream: Some(stream), awaits_client: true, idle_since: None, has_reservation };
+        let slot = Arc::new(Mutex::new(slot));
         lock(&self.0).streams.push(Arc::downgrade(&slot) as Weak<dyn Watched>);
         let mut revoked = Some(revoked);
         stream::poll_fn(move |cx| {
@@ -77,15 +81,23 @@ impl Stalls {
         .boxed()
     }
 
-    /// Returns the revoked streams, which may take long to drop.
-    pub(crate) fn survey(&self, now: Time, index_bytes: u64, limit_bytes: u64) -> Vec<Garbage> {
+    /// Returns the revoked streams, which may take long to drop. `is_contended` is whether reads wait for a reservation.
+    pub(crate) fn survey(
+        &self,
+        now: Time,
+        index_bytes: u64,
+        limit_bytes: u64,
+        is_contended: bool,
+    ) -> Vec<Garbage> {
         let mut registry = lock(&self.0);
         let before_bytes = registry.freed_bytes;
         registry.freed_bytes +=
             std::mem::replace(&mut registry.index_bytes, index_bytes).saturating_sub(index_bytes);
         let freed_bytes = registry.freed_bytes;
-        let is_too_old =
-            |(since, bytes): Moment| now.ms_since(since) >= STALL_MS && freed_bytes - bytes > limit_bytes;
+        let is_too_old = |(since, bytes): Moment, has_reservation: bool| {
+            now.ms_since(since) >= STALL_MS
+                && (freed_bytes - bytes > limit_bytes || has_reservation && is_contended)
+        };
         let mut revoked = Vec::new();
         registry.streams.retain(|stream| {
             stream
@@ -113,13 +125,13 @@ mod tests {
     fn only_a_stream_that_waits_for_its_client_through_a_large_compaction_is_revoked() {
         let _probe = detcd_engine::simulation::require_probe("stalled_stream_revoked");
         let stalls = Stalls::default();
-        let open = |stream: BoxStream<'static, &'static str>| stalls.watch(stream, || "revoked");
+        let open = |stream: BoxStream<'static, &'static str>| stalls.watch(stream, false, || "revoked");
         let [mut stalled, mut reading] = [(); 2].map(|()| open(stream::repeat("item").boxed()));
         let mut quiet = open(stream::pending().boxed());
         assert_eq!(quiet.next().now_or_never(), None);
         let mut survey = |seconds: u64, index_bytes| {
             assert_eq!(reading.next().now_or_never(), Some(Some("item")));
-            stalls.survey(Time::from_ms(seconds * 1000), index_bytes, 100).len()
+            stalls.survey(Time::from_ms(seconds * 1000), index_bytes, 100, true).len()
         };
         assert_eq!([survey(0, 500), survey(60, 900), survey(61, 800)], [0; 3], "too little was freed");
         assert_eq!(survey(62, 799), 1);
@@ -128,5 +140,15 @@ mod tests {
         assert_eq!(recent.next().now_or_never(), Some(Some("revoked")));
         assert_eq!([(); 2].map(|()| stalled.next().now_or_never()), [Some(Some("revoked")), Some(None)]);
         assert_eq!(quiet.next().now_or_never(), None);
+    }
+
+    #[test]
+    fn an_unread_stream_keeps_its_reservation_until_another_read_waits() {
+        let stalls = Stalls::default();
+        let _stalled = stalls.watch(stream::repeat("item").boxed(), true, || "revoked");
+        let survey = |seconds: u64, is_contended| {
+            stalls.survey(Time::from_ms(seconds * 1000), 0, 100, is_contended).len()
+        };
+        assert_eq!([survey(0, true), survey(4, true), survey(60, false), survey(61, true)], [0, 0, 0, 1]);
     }
 }

@@ -1,0 +1,209 @@
+//! The account from which requests and responses reserve memory (docs/storage.md#memory-budget). Not a stable API.
+//!
+//! Its capacity is what the program, the index and the log leave of the budget. A reservation that does not fit waits.
+//! Each [`Use`] has its own queue and may take only a part of the capacity, so that none starves another. A use that holds
+//! nothing may always take one reservation of any size. A request can therefore hold one use while it waits for another.
+
+use detcd_engine::probe;
+use std::collections::BTreeMap;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, Mutex, MutexGuard};
+use tokio::sync::oneshot;
+
+/// The parts are taken of at most this much. More would only make queues longer.
+const SHARED_BYTES_MAX: u64 = 3 << 30;
+
+/// What memory is reserved for.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Use {
+    /// Large requests, from their arrival until they have been applied.
+    Requests,
+    /// The records and values that a read sorts or compares, until its client has read them.
+    Sorts,
+    /// Large values while they are read from disk. They never wait for a client.
+    Loads,
+    /// Large values that wait for their clients. Responses do without them rather than wait.
+    Responses,
+}
+
+impl Use {
+    const ALL: [Use; 4] = [Use::Requests, Use::Sorts, Use::Loads, Use::Responses];
+
+    fn part_bytes(self, capacity_bytes: u64) -> u64 {
+        let eighths = match self {
+            Use::Requests | Use::Sorts => 3,
+            Use::Loads => 2,
+            Use::Responses => 1,
+        };
+        capacity_bytes.min(SHARED_BYTES_MAX) / 8 * eighths
+    }
+}
+
+/// One member's memory for requests and responses.
+#[derive(Debug)]
+pub struct Account {
+    state: Mutex<State>,
+    unreserved_bytes: AtomicU64,
+}
+
+#[derive(Debug, Default)]
+struct State {
+    capacity_bytes: u64,
+    used_bytes: [u64; Use::ALL.len()],
+    /// By ticket.
+    queues: [BTreeMap<u64, (u64, oneshot::Sender<()>)>; Use::ALL.len()],
+    next_ticket: u64,
+    read_waits: u64,
+}
+
+impl State {
+    fn try_take(&mut self, purpose: Use, size_bytes: u64, unreserved_bytes: u64) -> bool {
+        let own_bytes = self.used_bytes[purpose as usize];
+        let total_bytes = self.used_bytes.iter().sum::<u64>() + unreserved_bytes;
+        let fits = own_bytes + size_bytes <= purpose.part_bytes(self.capacity_bytes)
+            && total_bytes + size_bytes <= self.capacity_bytes;
+        let is_granted = fits || own_bytes == 0 && purpose != Use::Responses;
+        self.used_bytes[purpose as usize] += if is_granted { size_bytes } else { 0 };
+        is_granted
+    }
+
+    fn grant_waiting(&mut self, unreserved_bytes: u64) {
+        for purpose in Use::ALL {
+            while let Some((&ticket, &(size_bytes, _))) = self.queues[purpose as usize].first_key_value()
+                && self.try_take(purpose, size_bytes, unreserved_bytes)
+            {
+                let (_, grant) = self.queues[purpose as usize].remove(&ticket).expect("it is the first");
+                // If the receiver is gone, its reservation is about to return the bytes.
+                _ = grant.send(());
+            }
+        }
+    }
+}
+
+impl Account {
+    pub(crate) fn new(capacity_bytes: u64) -> Arc<Account> {
+        let state = Mutex::new(State { capacity_bytes, ..State::default() });
+        Arc::new(Account { state, unreserved_bytes: AtomicU64::new(0) })
+    }
+
+    /// An account in which requests may take this much.
+    pub fn for_requests(size_bytes: u64) -> Arc<Account> {
+        Account::new(size_bytes.div_ceil(3) * 8)
+    }
+
+    fn state(&self) -> MutexGuard<'_, State> {
+        self.state.lock().expect("no panic while it is held")
+    }
+
+    fn unreserved_bytes(&self) -> u64 {
+        self.unreserved_bytes.load(Ordering::Relaxed)
+    }
+
+    /// Waits until the memory is free. The caller must hold no reservation for the same use.
+    pub async fn reserve(self: &Arc<Self>, purpose: Use, size_bytes: u64) -> Reservation {
+        let mut reservation = Reservation { account: Arc::clone(self), purpose, size_bytes, ticket: None };
+        let granted = {
+            let mut state = self.state();
+            if state.queues[purpose as usize].is_empty()
+                && state.try_take(purpose, size_bytes, self.unreserved_bytes())
+            {
+                return reservation;
+            }
+            probe!("read_waited_for_memory", purpose != Use::Requests);
+            state.read_waits += u64::from(purpose != Use::Requests);
+            let ((grant, granted), ticket) = (oneshot::channel(), state.next_ticket);
+            state.next_ticket += 1;
+            state.queues[purpose as usize].insert(ticket, (size_bytes, grant));
+            reservation.ticket = Some(ticket);
+            granted
+        };
+        granted.await.expect("only a grant or this reservation removes its ticket");
+        reservation
+    }
+
+    /// Reserves memory for a response, if it is free.
+    pub(crate) fn try_hold(self: &Arc<Self>, size_bytes: u64) -> Option<Reservation> {
+        let is_granted = self.state().try_take(Use::Responses, size_bytes, self.unreserved_bytes());
+        is_granted.then(|| Reservation {
+            account: Arc::clone(self),
+            purpose: Use::Responses,
+            size_bytes,
+            ticket: None,
+        })
+    }
+
+    /// Records a change in memory that is taken without asking, such as the windows of requests that wait.
+    pub fn note_unreserved(&self, old_bytes: u64, new_bytes: u64) {
+        self.unreserved_bytes.fetch_add(new_bytes.wrapping_sub(old_bytes), Ordering::Relaxed);
+    }
+
+    /// Whether a reservation for this use is waiting.
+    pub fn is_contended(&self, purpose: Use) -> bool {
+        !self.state().queues[purpose as usize].is_empty()
+    }
+
+    /// The sum of the reservations for this use.
+    pub fn used_bytes(&self, purpose: Use) -> u64 {
+        self.state().used_bytes[purpose as usize]
+    }
+
+    pub(crate) fn capacity_bytes(&self) -> u64 {
+        self.state().capacity_bytes
+    }
+
+    /// What the cache may take.
+    pub(crate) fn free_bytes(&self) -> u64 {
+        let state = self.state();
+        state.capacity_bytes.saturating_sub(state.used_bytes.iter().sum::<u64>() + self.unreserved_bytes())
+    }
+
+    /// What each of this many streamed responses may hold without a reservation.
+    pub(crate) fn share_bytes(&self, streams: usize) -> u64 {
+        Use::Responses.part_bytes(self.capacity_bytes()) / streams.max(1) as u64
+    }
+
+    pub(crate) fn set_capacity(&self, capacity_bytes: u64) {
+        let mut state = self.state();
+        state.capacity_bytes = capacity_bytes;
+        state.grant_waiting(self.unreserved_bytes());
+    }
+
+    /// How many reads have had to wait since the last call.
+    pub(crate) fn take_read_waits(&self) -> u64 {
+        std::mem::take(&mut self.state().read_waits)
+    }
+}
+
+/// Memory, or a place in its queue, until this is dropped.
+#[derive(Debug)]
+pub struct Reservation {
+    account: Arc<Account>,
+    purpose: Use,
+    size_bytes: u64,
+    /// `None` if it never waited.
+    ticket: Option<u64>,
+}
+
+impl Reservation {
+    /// Returns all but this much.
+    pub(crate) fn shrink_to(&mut self, size_bytes: u64) {
+        let returned_bytes = self.size_bytes.saturating_sub(size_bytes);
+        self.size_bytes -= returned_bytes;
+        let mut state = self.account.state();
+        if self.ticket.take().and_then(|ticket| state.queues[self.purpose as usize].remove(&ticket)).is_none()
+        {
+            state.used_bytes[self.purpose as usize] -= returned_bytes;
+        }
+        state.grant_waiting(self.account.unreserved_bytes());
+    }
+}
+
+impl Drop for Reservation {
+    fn drop(&mut self) {
+        self.shrink_to(0);
+    }
+}
+
+#[cfg(test)]
+mod tests;

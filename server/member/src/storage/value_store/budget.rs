@@ -1,0 +1,82 @@
+//! Sizes the memory account, the cache and the windows of streamed responses to what the index leaves of the budget.
+
+use super::{Dir, Kind, ValueStore, WINDOW_BYTES, lock};
+use crate::disk::Disk;
+use detcd_engine::state::State;
+use detcd_engine::storage::{BudgetEstimate, Limits, named_files, named_revisions, used_index_bytes};
+use std::path::Path;
+use std::sync::Arc;
+
+/// A smaller window would cost more in disk reads than it saves.
+const WINDOW_BYTES_MIN: u64 = 8 * 1024;
+/// Released programs rely on a read being allowed a quarter of the budget, up to this.
+const READ_BYTES_MAX: u64 = 2 << 30;
+const CHUNK_BYTES: usize = 1024 * 1024;
+
+/// Counts as a streamed response until it is dropped.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct OpenStream(Arc<()>);
+
+/// Raft and the write buffers come first, and never wait for the account.
+pub(super) fn capacity_bytes(limits: &Limits, index_bytes: u64, buffered_bytes: u64) -> u64 {
+    let log_bytes = limits.log_bytes + buffered_bytes.max(2 * limits.buffer_bytes);
+    limits.spare_bytes(index_bytes).saturating_sub(log_bytes).max(limits.memory_bytes / 8)
+}
+
+impl ValueStore {
+    /// Estimates the budget that a state needs, from the first bytes of its manifest. `None` if a file is unreadable.
+    pub(crate) async fn estimate_budget(disk: &dyn Disk, snap_dir: &Path, prefix: &[u8]) -> Option<u64> {
+        let mut estimate = BudgetEstimate::new(named_revisions(prefix)?.1);
+        for run in named_files(prefix).ok()??.runs {
+            let file = disk.open(&Dir::beside(snap_dir).path(run, Kind::Run)).await.ok()?;
+            for offset in (0..file.length().await.ok()?).step_by(CHUNK_BYTES) {
+                estimate.push(&file.read_at(offset, CHUNK_BYTES).await.ok()?).ok()?;
+            }
+            estimate.end_run();
+        }
+        Some(estimate.budget_bytes())
+    }
+
+    /// Returns the new limits.
+    pub(crate) fn set_budget(&self, memory_bytes: u64) -> Limits {
+        let mut limits = lock(&self.limits);
+        *limits = limits.resized(memory_bytes);
+        *limits
+    }
+
+    /// Called about twice a second.
+    pub(crate) fn fit_around(&self, state: &State) {
+        let (index_bytes, buffered_bytes) = (used_index_bytes(state), state.values().buffered_bytes());
+        self.memory.set_capacity(capacity_bytes(&self.limits(), index_bytes, buffered_bytes));
+        self.resize_cache();
+    }
+
+    /// The cache gives way to reservations.
+    pub(crate) fn resize_cache(&self) {
+        let size_bytes = self.limits().cache_bytes.min(self.memory.free_bytes());
+        let mut cache = lock(&self.cache);
+        if cache.capacity() != size_bytes {
+            cache.set_capacity(size_bytes);
+        }
+    }
+
+    /// The most values that one read may hold at once.
+    pub(crate) fn read_bytes_max(&self) -> u64 {
+        (self.memory.capacity_bytes() / 4 * 3).max((self.limits().memory_bytes / 4).min(READ_BYTES_MAX))
+    }
+
+    pub(crate) fn open_stream(&self) -> OpenStream {
+        self.streams.clone()
+    }
+
+    /// The values that one streamed response may hold. Windows shrink instead of waiting, because a client that stops
+    /// reading never returns its window.
+    pub(crate) fn window_bytes(&self) -> usize {
+        self.share_bytes(Arc::strong_count(&self.streams.0)).min(WINDOW_BYTES)
+    }
+
+    /// What each of this many streams may hold.
+    pub(crate) fn share_bytes(&self, streams: usize) -> usize {
+        usize::try_from(self.memory.share_bytes(streams).max(WINDOW_BYTES_MIN)).unwrap_or(usize::MAX)
+    }
+}

@@ -1,0 +1,80 @@
+//! Many large responses at once stay within the memory budget, also while their clients do not read.
+
+use detcd::pb;
+use detcd::pb::request_op::Request;
+use detcd_testkit::load::large::{all, fill};
+use detcd_testkit::raw::{Connection, RANGE, framed, head};
+use detcd_testkit::{Cluster, Process, put};
+use futures_util::future::join_all;
+use futures_util::stream;
+use std::time::Duration;
+
+const BUDGET_BYTES: u64 = 96 << 20;
+
+async fn cluster() -> Cluster {
+    Cluster::alone(&[&format!("--memory-budget-bytes={BUDGET_BYTES}"), "--unsafe-no-fsync"]).await
+}
+
+async fn within_budget<T>(member: &Process, load: impl Future<Output = T>) -> T {
+    let check = async {
+        loop {
+            let used_bytes = member.anonymous_bytes();
+            assert!(used_bytes < BUDGET_BYTES, "the member uses {} MiB", used_bytes >> 20);
+            tokio::time::sleep(Duration::from_millis(10)).await;
+        }
+    };
+    tokio::select! {
+        result = load => result,
+        never = check => never,
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[cfg_attr(not(target_os = "linux"), ignore = "reads memory use from /proc")]
+async fn transactions_and_sorts_over_compacted_keys_are_all_served() {
+    const KEYS: usize = 60_000;
+    let (_machine, cluster) = (crate::MACHINE.write().await, cluster().await);
+    let member = &cluster.members[0];
+    fill(member, KEYS).await;
+    let revision = member.kv().put(put("other", "")).await.unwrap().into_inner().header.unwrap().revision;
+    member.kv().compact(pb::CompactionRequest { revision, physical: true }).await.unwrap();
+    let keys = pb::RangeRequest { keys_only: true, ..all() };
+    let op = pb::RequestOp { request: Some(Request::RequestRange(keys.clone())) };
+    let txn = framed(&pb::TxnRequest { success: vec![op], ..Default::default() });
+    let sorted = framed(&pb::RangeRequest { sort_order: 2, sort_target: 3, ..keys });
+    for (path, request) in [("/etcdserverpb.KV/Txn", txn), (RANGE, sorted)] {
+        let read_late = async |_| {
+            let mut connection = Connection::to(member).await;
+            let mut call = connection.begin(head(path)).await;
+            call.send.send_data(request.clone(), true).unwrap();
+            tokio::time::sleep(Duration::from_secs(2)).await;
+            let end = call.end().await.unwrap();
+            assert!(end.code() == Some(0) && end.data.len() > 20 * KEYS, "{path}: {}", end.text());
+        };
+        within_budget(member, join_all((0..16).map(read_late))).await;
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[cfg_attr(not(target_os = "linux"), ignore = "reads memory use from /proc")]
+async fn watches_that_resume_together_get_all_events() {
+    const EVENTS: usize = 40;
+    let (_machine, cluster) = (crate::MACHINE.write().await, cluster().await);
+    let member = &cluster.members[0];
+    for _ in 0..EVENTS {
+        member.kv().put(put("key", vec![7; 5000])).await.unwrap();
+    }
+    let channels = Vec::from_iter((0..10).map(|_| member.channel()));
+    let resume = async |number: usize| {
+        let create = pb::WatchCreateRequest { key: "key".into(), start_revision: 2, ..Default::default() };
+        let request_union = Some(pb::watch_request::RequestUnion::CreateRequest(create));
+        let mut client = pb::watch_client::WatchClient::new(channels[number % channels.len()].clone());
+        let mut responses =
+            client.watch(stream::iter([pb::WatchRequest { request_union }])).await.unwrap().into_inner();
+        let mut events = 0;
+        while events < EVENTS {
+            events += responses.message().await.unwrap().unwrap().events.len();
+        }
+    };
+    within_budget(member, join_all((0..1000).map(resume))).await;
+}
