@@ -1,0 +1,151 @@
+// Package loads runs random concurrent loads against a control server and against detcd, with the same flags and links.
+//
+// detcd must always stay within its memory budget. If the control completes a load within the same memory, detcd must
+// complete it too. Whenever both complete, their results must be equal.
+package loads
+
+import (
+	"context"
+	"errors"
+	"flag"
+	"fmt"
+	"math/rand/v2"
+	"os"
+	"strings"
+	"testing"
+	"time"
+
+	"detcd/clients/launch"
+	clientv3 "go.etcd.io/etcd/client/v3"
+	"go.uber.org/zap"
+)
+
+var (
+	detcd   = flag.String("detcd", "detcd", "binary under test")
+	control = flag.String("control", "etcd", "etcd, or an earlier release of detcd")
+	seed    = flag.Uint64("seed", 1, "seed of the first case")
+	cases   = flag.Uint64("cases", 7, "number of cases; consecutive seeds take the loads in turn")
+	port    = flag.Int("port", 15600, "first of six free loopback ports")
+)
+
+const mib = 1 << 20
+
+// setting is what a case varies besides its load.
+type setting struct {
+	Members, BudgetBytes, TxnOps, RequestBytes, Connections int
+	// LinkBytesPerSecond is shared by all client connections, in each direction. 0 is unlimited.
+	LinkBytesPerSecond int
+}
+
+func pick[T any](random *rand.Rand, choices ...T) T { return choices[random.IntN(len(choices))] }
+
+func url(offset int) string { return fmt.Sprintf("http://127.0.0.1:%d", *port+offset) }
+
+func start(t *testing.T, program string, s setting, flags []string) []*launch.Process {
+	var peers []string
+	for i := range s.Members {
+		peers = append(peers, fmt.Sprintf("m%d=%s", i, url(3+i)))
+	}
+	// The long election timeout also lengthens the request timeout, for a busy host.
+	flags = append(flags, fmt.Sprint("--max-txn-ops=", s.TxnOps), fmt.Sprint("--max-request-bytes=", s.RequestBytes),
+		"--election-timeout=3000", "--log-level=error")
+	var members []*launch.Process
+	for i := range s.Members {
+		member, err := launch.Config{
+			Program: program, Name: fmt.Sprint("m", i), DataDir: t.TempDir(), ClientURL: url(i), PeerURL: url(3 + i),
+			InitialCluster: strings.Join(peers, ","), Flags: flags, Log: t.Output(),
+		}.Start()
+		if err != nil {
+			t.Fatal(err)
+		}
+		t.Cleanup(member.Kill)
+		members = append(members, member)
+	}
+	return members
+}
+
+// samplePeak returns the most anonymous memory that a member has had, once ctx has ended.
+func samplePeak(ctx context.Context, members []*launch.Process) (peakBytes int) {
+	for ; ctx.Err() == nil; time.Sleep(20 * time.Millisecond) {
+		for _, member := range members {
+			status, _ := os.ReadFile(fmt.Sprintf("/proc/%d/status", member.Pid))
+			_, rest, _ := strings.Cut(string(status), "RssAnon:")
+			var kib int
+			if _, err := fmt.Sscan(rest, &kib); err == nil {
+				peakBytes = max(peakBytes, kib<<10)
+			}
+		}
+	}
+	return peakBytes
+}
+
+type outcome struct {
+	result    string
+	err       error
+	peakBytes int
+}
+
+func run(t *testing.T, program string, s setting, work load, flags ...string) (o outcome) {
+	members := start(t, program, s, flags)
+	ctx, cancel := context.WithTimeout(t.Context(), 3*time.Minute)
+	defer cancel()
+	link, err := newLink(ctx, strings.TrimPrefix(url(s.Members-1), "http://"), s.LinkBytesPerSecond)
+	if err != nil {
+		t.Fatal(err)
+	}
+	var all clients
+	for range s.Connections {
+		client, err := clientv3.New(clientv3.Config{Endpoints: []string{link}, MaxCallSendMsgSize: 1 << 30, Logger: zap.NewNop()})
+		if err != nil {
+			t.Fatal(err)
+		}
+		t.Cleanup(func() { _ = client.Close() })
+		all = append(all, client)
+	}
+	for ctx.Err() == nil {
+		if _, err := all[0].Get(ctx, "ready"); err == nil {
+			break
+		}
+	}
+	peak, began := make(chan int), time.Now()
+	go func() { peak <- samplePeak(ctx, members) }()
+	o.result, o.err = work(ctx, all)
+	o.err = errors.Join(o.err, ctx.Err())
+	cancel()
+	if o.peakBytes = <-peak; o.peakBytes == 0 {
+		t.Fatal("no memory use was read")
+	}
+	t.Logf("%v, peak %d MiB, error %v", time.Since(began).Round(time.Millisecond), o.peakBytes/mib, o.err)
+	return o
+}
+
+func TestLoads(t *testing.T) {
+	for number := *seed; number < *seed+*cases; number++ {
+		t.Run(fmt.Sprint(number), func(t *testing.T) {
+			random := rand.New(rand.NewPCG(number, 0))
+			s := setting{
+				Members: pick(random, 1, 1, 3), BudgetBytes: pick(random, 128*mib, 256*mib),
+				TxnOps: pick(random, 128, 4096, 16384), RequestBytes: pick(random, 3*mib/2, 8*mib),
+				Connections: pick(random, 1, 4, 32), LinkBytesPerSecond: pick(random, 0, 0, 12_500_000),
+			}
+			description, work := draws[number%uint64(len(draws))](random, s)
+			t.Logf("%s with %+v", description, s)
+			var expected, got outcome
+			t.Run("control", func(t *testing.T) { expected = run(t, *control, s, work) })
+			t.Run("detcd", func(t *testing.T) {
+				got = run(t, *detcd, s, work, fmt.Sprint("--memory-budget-bytes=", s.BudgetBytes))
+			})
+			switch {
+			case got.peakBytes > s.BudgetBytes:
+				t.Error("detcd exceeded its budget")
+			case expected.err == nil && expected.peakBytes <= s.BudgetBytes && got.err != nil:
+				t.Error("only the control completed the load")
+			case expected.err == nil && got.err == nil && got.result != expected.result:
+				t.Errorf("detcd: %s\ncontrol: %s", got.result, expected.result)
+			}
+			if t.Failed() {
+				t.Logf("replay: %s -detcd %s -control %s -seed %d -cases 1", os.Args[0], *detcd, *control, number)
+			}
+		})
+	}
+}
