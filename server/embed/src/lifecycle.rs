@@ -160,12 +160,14 @@ fn supervise(
 ) -> BoxFuture<'static, ()> {
     Box::pin(async move {
         let timekeeper = Timekeeper::load(&member.handle(), member.files_at_rest()).await;
+        let mut missing_files = scrub::MissingFiles::new(member.handle(), member.files_at_rest());
         let failure = tokio::select! {
             biased;
             failure = member.failed() => Some(failure),
             failure = fault => Some(failure),
             _ = &mut stop_requested => None,
             () = timekeeper.run() => unreachable!("it runs until it is dropped"),
+            never = missing_files.run() => match never {},
         };
         if matches!(failure, Some(MemberError::Removed)) && rejoins.await {
             // This marks the directory, which the next start sets aside.
@@ -174,7 +176,10 @@ fn supervise(
             return;
         }
         match failure {
-            None => _ = tokio::time::timeout(SAVE_TIMEOUT, timekeeper.save()).await,
+            None => {
+                _ = tokio::time::timeout(SAVE_TIMEOUT, timekeeper.save()).await;
+                missing_files.before_stop().await;
+            }
             Some(failure @ MemberError::Removed) => {
                 warn!(error = %failure, "server error");
                 warn!("data-dir used by this member must be removed");

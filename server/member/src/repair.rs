@@ -13,6 +13,7 @@
 mod donor;
 mod entries;
 mod members;
+pub(crate) mod missing_files;
 mod peers;
 mod rejoin;
 mod reports;

@@ -22,6 +22,8 @@
 //! late; `close` ends that. The directory lock is released only afterwards, so the previous member cannot modify files
 //! once the next one holds the lock.
 
+#[cfg(target_os = "linux")]
+mod direct;
 mod held_dir;
 pub mod log_dir;
 mod pins;
@@ -78,6 +80,11 @@ pub trait Disk: Send + Sync + fmt::Debug {
         ranges: Vec<(PathBuf, u64, usize)>,
     ) -> BoxFuture<'static, Vec<io::Result<Vec<u8>>>> {
         self.read_ranges(ranges)
+    }
+    /// The same disk, except that reads bypass the page cache, and files from `open` cannot be written. `None` if there is no such way.
+    #[doc(hidden)]
+    fn uncached(&self) -> Option<Arc<dyn Disk>> {
+        None
     }
     /// Binds a path to the directory that it leads to now. Once it leads elsewhere, this call fails, and so does every change or sync
     /// below it.

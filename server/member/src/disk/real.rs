@@ -118,7 +118,17 @@ pub struct RealDisk {
     log_dir: Option<PathBuf>,
     /// Not with `--unsafe-no-fsync`: what the machine has not written when it fails is lost then.
     syncs: bool,
+    reading: Reading,
 }
+
+/// How files are read.
+#[derive(Clone, Copy, Debug)]
+struct Reading {
+    prepare: fn(&fs::File),
+    read_at: fn(&fs::File, u64, usize) -> io::Result<Vec<u8>>,
+}
+
+const CACHED: Reading = Reading { prepare: |_| (), read_at };
 
 impl RealDisk {
     /// Starts the thread for everything but open files. `metrics` are of all files.
@@ -137,6 +147,7 @@ impl RealDisk {
             pins: Pins::default(),
             log_dir: None,
             syncs: true,
+            reading: CACHED,
         })
     }
 
@@ -183,26 +194,32 @@ impl RealDisk {
         // If the system refuses another thread, reads share the one that exists.
         let start = || Worker::start("detcd-values", self.directories.usage.clone());
         let worker = worker.get_or_init(|| start().unwrap_or_else(|_| self.directories.clone()));
-        let (queued, count) = (Arc::clone(queued), ranges.len());
+        let (queued, count, reading) = (Arc::clone(queued), ranges.len(), self.reading);
         queued.fetch_add(1, Ordering::Relaxed);
         let read = worker.run(move || {
-            let read = read_ranges(&ranges);
+            let read = read_ranges(&ranges, reading);
             queued.fetch_sub(1, Ordering::Relaxed);
             Ok(read)
         });
         Box::pin(async move { read.await.unwrap_or_else(|_| (0..count).map(|_| Err(closed())).collect()) })
     }
 
-    fn file(&self, path: &Path, options: fs::OpenOptions) -> BoxFuture<'static, io::Result<Arc<dyn File>>> {
+    fn file(
+        &self,
+        path: &Path,
+        options: fs::OpenOptions,
+        reading: Reading,
+    ) -> BoxFuture<'static, io::Result<Arc<dyn File>>> {
         let (pins, usage) = (self.pins.clone(), self.directories.usage.clone());
         let (kind, metrics, syncs) = (FileKind::of(path), Arc::clone(&self.metrics), self.syncs);
         self.change(path, move |path| {
             let file = Arc::new(options.open(&path)?);
+            (reading.prepare)(&file);
             // A file may be renamed while it is open.
             let dir = path.parent().unwrap_or(&path).into();
             let worker = Worker::start("detcd-file", usage)?;
             let unsynced_bytes = Arc::default();
-            Ok(Arc::new(RealFile { file, dir, pins, worker, kind, metrics, syncs, unsynced_bytes })
+            Ok(Arc::new(RealFile { file, dir, pins, worker, kind, metrics, syncs, reading, unsynced_bytes })
                 as Arc<dyn File>)
         })
     }
@@ -237,13 +254,13 @@ impl Disk for RealDisk {
     fn create(&self, path: &Path) -> BoxFuture<'static, io::Result<Arc<dyn File>>> {
         let mut options = fs::OpenOptions::new();
         options.read(true).write(true).create(true).truncate(true).mode(0o600);
-        self.file(path, options)
+        self.file(path, options, CACHED)
     }
 
     fn open(&self, path: &Path) -> BoxFuture<'static, io::Result<Arc<dyn File>>> {
         let mut options = fs::OpenOptions::new();
         options.read(true).write(true);
-        self.file(path, options)
+        self.file(path, options, self.reading)
     }
 
     fn rename(&self, from: &Path, to: &Path) -> BoxFuture<'static, io::Result<()>> {
@@ -286,6 +303,24 @@ impl Disk for RealDisk {
         self.read_in(&self.urgent_readers, ranges)
     }
 
+    #[cfg(target_os = "linux")]
+    fn uncached(&self) -> Option<Arc<dyn Disk>> {
+        let (readers, urgent_readers) = Default::default();
+        // It shares the threads that keep operations on directories in order.
+        let wal_directory = OnceLock::from(self.worker_for(Path::new("member/wal")).clone());
+        Some(Arc::new(RealDisk {
+            directories: self.directories.clone(),
+            wal_directory,
+            readers,
+            urgent_readers,
+            pins: self.pins.clone(),
+            metrics: Arc::clone(&self.metrics),
+            log_dir: self.log_dir.clone(),
+            syncs: self.syncs,
+            reading: Reading { prepare: super::direct::enable, read_at: super::direct::read_at },
+        }))
+    }
+
     fn pin(&self, dir: &Path) -> BoxFuture<'static, io::Result<()>> {
         let (pins, dir) = (self.pins.clone(), dir.to_owned());
         self.worker_for(&dir).run(move || pins.add(&dir))
@@ -316,12 +351,12 @@ impl Disk for RealDisk {
 }
 
 /// Consecutive ranges of one file share a descriptor.
-fn read_ranges(ranges: &[(PathBuf, u64, usize)]) -> Vec<io::Result<Vec<u8>>> {
+fn read_ranges(ranges: &[(PathBuf, u64, usize)], reading: Reading) -> Vec<io::Result<Vec<u8>>> {
     let mut results = Vec::with_capacity(ranges.len());
     for ranges in ranges.chunk_by(|one, next| one.0 == next.0) {
-        let file = fs::File::open(&ranges[0].0);
+        let file = fs::File::open(&ranges[0].0).inspect(reading.prepare);
         results.extend(ranges.iter().map(|(_, offset, length)| match &file {
-            Ok(file) => read_at(file, *offset, *length),
+            Ok(file) => (reading.read_at)(file, *offset, *length),
             Err(error) => Err(io::Error::new(error.kind(), error.to_string())),
         }));
     }
@@ -351,6 +386,7 @@ struct RealFile {
     kind: FileKind,
     metrics: Arc<DiskMetrics>,
     syncs: bool,
+    reading: Reading,
     /// Written since the last sync that a write made.
     unsynced_bytes: Arc<AtomicU64>,
 }
@@ -376,7 +412,7 @@ impl File for RealFile {
     }
 
     fn read_at(&self, offset: u64, length: usize) -> BoxFuture<'static, io::Result<Vec<u8>>> {
-        let file = Arc::clone(&self.file);
+        let (file, read_at) = (Arc::clone(&self.file), self.reading.read_at);
         self.worker.run(move || read_at(&file, offset, length))
     }
 

@@ -78,6 +78,8 @@ fn start(recovery: Recovery, mut setup: Setup, deps: Deps, seed: u64) -> Member 
     setup.checkpoints_wanted = checkpoints_wanted;
     setup.has_conflict = has_conflict;
     setup.numbers_offset = seed % Setup::NUMBERS_OFFSET_END;
+    metrics.storage.index_limit_bytes.set(i64::try_from(setup.limits.index_bytes).unwrap_or(i64::MAX));
+    store.fit_around(&recovered.state);
     let mut engine = Engine::start(config, recovered, replayed, setup, seed, clock.now());
     // This applies the committed entries of the WAL, which may change the membership.
     let first_output = Box::new(engine.poll());
@@ -202,7 +204,7 @@ fn start(recovery: Recovery, mut setup: Setup, deps: Deps, seed: u64) -> Member 
         flags: Arc::clone(&flags),
         may_stop: may_stop_sender,
         failed: failures.clone(),
-        logs: Logs::new(cluster, me, engine.state(), &data_dir.wal(), setup.limits.index_bytes),
+        logs: Logs::new(cluster, me, engine.state(), &data_dir.wal()),
         metrics: metrics.clone(),
         observer,
     };
@@ -211,8 +213,10 @@ fn start(recovery: Recovery, mut setup: Setup, deps: Deps, seed: u64) -> Member 
         clock: Arc::clone(&clock),
         snap: data_dir.snap(),
         wal: wal.config().clone(),
-        wal_reader: wal.reader(),
+        wal_reader: wal.reader().on(Arc::clone(&store.device)),
         boot,
+        device: Arc::clone(&store.device),
+        snapshots: Arc::default(),
     };
     let log_task = LogTask {
         wal,

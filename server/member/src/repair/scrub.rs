@@ -4,10 +4,11 @@
 //! clients would read data that was never written. The reader threads therefore rehash every key version periodically,
 //! in the background.
 //!
-//! The files are then re-read. A corrupt manifest, index run or WAL segment loses no data while memory is intact: the
+//! The files are re-read from the device, less often. A corrupt manifest, index run or WAL segment loses no data while memory is intact: the
 //! member writes new ones, and deletes the corrupt file with the others that they make obsolete. A corrupt value file
 //! is rewritten with values from the other members (see `repair`).
 
+use super::missing_files::SNAPSHOTS_KEPT;
 use crate::clock::Stopwatch;
 use crate::failure::MemberError;
 use crate::handle::MemberHandle;
@@ -19,15 +20,20 @@ use detcd_engine::mvcc::{RecordRef, Rehash, View};
 use detcd_engine::probe;
 use detcd_engine::request::RequestError;
 use detcd_engine::state::MemoryDamage;
-use detcd_engine::storage::{AddressPass, kept_put};
+use detcd_engine::storage::{AddressPass, charged_bytes, kept_put};
+use detcd_engine::time::Time;
 use futures_util::future::BoxFuture;
 use std::vec::IntoIter;
 
-/// A start needs one of two snapshots and the log from there on: with two new ones it needs nothing that is older.
-const SNAPSHOTS_KEPT: u8 = 2;
+#[doc(hidden)]
+pub use super::missing_files::MissingFiles;
+
 /// Without `--corrupt-check-time`, each pause is this many times as long as the check before it, and at least `PAUSE_MS_MIN`.
 const PAUSE_FACTOR: u64 = 50;
 const PAUSE_MS_MIN: u64 = 20_000;
+/// The files are then read at this average rate, which an SD card does not notice, but at least once a day.
+const FILE_BYTES_PER_MS: u64 = 16;
+const FILE_PERIOD_MS_MAX: u64 = 24 * 3_600_000;
 /// The most versions that are checked between two pauses.
 const VERIFIED_VERSIONS_MAX: usize = 4096;
 /// Values are checked at about 100 MB/s.
@@ -42,7 +48,7 @@ pub fn damage_found(
     if interval_ms == 0 { Box::pin(std::future::pending()) } else { run(member, files, Some(interval_ms)) }
 }
 
-/// Like `damage_found`. Without an interval, the checks take about 2% of the time, whatever the size of the data.
+/// Like `damage_found`. Without an interval, the checks take at most 2% of the time, whatever the size of the data.
 #[doc(hidden)]
 pub fn run(
     member: MemberHandle,
@@ -50,11 +56,11 @@ pub fn run(
     interval_ms: Option<u64>,
 ) -> BoxFuture<'static, MemberError> {
     Box::pin(async move {
-        let mut pause_ms = interval_ms.unwrap_or(PAUSE_MS_MIN);
+        let (mut pause_ms, mut files_checked_at) = (interval_ms.unwrap_or(PAUSE_MS_MIN), member.clock.now());
         loop {
             member.clock.sleep_until(member.clock.now().plus_ms(pause_ms)).await;
             let began = member.clock.now();
-            match Box::pin(check(&member, &files, interval_ms.is_some())).await {
+            match Box::pin(check(&member, &files, interval_ms.is_some(), &mut files_checked_at)).await {
                 Ok(None) => {}
                 Ok(Some(damage)) => return damage,
                 // The member has stopped.
@@ -66,22 +72,28 @@ pub fn run(
     })
 }
 
+/// With `is_requested`, the operator has set the interval, so the files are always due.
 async fn check(
     member: &MemberHandle,
     files: &FilesAtRest,
-    logs_success: bool,
+    is_requested: bool,
+    files_checked_at: &mut Time,
 ) -> Result<Option<MemberError>, RequestError> {
     let (began, state) = (Stopwatch::start(), member.state().await?);
     if let Some(damage) = look(member, state.store().clone(), state.store_hash()).await? {
         probe!("memory_corruption_found_by_scrub");
         return Ok(Some(damage));
     }
-    if logs_success {
+    if is_requested {
         tracing::info!(revision = state.store().revision(), took = ?began.elapsed(), "memory corruption check passed");
     }
+    let period_ms = (charged_bytes(&state) + files.wal_reader.size_bytes()) / FILE_BYTES_PER_MS;
     drop(state);
-    check_files(member, files, logs_success).await;
-    member.metrics.storage.scrubs.inc();
+    if is_requested || member.clock.now().ms_since(*files_checked_at) >= period_ms.min(FILE_PERIOD_MS_MAX) {
+        check_files(member, files, is_requested).await;
+        member.metrics.storage.scrubs.inc();
+        *files_checked_at = member.clock.now();
+    }
     Ok(None)
 }
 
@@ -159,7 +171,7 @@ async fn check_values(member: &MemberHandle, mut versions: IntoIter<RecordRef>) 
         let Some(mut window) = window else { return Ok(()) };
         let pause_ms = 1 + window.iter().map(RecordRef::value_bytes).sum::<usize>() / VERIFIED_BYTES_PER_MS;
         // The store has each corrupt file rewritten, which finds the values that cannot be repaired.
-        member.store.verify(view.values(), &mut window).await;
+        member.store.verify_device(view.values(), &mut window).await;
         drop((window, view));
         member.clock.sleep_until(member.clock.now().plus_ms(pause_ms as u64)).await;
     }

@@ -4,7 +4,7 @@
 //! chunks, to leave disk bandwidth for the WAL.
 
 use super::data_dir::{Meta, repair_meta};
-use super::snapshot_file::{self, READ_BYTES};
+use super::snapshot_file::{self, READ_BYTES, SnapshotName};
 use super::wal::{WalConfig, WalReader, segment_numbers, segment_path};
 use crate::clock::Clock;
 use crate::disk::{Context, Disk, DiskError, File};
@@ -13,7 +13,7 @@ use detcd_engine::wal::{ExpectedSegment, SegmentReader};
 use std::fmt::Display;
 use std::io;
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
+use std::sync::{Arc, Mutex};
 
 /// Between two pieces: a hundred megabytes a second at most.
 const REST_MS: u64 = 10;
@@ -28,6 +28,10 @@ pub struct FilesAtRest {
     pub(crate) wal: WalConfig,
     pub(crate) wal_reader: WalReader,
     pub(crate) boot: u32,
+    /// `disk` without the page cache. `wal_reader` uses it too.
+    pub(crate) device: Arc<dyn Disk>,
+    /// The two newest snapshots that any listing has shown.
+    pub(crate) snapshots: Arc<Mutex<Vec<SnapshotName>>>,
 }
 
 /// One that does not hold what was written to it.
@@ -54,43 +58,106 @@ impl FilesAtRest {
         }
     }
 
-    /// Reads all of them. Those that are removed meanwhile are no loss.
+    /// Lists the snapshots, and those that are missing. A member removes one only after it has written two newer ones.
+    async fn list_snapshots(&self) -> Result<(Vec<SnapshotName>, Vec<PathBuf>), DiskError> {
+        let seen = || self.snapshots.lock().expect("no panic while it is held");
+        let before = seen().clone();
+        let listed = match snapshot_file::list(&*self.disk, &self.snap).await {
+            Err(error) if error.cause.kind() == io::ErrorKind::NotFound => {
+                // This fails if the member's whole directory is gone.
+                self.disk.create_dir(&self.snap).await.context("create", &self.snap)?;
+                self.disk.sync_dir(self.member_dir()).await.context("sync", self.member_dir())?;
+                Vec::new()
+            }
+            listed => listed?,
+        };
+        let is_missing = |name: &&SnapshotName| {
+            !listed.contains(name) && listed.iter().filter(|other| other > name).count() < 2
+        };
+        let mut missing: Vec<PathBuf> =
+            before.iter().filter(is_missing).map(|name| name.path(&self.snap)).collect();
+        if before.is_empty() && listed.is_empty() {
+            missing.push(self.snap.join("*.snap"));
+        }
+        let mut seen = seen();
+        seen.extend(&listed);
+        seen.sort_by(|left, right| right.cmp(left));
+        seen.dedup();
+        seen.truncate(2);
+        Ok((listed, missing))
+    }
+
+    /// Lists the WAL's segments, and those that are missing.
+    async fn list_segments(&self) -> Result<(Vec<u64>, Vec<PathBuf>), DiskError> {
+        let before = self.wal_reader.segments();
+        let listed = segment_numbers(&self.disk.list(&self.wal.dir).await.context("list", &self.wal.dir)?);
+        let missing = self.wal_reader.missing(before, &listed);
+        Ok((listed, missing))
+    }
+
+    /// The snapshots and segments that something other than this member has removed.
+    pub(crate) async fn missing(&self) -> Result<Vec<PathBuf>, DiskError> {
+        Ok([self.list_snapshots().await?.1, self.list_segments().await?.1].concat())
+    }
+
+    /// Reads all of them. Those that the member removes meanwhile are no loss.
     ///
     /// # Errors
     /// A directory cannot be read.
     pub async fn damaged(&self) -> Result<Vec<DamagedFile>, DiskError> {
         let mut damaged = Vec::new();
-        for name in snapshot_file::list(&*self.disk, &self.snap).await? {
+        self.find_damaged(&mut |file| damaged.push(file)).await.map(|()| damaged)
+    }
+
+    /// Like `damaged`, but reports each file when it is found.
+    pub(crate) async fn find_damaged(
+        &self,
+        found: &mut (dyn FnMut(DamagedFile) + Send),
+    ) -> Result<(), DiskError> {
+        let lost = |path| DamagedFile { path, problem: "the file is missing".to_owned() };
+        let (names, missing) = self.list_snapshots().await?;
+        missing.into_iter().map(lost).for_each(&mut *found);
+        for name in names {
             let path = name.path(&self.snap);
             if let Err(problem) = self.check_snapshot(&path).await {
-                damaged.push(DamagedFile { path, problem });
+                found(DamagedFile { path, problem });
             }
         }
         let mut previous = None;
-        let names = self.disk.list(&self.wal.dir).await.context("list", &self.wal.dir)?;
-        let mut numbers = segment_numbers(&names);
+        let (mut numbers, missing) = self.list_segments().await?;
+        missing.into_iter().map(lost).for_each(&mut *found);
         numbers.pop();
         if let Err(DiskError { path, cause, .. }) = self.wal_reader.check_newest_segment(&self.wal).await {
-            damaged.push(DamagedFile { path, problem: cause.to_string() });
+            found(DamagedFile { path, problem: cause.to_string() });
         }
         for number in numbers {
             let path = segment_path(&self.wal.dir, number);
             previous = match self.check_segment(&path, number, previous).await {
                 Ok(checksum) => checksum,
                 Err(problem) => {
-                    damaged.push(DamagedFile { path, problem });
+                    found(DamagedFile { path, problem });
                     None
                 }
             };
         }
-        Ok(damaged)
+        Ok(())
     }
 
     /// Rewrites `member/meta` if it is corrupt, and returns whether it was.
     pub(crate) async fn repair_meta(&self) -> Result<bool, DiskError> {
         let WalConfig { cluster, member, incarnation, .. } = self.wal;
-        let dir = self.snap.parent().expect("the snapshots are in the member's directory");
-        repair_meta(&*self.disk, dir, &Meta { cluster, member, incarnation, boot: self.boot }).await
+        repair_meta(&*self.device, self.member_dir(), &Meta { cluster, member, incarnation, boot: self.boot })
+            .await
+    }
+
+    /// Like `repair_meta`, but reads the file only if a listing lacks it.
+    pub(crate) async fn replace_missing_meta(&self) -> Result<bool, DiskError> {
+        let names = self.disk.list(self.member_dir()).await.context("list", self.member_dir())?;
+        Ok(!names.iter().any(|name| name == "meta") && self.repair_meta().await?)
+    }
+
+    fn member_dir(&self) -> &Path {
+        self.snap.parent().expect("the snapshots are in the member's directory")
     }
 
     /// Also for index runs, which have the same framing.
@@ -120,7 +187,7 @@ impl FilesAtRest {
 
     /// `None` where it is not there any more.
     async fn open(&self, path: &Path) -> Result<Option<Arc<dyn File>>, String> {
-        match self.disk.open(path).await {
+        match self.device.open(path).await {
             Ok(file) => Ok(Some(file)),
             Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
             Err(error) => Err(error.to_string()),

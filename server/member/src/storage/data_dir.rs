@@ -46,6 +46,12 @@ pub struct Meta {
     pub boot: u32,
 }
 
+/// Identifies a data directory to an archiver. It is a hash, because the incarnation is a peer's credential.
+pub(crate) fn fingerprint(incarnation: Incarnation) -> u64 {
+    use sha2::{Digest, Sha256};
+    u64::from_le_bytes(*Sha256::digest(incarnation.0.to_le_bytes()).first_chunk().expect("it has 32 bytes"))
+}
+
 /// Why a data directory cannot be used. Nothing was written to it.
 #[derive(Debug, thiserror::Error)]
 pub enum DataDirError {

@@ -3,11 +3,11 @@
 //! Files are immutable, and count only while a manifest names them. I23: they are synced, with their directory, before
 //! that manifest is written. `collect` deletes a file once no manifest names it and no view uses it.
 
+mod budget;
 mod collect;
 mod damage;
 mod load;
 mod read;
-mod read_memory;
 mod registry;
 mod reserve;
 mod resume;
@@ -15,13 +15,14 @@ mod stalls;
 mod verify;
 mod write;
 
+pub(crate) use budget::OpenStream;
 pub(crate) use damage::{Repair, Unreadable, Verdict};
 pub(crate) use load::{Caching, Loader, WINDOW_BYTES, window_len, window_len_within};
 pub(crate) use read::{Import, OnCorruption, StateError, ValueChunks};
-pub(crate) use read_memory::{Held, OpenStream};
 pub(crate) use write::WriteError;
 
 use crate::disk::{Context, Disk, DiskError};
+use crate::memory::{Account, Use};
 use crate::metrics::StorageMetrics;
 use damage::Damage;
 use detcd_engine::mvcc::RecordRef;
@@ -30,7 +31,6 @@ use detcd_engine::storage::{Limits, charged_bytes};
 use detcd_engine::time::Time;
 use quick_cache::Weighter;
 use quick_cache::unsync::Cache;
-use read_memory::ReadMemory;
 pub(crate) use registry::OpenBackup;
 use registry::Registry;
 use reserve::Reserve;
@@ -97,16 +97,19 @@ impl Weighter<(i64, u32), RecordRef> for BySize {
 /// One member's value files and index runs.
 pub(crate) struct ValueStore {
     disk: Arc<dyn Disk>,
+    /// The same disk without the page cache, for scrubs.
+    pub(crate) device: Arc<dyn Disk>,
     dir: Dir,
     snap_dir: PathBuf,
-    limits: Limits,
+    limits: Mutex<Limits>,
     registry: Mutex<Registry>,
     resumable: Mutex<Resumable>,
     /// The `charged_bytes` of the last checkpoint.
     checkpointed_bytes: AtomicU64,
     pub(crate) reserve: Reserve,
     pub(crate) damage: Damage,
-    pub(crate) read_memory: ReadMemory,
+    pub(crate) memory: Arc<Account>,
+    streams: OpenStream,
     pub(crate) stalls: Stalls,
     /// Set once the member runs.
     repair: OnceLock<Weak<dyn Repair>>,
@@ -124,15 +127,17 @@ impl ValueStore {
         let items = usize::try_from(limits.cache_bytes / TYPICAL_RECORD_BYTES).unwrap_or(usize::MAX);
         Arc::new(ValueStore {
             disk: Arc::clone(disk),
+            device: disk.uncached().unwrap_or_else(|| Arc::clone(disk)),
             dir: Dir::beside(snap_dir),
             snap_dir: snap_dir.to_owned(),
-            limits,
+            limits: Mutex::new(limits),
             registry: Mutex::default(),
             resumable: Mutex::default(),
             checkpointed_bytes: AtomicU64::default(),
             damage: Damage::default(),
             stalls: Stalls::default(),
-            read_memory: ReadMemory::new(limits.request_bytes, limits.held_response_bytes),
+            memory: Account::new(budget::capacity_bytes(&limits, 0, 0)),
+            streams: OpenStream::default(),
             repair: OnceLock::new(),
             reserve: Reserve::new(disk, Dir::beside(snap_dir).0, limits.buffer_bytes),
             cache: Mutex::new(Cache::with_weighter(items, limits.cache_bytes, BySize)),
@@ -150,12 +155,9 @@ impl ValueStore {
         disk.create_dir(dir).await.context("create", dir)?;
         disk.sync_dir(parent).await.context("sync", parent)?;
         let names = disk.list(dir).await.context("list", dir)?;
-        *lock(&store.registry) = Registry::of(names.iter().filter_map(|name| Kind::parse(name)));
-        // Earlier releases delete a run without its parity file, and so can a crash.
-        let is_orphan = |run: &str| names.binary_search(&format!("{run}.idx")).is_err();
-        for name in names.iter().filter(|name| name.strip_suffix(".par").is_some_and(is_orphan)) {
-            disk.remove(&dir.join(name)).await.context("remove", &dir.join(name))?;
-        }
+        // A parity file without its run is collected like a run: it may restore one that a manifest names.
+        let parse = |name: &String| Kind::parse(&name.replace(".par", ".idx"));
+        *lock(&store.registry) = Registry::of(names.iter().filter_map(parse));
         // A start on a nearly full disk may need the space of an interrupted transfer.
         let free_bytes = disk.free_bytes(dir).await.context("measure", dir)?;
         let has_room = free_bytes.is_none_or(|free_bytes| free_bytes >= 16 * limits.buffer_bytes);
@@ -179,7 +181,7 @@ impl ValueStore {
     }
 
     pub(crate) fn limits(&self) -> Limits {
-        self.limits
+        *lock(&self.limits)
     }
 
     pub(crate) fn set_repair(&self, repair: Weak<dyn Repair>) {
@@ -216,7 +218,7 @@ impl ValueStore {
     pub(crate) fn survey(&self, now: Time, has_leader: bool, metrics: &StorageMetrics) {
         lock(&self.resumable).expire(now, has_leader, self.reserve.is_disk_full());
         let mut registry = lock(&self.registry);
-        let files = registry.revoke_excess(now, self.limits.buffer_bytes, self.reserve.is_disk_full());
+        let files = registry.revoke_excess(now, self.limits().buffer_bytes, self.reserve.is_disk_full());
         if files > 0 {
             tracing::warn!(
                 files,
@@ -226,9 +228,9 @@ impl ValueStore {
         }
         metrics.pinned_bytes.set(registry.pinned_bytes().cast_signed());
         metrics.cache_bytes.set(lock(&self.cache).weight().cast_signed());
-        metrics.index_limit_bytes.set(i64::try_from(self.limits.index_bytes).unwrap_or(i64::MAX));
-        metrics.read_memory_bytes.set(self.read_memory.used_bytes().cast_signed());
-        metrics.read_memory_waits.inc_by(self.read_memory.take_waits());
+        let read_bytes = self.memory.used_bytes(Use::Sorts) + self.memory.used_bytes(Use::Loads);
+        metrics.read_memory_bytes.set(read_bytes.cast_signed());
+        metrics.read_memory_waits.inc_by(self.memory.take_read_waits());
         metrics.reserve_bytes.set(self.reserve.held_bytes().cast_signed());
     }
 }

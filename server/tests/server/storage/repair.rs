@@ -306,3 +306,74 @@ async fn salvage_lists_the_lost_key_and_unblocks_a_lone_member() {
     member.kv().put(put("key/000", value(0))).await.unwrap();
     assert_filled(member, 32).await;
 }
+
+/// Removes the files of a running member that have this extension.
+fn remove_all(member: &Process, dir: &str, extension: &str) {
+    let dir = member.data_dir.join("member").join(dir);
+    // The member may have removed one itself.
+    files(&dir, extension).iter().for_each(|name| _ = fs::remove_file(dir.join(name)));
+}
+
+#[tokio::test]
+async fn files_that_are_removed_under_a_lone_member_are_written_again() {
+    let mut cluster = filled(20).await;
+    let member = &mut cluster.members[0];
+    for (dir, extension) in [("values", ".idx"), ("snap", ".snap"), ("wal", ".wal"), ("", "meta")] {
+        // A stop does not wait for the periodic check.
+        remove_all(member, dir, extension);
+        member.ask_to_stop();
+        assert!(member.ended().await.success());
+        member.start();
+        member.ready().await;
+        assert_filled(member, 20).await;
+    }
+    remove_all(member, "snap", ".snap");
+    let dir = member.data_dir.join("member/snap");
+    eventually("new manifests", || async { (files(&dir, ".snap").len() == 2).then_some(()) }).await;
+    restart(member).await;
+    assert_filled(member, 20).await;
+}
+
+#[tokio::test]
+async fn a_lone_member_loses_nothing_to_corrupt_footers_or_adjacent_pages_of_its_index() {
+    let key = |number: usize| format!("key/{number:05}");
+    let value = |number: usize| format!("{number:0500}");
+    let mut cluster = Cluster::alone(&[BUDGET, "--unsafe-no-fsync"]).await;
+    let member = &mut cluster.members[0];
+    let mut revision = 0;
+    // Two of three values are overwritten at once, so that the rewritten files have gaps.
+    for first in (0..4000).step_by(100) {
+        for is_kept in [false, false, true] {
+            let op = |number| pb::RequestOp {
+                request: Some(pb::request_op::Request::RequestPut(put(
+                    key(number),
+                    value(number + usize::from(!is_kept)),
+                ))),
+            };
+            let txn =
+                pb::TxnRequest { success: (first..first + 100).map(op).collect(), ..Default::default() };
+            revision = member.kv().txn(txn).await.unwrap().into_inner().header.unwrap().revision;
+        }
+    }
+    let dir = member.data_dir.join("member/values");
+    let first_file = dir.join(files(&dir, ".val").remove(0));
+    member.kv().compact(pb::CompactionRequest { revision, physical: true }).await.unwrap();
+    eventually("the first file is rewritten", || async { (!first_file.exists()).then_some(()) }).await;
+    member.ask_to_stop();
+    member.ended().await;
+    let zero = |name: String, from_end_bytes: u64, length: u64| {
+        let file = fs::File::options().write(true).open(dir.join(name)).unwrap();
+        let size_bytes = file.metadata().unwrap().len();
+        let offset = size_bytes.saturating_sub(from_end_bytes);
+        file.write_all_at(&vec![0; length.min(size_bytes - offset) as usize], offset).unwrap();
+    };
+    files(&dir, ".val").into_iter().for_each(|name| zero(name, 36, 36));
+    files(&dir, ".idx").into_iter().for_each(|name| zero(name, 20_000, 8192));
+    member.start();
+    member.ready().await;
+    let found = member.kv().range(local_range("key/")).await.unwrap().into_inner().kvs;
+    assert!(
+        found.iter().map(|kv| kv.value().to_vec()).eq((0..4000).map(|number| value(number).into_bytes()))
+    );
+    member.has_logged("replaced a corrupt value file").await;
+}

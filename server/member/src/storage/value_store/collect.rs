@@ -62,7 +62,7 @@ impl ValueStore {
     }
 
     /// `None` if the manifest is corrupt.
-    async fn named_by(&self, path: &Path) -> Result<Option<FileList>, DiskError> {
+    pub(super) async fn named_by(&self, path: &Path) -> Result<Option<FileList>, DiskError> {
         let file = match self.disk.open(path).await {
             // A checkpoint has removed it since the directory was listed.
             Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(Some(FileList::default())),

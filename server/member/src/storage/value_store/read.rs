@@ -9,8 +9,10 @@ use detcd_engine::probe;
 use detcd_engine::raft::SnapshotMeta;
 use detcd_engine::snapshot::{self, Reader, SnapshotError, Writer, meta_of};
 use detcd_engine::state::State;
-use detcd_engine::storage::parity::{self, STRIPE_BYTES};
-use detcd_engine::storage::{FileId, FileList, FlushChunk, IndexRun, RunReader, ValueFile};
+use detcd_engine::storage::parity::{self, Layout};
+use detcd_engine::storage::{
+    Fidelity, FileId, FileList, FlushChunk, Reindex, RunReader, ValueFile, relocate,
+};
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -30,7 +32,7 @@ pub(crate) type ValueChunks<'a> = &'a mut (dyn Iterator<Item = io::Result<FlushC
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum OnCorruption {
     Fail,
-    /// Guess the layout of a value file, or read an index run with its parity file, and note it in `Damage`.
+    /// Search a value file for its values, or read an index run with its parity file, and note it in `Damage`.
     Recover,
 }
 
@@ -79,6 +81,17 @@ fn disk_error(error: StateError) -> DiskError {
         StateError::Disk(error) => error,
         corrupt => panic!("memory corruption detected while writing the first state: {corrupt}"),
     }
+}
+
+async fn read_manifest(disk: &dyn Disk, path: &Path) -> Result<(Reader, FileList), StateError> {
+    let (file, mut reader) = (disk.open(path).await.context("open", path)?, Reader::paged(true));
+    for offset in (0..file.length().await.context("measure", path)?).step_by(READ_BYTES) {
+        reader.push(&read_result(file.read_at(offset, READ_BYTES).await, path, offset)?)?;
+        // A snapshot of format 1 holds its values.
+        reader.take_values();
+    }
+    let files = reader.files().cloned().unwrap_or_default();
+    Ok((reader, files))
 }
 
 /// A snapshot that is being decoded, with its values going to new files.
@@ -167,12 +180,7 @@ impl ValueStore {
         manifest: &Path,
     ) -> Result<(SnapshotMeta, State), StateError> {
         let dir = Dir::beside(snap_dir);
-        let (file, mut reader) = (disk.open(manifest).await.context("open", manifest)?, Reader::paged(true));
-        let length = file.length().await.context("measure", manifest)?;
-        for offset in (0..length).step_by(READ_BYTES) {
-            reader.push(&file.read_at(offset, READ_BYTES).await.context("read", manifest)?)?;
-        }
-        let files = reader.files().cloned().unwrap_or_default();
+        let (reader, files) = read_manifest(disk, manifest).await?;
         let (meta, state) =
             FileReader { disk, dir: &dir, pin: &|number, _| FileId::new(number), damage: None }
                 .read(reader, &files)
@@ -236,9 +244,41 @@ impl ValueStore {
         Ok((meta, state, converted_bytes.is_some()))
     }
 
-    /// Reads the footer of a value file as a start would.
+    /// Like `read_state`, for a manifest with damaged index runs. Also returns the first of those.
+    pub(crate) async fn reindex(
+        &self,
+        manifest: &Path,
+        backup: Option<&State>,
+    ) -> Result<(State, Option<(PathBuf, Fidelity)>), StateError> {
+        let (reader, files) = read_manifest(&*self.disk, manifest).await?;
+        let pin = |number, kind| lock(&self.registry).pin(number, kind);
+        let named = FileReader { disk: &*self.disk, dir: &self.dir, pin: &pin, damage: Some(&self.damage) };
+        let (values, guessed) = named.read_footers(&files).await?;
+        let (mut reindex, mut damaged) = (Reindex::default(), None);
+        for number in files.runs {
+            let mut run = RunReader::new(pin(number, Kind::Run));
+            let was_pushed = match named.read_run(number, &mut run).await {
+                Err(StateError::Disk(error)) => return Err(error.into()),
+                pushed => pushed.is_ok(),
+            };
+            if !run.salvage(&mut reindex, was_pushed) {
+                damaged.get_or_insert(self.dir.path(number, Kind::Run));
+            }
+        }
+        let Some(damaged) = damaged else {
+            return Err(corrupt(manifest, 0, "it is truncated, or does not match its index runs"));
+        };
+        let (_, mut state, fidelity) = reindex
+            .finish(reader, values, backup)
+            .map_err(|cause| StateError::Corrupt { path: Some(damaged.clone()), cause })?;
+        named.relocate(&mut state, guessed).await?;
+        Ok((state, Some((damaged, fidelity))))
+    }
+
+    /// Reads the footer of a value file from the device, as a start would.
     pub(super) async fn read_footer(&self, id: &FileId, data_bytes: u64) -> Result<ValueFile, StateError> {
-        let reader = FileReader { disk: &*self.disk, dir: &self.dir, pin: &|_, _| id.clone(), damage: None };
+        let reader =
+            FileReader { disk: &*self.device, dir: &self.dir, pin: &|_, _| id.clone(), damage: None };
         reader.read_footer(id.number(), data_bytes).await
     }
 
@@ -272,21 +312,45 @@ struct FileReader<'a> {
 
 impl FileReader<'_> {
     async fn read(&self, mut reader: Reader, files: &FileList) -> Result<(SnapshotMeta, State), StateError> {
-        let (mut values, mut runs) = (Vec::new(), Vec::new());
+        let ((values, guessed), mut runs) = (self.read_footers(files).await?, Vec::new());
+        for number in &files.runs {
+            let mut run = RunReader::new((self.pin)(*number, Kind::Run));
+            self.read_run(*number, &mut run).await?;
+            let path = Some(self.dir.path(*number, Kind::Run));
+            runs.push(run.finish(&mut reader).map_err(|cause| StateError::Corrupt { path, cause })?);
+        }
+        let (meta, mut state) = reader.finish_paged(values, runs)?;
+        self.relocate(&mut state, guessed).await?;
+        Ok((meta, state))
+    }
+
+    /// Also returns the files whose layout is a guess.
+    async fn read_footers(&self, files: &FileList) -> Result<(Vec<ValueFile>, Vec<(u64, u64)>), StateError> {
+        let (mut values, mut guessed) = (Vec::new(), Vec::new());
         for (number, data_bytes) in &files.values {
             values.push(match (self.read_footer(*number, *data_bytes).await, self.damage) {
                 (Err(StateError::Corrupt { path, cause }), Some(damage)) => {
-                    tracing::error!(file = ?path, error = %cause, "a value file is corrupt; guessing its layout");
+                    tracing::error!(file = ?path, error = %cause, "a value file is corrupt; searching it for its values");
+                    guessed.push((*number, *data_bytes));
                     damage.add_file(*number);
                     ValueFile::guess((self.pin)(*number, Kind::Values), *data_bytes, values.last())
                 }
                 (footer, _) => footer?,
             });
         }
-        for number in &files.runs {
-            runs.push(self.read_run(*number, &mut reader).await?);
+        Ok((values, guessed))
+    }
+
+    async fn relocate(&self, state: &mut State, guessed: Vec<(u64, u64)>) -> Result<(), StateError> {
+        let numbers: Vec<u64> = guessed.iter().map(|(number, _)| *number).collect();
+        for (number, data_bytes) in guessed {
+            let path = self.dir.path(number, Kind::Values);
+            let Ok(file) = self.disk.open(&path).await else { continue };
+            let data = read_around_errors(&*file, &path, 0, data_bytes as usize).await?;
+            let values = relocate(state, number, &data, &numbers);
+            tracing::info!(file = %path.display(), values, "found the values of a file without its footer");
         }
-        Ok(reader.finish_paged(values, runs)?)
+        Ok(())
     }
 
     async fn open_named(&self, path: &Path) -> Result<Arc<dyn File>, StateError> {
@@ -315,40 +379,51 @@ impl FileReader<'_> {
             .map_err(|problem| corrupt(&path, data_bytes, problem))
     }
 
-    async fn open_parity(&self, run: u64) -> Option<Arc<dyn File>> {
+    async fn open_parity(&self, run: u64) -> Option<(Arc<dyn File>, Layout)> {
         let file = self.disk.open(&self.dir.parity_path(run)).await.ok()?;
-        (file.read_at(0, parity::HEADER.len()).await.ok()? == parity::HEADER).then_some(file)
+        Layout::of(&file.read_at(0, parity::HEADER.len()).await.ok()?).map(|layout| (file, layout))
     }
 
-    async fn read_run(&self, number: u64, reader: &mut Reader) -> Result<IndexRun, StateError> {
+    async fn read_run(&self, number: u64, run: &mut RunReader) -> Result<(), StateError> {
         let path = self.dir.path(number, Kind::Run);
-        let file = self.open_named(&path).await?;
+        let opened = self.open_named(&path).await;
         let in_file = |cause| StateError::Corrupt { path: Some(path.clone()), cause };
-        let (mut run, mut offset) = (RunReader::new((self.pin)(number, Kind::Run)), 0);
         if let Some(damage) = self.damage
-            && let Some(records) = self.open_parity(number).await
+            && !matches!(opened, Err(StateError::Disk(_)))
+            && let Some((records, layout)) = self.open_parity(number).await
         {
-            let length = file.length().await.context("measure", &path)?;
-            for offset in (0..=length).step_by(STRIPE_BYTES) {
-                let mut stripe = read_around_errors(&*file, &path, offset, STRIPE_BYTES).await?;
-                let (at, record_bytes) = parity::locate(offset);
+            let length = match &opened {
+                Ok(file) => file.length().await.context("measure", &path)?,
+                Err(_) => 0,
+            };
+            let mut is_restored = false;
+            // A truncated or missing run may lack no more than its parity restores.
+            for offset in (0..=length + layout.stripe_bytes() as u64).step_by(layout.stripe_bytes()) {
+                let mut stripe = match &opened {
+                    Ok(file) if offset < length => {
+                        read_around_errors(&**file, &path, offset, layout.stripe_bytes()).await?
+                    }
+                    _ => Vec::new(),
+                };
+                let (at, record_bytes) = layout.locate(offset);
                 if let Some(restored) =
-                    parity::restore(&stripe, &records.read_at(at, record_bytes).await.unwrap_or_default())
+                    layout.restore(&stripe, &records.read_at(at, record_bytes).await.unwrap_or_default())
                 {
                     probe!("run_restored_from_parity");
                     tracing::error!(file = %path.display(), offset, "corrupt index run; reading it with its parity file");
                     damage.has_corrupt_run.store(true, Ordering::Relaxed);
-                    stripe = restored;
+                    (stripe, is_restored) = (restored, true);
                 }
                 run.push(&stripe).map_err(in_file)?;
             }
-            return run.finish(reader).map_err(in_file);
+            return if is_restored { Ok(()) } else { opened.map(drop) };
         }
-        let mut next = file.read_at(0, READ_BYTES);
+        let file = opened?;
+        let (mut next, mut offset) = (file.read_at(0, READ_BYTES), 0);
         loop {
             let chunk = read_result(next.await, &path, offset)?;
             if chunk.is_empty() {
-                return run.finish(reader).map_err(in_file);
+                return Ok(());
             }
             offset += chunk.len() as u64;
             // The disk reads the next chunk while this one is decoded.

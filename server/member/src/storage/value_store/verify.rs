@@ -1,11 +1,11 @@
 //! Checks the files of the current state for corruption, and has corrupt value files rewritten.
 
-use super::load::Failures;
+use super::load::{Failures, Files};
 use super::{Kind, StateError, ValueStore};
-use crate::disk::DiskError;
+use crate::disk::{Context, DiskError};
 use detcd_engine::mvcc::RecordRef;
-use detcd_engine::storage::FileId;
-use detcd_engine::storage::Values;
+use detcd_engine::storage::{FileId, RUN_END_BYTES, Values, is_run_end, parity};
+use std::collections::BTreeSet;
 use std::io;
 use std::path::PathBuf;
 
@@ -13,6 +13,15 @@ impl ValueStore {
     /// Loads the records that this member can read. Values in files are read from there even if they are cached, so that
     /// corruption is noticed.
     pub(crate) async fn verify(&self, values: &Values, records: &mut [RecordRef]) -> Failures {
+        self.verify_in(self.files(), values, records).await
+    }
+
+    /// Like `verify`, without the page cache. A copy that is still cached then repairs a file that is corrupt on the device.
+    pub(crate) async fn verify_device(&self, values: &Values, records: &mut [RecordRef]) -> Failures {
+        self.verify_in(Files { disk: &*self.device, ..self.files() }, values, records).await
+    }
+
+    async fn verify_in(&self, files: Files<'_>, values: &Values, records: &mut [RecordRef]) -> Failures {
         let mut on_disk = Vec::new();
         for stub in records.iter_mut().filter(|record| !record.is_loaded()) {
             match values.buffered(stub) {
@@ -20,7 +29,7 @@ impl ValueStore {
                 None => on_disk.push(stub),
             }
         }
-        let failures = self.files().read(values, &mut on_disk).await;
+        let failures = files.read(values, &mut on_disk).await;
         on_disk.into_iter().for_each(|record| _ = self.load_from_memory(values, record));
         for (number, error) in &failures {
             number.inspect(|number| self.report(*number, error));
@@ -46,6 +55,63 @@ impl ValueStore {
         if let Some(repair) = self.repair() {
             repair.file_is_corrupt(number, error);
         }
+    }
+
+    /// The index runs of a view that are not on disk. A missing value file is reported as corrupt.
+    pub(crate) async fn missing_runs(&self, values: &Values) -> Result<Vec<PathBuf>, DiskError> {
+        let listed = self.listed().await?;
+        for (number, _) in values.files().filter(|(number, _)| !listed.contains(number)) {
+            let cause = io::Error::new(io::ErrorKind::NotFound, "the file is missing");
+            self.report(
+                number,
+                &DiskError { operation: "read", path: self.dir.path(number, Kind::Values), cause },
+            );
+        }
+        let missing = values.run_numbers().filter(|number| !listed.contains(number));
+        Ok(missing.map(|number| self.dir.path(number, Kind::Run)).collect())
+    }
+
+    /// Whether the newest manifest names an index run that is not on disk, or one of these.
+    pub(crate) async fn names_lost_run(&self, corrupt: &[PathBuf]) -> Result<bool, DiskError> {
+        let names = self.disk.list(&self.snap_dir).await.context("list", &self.snap_dir)?;
+        let Some(newest) = names.iter().rfind(|name| name.ends_with(".snap")) else { return Ok(false) };
+        let (named, listed) = (self.named_by(&self.snap_dir.join(newest)).await?, self.listed().await?);
+        let is_lost =
+            |number: &u64| !listed.contains(number) || corrupt.contains(&self.dir.path(*number, Kind::Run));
+        Ok(named.unwrap_or_default().runs.iter().any(is_lost))
+    }
+
+    /// The index runs of a view that lack their last section.
+    pub(crate) async fn truncated_runs(&self, values: &Values) -> Vec<PathBuf> {
+        let mut truncated = Vec::new();
+        for number in Vec::from_iter(values.run_numbers()) {
+            let path = self.dir.path(number, Kind::Run);
+            let read_end = async {
+                let file = self.device.open(&path).await?;
+                file.read_at(file.length().await?.saturating_sub(RUN_END_BYTES as u64), RUN_END_BYTES).await
+            };
+            if read_end.await.is_ok_and(|end| !is_run_end(&end, number)) {
+                truncated.push(path);
+            }
+        }
+        truncated
+    }
+
+    /// Whether an index run of a view has no parity file, or the weaker one of an earlier release.
+    pub(crate) async fn lacks_parity(&self, values: &Values) -> bool {
+        let headers =
+            values.run_numbers().map(|number| (self.dir.parity_path(number), 0, parity::HEADER.len()));
+        let headers = Vec::from_iter(headers);
+        self.disk
+            .read_ranges(headers)
+            .await
+            .iter()
+            .any(|header| !header.as_ref().is_ok_and(|header| *header == parity::HEADER))
+    }
+
+    async fn listed(&self) -> Result<BTreeSet<u64>, DiskError> {
+        let names = self.disk.list(&self.dir.0).await.context("list", &self.dir.0)?;
+        Ok(names.iter().filter_map(|name| Some(Kind::parse(name)?.0)).collect())
     }
 
     /// The index runs of a view.

@@ -56,7 +56,7 @@ impl Appender {
             file,
             length: 0,
             pending: VecDeque::new(),
-            pending_bytes_max: store.limits.buffer_bytes / 2,
+            pending_bytes_max: store.limits().buffer_bytes / 2,
         })
     }
 
@@ -135,7 +135,8 @@ impl ValueWriter {
             return Ok(());
         }
         // Twice the limit, because a buffer exceeds it by its last entry.
-        if self.current.as_ref().is_some_and(|(file, _)| file.length >= 2 * self.store.limits.buffer_bytes) {
+        if self.current.as_ref().is_some_and(|(file, _)| file.length >= 2 * self.store.limits().buffer_bytes)
+        {
             self.finish_file().await?;
         }
         let (file, layout) = match &mut self.current {

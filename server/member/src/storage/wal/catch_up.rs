@@ -11,6 +11,7 @@ use detcd_engine::wal::{Chain, read_records};
 use futures_util::stream::{self, Stream};
 use std::collections::VecDeque;
 use std::io;
+use std::ops::RangeInclusive;
 use std::path::PathBuf;
 use std::sync::{Arc, Mutex, MutexGuard};
 
@@ -101,6 +102,35 @@ impl WalReader {
     /// The entries up to this index are gone.
     pub(crate) fn removed_index(&self) -> u64 {
         self.spans.lock().removed_index
+    }
+
+    /// The same reader, on another view of the disk.
+    pub(crate) fn on(self, disk: Arc<dyn Disk>) -> WalReader {
+        WalReader { disk, ..self }
+    }
+
+    /// The size of the durable records.
+    pub(crate) fn size_bytes(&self) -> u64 {
+        self.spans.lock().spans.iter().map(|span| span.end.end_offset() - span.start.end_offset()).sum()
+    }
+
+    /// The numbers of the segments that should exist.
+    pub(crate) fn segments(&self) -> RangeInclusive<u64> {
+        let spans = &self.spans.lock().spans;
+        let number = |span: Option<&Span>| span.expect("a segment has begun").segment;
+        number(spans.front())..=number(spans.back())
+    }
+
+    /// The segments that should have existed both before and after a listing, but are not in it. If the newest is among them,
+    /// the next append begins a new one.
+    pub(crate) fn missing(&self, before: RangeInclusive<u64>, listed: &[u64]) -> Vec<PathBuf> {
+        let now = self.segments();
+        let missing: Vec<u64> =
+            before.filter(|number| now.contains(number) && !listed.contains(number)).collect();
+        if missing.contains(now.end()) {
+            self.spans.lock().corrupt_segment = Some(*now.end());
+        }
+        missing.into_iter().map(|number| segment_path(&self.dir, number)).collect()
     }
 
     /// Leaves the read incomplete if its entries have been removed.

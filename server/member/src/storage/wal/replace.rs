@@ -37,30 +37,32 @@ async fn list_after(disk: &dyn Disk, config: &WalConfig, covered: u64) -> Result
     Ok(numbers.split_off(first))
 }
 
-/// Reads the log after the index `covered` up to the first problem, and returns that too. Changes no file.
+/// Reads the log after the index `covered` up to the first problem, and returns that too, and whether the log ends in a torn record.
+/// Changes no file.
 pub(crate) async fn read_intact(
     disk: &dyn Disk,
     config: &WalConfig,
     covered: u64,
-) -> Result<(LogReplay, Option<OpenError>), DiskError> {
+) -> Result<(LogReplay, Option<OpenError>, bool), DiskError> {
     let numbers = list_after(disk, config, covered).await?;
     let (mut added, mut previous) = (Added::new(LogReplay::after(covered)), None);
     let WalConfig { cluster, member, incarnation, .. } = *config;
-    let mut end = (0, 0);
+    let (mut end, mut is_torn) = ((0, 0), false);
     for (number, found) in (numbers.first().copied().unwrap_or(0)..).zip(&numbers) {
         let path = segment_path(&config.dir, number);
         if *found != number {
-            return Ok((added.replay, Some(OpenError::Missing { path })));
+            return Ok((added.replay, Some(OpenError::Missing { path }), false));
         }
         let expected = ExpectedSegment { cluster, member, incarnation, number, previous };
         match read(disk, &path, expected, Some(found) == numbers.last(), &mut added).await {
             Ok((contents, _)) => {
+                is_torn = contents.torn.is_some();
                 (previous, end) = (Some(contents.chain.checksum()), (number, contents.end_offset))
             }
-            Err(problem) => return Ok((added.replay, Some(problem))),
+            Err(problem) => return Ok((added.replay, Some(problem), false)),
         }
     }
-    Ok((added.replay, lost_end(disk, config, end).await?))
+    Ok((added.replay, lost_end(disk, config, end).await?, is_torn))
 }
 
 /// The error if the markers show that the log went beyond this segment and offset.

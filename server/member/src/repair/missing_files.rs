@@ -1,0 +1,153 @@
+//! Notices files that were removed under a running member, and has them written again from memory.
+//!
+//! A running member never reads its manifests, its index runs or most of its WAL, so only the next start would miss them.
+//! Listing their directories is cheap, so this does not wait for a scrub. A stop also looks for files that were truncated or replaced.
+
+use crate::disk::DiskError;
+use crate::handle::MemberHandle;
+use crate::storage::at_rest::FilesAtRest;
+use detcd_engine::interface::StorageEvent;
+use detcd_engine::storage::Values;
+use detcd_engine::time::Time;
+use std::convert::Infallible;
+use std::path::PathBuf;
+
+/// A start needs one of two snapshots and the log from there on. With two new ones, it needs nothing older.
+pub(super) const SNAPSHOTS_KEPT: u8 = 2;
+const CHECK_INTERVAL_MS: u64 = 2000;
+/// Between two requests to replace the same files.
+const RETRY_MS: u64 = 30_000;
+/// How long a stop waits for new files, and how often it checks.
+const STOP_WAIT_MS: u64 = 12_000;
+const STOP_CHECK_INTERVAL_MS: u64 = 100;
+/// How long one of those checks may take while no file is known to be missing.
+const STOP_CHECK_MS: u64 = 1000;
+/// How long a stop reads files. The end of the WAL comes early, and a large WAL is not read in full.
+const STOP_READ_MS: u64 = 500;
+
+/// Watches one member's directory.
+#[derive(Debug)]
+pub struct MissingFiles {
+    member: MemberHandle,
+    files: FilesAtRest,
+    /// The files whose replacement was last requested, and when.
+    requested: (Vec<PathBuf>, Time),
+    /// What a stop has found, among the index runs and among the other files. They count as missing until they are replaced.
+    corrupt_runs: Vec<PathBuf>,
+    corrupt_others: Vec<PathBuf>,
+}
+
+impl MissingFiles {
+    /// Nothing happens before `run` or `before_stop`.
+    pub fn new(member: MemberHandle, files: FilesAtRest) -> MissingFiles {
+        MissingFiles {
+            member,
+            files,
+            requested: Default::default(),
+            corrupt_runs: Vec::new(),
+            corrupt_others: Vec::new(),
+        }
+    }
+
+    /// Checks until it is dropped.
+    pub async fn run(&mut self) -> Infallible {
+        self.pause(CHECK_INTERVAL_MS).await;
+        if let Some(values) = self.values().await
+            && self.member.store.lacks_parity(&values).await
+        {
+            tracing::info!("an index run has no current parity file; writing a new index");
+            self.member.report(StorageEvent::IndexCorrupt);
+        }
+        loop {
+            // The member's own writes decide whether it can go on with its disk, and the scrub reports the error.
+            _ = self.check().await;
+            self.pause(CHECK_INTERVAL_MS).await;
+        }
+    }
+
+    /// Returns once a start would find all its files, or after a timeout. Memory may have their only copy.
+    pub async fn before_stop(&mut self) {
+        let deadline = self.member.clock.now().plus_ms(STOP_WAIT_MS);
+        let read_timeout = self.member.clock.sleep_until(self.member.clock.now().plus_ms(STOP_READ_MS));
+        tokio::select! {
+            biased;
+            () = self.find_corrupt() => {}
+            () = read_timeout => {}
+        }
+        loop {
+            let (check_timeout, is_whole) =
+                (self.member.clock.sleep_until(self.member.clock.now().plus_ms(STOP_CHECK_MS)), async {
+                    Ok::<_, DiskError>(
+                        self.check().await? && !self.member.store.names_lost_run(&self.corrupt_runs).await?,
+                    )
+                });
+            // A disk that hangs must not delay the transfer of leadership.
+            tokio::select! {
+                biased;
+                is_whole = is_whole => if is_whole.unwrap_or(true) { return },
+                () = check_timeout => if self.requested.0.is_empty() { return },
+            }
+            if self.member.clock.now() >= deadline {
+                return tracing::error!(
+                    "stopping before the missing data files were replaced; the next start may need a peer or a backup"
+                );
+            }
+            self.pause(STOP_CHECK_INTERVAL_MS).await;
+        }
+    }
+
+    async fn find_corrupt(&mut self) {
+        if let Some(values) = self.values().await {
+            self.corrupt_runs = self.member.store.truncated_runs(&values).await;
+        }
+        let corrupt = &mut self.corrupt_others;
+        _ = self.files.find_damaged(&mut |file| corrupt.push(file.path)).await;
+    }
+
+    /// `None` once the member has stopped.
+    async fn values(&self) -> Option<Values> {
+        Some(self.member.state().await.ok()?.store().values().clone())
+    }
+
+    async fn pause(&self, duration_ms: u64) {
+        self.member.clock.sleep_until(self.member.clock.now().plus_ms(duration_ms)).await;
+    }
+
+    /// Returns whether nothing is missing that memory can replace.
+    async fn check(&mut self) -> Result<bool, DiskError> {
+        let Some(values) = self.values().await else { return Ok(true) };
+        let mut runs = self.member.store.missing_runs(&values).await?;
+        runs.extend(
+            self.member.store.run_paths(&values).into_iter().filter(|run| self.corrupt_runs.contains(run)),
+        );
+        drop(values);
+        if self.files.replace_missing_meta().await? {
+            tracing::error!(file = "member/meta", "a data file is missing; wrote it from memory");
+            self.member.metrics().tasks.found_damaged(1);
+        }
+        let mut others = self.files.missing().await?;
+        for path in &self.corrupt_others {
+            if self.files.disk.open(path).await.is_ok() {
+                others.push(path.clone());
+            }
+        }
+        let (all, now) = ([&runs[..], &others].concat(), self.member.clock.now());
+        let (requested, at) = &self.requested;
+        if all.iter().any(|path| !requested.contains(path)) || !all.is_empty() && now >= at.plus_ms(RETRY_MS)
+        {
+            for file in &all {
+                tracing::error!(file = %file.display(), "a data file is missing or corrupt; writing a new snapshot from memory");
+            }
+            self.member.metrics().tasks.found_damaged(all.len());
+            if !runs.is_empty() {
+                self.member.report(StorageEvent::IndexCorrupt);
+            }
+            if !others.is_empty() {
+                self.member.report(StorageEvent::WalCorrupt);
+                self.member.renew_files(SNAPSHOTS_KEPT);
+            }
+            self.requested = (all.clone(), now);
+        }
+        Ok(all.is_empty())
+    }
+}
