@@ -83,6 +83,7 @@ impl Archive {
         match error {
             StorageError::AlreadyExists => self.conflict(),
             StorageError::Full(_) => Error::Full(text),
+            StorageError::Unsupported(_) => Error::Unsupported(text),
             _ => Error::Transient(text),
         }
     }

@@ -11,6 +11,9 @@ pub enum Error {
     /// The storage has no room.
     #[error("{0}")]
     Full(String),
+    /// The storage does not take a write of this kind or size.
+    #[error("{0}")]
+    Unsupported(String),
     /// Another archiver writes to the archive.
     #[error("{0}")]
     Conflict(String),

@@ -13,6 +13,8 @@ const VERSION: u32 = 2;
 pub(crate) const CHECKSUM_BYTES: usize = 32;
 /// The limit of a protobuf message.
 const MESSAGE_BYTES_MAX: u64 = 2 << 30;
+/// No store reaches such a revision, and the sum or difference of two cannot overflow.
+const NUMBER_MAX: u64 = (1 << 62) - 1;
 
 pub(crate) type Checksum = [u8; CHECKSUM_BYTES];
 
@@ -83,6 +85,22 @@ pub(crate) struct Segment {
     /// the chain collides with it.
     #[prost(bool, tag = "16")]
     pub(crate) is_closing: bool,
+    /// Of the chain's newest cut. Added by format 2.1; a reader of format 2 skips it.
+    #[prost(message, optional, tag = "17")]
+    pub(crate) anchor: Option<Anchor>,
+}
+
+/// The hashes of a revision, salted with each member's fingerprint so that they cannot confirm a guessed value.
+#[derive(Clone, Message)]
+pub(crate) struct Anchor {
+    #[prost(int64, tag = "1")]
+    pub(crate) revision: i64,
+    #[prost(int64, tag = "2")]
+    pub(crate) compacted_revision: i64,
+    #[prost(fixed64, repeated, tag = "3")]
+    pub(crate) store_hashes: Vec<u64>,
+    #[prost(fixed64, repeated, tag = "4")]
+    pub(crate) live_hashes: Vec<u64>,
 }
 
 impl Segment {
@@ -235,9 +253,23 @@ pub(crate) trait Stored: Message + Default {
     fn position(&self) -> Position;
     /// Fills in the fields that format 1 lacks.
     fn upgrade(&mut self);
+    /// The revisions, times and counts that are computed with.
+    fn numbers(&self) -> Vec<i64>;
 }
 
 impl Stored for Segment {
+    fn numbers(&self) -> Vec<i64> {
+        let of_cut =
+            self.cut.iter().flat_map(|cut| [cut.unchanged_until_ms, cut.interval_ms, cut.compacted_revision]);
+        let repeats =
+            self.repeats.iter().flat_map(|repeat| [repeat.from_ms, repeat.until_ms, repeat.reached_ms]);
+        [self.after_revision, self.time_ms, self.elapsed_ms]
+            .into_iter()
+            .chain(of_cut)
+            .chain(repeats)
+            .collect()
+    }
+
     fn position(&self) -> Position {
         self.position
     }
@@ -248,6 +280,12 @@ impl Stored for Segment {
 }
 
 impl Stored for Manifest {
+    fn numbers(&self) -> Vec<i64> {
+        let [ready, size] =
+            [self.ready_number, self.snapshot_bytes].map(|count| count.try_into().unwrap_or(i64::MAX));
+        vec![self.revision, self.time_ms, self.elapsed_ms, ready, size]
+    }
+
     fn position(&self) -> Position {
         self.position
     }
@@ -301,6 +339,9 @@ pub(crate) fn decode<M: Stored>(bytes: &[u8]) -> Result<(M, Checksum), DecodeErr
     let mut message: M = inflate(compressed).map_err(DecodeError::Corrupt)?;
     if version == 1 {
         message.upgrade();
+    }
+    if message.numbers().iter().any(|number| number.unsigned_abs() > NUMBER_MAX) {
+        return Err(corrupt("a revision, time or size is out of range"));
     }
     Ok((message, *sum))
 }

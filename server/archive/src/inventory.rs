@@ -22,6 +22,11 @@ impl Inventory {
         })
     }
 
+    /// Without the manifests, which are small.
+    pub(crate) fn size_bytes(&self) -> u64 {
+        self.snapshots.values().chain(self.segments.values()).map(|object| object.size_bytes).sum()
+    }
+
     pub(crate) fn has_snapshot(&self, manifest: &Manifest) -> bool {
         self.snapshots
             .get(&manifest.position)

@@ -11,6 +11,7 @@
 //! `Reporter`, so the simulator runs the same code as `detcd backup`.
 #![doc(hidden)]
 
+mod anchor;
 mod archive;
 mod archiver;
 mod audit;
@@ -25,6 +26,7 @@ mod plan;
 mod rebuild;
 mod resume;
 mod retention;
+mod shortage;
 mod snapshot;
 mod source;
 mod storage;
@@ -40,6 +42,7 @@ pub use format::{Change, Entry, Revision};
 pub use host::{Clock, Reporter};
 pub use plan::Target;
 pub use rebuild::{Rebuilt, Scratch, rebuild};
+pub use resume::lists_member;
 pub use retention::RetentionFlags;
 pub use source::{Connection, Feed, Sample, Snapshot, Source};
 pub use storage::{Object, Storage, StorageError, Upload};

@@ -1,5 +1,6 @@
 //! Appends segments to a chain.
 
+use crate::anchor::{self, salted};
 use crate::archive::{Archive, Kind};
 use crate::encryption::Recipients;
 use crate::error::Error;
@@ -9,6 +10,8 @@ use crate::timekeeper::SKEW_MAX_MS;
 use flate2::Compression;
 use prost::Message;
 use std::mem::take;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 
 /// An idle cluster gets a cut this often, which extends the range of times that can be restored.
 const IDLE_CUT_MS: i64 = 10_000;
@@ -33,6 +36,8 @@ pub(crate) struct WriterSettings {
     pub(crate) interval_ms: i64,
     /// Before compression. A segment holds whole revisions, so it can be larger.
     pub(crate) segment_bytes: usize,
+    /// Gets the size of each segment before it is written.
+    pub(crate) attempted_bytes: Arc<AtomicU64>,
 }
 
 pub(crate) struct LogWriter {
@@ -52,11 +57,6 @@ pub(crate) struct LogWriter {
 
 pub(crate) fn revision_checksum(revision: &Revision) -> Vec<u8> {
     format::checksum(&revision.encode_to_vec()).into()
-}
-
-fn salted(fingerprint: u64, bytes: &[u8]) -> [u8; 8] {
-    let sum = format::checksum(&[&fingerprint.to_le_bytes(), bytes].concat());
-    *sum.first_chunk().expect("SHA-256 has 32 bytes")
 }
 
 /// Whether a stored segment lists one of these members.
@@ -87,6 +87,7 @@ pub(crate) fn successor(segment: &Segment, checksum: &Checksum) -> Segment {
         elapsed_ms: segment.elapsed_ms,
         retention: segment.retention,
         repeats: segment.repeats.clone(),
+        anchor: segment.anchor.clone(),
         ..Segment::default()
     }
 }
@@ -139,6 +140,7 @@ impl LogWriter {
         if is_unchanged && self.segment.elapsed_ms - self.last_cut_elapsed_ms < IDLE_CUT_MS {
             return Ok(());
         }
+        self.segment.anchor = anchor::of(&state);
         let Sample { compacted_revision, store_hash, entries, fingerprints, .. } = state;
         let (interval_ms, is_undated) = (self.settings.interval_ms, between_ms.is_none());
         self.segment.cut = Some(Cut {
@@ -189,6 +191,7 @@ impl LogWriter {
             }
             None => format::encode(&segment, Compression::fast()),
         };
+        self.settings.attempted_bytes.store(bytes.len() as u64, Ordering::Relaxed);
         let written = self.archive.write(Kind::Segment, segment.position, bytes).await;
         if let Err(Error::Conflict(_)) = written
             && let Ok((stored, _)) = self.archive.segment(segment.position).await

@@ -1,5 +1,6 @@
 //! Finds where an archive ends, and checks that a cluster continues it. Nothing is written or deleted before that.
 
+use crate::anchor;
 use crate::archive::{Archive, Kind, Manifests};
 use crate::error::{Error, split_damage};
 use crate::format::{Checksum, Identity, Manifest, Position, Revision, Segment};
@@ -90,6 +91,14 @@ impl Tail {
     }
 }
 
+/// Whether the end of an archive lists the data directory with this fingerprint.
+pub async fn lists_member(archive: &Archive, fingerprint: u64) -> Result<bool, Error> {
+    let tail = Tail::read(archive).await?;
+    Ok(tail
+        .segment()
+        .is_some_and(|last| last.fingerprints.is_empty() || lists_a_member(last, &[fingerprint])))
+}
+
 /// The cluster's revisions after the end of the log.
 pub(crate) struct Changes {
     pub(crate) feed: Box<dyn Feed>,
@@ -160,15 +169,25 @@ pub(crate) async fn resume(
     (writer_id, head): (u64, Option<Position>),
 ) -> Result<Resumed, Error> {
     let identity = tail.identity(archive, sample, writer_id)?;
+    let anchor = tail.segment().map_or(Ok(None), |last| anchor::check(last, sample)).map_err(|revision| {
+        Error::Fatal(format!(
+            "archive {} and the cluster differ at or before revision {revision}; {USE_ANOTHER}",
+            archive.location
+        ))
+    })?;
     let after_last = tail.last.as_ref().map(|(last, checksum)| successor(last, checksum));
     let mut gap = tail.damage.clone();
     if head > after_last.as_ref().map(|next| next.position) {
         gap.get_or_insert(format!("the newest segments of archive {} have disappeared", archive.location));
     }
+    if tail.segment().is_some_and(|last| anchor::is_compacted_further(last, sample)) {
+        gap.get_or_insert("the cluster has gone back to before a compaction".to_owned());
+    }
     let next = Segment {
         identity,
         writer_id,
         fingerprints: sample.fingerprints.clone(),
+        anchor,
         ..after_last.unwrap_or_default()
     };
     let compacted = sample.compacted_revision;
@@ -206,7 +225,8 @@ pub(crate) async fn resume(
         Changes::after(archive, connection, after_revision, reads_last).await?;
     let position =
         Position { chain: tail.newest_chain.max(head.map(|head| head.chain)).unwrap_or(0) + 1, number: 1 };
-    let mut segment = Segment { position, previous: Vec::new(), after_revision, revision_checksum, ..next };
+    let (previous, anchor) = (Vec::new(), anchor::of(sample));
+    let mut segment = Segment { position, previous, after_revision, revision_checksum, anchor, ..next };
     for manifest in tail.manifests.values().flatten() {
         segment.time_ms = segment.time_ms.max(manifest.time_ms);
         segment.elapsed_ms = segment.elapsed_ms.max(manifest.elapsed_ms);

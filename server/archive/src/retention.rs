@@ -166,20 +166,25 @@ pub(crate) enum Room {
     Garbage,
     /// The archive now begins with this snapshot.
     Evicted(Box<Manifest>),
+    /// There was no garbage, and nothing else may be deleted.
+    Enough,
     /// Only one intact snapshot is left.
     Exhausted,
 }
 
-/// Frees some space, regardless of the retention. It never deletes the last intact snapshot or its log. `is_abandoned` says
+/// Frees some space; with `may_evict`, regardless of the retention. It never deletes the last intact snapshot or its log. `is_abandoned` says
 /// whether an upload is no longer waiting for its manifest.
 pub(crate) async fn make_room(
     archive: &Archive,
     inventory: &Inventory,
     is_abandoned: impl Fn(Position) -> bool,
+    may_evict: bool,
 ) -> Result<Room, Error> {
     let oldest = inventory.manifests.keys().next().copied().unwrap_or_default();
     if delete(archive, inventory, oldest, &is_abandoned).await? > 0 {
         return Ok(Room::Garbage);
+    } else if !may_evict {
+        return Ok(Room::Enough);
     }
     for manifest in inventory.usable().into_iter().filter(|manifest| manifest.position > oldest) {
         if is_intact(archive, manifest).await? {

@@ -95,14 +95,16 @@ impl Parts<'_> {
     }
 }
 
-/// Returns a manifest that describes only the file.
+/// Returns a manifest that describes only the file. `announced_bytes` gets its approximate size, also if the upload fails.
 pub(crate) async fn upload(
     archive: &Archive,
     connection: &dyn Connection,
     position: Position,
     (recipients, part_bytes): (Option<&Recipients>, u64),
+    announced_bytes: &mut u64,
 ) -> Result<Manifest, Error> {
     let Snapshot { size_bytes, chunks } = in_time(&*archive.clock, connection.snapshot()).await?;
+    *announced_bytes = size_bytes;
     let path = Kind::Snapshot.path(position);
     let upload = archive.with_retries(|| archive.storage.upload(&path)).await;
     let upload = upload.map_err(|error| archive.write_failed(Kind::Snapshot, position, error))?;

@@ -24,6 +24,10 @@ pub struct Sample {
     pub entries: Vec<Entry>,
     /// The member's wall clock. Release bfecb36e does not report it.
     pub time_ms: Option<i64>,
+    /// The store hash that a compaction at `revision` would leave. Release c29e6e2c reports neither this nor the next field.
+    pub live_hash: Option<Bytes>,
+    /// The store hash and the live hash of the past revision that was asked for, unless that is compacted.
+    pub past_hashes: Option<(Bytes, Bytes)>,
 }
 
 /// A snapshot file on its way from a member.
@@ -44,8 +48,8 @@ pub trait Source: Send + Sync {
 /// A connection to one member.
 #[async_trait]
 pub trait Connection: Send + Sync {
-    /// Unless `is_full`, the entries are the changes since the connection's previous sample.
-    async fn sample(&self, is_full: bool) -> Result<Sample, Error>;
+    /// Unless `is_full`, the entries are the changes since the connection's previous sample. `past_revision` may be 0.
+    async fn sample(&self, is_full: bool, past_revision: i64) -> Result<Sample, Error>;
     /// Watches all keys from the revision after this one.
     fn feed(&self, after_revision: i64) -> Box<dyn Feed>;
     /// A snapshot that includes every revision that was committed before the call.

@@ -22,6 +22,9 @@ pub enum StorageError {
     /// The credentials or file permissions do not allow it.
     #[error("{0}")]
     Denied(String),
+    /// The service does not support the request, or not at this size.
+    #[error("{0}")]
+    Unsupported(String),
     /// Any other failure.
     #[error("{0}")]
     Other(String),

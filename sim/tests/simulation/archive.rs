@@ -224,6 +224,38 @@ fn a_full_storage_loses_its_oldest_backups_and_not_the_newest() {
 }
 
 #[test]
+fn a_storage_that_stays_full_loses_only_what_its_writes_need() {
+    let (_, output) = simulate(0, Some(&[]), |world| async move {
+        world.kill_archivers(3_600_000);
+        let week = RetentionFlags { period_ms: Some(604_800_000), snapshots: None, may_shorten: false };
+        let archiver = world.archiver(&world.cluster, week, SNAPSHOT_INTERVAL_MS);
+        let snapshots =
+            || world.storage.state().objects.keys().filter(|path| path.ends_with(".manifest")).count();
+        let observe = async {
+            sleep_ms(12 * SNAPSHOT_INTERVAL_MS).await;
+            let before = snapshots();
+            // As with a quota whose usage is recounted late.
+            world.storage.state().capacity_bytes = Some(0);
+            sleep_ms(60_000).await;
+            assert!(
+                before >= 10 && (before - 3..before).contains(&snapshots()),
+                "{before} fell to {}",
+                snapshots()
+            );
+            world.storage.state().capacity_bytes = None;
+            sleep_ms(30_000).await;
+            assert!(archiver.status().restorable.is_some_and(|(_, at_ms)| now_ms() - at_ms < 5000));
+        };
+        tokio::select! {
+            biased;
+            ended = archiver.run() => panic!("{ended:?}"),
+            () = observe => {}
+        }
+    });
+    assert!(output.iter().any(|line| line.contains("nothing more is deleted early")), "{output:?}");
+}
+
+#[test]
 fn an_outage_in_which_only_auth_changed_has_no_times() {
     simulate(0, Some(&[]), |world| async move {
         world.phase.quiet();
@@ -287,7 +319,7 @@ fn another_cluster_neither_writes_nor_deletes() {
                 (Cluster::restored(restoration, &recreated, &trace), 1, "not to cluster"),
                 (Cluster::new(&recreated, &trace), revision, "restored or recreated"),
                 (Cluster::new(swarm, &trace), 0, "has gone back"),
-                (Cluster::new(swarm, &trace), revision, "differ at revision"),
+                (Cluster::new(swarm, &trace), revision, "differ at or before revision"),
             ] {
                 let cluster = start_cluster(cluster);
                 for _ in 0..puts {

@@ -1,6 +1,7 @@
 //! The loop that writes segments and manifests, and decides when a snapshot is due.
 
 use super::{Archiver, Head, NextSnapshot};
+use crate::anchor;
 use crate::archive::Kind;
 use crate::audit::Needed;
 use crate::encryption::Recipients;
@@ -10,13 +11,16 @@ use crate::host::in_time;
 use crate::log_writer::{LogWriter, TimedSample, WriterSettings};
 use crate::plan::TOLERANCE_MS;
 use crate::resume::{Changes, Resumed, Tail, resume};
+use crate::shortage::Shortage;
 use crate::source::Connection;
 use crate::time;
 use crate::timekeeper::{Dating, Reading, Timekeeper};
 use flate2::Compression;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
 const RETRY_DELAY_MS: i64 = 1000;
+const SEGMENT_BYTES_MIN: usize = 256 * 1024;
 const PROGRESS_REVISIONS_MIN: i64 = 10_000;
 /// A snapshot is taken early once the log after the last one exceeds both this and that snapshot. That bounds the time and
 /// memory of a restore.
@@ -44,6 +48,8 @@ struct Session {
     disputed_since_ms: Option<i64>,
     dispute_max_ms: i64,
     has_announced_retention: bool,
+    /// Falls when the storage does not take a segment.
+    segment_bytes: usize,
 }
 
 impl Archiver {
@@ -58,6 +64,7 @@ impl Archiver {
             disputed_since_ms: None,
             dispute_max_ms: DISPUTE_MAX_MS,
             has_announced_retention: false,
+            segment_bytes: self.settings.segment_bytes,
         };
         loop {
             (session.has_archived, session.disputed_since_ms) = (false, None);
@@ -74,6 +81,18 @@ impl Archiver {
                     }
                     // The other archiver may have deleted the upload.
                     self.shared().next_snapshot = NextSnapshot::None;
+                }
+                Error::Unsupported(text)
+                    if session.segment_bytes <= SEGMENT_BYTES_MIN && !session.has_archived =>
+                {
+                    let size_bytes = self.attempted_segment_bytes.load(Ordering::Relaxed);
+                    return Err(Error::Fatal(format!(
+                        "the storage does not take a segment of {size_bytes} bytes: {text}; a revision cannot be split, so \
+                         allow larger requests in the service and in any proxy"
+                    )));
+                }
+                Error::Unsupported(_) => {
+                    session.segment_bytes = (session.segment_bytes / 4).max(SEGMENT_BYTES_MIN);
                 }
                 _ => {}
             }
@@ -104,8 +123,8 @@ impl Archiver {
         }
         // A full sample can complete the snapshot that was uploaded before it.
         let (mut uploaded, mut is_last) = (self.uploaded(), self.shared().is_stopping);
-        let archive_ms = tail.segment().map_or(0, |last| last.time_ms);
-        let (mut sample, mut asked_at_ms) = self.sample(session, &*connection, true, archive_ms).await?;
+        let end = tail.segment().map_or((0, 0), |last| (last.time_ms, anchor::revision(last)));
+        let (mut sample, mut asked_at_ms) = self.sample(session, &*connection, true, end).await?;
         let (mut log, mut changes) = self.resume(session, &*connection, &sample, &tail).await?;
         loop {
             let next_at_ms = asked_at_ms + self.settings.interval_ms;
@@ -129,7 +148,8 @@ impl Archiver {
             self.read_changes_until(next_at_ms, &mut log, &mut changes).await?;
             (uploaded, is_last) = (self.uploaded(), self.shared().is_stopping);
             let is_full = uploaded.is_some() || is_last;
-            (sample, asked_at_ms) = self.sample(session, &*connection, is_full, log.segment.time_ms).await?;
+            (sample, asked_at_ms) =
+                self.sample(session, &*connection, is_full, (log.segment.time_ms, 0)).await?;
         }
     }
 
@@ -146,10 +166,10 @@ impl Archiver {
         session: &mut Session,
         connection: &dyn Connection,
         is_full: bool,
-        archive_ms: i64,
+        (archive_ms, past_revision): (i64, i64),
     ) -> Result<(TimedSample, i64), Error> {
         let (clock, asked_at_ms) = (&*self.archive.clock, self.now_ms());
-        let state = in_time(clock, connection.sample(is_full)).await?;
+        let state = in_time(clock, connection.sample(is_full, past_revision)).await?;
         if state.fingerprints.is_empty() {
             return Err(Error::Transient("the cluster is still starting".to_owned()));
         }
@@ -213,7 +233,9 @@ impl Archiver {
         self.wake_audit.notify_one();
         self.wake_maintenance.notify_one();
         let (recipients, interval_ms) = (settings.recipients.clone(), settings.interval_ms);
-        let settings = WriterSettings { recipients, interval_ms, segment_bytes: settings.segment_bytes };
+        let (segment_bytes, attempted_bytes) =
+            (session.segment_bytes, Arc::clone(&self.attempted_segment_bytes));
+        let settings = WriterSettings { recipients, interval_ms, segment_bytes, attempted_bytes };
         if let Some(closing) = closing {
             LogWriter::new(archive.clone(), settings.clone(), closing).write().await?;
         }
@@ -311,6 +333,7 @@ impl Archiver {
         if shared.has_rival {
             return Err(self.archive.conflict());
         }
+        shared.log_shortage = Shortage::default();
         shared.head =
             Some(Head { position: next.position, elapsed_ms: next.elapsed_ms, retention: next.retention });
         if !shared.is_audit_failing && !shared.is_read_back_failing {

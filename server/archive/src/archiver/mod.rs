@@ -13,9 +13,11 @@ use crate::encryption::Recipients;
 use crate::error::Error;
 use crate::format::{Manifest, Position, Retention};
 use crate::retention::RetentionFlags;
+use crate::shortage::Shortage;
 use crate::source::{Connection, Source};
 use crate::timekeeper::SKEW_MAX_MS;
 use std::collections::btree_map::{BTreeMap, Entry};
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard};
 use tokio::sync::Notify;
 
@@ -116,6 +118,8 @@ struct Shared {
     wants_read_back: bool,
     wants_trim: bool,
     wants_room: bool,
+    log_shortage: Shortage,
+    snapshot_shortage: Shortage,
     /// An audit found objects that another archiver wrote after `head`.
     has_rival: bool,
     is_stopping: bool,
@@ -129,6 +133,7 @@ pub struct Archiver {
     source: Arc<dyn Source>,
     settings: Settings,
     shared: Mutex<Shared>,
+    attempted_segment_bytes: Arc<AtomicU64>,
     wake_log: Notify,
     wake_snapshots: Notify,
     wake_audit: Notify,
@@ -143,6 +148,7 @@ impl Archiver {
             source,
             settings,
             shared: Mutex::default(),
+            attempted_segment_bytes: Arc::default(),
             wake_log: Notify::new(),
             wake_snapshots: Notify::new(),
             wake_audit: Notify::new(),
@@ -157,7 +163,7 @@ impl Archiver {
         tokio::select! {
             biased;
             ended = Box::pin(self.write_log()) => ended,
-            never = Box::pin(self.upload_snapshots()) => match never {},
+            error = Box::pin(self.upload_snapshots()) => Err(error),
             never = Box::pin(self.audit()) => match never {},
             never = Box::pin(self.maintain()) => match never {},
         }
@@ -203,7 +209,9 @@ impl Archiver {
     fn report_retry(&self, error: &Error) {
         self.report(&format!("{error}; retrying"));
         if let Error::Full(_) = error {
-            self.shared().wants_room = true;
+            let mut shared = self.shared();
+            shared.log_shortage.rejected(self.attempted_segment_bytes.load(Ordering::Relaxed));
+            shared.wants_room = true;
             self.wake_maintenance.notify_one();
         }
     }

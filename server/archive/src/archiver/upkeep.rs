@@ -1,12 +1,13 @@
 //! The archiver's background loops: snapshot uploads, audits and retention.
 
-use super::{Archiver, Head, NextSnapshot, SNAPSHOT_RETRY_DELAY_MS};
+use super::{Archiver, Head, NextSnapshot, SNAPSHOT_RETRY_DELAY_MS, Shared};
 use crate::archive::Kind;
 use crate::audit::Auditor;
 use crate::error::{Error, split_damage};
 use crate::format::{Manifest, Position};
 use crate::inventory::Inventory;
 use crate::retention::{self, Room};
+use crate::shortage::Shortage;
 use crate::{snapshot, survey, time};
 use std::convert::Infallible;
 use std::mem::take;
@@ -17,9 +18,13 @@ const INTERVALS_PER_AUDIT: i64 = 10;
 const AUDIT_INTERVALS_MS: RangeInclusive<i64> = 1000..=30_000;
 /// Free space is cheap to ask for, and can run out quickly.
 const SPACE_INTERVAL_MS: i64 = 1000;
+/// The smallest that S3 allows.
+const PART_BYTES_MIN: u64 = 5 << 20;
 
 impl Archiver {
-    pub(super) async fn upload_snapshots(&self) -> Infallible {
+    /// Returns only if the archive has no snapshot, and the storage does not take one.
+    pub(super) async fn upload_snapshots(&self) -> Error {
+        let mut part_bytes = self.settings.part_bytes;
         loop {
             self.wake_snapshots.notified().await;
             let (connection, position) = {
@@ -29,12 +34,27 @@ impl Archiver {
                     _ => continue,
                 }
             };
-            let format = (self.settings.recipients.as_ref(), self.settings.part_bytes);
+            let format = (self.settings.recipients.as_ref(), part_bytes);
+            let mut size_bytes = 0;
             let uploaded = match self.look_for_rival(position).await {
-                Ok(()) => snapshot::upload(&self.archive, &*connection, position, format).await,
+                Ok(()) => {
+                    snapshot::upload(&self.archive, &*connection, position, format, &mut size_bytes).await
+                }
                 Err(error) => Err(error),
             };
+            let is_unsupported = matches!(uploaded, Err(Error::Unsupported(_)));
+            let adapts = is_unsupported && part_bytes > PART_BYTES_MIN;
+            if adapts {
+                part_bytes = PART_BYTES_MIN;
+            }
             if let Err(error) = &uploaded {
+                if is_unsupported && !adapts && self.shared().base.is_none() {
+                    return Error::Fatal(format!(
+                        "the storage does not take a snapshot of {size_bytes} bytes: {error}; the service, and any proxy \
+                         in front of it, must allow multipart uploads and requests of {} MiB",
+                        (PART_BYTES_MIN >> 20) + 1
+                    ));
+                }
                 self.report(&format!("the snapshot failed: {error}; retrying"));
             }
             let mut shared = self.shared();
@@ -43,9 +63,16 @@ impl Archiver {
             }
             // Storage that damages each snapshot must not keep the cluster busy with new ones.
             let replaces_damage = shared.base.is_none() && shared.damaged.is_some();
-            shared.snapshot_not_before_ms =
-                (uploaded.is_err() || replaces_damage).then(|| self.now_ms() + SNAPSHOT_RETRY_DELAY_MS);
-            shared.wants_room |= matches!(uploaded, Err(Error::Full(_)));
+            shared.snapshot_not_before_ms = (uploaded.is_err() && !adapts || replaces_damage)
+                .then(|| self.now_ms() + SNAPSHOT_RETRY_DELAY_MS);
+            match uploaded {
+                Ok(_) => shared.snapshot_shortage = Shortage::default(),
+                Err(Error::Full(_)) => {
+                    shared.snapshot_shortage.rejected(size_bytes);
+                    shared.wants_room = true;
+                }
+                Err(_) => {}
+            }
             shared.next_snapshot = uploaded.map_or(NextSnapshot::None, NextSnapshot::Uploaded);
             self.wake_log.notify_one();
             self.wake_maintenance.notify_one();
@@ -171,7 +198,12 @@ impl Archiver {
         };
         let is_abandoned = |position| Some(position) < head && Some(position) != pending;
         let (location, inventory) = (&self.archive.location, Inventory::take(&self.archive).await?);
-        match retention::make_room(&self.archive, &inventory, is_abandoned).await? {
+        let may_evict = {
+            let Shared { log_shortage, snapshot_shortage, .. } = &mut *self.shared();
+            log_shortage.needs_room(inventory.size_bytes())
+                | snapshot_shortage.needs_room(inventory.size_bytes())
+        };
+        match retention::make_room(&self.archive, &inventory, is_abandoned, may_evict).await? {
             Room::Garbage => {}
             Room::Evicted(first) => {
                 self.shared().status.evictions += 1;
@@ -180,6 +212,13 @@ impl Archiver {
                     "warning: archive {location} is full, so its oldest backups were deleted early; it now begins with \
                      revision {revision} at {time}; add space, or shorten the retention"
                 ));
+            }
+            Room::Enough => {
+                self.report(&format!(
+                    "archive {location} is still full, although as much was deleted as the rejected write needs; nothing \
+                     more is deleted early; add space, or wait until the storage has recounted its usage"
+                ));
+                return Ok(false);
             }
             Room::Exhausted => {
                 self.report(&format!(

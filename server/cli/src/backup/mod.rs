@@ -146,6 +146,15 @@ pub(crate) fn rebuild(source: &Source, dir: &Path) -> Result<Rebuilt, String> {
     rebuilt.map_err(|error| format!("{error}; nothing was written"))
 }
 
+/// Whether the archive is of the data directory with this fingerprint.
+pub(crate) fn lists_member(location: &Location, fingerprint: u64) -> Result<bool, String> {
+    block_on(async {
+        detcd_archive::lists_member(&open(location, None)?, fingerprint)
+            .await
+            .map_err(|error| error.to_string())
+    })
+}
+
 impl Source {
     pub(crate) fn describe(&self, rebuilt: &Rebuilt) -> String {
         let time =

@@ -87,12 +87,13 @@ impl Source for ClusterSource {
 
 #[async_trait]
 impl Connection for Member {
-    async fn sample(&self, is_full: bool) -> Result<Sample, Error> {
+    async fn sample(&self, is_full: bool, past_revision: i64) -> Result<Sample, Error> {
         // If the stream has ended, the response says why.
         _ = self.requests.send(SampleRequest {
             is_full,
             backup_age_ms: self.progress.backup_age_ms(),
             interval_ms: self.progress.interval_ms,
+            past_revision,
         });
         let response = self.responses.lock().await.message().await.map_err(of_status)?.ok_or_else(closed)?;
         let SampleResponse {
@@ -103,6 +104,8 @@ impl Connection for Member {
             store_hash,
             entries,
             time_ms,
+            hashes,
+            past_hashes,
         } = response;
         let entries = entries.into_iter().map(|entry| Entry {
             bucket: entry.bucket.into(),
@@ -110,7 +113,17 @@ impl Connection for Member {
             value: (!entry.is_deleted).then(|| entry.value.into()),
         });
         let (entries, time_ms) = (entries.collect(), Some(time_ms).filter(|time_ms| *time_ms != 0));
-        Ok(Sample { cluster_id, fingerprints, revision, compacted_revision, store_hash, entries, time_ms })
+        Ok(Sample {
+            cluster_id,
+            fingerprints,
+            revision,
+            compacted_revision,
+            store_hash,
+            entries,
+            time_ms,
+            live_hash: hashes.map(|hashes| hashes.live_hash),
+            past_hashes: past_hashes.map(|hashes| (hashes.store_hash, hashes.live_hash)),
+        })
     }
 
     fn feed(&self, after_revision: i64) -> Box<dyn Feed> {

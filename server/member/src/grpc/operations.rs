@@ -13,10 +13,11 @@ use crate::pb::detcdpb::operations_server::Operations;
 use crate::pb::detcdpb::{
     AddWitnessRequest, AddWitnessResponse, BucketEntry, DiagnoseRequest, DiagnoseResponse, HistoryRequest,
     HistoryResponse, KeyVersion, LaggingWatcher, ListRequest, ListResponse, ReplaceMemberRequest,
-    ReplaceMemberResponse, RevisionAtRequest, RevisionAtResponse, SampleRequest, SampleResponse, TopRequest,
-    TopResponse, UsageRequest, UsageResponse,
+    ReplaceMemberResponse, RevisionAtRequest, RevisionAtResponse, RevisionHashes, SampleRequest,
+    SampleResponse, TopRequest, TopResponse, UsageRequest, UsageResponse,
 };
 use crate::reads::{Purpose, Source};
+use crate::storage::data_dir::fingerprint;
 use crate::wire::error::status;
 use bytes::Bytes;
 use detcd_engine::etcd_file::Metadata;
@@ -24,7 +25,6 @@ use detcd_engine::key_range::KeyRange;
 use detcd_engine::mvcc::RecordRef;
 use detcd_engine::request::{RangeRequest, RequestError};
 use futures_util::stream::{self, BoxStream, StreamExt};
-use sha2::{Digest, Sha256};
 use std::ops::RangeInclusive;
 use tonic::{Request, Response, Status, Streaming};
 
@@ -106,6 +106,7 @@ impl Service {
         &self,
         metadata: CallMetadata,
         before: Metadata,
+        past_revision: i64,
     ) -> Result<(SampleResponse, Metadata), Status> {
         self.administrator(metadata.clone()).await?;
         self.read_barrier(metadata, KeyRange::One(Bytes::from_static(b"\0"))).await?;
@@ -120,10 +121,13 @@ impl Service {
                     is_deleted: value.is_none(),
                     value: value.unwrap_or_default().into(),
                 });
-            // Hashed, because an incarnation is a peer's credential.
-            let fingerprints = state.members().values().filter_map(|member| {
-                Some(u64::from_le_bytes(*Sha256::digest(member.incarnation?.0.to_le_bytes()).first_chunk()?))
-            });
+            let fingerprints =
+                state.members().values().filter_map(|member| member.incarnation).map(fingerprint);
+            let hashes_at = |revision| {
+                let bytes = |hash: u128| hash.to_le_bytes().to_vec().into();
+                let (store_hash, live_hash) = state.hashes_at(revision)?;
+                Some(RevisionHashes { store_hash: bytes(store_hash), live_hash: bytes(live_hash) })
+            };
             let response = SampleResponse {
                 cluster_id,
                 fingerprints: fingerprints.collect(),
@@ -132,6 +136,8 @@ impl Service {
                 store_hash: state.store_hash().to_le_bytes().to_vec().into(),
                 entries: entries.collect(),
                 time_ms,
+                hashes: hashes_at(state.store().revision()),
+                past_hashes: hashes_at(past_revision),
             };
             (response, after)
         };
@@ -266,14 +272,14 @@ impl Operations for Service {
                 () = service.member.stopped() => return Err(status(RequestError::Stopped)),
                 request = requests.message() => request?,
             };
-            let Some(SampleRequest { is_full, backup_age_ms, interval_ms }) = request else {
+            let Some(SampleRequest { is_full, backup_age_ms, interval_ms, past_revision }) = request else {
                 return Ok(None);
             };
             if let Some(age_ms) = backup_age_ms {
                 service.member.diagnostics.archived(age_ms, interval_ms);
             }
             let before = if is_full { Metadata::default() } else { before };
-            let (response, after) = service.take_sample(metadata.clone(), before).await?;
+            let (response, after) = service.take_sample(metadata.clone(), before, past_revision).await?;
             Ok(Some((response, (service, metadata, requests, after))))
         });
         Ok(Response::new(responses.boxed()))

@@ -106,7 +106,7 @@ async fn another_cluster_cannot_continue_an_archive() {
     archive.fails_with("the cluster has gone back to 1");
     (0..5).for_each(|_| _ = ctl(&source, "put other history").unwrap());
     archive.start(&source, &[]);
-    archive.fails_with("differ at revision 4");
+    archive.fails_with("differ at or before revision 4");
     assert_eq!(archive.files("log"), before);
 }
 
@@ -166,14 +166,15 @@ async fn a_directory_is_private_and_has_one_archiver() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn an_archive_of_each_format_restores() {
-    let fixtures: [&[u8]; 2] = [
+    let fixtures: [&[u8]; 3] = [
         include_bytes!("../../releases/archive-1.tar.gz"),
         include_bytes!("../../releases/archive-2.tar.gz"),
+        include_bytes!("../../releases/archive-2.1.tar.gz"),
     ];
     for fixture in fixtures {
         let archive = Archive::local();
         tar::Archive::new(flate2::read::GzDecoder::new(fixture)).unpack(archive.dir.path()).unwrap();
-        // The later objects of format 2 are encrypted.
+        // From format 2 on, the later objects are encrypted.
         let key = archive.dir.path().join("key");
         let identity = format!("--identity={}", key.display());
         let flags: &[&str] = if key.exists() { &[&identity] } else { &[] };

@@ -21,6 +21,8 @@ struct Bucket {
     /// Snapshots have one part here. `None` until it has been rejected once.
     parts: BTreeMap<String, Option<Bytes>>,
     uploads: usize,
+    lacks_multipart: bool,
+    body_bytes_max: Option<usize>,
 }
 
 impl Bucket {
@@ -33,6 +35,8 @@ impl Bucket {
             _ if query.contains_key("delete") || request.headers.contains_key("if-none-match") => {
                 (400, "unsupported".into())
             }
+            _ if self.body_bytes_max.is_some_and(|limit| body.len() > limit) => (413, Bytes::new()),
+            "POST" if self.lacks_multipart => (501, Bytes::new()),
             "GET" if query.contains_key("list-type") => {
                 (200, self.list(&query["prefix"], query.contains_key("delimiter")).into())
             }
@@ -102,12 +106,9 @@ async fn serve(
     Ok(response.header("content-length", body.len()).body(body.into()).unwrap())
 }
 
-#[tokio::test(flavor = "multi_thread")]
-async fn the_archiver_adapts_to_a_limited_service_and_retries_a_part() {
-    let (listener, bucket) =
-        (TcpListener::bind("127.0.0.1:0").await.unwrap(), Arc::new(Mutex::new(Bucket::default())));
-    let (source, mut archive) = (Cluster::alone(&[]).await, Archive::local());
-    let endpoint = format!("http://{}", listener.local_addr().unwrap());
+async fn archive_in(bucket: Bucket) -> (Archive, Arc<Mutex<Bucket>>) {
+    let (listener, bucket) = (TcpListener::bind("127.0.0.1:0").await.unwrap(), Arc::new(Mutex::new(bucket)));
+    let (mut archive, endpoint) = (Archive::local(), format!("http://{}", listener.local_addr().unwrap()));
     archive.location = "s3://bucket/prefix".to_owned();
     archive.environment =
         [("AWS_ACCESS_KEY_ID", "test"), ("AWS_SECRET_ACCESS_KEY", "test"), ("NO_PROXY", "127.0.0.1")]
@@ -125,6 +126,43 @@ async fn the_archiver_adapts_to_a_limited_service_and_retries_a_part() {
             );
         }
     });
+    (archive, bucket)
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_service_without_multipart_uploads_gets_whole_snapshots() {
+    let source = Cluster::alone(&[]).await;
+    let (mut archive, _) = archive_in(Bucket { lacks_multipart: true, ..Bucket::default() }).await;
+    ctl(&source, "put key kept").unwrap();
+    archive.start(&source, &[]);
+    archive.reaches(2).await;
+    assert_eq!(value(&archive.restored(&[]).await, "key"), "kept");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_archiver_exits_if_only_small_objects_can_be_written() {
+    let source = Cluster::alone(&[]).await;
+    let (mut archive, _) = archive_in(Bucket { body_bytes_max: Some(10_000), ..Bucket::default() }).await;
+    archive.start(&source, &[]);
+    archive.fails_with("the storage does not take a snapshot");
+    assert!(archive.log().contains("413"));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_archiver_exits_if_a_revision_cannot_be_written() {
+    let source = Cluster::alone(&[]).await;
+    let (mut archive, _) = archive_in(Bucket { body_bytes_max: Some(100_000), ..Bucket::default() }).await;
+    archive.start(&source, &[]);
+    archive.reaches(1).await;
+    let mut random = detcd_engine::random::Random::new(1);
+    let incompressible = Vec::from_iter((0..200_000).map(|_| random.below(256) as u8));
+    source.members[0].kv().put(detcd_testkit::put("key", incompressible)).await.unwrap();
+    archive.fails_with("the storage does not take a segment");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_archiver_adapts_to_a_limited_service_and_retries_a_part() {
+    let (source, (mut archive, bucket)) = (Cluster::alone(&[]).await, archive_in(Bucket::default()).await);
     ctl(&source, "put key kept").unwrap();
     archive.start(&source, &["--snapshot-interval=10ms", "--retention-count=2"]);
     archive.has_logged("archived a snapshot", 5).await;

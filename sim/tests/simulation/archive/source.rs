@@ -99,12 +99,12 @@ impl Source for SimSource {
 
 #[async_trait]
 impl Connection for SimConnection {
-    async fn sample(&self, is_full: bool) -> Result<Sample, Error> {
+    async fn sample(&self, is_full: bool, past_revision: i64) -> Result<Sample, Error> {
         // The first sample of a connection is full.
         if !is_full && self.auth_epoch != self.host.auth_epoch.load(Relaxed) {
             return Err(Error::Fatal("permission denied".to_owned()));
         }
-        _ = self.requests.send(SampleRequest { is_full, ..SampleRequest::default() });
+        _ = self.requests.send(SampleRequest { is_full, past_revision, ..SampleRequest::default() });
         let response = self.responses.lock().await.next().await.ok_or_else(|| transient("closed"))?;
         let SampleResponse {
             cluster_id,
@@ -113,6 +113,8 @@ impl Connection for SimConnection {
             compacted_revision,
             store_hash,
             entries,
+            hashes,
+            past_hashes,
             ..
         } = response.map_err(transient)?;
         let entries = entries.into_iter().map(|entry| Entry {
@@ -122,7 +124,17 @@ impl Connection for SimConnection {
         });
         let (entries, time_ms) =
             (entries.collect(), Some(EPOCH_MS + now_ms() + self.host.member_error_ms.load(Relaxed)));
-        Ok(Sample { cluster_id, fingerprints, revision, compacted_revision, store_hash, entries, time_ms })
+        Ok(Sample {
+            cluster_id,
+            fingerprints,
+            revision,
+            compacted_revision,
+            store_hash,
+            entries,
+            time_ms,
+            live_hash: hashes.map(|hashes| hashes.live_hash),
+            past_hashes: past_hashes.map(|hashes| (hashes.store_hash, hashes.live_hash)),
+        })
     }
 
     fn feed(&self, after_revision: i64) -> Box<dyn Feed> {

@@ -1,5 +1,7 @@
 //! An archive in an S3 bucket. Compatible services differ in which operations they support, so the archiver probes them.
 
+mod upload;
+
 use super::http::Connector;
 use async_trait::async_trait;
 use bytes::Bytes;
@@ -7,14 +9,13 @@ use detcd_archive::{Object, Reporter, Storage, StorageError, Upload};
 use detcd_embed::lifecycle::seed;
 use futures_util::{StreamExt, TryStreamExt, stream};
 use object_store::aws::{AmazonS3, AmazonS3Builder, AmazonS3ConfigKey};
-use object_store::multipart::{MultipartStore, PartId};
 use object_store::path::Path;
-use object_store::{Error, MultipartId, ObjectStore, ObjectStoreExt, PutMode, RetryConfig};
-use std::collections::BTreeMap;
+use object_store::{Error, ObjectStore, ObjectStoreExt, PutMode, RetryConfig};
 use std::ops::Range;
-use std::sync::Mutex;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
+use upload::Uploads;
 
 /// How AWS, MinIO, Ceph and others say that there is no room.
 const FULL_ERRORS: [&str; 5] = [
@@ -24,6 +25,9 @@ const FULL_ERRORS: [&str; 5] = [
     "InsufficientCapacity",
     "storage_cap_exceeded",
 ];
+/// How a service or a proxy refuses a method, or the size of a request.
+const UNSUPPORTED_ERRORS: [&str; 3] = ["status code: 405", "status code: 501", "NotImplemented"];
+const TOO_LARGE_ERRORS: [&str; 2] = ["status code: 413", "EntityTooLarge"];
 
 pub(super) struct S3 {
     store: AmazonS3,
@@ -32,12 +36,16 @@ pub(super) struct S3 {
     prefix: Path,
     has_conditional_put: bool,
     has_bulk_delete: AtomicBool,
+    uploads: Arc<Uploads>,
 }
 
 fn convert(error: Error) -> StorageError {
     let text = error.to_string();
     match error {
         _ if FULL_ERRORS.iter().any(|full| text.contains(full)) => StorageError::Full(text),
+        _ if UNSUPPORTED_ERRORS.iter().chain(&TOO_LARGE_ERRORS).any(|refusal| text.contains(refusal)) => {
+            StorageError::Unsupported(text)
+        }
         Error::NotFound { .. } if !text.contains("NoSuchBucket") => StorageError::NotFound,
         Error::AlreadyExists { .. } => StorageError::AlreadyExists,
         Error::PermissionDenied { .. } | Error::Unauthenticated { .. } => StorageError::Denied(text),
@@ -65,10 +73,11 @@ impl S3 {
             prefix: Path::parse(prefix).map_err(|error| error.to_string())?,
             has_conditional_put: true,
             has_bulk_delete: AtomicBool::new(true),
+            uploads: Arc::default(),
         })
     }
 
-    /// Writes and deletes an object of its own.
+    /// Writes, reads and deletes an object of its own. The first snapshot shows which uploads work.
     pub(super) async fn probe(bucket: &str, prefix: &str, reporter: &dyn Reporter) -> Result<S3, String> {
         let (mut s3, name) = (S3::open(bucket, prefix)?, format!("probe-{:016x}", seed()));
         match s3.store.put(&s3.path(&name), "detcd".into()).await.map_err(convert) {
@@ -82,6 +91,7 @@ impl S3 {
         if !s3.has_conditional_put {
             reporter.say("warning: the storage has no conditional writes, so a second archiver may not be detected in time");
         }
+        let read = s3.get(&name, Some(0..5)).await;
         match s3.delete(vec![name]).await {
             Ok(()) if s3.has_bulk_delete.load(Ordering::Relaxed) => {}
             Ok(()) => reporter.say("the storage has no bulk delete; deleting objects one by one"),
@@ -89,7 +99,13 @@ impl S3 {
                 reporter.say(&format!("warning: objects cannot be deleted, so retention will fail: {error}"))
             }
         }
-        Ok(s3)
+        match read {
+            // Some services show a new object late.
+            Ok(_) | Err(StorageError::NotFound) => Ok(s3),
+            Err(error) => {
+                Err(format!("a range of an object cannot be read, so no snapshot could be restored: {error}"))
+            }
+        }
     }
 
     fn path(&self, path: &str) -> Path {
@@ -158,9 +174,7 @@ impl Storage for S3 {
     }
 
     async fn upload(&self, path: &str) -> Result<Box<dyn Upload>, StorageError> {
-        let (store, path) = (self.store.clone(), self.path(path));
-        let id = store.create_multipart(&path).await.map_err(convert)?;
-        Ok(Box::new(Multipart { store, path, id, parts: Mutex::default() }))
+        self.uploads.begin(self.store.clone(), self.path(path)).await
     }
 
     async fn delete(&self, paths: Vec<String>) -> Result<(), StorageError> {
@@ -184,31 +198,5 @@ impl Storage for S3 {
 
     async fn free_bytes(&self) -> Option<u64> {
         None
-    }
-}
-
-struct Multipart {
-    store: AmazonS3,
-    path: Path,
-    id: MultipartId,
-    parts: Mutex<BTreeMap<usize, PartId>>,
-}
-
-#[async_trait]
-impl Upload for Multipart {
-    async fn put_part(&self, index: usize, _: u64, bytes: Bytes) -> Result<(), StorageError> {
-        let part = self.store.put_part(&self.path, &self.id, index, bytes.into()).await.map_err(convert)?;
-        self.parts.lock().expect("no panic while it is held").insert(index, part);
-        Ok(())
-    }
-
-    async fn complete(&self) -> Result<(), StorageError> {
-        let parts = self.parts.lock().expect("no panic while it is held").values().cloned().collect();
-        self.store.complete_multipart(&self.path, &self.id, parts).await.map(drop).map_err(convert)
-    }
-
-    async fn abort(&self) {
-        // A lifecycle rule of the bucket removes what stays.
-        _ = self.store.abort_multipart(&self.path, &self.id).await;
     }
 }
