@@ -5,6 +5,7 @@ mod damage;
 mod encryption;
 mod property;
 mod s3_faults;
+mod salvage;
 
 use crate::on_call::{ctl, ctl_json, paste, run};
 use detcd_testkit::certificates::{Authority, Issued, write};

@@ -3,10 +3,10 @@
 use super::Cluster;
 use crate::check::Promise;
 use bytes::Bytes;
-use detcd_engine::probe;
+use detcd_engine::{bbolt, probe};
 use madsim::time::sleep;
 use server_sim::disk::Disk;
-use server_sim::member::salvage::{Salvage, SalvageError};
+use server_sim::member::salvage::{Backup, Salvage, SalvageError};
 use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
@@ -14,7 +14,12 @@ use std::time::Duration;
 impl Cluster {
     /// Salvages a member and starts it. The first attempt loses power after this many disk operations, if it has as many.
     /// Returns the keys that were listed as lost.
-    pub(crate) async fn salvage(&self, place: usize, operations: u64) -> Result<Vec<Bytes>, String> {
+    pub(crate) async fn salvage(
+        &self,
+        place: usize,
+        operations: u64,
+        backup: Option<&[u8]>,
+    ) -> Result<Vec<Bytes>, String> {
         self.abort(place);
         (0..self.size()).for_each(|other| self.hold(other));
         let (machine, mut keys) = (self.machine(place), Vec::new());
@@ -28,7 +33,7 @@ impl Cluster {
             };
             tokio::select! {
                 biased;
-                done = salvage(&disk, &mut keys) => {
+                done = salvage(&disk, backup, &mut keys) => {
                     done.map_err(|error| Promise::Starts.broken(format!("a salvage failed: {error}")))?;
                     break machine.lose_power();
                 }
@@ -46,8 +51,25 @@ impl Cluster {
     }
 }
 
-async fn salvage(disk: &Arc<dyn Disk>, lost_keys: &mut Vec<Bytes>) -> Result<(), SalvageError> {
-    let salvage = Salvage::examine(disk, Path::new("/data"), &|_, _| {}).await?;
+#[derive(Clone)]
+struct Pages(Bytes);
+
+impl bbolt::Source for Pages {
+    type Error = std::convert::Infallible;
+
+    fn read(&mut self, offset: u64, bytes: usize) -> Result<Vec<u8>, Self::Error> {
+        Ok(self.0[offset as usize..][..bytes].to_vec())
+    }
+}
+
+async fn salvage(
+    disk: &Arc<dyn Disk>,
+    backup: Option<&[u8]>,
+    lost_keys: &mut Vec<Bytes>,
+) -> Result<(), SalvageError> {
+    let backup = backup.map(|file| Backup::open(Pages(Bytes::copy_from_slice(file)), file.len() as u64));
+    let backups = backup.transpose().map_err(SalvageError::Backup)?.into_iter().collect();
+    let salvage = Salvage::examine_with(disk, Path::new("/data"), backups, &|_, _| {}).await?;
     lost_keys.extend(salvage.losses.keys.iter().map(|(key, _)| key.clone()));
     salvage.commit().await.map(drop)
 }

@@ -108,6 +108,21 @@ impl Machine {
         }
     }
 
+    /// With its parity file. Does nothing if there is none.
+    pub(crate) fn remove_any_run(&self, stream: &mut Stream) {
+        let mut state = self.lock();
+        let runs = state.filesystem.with_extension("idx");
+        if !runs.is_empty() {
+            let run = &runs[stream.index(runs.len())];
+            let parity = state
+                .filesystem
+                .with_extension("par")
+                .into_iter()
+                .find(|path| *path == run.with_extension("par"));
+            parity.iter().chain([run]).for_each(|path| state.lose(path));
+        }
+    }
+
     /// As if an earlier release had written the index runs.
     pub(crate) fn remove_parity_files(&self) {
         let mut state = self.lock();

@@ -1,5 +1,6 @@
 //! A last phase: the same value is corrupt on every member. Reads of it must fail with a final error, and after the
-//! documented remedy a put must succeed, with all other values intact.
+//! documented remedy a put must succeed, with all other values intact. A salvage with a backup must lose nothing, even if an
+//! index run is gone too.
 
 use super::Run;
 use super::corruption::{KEYS, key, value};
@@ -13,6 +14,7 @@ use detcd_engine::request::{
     Txn, TxnOp,
 };
 use detcd_engine::txn::check;
+use server_sim::grpc::Backup;
 
 const RUNS_PER_MILLION: u32 = 80_000;
 const LOST: usize = 0;
@@ -33,6 +35,15 @@ fn compare_and_put(expected: Bytes) -> Request {
 }
 
 impl Run {
+    /// `None` if the first member cannot make one.
+    async fn backup(&self) -> Option<Vec<u8>> {
+        let (mut backup, mut file) = (Backup::begin(self.cluster.handle(0)?).await.ok()?, Vec::new());
+        while let Some(message) = backup.next().await.ok()? {
+            file.extend_from_slice(&message.blob);
+        }
+        Some(file)
+    }
+
     /// Returns whether this run has the phase.
     pub(super) async fn loss_is_remedied(&self) -> Result<bool, String> {
         let (mut stream, size) = (self.swarm.seed.stream("loss"), self.cluster.data_members());
@@ -40,6 +51,8 @@ impl Run {
             return Ok(false);
         }
         self.write_marked_values().await?;
+        let mut backup_stream = self.swarm.seed.stream("loss with a backup");
+        let backup = if backup_stream.happens(500_000) { self.backup().await } else { None };
         (0..size).for_each(|place| {
             self.cluster.machine(place).corrupt_copies("val", &value(LOST), Flaw::FlippedBit)
         });
@@ -63,8 +76,13 @@ impl Run {
             }
         };
         if salvages {
-            let keys = self.cluster.salvage(place, stream.within(0..2 * OPERATIONS_MAX)).await?;
-            if keys != [key(LOST)] {
+            if backup.is_some() && backup_stream.happens(500_000) {
+                self.cluster.abort(place);
+                self.cluster.machine(place).remove_any_run(&mut backup_stream);
+            }
+            let keys =
+                self.cluster.salvage(place, stream.within(0..2 * OPERATIONS_MAX), backup.as_deref()).await?;
+            if keys != Vec::from_iter(backup.is_none().then(|| key(LOST))) {
                 return Err(Promise::Answers.broken(format!("a salvage listed {keys:?} as lost")));
             }
             let is_swapped = is_logged && expected == value(LOST);

@@ -3,27 +3,41 @@
 //! [`Salvage::examine`] finds the losses and changes nothing that a start reads. [`Salvage::commit`] deletes the keys whose
 //! values are lost, and then proceeds like `--force-new-cluster`: the revision skips ahead and the history is compacted,
 //! so clients list their keys again.
+//!
+//! With a backup, it takes from there what it cannot read, and writes all files anew. If nothing is lost then, the revision
+//! and the history stay as they are.
+
+mod backup;
+mod checkpoint;
 
 use super::initialize::{recovery_term, wal_config};
 use super::start_error::StartError;
 use crate::disk::{Disk, DiskError, is_media_error};
 use crate::storage::checkpoint::write_manifest;
-use crate::storage::data_dir::{DataDir, DataDirError, Meta};
+use crate::storage::data_dir::{DataDir, DataDirError, Meta, fingerprint};
 use crate::storage::snapshot_file::{self, ReadError, SnapshotName};
-use crate::storage::value_store::{OnCorruption, ValueStore, WINDOW_BYTES};
-use crate::storage::wal::{self, OldSegments, OpenError, SEGMENT_BYTES, WalConfig};
+use crate::storage::value_store::{OnCorruption, StateError, ValueStore, WINDOW_BYTES};
+use crate::storage::wal::{self, OldSegments, SEGMENT_BYTES, WalConfig};
 use bytes::Bytes;
+use checkpoint::{Readable, newest_readable};
 use detcd_engine::engine::apply_offline;
 use detcd_engine::ids::MemberId;
 use detcd_engine::mvcc::RecordRef;
 use detcd_engine::raft::{HardState, LogEntry};
-use detcd_engine::snapshot::{Checkpoint, SnapshotError, meta_of};
+use detcd_engine::snapshot::{Checkpoint, SnapshotError, Writer, meta_of};
 use detcd_engine::state::State;
-use detcd_engine::storage::{ByAddress, Limits, ValueUse, Values, missing_for_entry, uses_by_entry};
+use detcd_engine::storage::{
+    ByAddress, Fidelity, Limits, ValueUse, Values, adopt_grants, may_have_made, missing_for_entry,
+    uses_by_entry,
+};
 use detcd_engine::survivor::{self, Unfit};
-use detcd_engine::wal::repair::{Fragments, Suffix};
+use detcd_engine::wal::repair::Suffix;
+use std::ops::RangeInclusive;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+
+#[doc(hidden)]
+pub use backup::Backup;
 
 /// Stands in for each byte of a lost value that a WAL entry reads.
 const FILLER: u8 = 0xf5;
@@ -32,7 +46,7 @@ const FILLER: u8 = 0xf5;
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum SalvageError {
-    /// Value files hold no keys, so nothing can be saved without a manifest and its index runs.
+    /// Nothing can be saved without a manifest, or the backup contradicts the index runs.
     #[error("cannot salvage this member, because {} is corrupt: {cause}; use another member's data directory, or restore a backup", path.display())]
     NoIndex {
         /// The manifest or the index run.
@@ -40,17 +54,32 @@ pub enum SalvageError {
         /// What is wrong with it.
         cause: SnapshotError,
     },
+    /// No manifest is left.
+    #[error("cannot salvage this member, because {} has no usable manifest; use another member's data directory, or restore a backup", .0.display())]
+    NoManifest(PathBuf),
     /// The directory cannot be opened.
     #[error(transparent)]
     Start(#[from] StartError),
     /// The member has no state that a cluster could continue from.
     #[error("{0}; use another member's data directory, or restore a backup")]
     Unfit(#[from] Unfit),
+    /// A backup cannot be read.
+    #[error("cannot read the backup: {0}")]
+    Backup(String),
+    /// The salvaged state cannot be written, or read back.
+    #[error("cannot write the salvaged state: {0}; check the disk, and salvage the directory again")]
+    Rewrite(String),
 }
 
 impl From<DiskError> for SalvageError {
     fn from(error: DiskError) -> SalvageError {
         StartError::from(error).into()
+    }
+}
+
+impl From<StateError> for SalvageError {
+    fn from(error: StateError) -> SalvageError {
+        SalvageError::Rewrite(error.to_string())
     }
 }
 
@@ -77,6 +106,24 @@ pub struct Losses {
     pub is_covered_log_corrupt: bool,
     /// `member/meta` is corrupt or missing, and is rebuilt from the WAL.
     pub is_meta_corrupt: bool,
+    /// The corrupt or missing index run, and the revisions whose changes may be lost with it. The keys that they wrote may be
+    /// missing or have older values, and those that they deleted may be back.
+    pub index: Option<(PathBuf, RangeInclusive<i64>)>,
+    /// The index was rebuilt, and the checkpoint's hash does not confirm it. A lease may have another TTL or be back, and a
+    /// write in the WAL that depends on that may have another result. A backup of an abandoned history goes unnoticed.
+    pub is_index_unverified: bool,
+}
+
+/// What a salvage cannot read from the device, but has found elsewhere.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Repairs {
+    /// The number of values from a backup or the page cache.
+    pub values: u64,
+    /// The index run whose entries were rebuilt.
+    pub index: Option<PathBuf>,
+    /// The revision of the backup that replaces all keys, because it holds more than the directory.
+    pub replaced_at: Option<i64>,
 }
 
 /// An examined directory. It stays locked until this is dropped.
@@ -84,6 +131,12 @@ pub struct Losses {
 pub struct Salvage {
     /// What `commit` gives up.
     pub losses: Losses,
+    /// What it saves.
+    pub repairs: Repairs,
+    /// The last revision, if the WAL ends in an invalid record. A crash leaves one of a write that was not acknowledged, but
+    /// damage to the last sector after a crash looks the same.
+    pub torn_after: Option<i64>,
+    backups: Vec<Backup>,
     state: State,
     term: u64,
     meta: Meta,
@@ -103,44 +156,128 @@ impl Salvage {
         dir: &Path,
         progress: &(dyn Fn(u64, u64) + Sync),
     ) -> Result<Salvage, SalvageError> {
-        let not_begun = || StartError::NotBegun { dir: dir.to_owned() };
-        if !DataDir::is_begun(&**disk, dir).await? {
-            return Err(not_begun().into());
-        }
-        let data_dir = DataDir::lock(disk, dir).await?;
-        let (meta, is_meta_corrupt) = match data_dir.read_meta_file().await {
-            Ok(meta) => (meta, false),
-            Err(error) => {
-                match wal::read_identity(&**disk, &data_dir.wal()).await.filter(|_| is_lost_meta(&error)) {
-                    Some(meta) => (meta, true),
-                    // Its error also recognizes a directory of etcd.
-                    None => (data_dir.read_meta().await?.ok_or_else(not_begun)?, false),
-                }
-            }
-        };
+        Salvage::examine_with(disk, dir, Vec::new(), progress).await
+    }
+
+    /// Like `examine`, with backups of this member, newest first. The last should be of the checkpoint's revision if the first
+    /// is compacted further than the checkpoint.
+    #[doc(hidden)]
+    pub async fn examine_with(
+        disk: &Arc<dyn Disk>,
+        dir: &Path,
+        backups: Vec<Backup>,
+        progress: &(dyn Fn(u64, u64) + Sync),
+    ) -> Result<Salvage, SalvageError> {
+        let (data_dir, meta, is_meta_corrupt) = lock(disk, dir).await?;
         if data_dir.is_retired().await? {
             return Err(Unfit::Removed.into());
         }
         let (wal, snap) = (wal_config(SEGMENT_BYTES, data_dir.wal(), &meta), data_dir.snap());
         let store = ValueStore::open(disk, &snap, Limits::default()).await?;
-        let (state, log, corrupt_segment) =
-            newest_readable(disk, &store, &snap, &wal).await.map_err(|error| match error {
+        let readable = newest_readable(disk, &store, (&snap, &wal), backups.last().map(|last| &last.state));
+        let Readable { state, log, corrupt_segment, reindexed } =
+            readable.await.map_err(|error| match error {
                 StartError::Snapshot(ReadError::Damaged { path, cause }) => {
                     SalvageError::NoIndex { path, cause }
                 }
+                StartError::DataDir(DataDirError::Incomplete { dir, .. }) => SalvageError::NoManifest(dir),
                 error => error.into(),
             })?;
-        let (term, disk, losses) =
-            (log.hard_state.term, Arc::clone(disk), Losses { is_meta_corrupt, ..Losses::default() });
-        let mut salvage = Salvage { losses, state, term, meta, disk, store, wal, data_dir };
-        for entry in log.entries {
-            salvage.apply(&entry).await?;
+        let (term, disk, checkpoint_revision) =
+            (log.hard_state.term, Arc::clone(disk), state.store().revision());
+        let (mut losses, mut repairs) = (Losses { is_meta_corrupt, ..Losses::default() }, Repairs::default());
+        if let Some((run, fidelity)) = reindexed {
+            (losses.is_index_unverified, repairs.index) = (fidelity != Fidelity::Verified, Some(run.clone()));
+            if let Fidelity::Gap(revisions) = fidelity {
+                losses.index = Some((run, revisions));
+            }
         }
+        let mut salvage = Salvage {
+            losses,
+            repairs,
+            torn_after: None,
+            backups,
+            state,
+            term,
+            meta,
+            disk,
+            store,
+            wal,
+            data_dir,
+        };
+        let joins_backup = salvage.replay(&log.entries).await?;
         salvage.losses.log = corrupt_segment.map(|path| (path, salvage.state.store().revision()));
-        let (_, problem) = wal::read_intact(&*salvage.disk, &salvage.wal, 0).await?;
+        let (_, problem, is_torn) = wal::read_intact(&*salvage.disk, &salvage.wal, 0).await?;
         salvage.losses.is_covered_log_corrupt = salvage.losses.log.is_none() && problem.is_some();
+        if !joins_backup {
+            salvage.prefer_backup(checkpoint_revision);
+        }
+        salvage.torn_after =
+            (is_torn && salvage.losses.log.is_none()).then(|| salvage.state.store().revision());
+        salvage.repairs.values = 0;
         salvage.find_lost_values(progress).await?;
         Ok(salvage)
+    }
+
+    /// Applies the log. If the index is in doubt, it takes the newest backup's keys after the entry that has made the backup's last
+    /// revision, and returns whether it has found that entry.
+    async fn replay(&mut self, entries: &[LogEntry]) -> Result<bool, SalvageError> {
+        let backup = self.backups.first().map(|backup| backup.state.store());
+        let last_change = backup
+            .filter(|backup| {
+                self.losses.is_index_unverified && backup.revision() > self.state.store().revision()
+            })
+            .and_then(|backup| backup.history_from(backup.revision()).next().cloned());
+        let is_candidate =
+            |entry: &&LogEntry| last_change.as_ref().is_some_and(|change| may_have_made(entry, change));
+        let candidates = Vec::from_iter(entries.iter().filter(is_candidate).map(|entry| entry.index));
+        let mut has_joined = false;
+        for entry in entries {
+            self.apply(entry).await?;
+            // The revision is right unless an earlier write has depended on a lost key.
+            let is_at_revision =
+                last_change.as_ref().map(RecordRef::mod_revision) == Some(self.state.store().revision());
+            let is_certain = is_at_revision || candidates.len() == 1;
+            if !has_joined && is_certain && candidates.binary_search(&entry.index).is_ok() {
+                self.state = survivor::with_backup(&self.state, &self.backups[0].state);
+                (self.losses.index, self.losses.reads, has_joined) = (None, Vec::new(), true);
+            }
+        }
+        Ok(has_joined)
+    }
+
+    /// Takes the newest backup's state if that holds writes which the directory has lost.
+    fn prefer_backup(&mut self, checkpoint_revision: i64) {
+        let Some(backup) = self.backups.first() else { return };
+        let (ours, theirs) = (self.state.store().revision(), backup.revision());
+        let live_hash = |state: &State| state.view().hashes_at(ours.min(theirs)).map(|(_, live)| live);
+        let differs = live_hash(&self.state).zip(live_hash(&backup.state)).is_some_and(|(a, b)| a != b);
+        let is_better = match (&self.losses.index, self.losses.is_index_unverified) {
+            (Some(_), _) => theirs > checkpoint_revision,
+            (None, true) => theirs > ours || differs && theirs > checkpoint_revision,
+            // A member that has gone back to a copy of its directory has a history of its own.
+            (None, false) => theirs > ours && !differs,
+        };
+        if !is_better {
+            return;
+        }
+        self.state = survivor::with_backup(&self.state, &backup.state);
+        let cause = self.losses.log.take().map(|(segment, _)| segment).or(self.repairs.index.take());
+        let (log, is_meta_corrupt) = (cause.map(|path| (path, theirs)), self.losses.is_meta_corrupt);
+        self.losses = Losses { log, is_meta_corrupt, ..Losses::default() };
+        self.repairs = Repairs { replaced_at: Some(theirs), ..Repairs::default() };
+    }
+
+    /// Identifies the directory in an archive.
+    #[doc(hidden)]
+    pub fn fingerprint(&self) -> u64 {
+        fingerprint(self.meta.incarnation)
+    }
+
+    /// Whether `commit` keeps the revision and the history, because it only repairs.
+    pub fn is_lossless(&self) -> bool {
+        let is_repair = self.repairs != Repairs::default() && self.repairs.replaced_at.is_none();
+        is_repair && self.losses == Losses::default() && self.other_members().is_empty()
     }
 
     /// The members that `commit` removes.
@@ -149,6 +286,9 @@ impl Salvage {
     }
 
     async fn apply(&mut self, entry: &LogEntry) -> Result<(), SalvageError> {
+        if self.losses.is_index_unverified {
+            adopt_grants(&mut self.state, entry);
+        }
         self.state.forget_provided();
         while let Some(mut missing) = missing_for_entry(&self.state, entry) {
             let values = missing.values().clone();
@@ -180,16 +320,31 @@ impl Salvage {
     }
 
     /// Leaves the lost values as stubs. An error that says nothing about the data, such as a denied permission, ends the salvage.
-    async fn read(&self, values: &Values, records: &mut [RecordRef]) -> Result<(), DiskError> {
-        self.store
-            .verify(values, records)
-            .await
-            .into_values()
-            .find(|error| !is_loss(error))
-            .map_or(Ok(()), Err)
+    async fn read(&mut self, values: &Values, records: &mut [RecordRef]) -> Result<(), SalvageError> {
+        let failures = self.store.verify_device(values, records).await;
+        if failures.is_empty() {
+            return Ok(());
+        }
+        if let Some(error) = failures.into_values().find(|error| !is_loss(error)) {
+            return Err(error.into());
+        }
+        let stubs =
+            |records: &[RecordRef]| records.iter().filter(|record| !record.is_loaded()).count() as u64;
+        let unreadable = stubs(records);
+        // The page cache may still hold what the device has lost.
+        self.store.verify(values, records).await;
+        for backup in &mut self.backups {
+            for stub in records.iter_mut().filter(|record| !record.is_loaded()) {
+                if let Some(loaded) = (backup.load)(stub).map_err(SalvageError::Backup)? {
+                    *stub = loaded;
+                }
+            }
+        }
+        self.repairs.values += unreadable - stubs(records);
+        Ok(())
     }
 
-    async fn find_lost_values(&mut self, progress: &(dyn Fn(u64, u64) + Sync)) -> Result<(), DiskError> {
+    async fn find_lost_values(&mut self, progress: &(dyn Fn(u64, u64) + Sync)) -> Result<(), SalvageError> {
         let view = self.state.store().view();
         let (mut records, mut done_bytes) = (ByAddress::new(&view), 0);
         loop {
@@ -223,20 +378,37 @@ impl Salvage {
     /// # Errors
     /// See `SalvageError`.
     pub async fn commit(self) -> Result<i64, SalvageError> {
-        let Salvage { losses, state, term, meta, disk, store, wal, data_dir } = self;
-        let keys: Vec<Bytes> = losses.keys.into_iter().map(|(key, _)| key).collect();
-        let mut state = survivor::salvaged(meta.member, state, term, &keys)?;
+        self.commit_with(&|_, _| {}).await
+    }
+
+    /// Like `commit`. `progress` receives the bytes that were copied, and their total.
+    #[doc(hidden)]
+    pub async fn commit_with(mut self, progress: &(dyn Fn(u64, u64) + Sync)) -> Result<i64, SalvageError> {
+        if !self.is_lossless() {
+            let keys: Vec<Bytes> = self.losses.keys.iter().map(|(key, _)| key.clone()).collect();
+            self.state = survivor::salvaged(self.meta.member, self.state, self.term, &keys)?;
+        }
+        let store = Arc::clone(&self.store);
         let _released = store.reserve.release().await?;
         // This also raises the directory's format, which must precede the first manifest.
         // A rebuilt file comes last instead, because the old state would drop the commands of a lower boot count.
-        if !losses.is_meta_corrupt {
-            data_dir.count_boot(meta).await?;
+        if !self.losses.is_meta_corrupt {
+            self.data_dir.count_boot(self.meta).await?;
         }
-        store.flush_offline(&mut state, 0).await?;
-        let (at, snap) = (meta_of(&state), data_dir.snap());
+        let rewrites = self.repairs != Repairs::default();
+        match rewrites {
+            true => self.rewrite(progress).await?,
+            false => store.flush_offline(&mut self.state, 0).await?,
+        }
+        let Salvage { losses, state, term, meta, disk, wal, data_dir, .. } = self;
+        let (at, snap, revision) = (meta_of(&state), data_dir.snap(), state.store().revision());
         write_manifest(&disk, &snap, Checkpoint { meta: at.clone(), state: state.view() }).await?;
-        let hard_state =
-            HardState { term: at.term.max(recovery_term()), vote: MemberId(0), commit: at.index };
+        if rewrites {
+            drop(state);
+            store.read_state(&SnapshotName::of(&at).path(&snap), OnCorruption::Fail).await?;
+        }
+        let term = at.term.max(term).max(recovery_term());
+        let hard_state = HardState { term, vote: MemberId(0), commit: at.index };
         let old = if losses.log.is_some() { OldSegments::Keep } else { OldSegments::Remove };
         wal::replace(
             &*disk,
@@ -253,8 +425,61 @@ impl Salvage {
             data_dir.clear(defect).await?;
         }
         data_dir.release().await;
-        Ok(state.store().revision())
+        Ok(revision)
     }
+
+    /// Copies the state to new files, and reads their values back. The next start deletes the old ones.
+    async fn rewrite(&mut self, progress: &(dyn Fn(u64, u64) + Sync)) -> Result<(), SalvageError> {
+        let (values, total_bytes) = (self.state.values().clone(), self.state.store().state_bytes());
+        let (mut writer, mut import) =
+            (Writer::new(meta_of(&self.state), self.state.view()), self.store.import());
+        let mut done_bytes = 0;
+        loop {
+            self.read(&values, writer.upcoming()).await?;
+            if let Some(stub) = writer.upcoming().iter().find(|record| !record.is_loaded()) {
+                let revision = stub.mod_revision();
+                return Err(SalvageError::Rewrite(format!(
+                    "the value of revision {revision} has become unreadable"
+                )));
+            }
+            done_bytes += writer.upcoming().iter().map(RecordRef::size_bytes).sum::<u64>();
+            let Some(piece) = writer.next_piece() else { break };
+            import.push(&piece).await?;
+            progress(done_bytes, total_bytes);
+        }
+        (_, self.state) = import.finish().await?;
+        let view = self.state.store().view();
+        let mut records = ByAddress::new(&view);
+        loop {
+            let mut window = records.next_window(WINDOW_BYTES, |record| record.size_bytes() as usize);
+            if let Some((_, error)) = self.store.verify_device(view.values(), &mut window).await.pop_first() {
+                return Err(StateError::from(error).into());
+            }
+            if window.is_empty() {
+                return Ok(());
+            }
+        }
+    }
+}
+
+/// Also returns whether `member/meta` had to be rebuilt.
+async fn lock(disk: &Arc<dyn Disk>, dir: &Path) -> Result<(DataDir, Meta, bool), SalvageError> {
+    let not_begun = || StartError::NotBegun { dir: dir.to_owned() };
+    if !DataDir::is_begun(&**disk, dir).await? {
+        return Err(not_begun().into());
+    }
+    let data_dir = DataDir::lock(disk, dir).await?;
+    let (meta, is_meta_corrupt) = match data_dir.read_meta_file().await {
+        Ok(meta) => (meta, false),
+        Err(error) => {
+            match wal::read_identity(&**disk, &data_dir.wal()).await.filter(|_| is_lost_meta(&error)) {
+                Some(meta) => (meta, true),
+                // Its error also recognizes a directory of etcd.
+                None => (data_dir.read_meta().await?.ok_or_else(not_begun)?, false),
+            }
+        }
+    };
+    Ok((data_dir, meta, is_meta_corrupt))
 }
 
 fn is_loss(error: &DiskError) -> bool {
@@ -264,61 +489,4 @@ fn is_loss(error: &DiskError) -> bool {
 fn is_lost_meta(error: &DataDirError) -> bool {
     matches!(error, DataDirError::Damaged { .. })
         || matches!(error, DataDirError::Disk(error) if is_loss(error))
-}
-
-/// The newest readable state, the intact part of the log after it, and the segment in which that ends early.
-async fn newest_readable(
-    disk: &Arc<dyn Disk>,
-    store: &Arc<ValueStore>,
-    snap: &Path,
-    wal: &WalConfig,
-) -> Result<(State, Suffix, Option<PathBuf>), StartError> {
-    let mut first_error = None;
-    for name in snapshot_file::list(&**disk, snap).await?.into_iter().rev() {
-        let (replay, problem) = wal::read_intact(&**disk, wal, name.index).await?;
-        let corrupt_segment = match problem {
-            Some(OpenError::Segment { path, .. }) if wal::has_corrupt_version(&**disk, &path).await => {
-                Some(path)
-            }
-            Some(problem) if !problem.is_corruption() => return Err(problem.into()),
-            Some(
-                OpenError::Segment { path, .. }
-                | OpenError::Missing { path }
-                | OpenError::Disk(DiskError { path, .. }),
-            ) => Some(path),
-            _ => None,
-        };
-        if !replay.vouches_for(name.index, name.term) && corrupt_segment.is_none() {
-            continue;
-        }
-        let path = name.path(snap);
-        match store
-            .read_state(&path, OnCorruption::Recover)
-            .await
-            .map_err(|error| ReadError::of(error, &path))
-        {
-            Ok((meta, state, _)) => {
-                let mut fragments = Fragments::new(vec![(meta.index, meta.term)]);
-                fragments.guesses_headers = true;
-                if corrupt_segment.is_some()
-                    && let Some(log) = wal::read_fragments(&**disk, wal, fragments).await?.whole_log()
-                {
-                    return Ok((state, log, None));
-                }
-                let hard_state = replay.tail().hard_state;
-                let entries = replay.finish(&meta).map(|log| log.entries).unwrap_or_default();
-                return Ok((
-                    state,
-                    Suffix { base: (meta.index, meta.term), entries, hard_state },
-                    corrupt_segment,
-                ));
-            }
-            Err(ReadError::Disk(error)) => return Err(error.into()),
-            Err(error) => _ = first_error.get_or_insert(error),
-        }
-    }
-    let missing = || {
-        DataDirError::Incomplete { dir: snap.to_owned(), missing: "a snapshot that matches the WAL" }.into()
-    };
-    Err(first_error.map_or_else(missing, StartError::Snapshot))
 }

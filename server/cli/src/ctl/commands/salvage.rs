@@ -1,17 +1,24 @@
 //! `detcd util salvage`.
 
+mod archived;
+
+use crate::backup::{self, Location};
 use crate::ctl::command::{Call, Command, Does, PLAIN};
 use crate::ctl::failure::Failure;
 use crate::ctl::flag::Flag;
 use crate::ctl::output;
+use archived::Archived;
+use detcd_archive::Target;
 use detcd_embed::owner::Owner;
 use detcd_embed::status_line;
 use detcd_member::disk::Disk;
 use detcd_member::disk::real::RealDisk;
-use detcd_member::member::salvage::{Losses, Salvage};
+use detcd_member::member::offline;
+use detcd_member::member::salvage::{Losses, Repairs, Salvage};
 use detcd_member::metrics::Metrics;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use tokio::task::spawn_blocking;
 
 pub(in crate::ctl) const COMMAND: Command = Command {
     name: "salvage",
@@ -19,6 +26,9 @@ pub(in crate::ctl) const COMMAND: Command = Command {
     about: "List the data that a stopped member cannot read, and continue without it",
     flags: &[
         Flag::text("data-dir", "", "Data directory of a stopped member"),
+        Flag::text("archive", "", "Take what is lost from this archive of `detcd backup`"),
+        Flag::text("identity", "", "Private keys of an encrypted archive"),
+        Flag::number("to-revision", "Use the archive only up to this revision"),
         Flag::switch("dry-run", "List the losses, and change nothing"),
         Flag::switch("force-new-cluster", "Also remove all other members from the cluster, permanently"),
     ],
@@ -36,23 +46,76 @@ async fn salvage(call: Call) -> Result<(), Failure> {
     salvaged
 }
 
-async fn salvage_dir(call: &Call, dir: &Path) -> Result<(), Failure> {
-    let failed = |error: &dyn std::error::Error| Failure::error(error.to_string());
-    let disk: Arc<dyn Disk> = Arc::new(RealDisk::start(Metrics::new().disk).map_err(|error| failed(&error))?);
-    let bar = status_line::bytes("checking values", 0);
-    let progress = |done_bytes, total_bytes| {
+fn archived(call: &Call) -> Result<Option<Archived>, Failure> {
+    let given = &call.given;
+    if !given.has("archive") {
+        return match ["identity", "to-revision"].into_iter().find(|flag| given.has(flag)) {
+            Some(flag) => Err(Failure::bad_arguments(format!("--{flag} requires --archive"))),
+            None => Ok(None),
+        };
+    }
+    Ok(Some(Archived {
+        location: Location::parse(&given.text("archive"))
+            .map_err(|problem| Failure::bad_arguments(format!("--archive: {problem}")))?,
+        identity_file: given.has("identity").then(|| given.text("identity").into()),
+        target: if given.has("to-revision") {
+            Target::Revision(given.number("to-revision"))
+        } else {
+            Target::Latest
+        },
+    }))
+}
+
+async fn blocking<T: Send + 'static>(
+    work: impl FnOnce() -> Result<T, String> + Send + 'static,
+) -> Result<T, Failure> {
+    spawn_blocking(work).await.expect("it does not panic").map_err(Failure::error)
+}
+
+/// Shows a bar while the returned function lives.
+fn progress(message: &'static str) -> impl Fn(u64, u64) + Sync {
+    let bar = status_line::bytes(message, 0);
+    move |done_bytes, total_bytes| {
         bar.set_length(total_bytes);
         bar.set_position(done_bytes);
-    };
-    let salvage = Salvage::examine(&disk, dir, &progress).await.map_err(|error| failed(&error))?;
-    drop(bar);
+    }
+}
+
+async fn examine(dir: &Path, archived: Option<Archived>) -> Result<Salvage, Failure> {
+    let disk = RealDisk::start(Metrics::new().disk).map_err(|error| Failure::error(error.to_string()))?;
+    let (disk, mut backups): (Arc<dyn Disk>, _) = (Arc::new(disk), Vec::new());
+    if let Some(archived) = archived.clone() {
+        let checkpoint = offline::checkpoint_revisions(&*disk, dir).await;
+        backups = blocking(move || archived.read(checkpoint)).await?;
+    }
+    let examined = Salvage::examine_with(&disk, dir, backups, &progress("checking values")).await;
+    let salvage = examined.map_err(|error| Failure::error(error.to_string()))?;
+    if let Some(Archived { location, .. }) = archived {
+        let (text, fingerprint) = (location.text.clone(), salvage.fingerprint());
+        if !blocking(move || backup::lists_member(&location, fingerprint)).await? {
+            let problem =
+                format!("archive {text} is not of the member in {}; nothing was changed", dir.display());
+            return Err(Failure::error(problem).hint("name this cluster's archive, or use `detcd restore`"));
+        }
+    }
+    Ok(salvage)
+}
+
+async fn salvage_dir(call: &Call, dir: &Path) -> Result<(), Failure> {
+    let salvage = examine(dir, archived(call)?).await?;
+    if let Some(revision) = salvage.torn_after {
+        output::line(format!(
+            "the WAL has an invalid record after revision {revision}: either a crash interrupted that write, or later writes are lost"
+        ))?;
+    }
     let others: Vec<String> = salvage.other_members().iter().map(ToString::to_string).collect();
     let removes_others = !others.is_empty() && call.given.is_on("force-new-cluster");
-    if salvage.losses == Losses::default() && !removes_others {
+    if salvage.losses == Losses::default() && salvage.repairs == Repairs::default() && !removes_others {
         return output::line(format!("nothing is lost; {} was left unchanged", dir.display()));
     }
     // Before the commit, so that an interruption cannot lose the list.
     print(&salvage.losses)?;
+    print_repairs(&salvage)?;
     if call.given.is_on("dry-run") {
         if removes_others {
             output::line(format!("would remove the members {}", others.join(", ")))?;
@@ -67,7 +130,15 @@ async fn salvage_dir(call: &Call, dir: &Path) -> Result<(), Failure> {
              stop all, compare their losses with --dry-run, and add --force-new-cluster on the one that loses least",
         ));
     }
-    let revision = salvage.commit().await.map_err(|error| failed(&error))?;
+    let is_lossless = salvage.is_lossless();
+    let committed = salvage.commit_with(&progress("writing values")).await;
+    let revision = committed.map_err(|error| Failure::error(error.to_string()))?;
+    if is_lossless {
+        return output::line(format!(
+            "repaired {}: nothing is lost, and the revision is {revision}",
+            dir.display()
+        ));
+    }
     if !others.is_empty() {
         output::line(format!(
             "removed the members {}; never start them from their data directories again",
@@ -78,6 +149,19 @@ async fn salvage_dir(call: &Call, dir: &Path) -> Result<(), Failure> {
         "salvaged {}: the history is compacted, and the revision is now {revision}",
         dir.display()
     ))
+}
+
+fn print_repairs(Salvage { repairs, losses, .. }: &Salvage) -> Result<(), Failure> {
+    if let Some(revision) = repairs.replaced_at {
+        return output::line(format!("took all keys and leases from the archive, at revision {revision}"));
+    }
+    if let Some(run) = repairs.index.as_ref().filter(|_| losses.index.is_none()) {
+        output::line(format!("rebuilt the index entries of {}", run.display()))?;
+    }
+    if repairs.values > 0 {
+        output::line(format!("recovered {} values", repairs.values))?;
+    }
+    Ok(())
 }
 
 fn print(losses: &Losses) -> Result<(), Failure> {
@@ -101,6 +185,20 @@ fn print(losses: &Losses) -> Result<(), Failure> {
             "lost any writes after revision {revision}, because {} is corrupt or missing",
             segment.display()
         ))?;
+    }
+    if let Some((run, revisions)) = &losses.index {
+        output::line(format!(
+            "lost changes of revisions {} to {}, because {} is corrupt or missing: their keys may be absent, older or undeleted",
+            revisions.start(),
+            revisions.end(),
+            run.display()
+        ))?;
+    }
+    if losses.is_index_unverified {
+        output::line(
+            "the checkpoint's hash does not confirm the rebuilt index: leases may differ, and with them the results of later writes; \
+             keys from an archive are wrong if this member went back to a copy of its directory after they were archived",
+        )?;
     }
     if losses.is_meta_corrupt {
         output::line("member/meta is corrupt or missing, but no write is lost with it")?;
