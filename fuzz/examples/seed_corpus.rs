@@ -53,6 +53,7 @@ fn main() -> std::io::Result<()> {
         ("peer_frame", "."),
         ("snapshot_decode", "."),
         ("backup_read", "."),
+        ("archive_read", "."),
         ("certificate_chain", "."),
         ("engine_step", ".="),
     ] {

@@ -30,7 +30,7 @@ pub fn run(input: &[u8]) {
 }
 
 /// What a member sends to whoever asks it for a snapshot.
-fn own_file() -> &'static [u8] {
+pub(crate) fn own_file() -> &'static [u8] {
     static OWN: OnceLock<Vec<u8>> = OnceLock::new();
     OWN.get_or_init(|| {
         let member = ready_member();

@@ -8,6 +8,7 @@
 //! `fuzz_targets/` makes programs for libFuzzer of them, `tests/corpus.rs` runs all of them over what is kept in
 //! `corpus/`, and docs/testing.md says how to hunt, to shrink and what to do with a find.
 
+pub mod archive_read;
 pub mod auth_decide;
 pub mod backup_read;
 pub mod certificate_chain;
@@ -45,7 +46,7 @@ pub const AS_IT_IS: u8 = b'=';
 pub type Target = (&'static str, fn(&[u8]));
 
 /// All of them.
-pub const TARGETS: [Target; 21] = [
+pub const TARGETS: [Target; 22] = [
     ("txn_parse", txn_parse::run),
     ("range_parse", range_parse::run),
     ("watch_stream", watch_stream::run),
@@ -59,6 +60,7 @@ pub const TARGETS: [Target; 21] = [
     ("receipt_decode", storage_decode::receipt),
     ("value_footer_decode", storage_decode::value_footer),
     ("backup_read", backup_read::run),
+    ("archive_read", archive_read::run),
     ("peer_frame", peer_frame::run),
     ("engine_step", engine_step::run),
     ("duration_parse", duration_parse::run),
