@@ -24,7 +24,8 @@ source "$(dirname "$0")/../lib.sh"
 root="etcdctl/$version/$$-$(date +%s%N)/"
 
 # One bounded command; stderr belongs to the answer, because that is where etcdctl prints the server's errors.
-ctl() { timeout 20 "$etcdctl" --endpoints="$endpoints" "$@" 2>&1; }
+# The dial timeout also limits a login, and its default of 2 s is too short while other suites share the cores.
+ctl() { timeout 20 "$etcdctl" --endpoints="$endpoints" --dial-timeout=10s "$@" 2>&1; }
 # Like ctl, in the background and for long: the output goes to a file, the process id to $pid.
 ctl_background() {
     local out=$1; shift
