@@ -32,6 +32,12 @@ pub(crate) use membership::{decode_urls, put_urls};
 /// client request comes near it; it bounds the recursion that bytes from outside can cause.
 pub const TXN_DEPTH_MAX: usize = 200;
 
+/// The largest unit that a reader accepts: a section of a snapshot, a page of a backup, or a gRPC response.
+pub(crate) const UNIT_BYTES_MAX: usize = 2 << 30;
+
+/// The largest command, whatever `--max-request-bytes` says. The margin is for what precedes its value in a unit.
+pub(crate) const COMMAND_BYTES_MAX: usize = UNIT_BYTES_MAX - (32 << 20);
+
 /// A command and where it came from.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Proposal {

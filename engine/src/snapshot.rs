@@ -59,9 +59,6 @@ fn section_bytes() -> usize {
     tunable!(SnapshotSectionBytes, 64 * 1024)
 }
 
-/// A section beyond this is corruption, not a record: keys and values are bounded by the largest request.
-const SECTION_BYTES_MAX: usize = 1 << 30;
-
 /// What a section holds, as its first byte says.
 pub(crate) mod section {
     pub(super) const HEADER: u8 = 1;

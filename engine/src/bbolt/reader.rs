@@ -6,8 +6,8 @@ use std::fmt;
 
 /// A tree of so many levels has more leaves than any disk has bytes.
 const LEVELS_MAX: usize = 32;
-/// A page and those it runs over: beyond that it is corruption, not a value.
-const PAGE_BYTES_MAX: u64 = 1 << 30;
+/// A page with its overflow pages. The largest value fits.
+const PAGE_BYTES_MAX: u64 = crate::command::UNIT_BYTES_MAX as u64;
 /// What bbolt takes for the size of a page.
 const PAGE_SIZES: std::ops::RangeInclusive<u32> = 1024..=1 << 24;
 
@@ -248,7 +248,7 @@ impl<S: Source> Reader<S> {
                 .map_err(ReadError::Damaged);
         }
         let mut read = |pages: u64| {
-            let bytes = usize::try_from(pages * page_bytes).expect("at most a gigabyte");
+            let bytes = usize::try_from(pages * page_bytes).expect("at most PAGE_BYTES_MAX");
             self.source.read(page * page_bytes, bytes).map_err(ReadError::Source)
         };
         let first = read(1)?;

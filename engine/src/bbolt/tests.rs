@@ -207,9 +207,9 @@ fn the_newer_meta_counts_and_what_it_says_must_be_possible() {
 
 /// The file is long enough for it, as a sparse one may be. Nothing behind its first pages can be read here.
 #[test]
-fn a_page_of_more_than_a_gigabyte_is_refused_unread() {
-    let page_count = 1 << 20;
-    for overflow in [1_u32 << 18, 1 << 19] {
+fn a_page_above_two_gibibytes_is_rejected_unread() {
+    let page_count = 1 << 21;
+    for overflow in [1_u32 << 19, 1 << 20] {
         let mut file = [meta_pages(2, page_count), file(&[]).split_off(2 * PAGE_BYTES)].concat();
         file[2 * PAGE_BYTES + 12..][..4].copy_from_slice(&overflow.to_le_bytes());
         let mut reader =

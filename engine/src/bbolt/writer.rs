@@ -154,11 +154,12 @@ impl Filling {
     }
 
     /// Whether another element goes into this page. A leaf grows by overflow pages until at most an eighth of it is
-    /// unused: values just above a page, or half a page, would otherwise double the size of the file.
+    /// unused: values just above a page, or half a page, would otherwise double the size of the file. A branch takes two
+    /// keys of any length, or the tree would never narrow to a root.
     fn has_room(&self, content_bytes: usize) -> bool {
         let allocated_bytes = self.bytes.next_multiple_of(PAGE_BYTES);
         let free_bytes = allocated_bytes - self.bytes;
-        self.elements.is_empty()
+        self.elements.len() < if self.kind == kind::BRANCH { 2 } else { 1 }
             || ELEMENT_BYTES + content_bytes <= free_bytes
             || (self.kind == kind::LEAF && free_bytes > allocated_bytes / 8)
     }

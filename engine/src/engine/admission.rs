@@ -3,7 +3,7 @@
 //! They depend on flags, which differ between members, so they cannot run at apply. `state::apply` has the replicated checks.
 
 use super::Engine;
-use crate::command::{Command, Proposal, decode, etcd_size};
+use crate::command::{COMMAND_BYTES_MAX, Command, Proposal, decode, etcd_size};
 use crate::request::{Alarm, AlarmKind, LeaseGrantRequest, LeaseId, PutValue, RequestError, Txn, TxnOp};
 use crate::state::grows;
 use crate::storage::{deletable_keys, deletion_fits};
@@ -105,7 +105,8 @@ impl Engine {
     }
 }
 
-/// `command` is encoded for the log. One that etcd would accept at the same `--max-request-bytes` is accepted.
+/// `command` is encoded for the log. One that etcd would accept at the same `--max-request-bytes` is accepted, unless
+/// it could not be read back.
 pub(super) fn admit_size(command: &Bytes, max_bytes: usize) -> Result<(), RequestError> {
     let fits_in_etcd = || {
         command.len() - max_bytes <= LAYOUT_OVERHEAD_MAX_BYTES
@@ -115,7 +116,8 @@ pub(super) fn admit_size(command: &Bytes, max_bytes: usize) -> Result<(), Reques
                 .and_then(etcd_size)
                 .is_some_and(|bytes| bytes <= max_bytes)
     };
-    if command.len() <= max_bytes || fits_in_etcd() { Ok(()) } else { Err(RequestError::RequestTooLarge) }
+    let fits = command.len() <= COMMAND_BYTES_MAX && (command.len() <= max_bytes || fits_in_etcd());
+    if fits { Ok(()) } else { Err(RequestError::RequestTooLarge) }
 }
 
 /// Estimates the bytes that a command adds. Releases may differ in this, so apply uses `grows` instead.

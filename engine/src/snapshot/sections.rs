@@ -1,7 +1,8 @@
 //! Bytes, as they come, to the sections of a snapshot, each of which is under a checksum.
 
-use super::{MAGIC, MANIFEST_MAGIC, RUN_MAGIC, RUN_VERSION, SECTION_BYTES_MAX, SnapshotError, section};
+use super::{MAGIC, MANIFEST_MAGIC, RUN_MAGIC, RUN_VERSION, SnapshotError, section};
 use crate::codec::{DecodeError, Decoder, Encode};
+use crate::command::UNIT_BYTES_MAX;
 use crate::release::simulated::newest_release;
 use bytes::{Buf, Bytes, BytesMut};
 
@@ -131,7 +132,7 @@ impl Sections {
             return Ok(None);
         };
         let payload_bytes = u32::from_le_bytes(length.try_into().expect("four bytes")) as usize;
-        if payload_bytes > SECTION_BYTES_MAX {
+        if payload_bytes > UNIT_BYTES_MAX {
             return Err(self.error(format!("invalid section length of {payload_bytes} bytes")));
         }
         let section_bytes = payload_bytes + SECTION_FRAME_BYTES;

@@ -292,8 +292,8 @@ fn many_leases_are_written_in_pieces_of_some_64_kib() {
 
 /// Otherwise all that follows a damaged length would be kept in memory, as the rest of its section.
 #[test]
-fn a_section_of_more_than_a_gigabyte_is_refused_by_its_length_alone() {
-    for (length, is_refused) in [(1 << 30, false), ((1 << 30) + 1, true), (u32::MAX, true)] {
+fn a_section_above_two_gibibytes_is_rejected_by_its_length() {
+    for (length, is_refused) in [(2 << 30, false), ((2 << 30) + 1, true), (u32::MAX, true)] {
         let begun =
             [&super::MAGIC[..], &1_u32.to_le_bytes(), &[super::section::HEADER], &length.to_le_bytes()]
                 .concat();

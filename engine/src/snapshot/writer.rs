@@ -4,6 +4,7 @@ use super::sections::{put_section, put_section_with};
 use super::{FileList, MAGIC, MANIFEST_MAGIC, section, section_bytes};
 use crate::auth::AuthWriter;
 use crate::codec::Encode;
+use crate::command::{COMMAND_BYTES_MAX, UNIT_BYTES_MAX};
 use crate::lease::{Lease, LeaseView};
 use crate::mvcc::{ByAddress, RecordHeader, RecordRef, Recount};
 use crate::raft::SnapshotMeta;
@@ -17,6 +18,7 @@ const SECTION_BYTES_WITHIN_KEY: usize = 16 * 1024 * 1024;
 const SEQUENTIAL_SECTION_BYTES: usize = 256 * 1024;
 /// A record's header and its two lengths.
 const RECORD_FIELDS_BYTES: usize = 44;
+const _: () = assert!(SECTION_BYTES_WITHIN_KEY + RECORD_FIELDS_BYTES + COMMAND_BYTES_MAX <= UNIT_BYTES_MAX);
 /// An encoded lease.
 pub(crate) const LEASE_BYTES: u64 = 33;
 

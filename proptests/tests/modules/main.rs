@@ -7,6 +7,7 @@ mod auth;
 mod codec;
 mod key_range;
 mod lease;
+mod limits;
 mod member;
 mod member_model;
 mod mvcc;

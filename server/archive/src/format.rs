@@ -11,8 +11,8 @@ use std::io::{Read, Write};
 const MAGIC: &[u8] = b"detcdbak";
 const VERSION: u32 = 2;
 pub(crate) const CHECKSUM_BYTES: usize = 32;
-/// The limit of a protobuf message.
-const MESSAGE_BYTES_MAX: u64 = 2 << 30;
+/// Bounds the memory that a small object can make a reader allocate.
+const INFLATED_BYTES_MAX: usize = 2 << 30;
 /// No store reaches such a revision, and the sum or difference of two cannot overflow.
 const NUMBER_MAX: u64 = (1 << 62) - 1;
 
@@ -307,16 +307,27 @@ pub(crate) fn checksum(bytes: &[u8]) -> Checksum {
 
 /// Appends a compressed message to `prefix`.
 pub(crate) fn deflate(prefix: Vec<u8>, message: &impl Message, level: Compression) -> Vec<u8> {
+    deflate_within(prefix, &message.encode_to_vec(), level, INFLATED_BYTES_MAX)
+}
+
+/// A segment holds whole revisions, which have no size limit. One that readers would not inflate is stored uncompressed.
+fn deflate_within(prefix: Vec<u8>, message: &[u8], level: Compression, inflated_bytes_max: usize) -> Vec<u8> {
+    let level = if message.len() > inflated_bytes_max { Compression::none() } else { level };
     let mut encoder = DeflateEncoder::new(prefix, level);
-    let written = encoder.write_all(&message.encode_to_vec()).and_then(|()| encoder.finish());
-    written.expect("writing to memory does not fail")
+    encoder.write_all(message).and_then(|()| encoder.finish()).expect("writing to memory does not fail")
 }
 
 pub(crate) fn inflate<M: Message + Default>(compressed: &[u8]) -> Result<M, String> {
-    let mut message = Vec::new();
-    let read = DeflateDecoder::new(compressed).take(MESSAGE_BYTES_MAX).read_to_end(&mut message);
-    read.map_err(|error| error.to_string())?;
-    M::decode(Bytes::from(message)).map_err(|error| error.to_string())
+    M::decode(Bytes::from(inflate_within(compressed, INFLATED_BYTES_MAX)?)).map_err(|error| error.to_string())
+}
+
+fn inflate_within(compressed: &[u8], inflated_bytes_max: usize) -> Result<Vec<u8>, String> {
+    let (mut message, limit_bytes) = (Vec::new(), inflated_bytes_max.max(compressed.len()));
+    let read = DeflateDecoder::new(compressed).take(limit_bytes as u64 + 1).read_to_end(&mut message);
+    if read.map_err(|error| error.to_string())? > limit_bytes {
+        return Err(format!("it inflates to more than {limit_bytes} bytes"));
+    }
+    Ok(message)
 }
 
 pub(crate) fn encode(message: &impl Stored, level: Compression) -> (Bytes, Checksum) {
@@ -360,6 +371,21 @@ mod tests {
             assert!(
                 decode::<Manifest>(&flipped).is_err() && decode::<Manifest>(&bytes[..bit / 8]).is_err(),
                 "{bit}"
+            );
+        }
+    }
+
+    #[test]
+    fn a_message_of_any_size_is_read_back_and_none_is_cut_short() {
+        const LIMIT_BYTES: usize = 1000;
+        for size_bytes in (0..3 * LIMIT_BYTES).step_by(37).chain([LIMIT_BYTES, LIMIT_BYTES + 1, 200_000]) {
+            let message = vec![7; size_bytes];
+            let written = deflate_within(Vec::new(), &message, Compression::fast(), LIMIT_BYTES);
+            assert_eq!(inflate_within(&written, LIMIT_BYTES).as_ref(), Ok(&message), "{size_bytes}");
+            let foreign = deflate_within(Vec::new(), &message, Compression::best(), usize::MAX);
+            assert_eq!(
+                inflate_within(&foreign, LIMIT_BYTES).ok(),
+                (size_bytes <= LIMIT_BYTES).then_some(message)
             );
         }
     }

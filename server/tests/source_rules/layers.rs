@@ -41,7 +41,7 @@ const ENGINE: &[Layer] = &[
         "ids codec release membership mvcc request lease auth command dedup_window state raft peer_message",
     ),
     ("storage", "time ids codec mvcc request lease command state raft snapshot"),
-    ("bbolt", "codec"),
+    ("bbolt", "codec command"),
     ("etcd_file", "ids release membership mvcc request lease auth state snapshot storage bbolt"),
     ("wal", "ids codec raft"),
     ("legacy", "ids codec release auth command txn state raft snapshot wal"),
