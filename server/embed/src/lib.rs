@@ -16,6 +16,7 @@ mod notices;
 #[doc(hidden)]
 pub mod owner;
 mod passwords;
+mod placeholder;
 mod reader_threads;
 #[doc(hidden)]
 pub mod recover;

@@ -42,6 +42,7 @@ pub(crate) fn start<'a>(
             member = Box::pin(restart_or_bootstrap(settings, deps, &dialer, peer_listeners)) => member?,
             () = serve_repair(peer_listeners, peer_tls, starting) => unreachable!("it serves until it is dropped"),
         };
+        crate::placeholder::create(&config.data_dir);
         let ids = (member.handle().cluster_id(), member.handle().member_id());
         for ignored in initial_flags::ignored(config, &settings.flags_given, ids, member.membership()) {
             ignored.warn();

@@ -212,6 +212,21 @@ async fn a_database_that_etcd_left_in_our_directory_is_ignored() {
 }
 
 #[tokio::test]
+async fn the_placeholder_of_etcds_database_is_never_taken_for_one() {
+    let (mut cluster, dir) = with_history().await;
+    let member = &mut cluster.members[0];
+    let path = member.data_dir.join("member/snap/db");
+    assert!(std::fs::read_to_string(&path).unwrap().contains("holds no data"));
+    member.kill();
+    let mut restore = detcd();
+    restore.arg("restore").arg(&path).arg("--skip-hash-check").arg("--data-dir").arg(dir.path().join("new"));
+    assert!(!restore.output().unwrap().status.success());
+    std::fs::remove_file(member.data_dir.join("member/meta")).unwrap();
+    member.start();
+    member.has_logged("member/meta is missing").await;
+}
+
+#[tokio::test]
 async fn an_abandoned_backup_releases_its_view() {
     let cluster = Cluster::alone(&[]).await;
     let member = &cluster.members[0];

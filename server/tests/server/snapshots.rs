@@ -28,6 +28,7 @@ fn snapshots(cluster: &Cluster, member: usize) -> Vec<String> {
     let entries = std::fs::read_dir(cluster.members[member].data_dir.join("member/snap")).unwrap();
     let mut names: Vec<String> =
         entries.map(|entry| entry.unwrap().file_name().into_string().unwrap()).collect();
+    names.retain(|name| name != "db");
     names.sort();
     names
 }

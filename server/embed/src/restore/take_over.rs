@@ -9,6 +9,7 @@
 
 use super::etcd_wal::{EtcdWal, V2Store, files};
 use super::{file, found};
+use crate::placeholder::is_database;
 use detcd_engine::membership::InitialCluster;
 use detcd_frontend::standby;
 use detcd_member::config::ServerConfig;
@@ -29,10 +30,10 @@ pub async fn take_over(server: &ServerConfig, seed: u64) -> Result<(), String> {
     let [member, moving, kept] = ["member", "member.etcd.tmp", "member.etcd"].map(|name| dir.join(name));
     let database = member.join("snap/db");
     if member.join("meta").exists() {
-        if database.exists() {
+        if is_database(&database) {
             warn!(file = %database.display(), "ignoring a file that etcd created in detcd's data directory; it can be removed");
         }
-    } else if database.exists() {
+    } else if is_database(&database) {
         let rejected = |why: String| {
             format!(
                 "data directory {} belongs to etcd and cannot be converted: {why}. Alternatively, save a snapshot of that etcd and \

@@ -8,6 +8,7 @@
 //!   member/conflict       empty; exists once the member has met a second history
 //!   member/wal/           the WAL, see `wal`
 //!   member/snap/          snapshots, see `snapshot_file`
+//!   member/snap/db        optional; see `PLACEHOLDER`
 //!   member/values/        value files and index runs, see `value_store`
 //!   member.tmp/           an unfinished first start; removed by the next start
 //! ```
@@ -26,6 +27,12 @@ use detcd_engine::probe;
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+
+/// The server writes this to `member/snap/db`. Managers such as k0s take a member without that file for a new one. It is no bbolt
+/// file, so etcd cannot start from it.
+#[doc(hidden)]
+pub const PLACEHOLDER: &[u8] =
+    b"This directory belongs to detcd. This file holds no data; for a backup, use `etcdctl snapshot save`.\n";
 
 /// The layout of the directory, the log and the snapshots in it. Earlier formats are converted.
 pub const FORMAT: u32 = 3;
@@ -181,7 +188,9 @@ impl DataDir {
         let snap = self.list("member/snap").await?;
         // etcd creates `db` even if it then fails to start here, so `meta` decides whose directory this is.
         if !found.iter().any(|name| name == "meta") {
-            if snap.as_ref().is_some_and(|names| names.iter().any(|name| name == "db")) {
+            if snap.as_ref().is_some_and(|names| names.iter().any(|name| name == "db"))
+                && !self.has_placeholder().await
+            {
                 return Err(DataDirError::EtcdDirectory { dir: dir() });
             }
             return Err(DataDirError::Incomplete { dir: dir(), missing: "member/meta" });
@@ -190,10 +199,16 @@ impl DataDir {
         if self.list("member/wal").await?.is_none_or(|names| names.is_empty()) {
             return Err(DataDirError::Incomplete { dir: dir(), missing: "the WAL (member/wal)" });
         }
-        if snap.is_none_or(|names| names.is_empty()) {
+        if snap.is_none_or(|names| names.iter().all(|name| name == "db")) {
             return Err(DataDirError::Incomplete { dir: dir(), missing: "the snapshot (member/snap)" });
         }
         Ok(Some(meta))
+    }
+
+    async fn has_placeholder(&self) -> bool {
+        let start =
+            async { self.disk.open(&self.snap().join("db")).await?.read_at(0, PLACEHOLDER.len()).await };
+        start.await.is_ok_and(|bytes| bytes == PLACEHOLDER)
     }
 
     /// Like `read_meta`, but the rest of the directory may be incomplete.
@@ -256,6 +271,12 @@ impl DataDir {
 
     /// Lets earlier releases open the directory. Its files must already have that format.
     pub(super) async fn mark_format(&self, meta: &Meta, format: u32) -> Result<(), DataDirError> {
+        // The releases of format 1 would take the directory for etcd's.
+        if self.has_placeholder().await {
+            let path = self.snap().join("db");
+            self.disk.remove(&path).await.context("remove", &path)?;
+            self.disk.sync_dir(&self.snap()).await.context("sync", &self.snap())?;
+        }
         Ok(replace(&*self.disk, &self.dir.join("member"), "meta", format_as(meta, format)).await?)
     }
 

@@ -22,6 +22,7 @@ fn snapshots(member: &Process) -> Vec<(String, u64)> {
     let entries = std::fs::read_dir(member.data_dir.join("member/snap")).unwrap();
     let mut found: Vec<(String, u64)> = entries
         .map(|entry| entry.unwrap())
+        .filter(|entry| entry.file_name() != "db")
         .map(|entry| (entry.file_name().into_string().unwrap(), entry.metadata().unwrap().len()))
         .collect();
     found.sort();
