@@ -109,6 +109,8 @@ backup:
     enabled: false
     # s3://BUCKET/PREFIX. Empty stores the archive in a volume.
     archive: ""
+    # The archive's directory in that volume. A restored cluster needs a new one.
+    directory: archive
     # A Secret with AWS_ACCESS_KEY_ID, AWS_SECRET_ACCESS_KEY and AWS_REGION, and AWS_ENDPOINT_URL for a service other than AWS.
     s3SecretName: ""
     # An existing ServiceAccount for the archiver's pod, for example one that is bound to an IAM role.
@@ -119,6 +121,15 @@ backup:
     # More flags of `detcd backup`, such as --encrypt-to=KEY or --retention-count=N.
     extraArgs: []
     resources: {}
+
+# See "Restoring" in README.md.
+restore:
+  # Arguments of `detcd recover restore`, such as [--archive=/backups/archive]. While they are set, no member runs.
+  args: []
+  # A claim to mount at /backups.
+  claimName: ""
+  # A Secret with the private key of an encrypted archive, to mount at /etc/detcd/identity.
+  identitySecretName: ""
 
 # Requires the Prometheus Operator's CRDs. Without the operator, scrape /metrics on port 2381 of every member.
 serviceMonitor:

@@ -50,7 +50,9 @@ type release struct {
 	backups  []batch.CronJob
 	monitors []serviceMonitor
 	archiver apps.Deployment
+	gate     apps.Deployment
 	rollout  batch.Job
+	restore  batch.Job
 }
 
 func values(t *testing.T, text string) map[string]any {
@@ -63,13 +65,13 @@ func values(t *testing.T, text string) map[string]any {
 }
 
 // The values are held against the schema, too.
-func rendered(t *testing.T, text string) (map[string]string, error) {
+func rendered(t *testing.T, text string, isInstall bool) (map[string]string, error) {
 	t.Helper()
 	loaded, err := loader.Load(chart)
 	if err != nil {
 		t.Fatal(err)
 	}
-	options := chartutil.ReleaseOptions{Name: "detcd", Namespace: "ns", IsInstall: true}
+	options := chartutil.ReleaseOptions{Name: "detcd", Namespace: "ns", IsInstall: isInstall, IsUpgrade: !isInstall}
 	all, err := chartutil.ToRenderValues(loaded, values(t, text), options, chartutil.DefaultCapabilities)
 	if err != nil {
 		return nil, err
@@ -88,7 +90,12 @@ func read[T any](t *testing.T, manifest string) T {
 
 func install(t *testing.T, text string) release {
 	t.Helper()
-	files, err := rendered(t, text)
+	return manifests(t, text, true)
+}
+
+func manifests(t *testing.T, text string, isInstall bool) release {
+	t.Helper()
+	files, err := rendered(t, text, isInstall)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -107,7 +114,11 @@ func install(t *testing.T, text string) release {
 			case "StatefulSet":
 				all.members = read[apps.StatefulSet](t, manifest)
 			case "Deployment":
-				all.archiver = read[apps.Deployment](t, manifest)
+				if strings.HasSuffix(name, "install.yaml") {
+					all.gate = read[apps.Deployment](t, manifest)
+				} else {
+					all.archiver = read[apps.Deployment](t, manifest)
+				}
 			case "Service":
 				all.services = append(all.services, read[core.Service](t, manifest))
 			case "ConfigMap":
@@ -119,7 +130,11 @@ func install(t *testing.T, text string) release {
 			case "PersistentVolumeClaim":
 				all.claims = append(all.claims, read[core.PersistentVolumeClaim](t, manifest))
 			case "Job":
-				all.rollout = read[batch.Job](t, manifest)
+				if strings.HasSuffix(name, "restore.yaml") {
+					all.restore = read[batch.Job](t, manifest)
+				} else {
+					all.rollout = read[batch.Job](t, manifest)
+				}
 			case "ServiceAccount":
 				read[core.ServiceAccount](t, manifest)
 			case "Role":
@@ -250,7 +265,7 @@ func check(t *testing.T, all release, count int, clients, peers string) {
 		}
 	}
 
-	pods := []core.PodSpec{pod, all.rollout.Spec.Template.Spec}
+	pods := []core.PodSpec{pod, all.rollout.Spec.Template.Spec, all.gate.Spec.Template.Spec}
 	for _, backup := range all.backups {
 		pods = append(pods, backup.Spec.JobTemplate.Spec.Template.Spec)
 	}
@@ -319,7 +334,7 @@ func TestServiceMonitor(t *testing.T) {
 
 func TestMisspelledValuesAreRefused(t *testing.T) {
 	for _, text := range []string{"replicas: 5", "replicaCount: 0", "backup: {keep: all}", "tls: {clients: {secret: a}}"} {
-		if _, err := rendered(t, text); err == nil {
+		if _, err := rendered(t, text, true); err == nil {
 			t.Errorf("taken: %s", text)
 		}
 	}

@@ -24,6 +24,17 @@ func TestOnlyTheHookRestartsMembers(t *testing.T) {
 	}
 }
 
+func TestOnlyAnInstallationHasTheGate(t *testing.T) {
+	all := install(t, "")
+	if pod := all.gate.Spec.Template; contains(pod.Labels, all.members.Spec.Selector.MatchLabels) ||
+		!slices.Equal(pod.Spec.Containers[0].Command[1:], []string{"util", "rollout", "--release-gate=" + all.gate.Name, all.members.Name}) {
+		t.Errorf("gate %v", pod)
+	}
+	if name := manifests(t, "", false).gate.Name + install(t, "automaticRollout: false").gate.Name; name != "" {
+		t.Errorf("the gate %s exists", name)
+	}
+}
+
 func TestAutoRejoinNeedsOtherMembers(t *testing.T) {
 	for text, expected := range map[string]string{"": "true", "autoRejoin: null": "true", "autoRejoin: false": "false", "replicaCount: 1": "false"} {
 		if found := install(t, text).config.Data["auto-rejoin"]; found != expected {

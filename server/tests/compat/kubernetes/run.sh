@@ -84,7 +84,7 @@ until_true "controllers make the pods of a deployment" are 20 pods -n fleet
 
 # The chart of bfecb36e had the default update strategy.
 cp -r "$chart" old-chart
-rm old-chart/templates/rollout.yaml
+rm old-chart/templates/{install,rollout}.yaml
 sed -i '/updateStrategy:/,/rollingUpdate:/d' old-chart/templates/statefulset.yaml
 helm install harbour old-chart -n fleet --set image.repository=registry/detcd --set backup.continuous.enabled=true \
   --set image.tag=old --set backup.continuous.serviceAccountName=default >/dev/null

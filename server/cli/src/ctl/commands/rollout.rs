@@ -23,6 +23,7 @@ pub(in crate::ctl) const COMMAND: Command = Command {
     details: "The Helm chart runs this after each upgrade. The StatefulSet must have the OnDelete update strategy.",
     flags: &[
         Flag::switch("prepare", "Only set the OnDelete update strategy"),
+        Flag::text("release-gate", "", "Only wait for a ready pod, and then scale this Deployment to 0"),
         Flag::text("api-server", "https://kubernetes.default.svc", "URL of the Kubernetes API"),
         Flag::text(
             "service-account-dir",
@@ -133,7 +134,7 @@ impl Api {
 
     /// Returns null if the object is missing or has changed, or if a disruption budget forbids an eviction.
     async fn call(&self, method: Method, path: &str, body: Option<Value>) -> Result<Value, Failure> {
-        let group = if path.starts_with("statefulsets") { "apis/apps/v1" } else { "api/v1" };
+        let group = if path.starts_with("pods") { "api/v1" } else { "apis/apps/v1" };
         let url = format!("{}/{group}/namespaces/{}/{path}", self.server, self.namespace);
         let is_write = body.is_some();
         let content_type =
@@ -164,6 +165,21 @@ impl Api {
             self.call(Method::DELETE, &format!("pods/{name}"), Some(options)).await
         };
         Ok(!response?.is_null())
+    }
+
+    /// Helm's `--wait` takes a StatefulSet with the OnDelete strategy for ready, so it waits for the Deployment `gate` instead.
+    async fn release_gate(&self, name: &str, gate: &str) -> Result<(), Failure> {
+        output::line(&format!("Waiting for a pod of {name} to become ready"))?;
+        loop {
+            let set = self.call(Method::GET, &format!("statefulsets/{name}"), None).await?;
+            let patch = Some(json!({ "spec": { "replicas": 0 } }));
+            if set["status"]["readyReplicas"].as_u64() > Some(0)
+                && !self.call(Method::PATCH, &format!("deployments/{gate}/scale"), patch).await?.is_null()
+            {
+                return output::line("The cluster is ready");
+            }
+            tokio::time::sleep(POLL_INTERVAL).await;
+        }
     }
 
     /// Restarts at most one pod. Returns a line of progress, or `None` when the rollout is complete.
@@ -197,8 +213,11 @@ impl Api {
             return Ok(Some(format!("Restarting {pod}")));
         }
         let has_outdated = pods.iter().any(|pod| pod.is_outdated);
+        // One ready pod shows a quorum. Another may be a learner, which is promoted only after the upgrade.
+        let is_down = pods.iter().all(|pod| pod.health != Health::Ready);
         let is_awaited = |ordinal: &usize| {
-            pods[*ordinal].health != Health::Ready && (has_outdated || history.restarted.contains(ordinal))
+            pods[*ordinal].health != Health::Ready
+                && (has_outdated || is_down || history.restarted.contains(ordinal))
         };
         let awaited: Vec<String> =
             (0..pods.len()).filter(is_awaited).map(|ordinal| format!("{name}-{ordinal}")).collect();
@@ -213,6 +232,11 @@ async fn rollout(call: Call) -> Result<(), Failure> {
         _ => return Err(Failure::bad_arguments("rollout takes the name of one StatefulSet")),
     };
     let api = Api::new(call.given.text("api-server"), call.given.text("service-account-dir").into())?;
+    match call.given.text("release-gate") {
+        gate if gate.is_empty() => {}
+        gate if is_name(gate.as_bytes()) => return api.release_gate(&name, &gate).await,
+        _ => return Err(Failure::bad_arguments("--release-gate takes the name of a Deployment")),
+    }
     if call.given.is_on("prepare") {
         let patch = json!({ "spec": { "updateStrategy": { "type": "OnDelete", "rollingUpdate": null } } });
         return match api.call(Method::PATCH, &format!("statefulsets/{name}"), Some(patch)).await? {

@@ -68,3 +68,78 @@ helm.sh/chart: {{ printf "%s-%s" .Chart.Name .Chart.Version }}
 {{- define "detcd.autoRejoin" -}}
 {{- and (ne (toString .Values.autoRejoin) "false") (gt (int .Values.replicaCount) 1) -}}
 {{- end -}}
+
+{{/* A member's flags. They need the variables POD_NAME, INITIAL_CLUSTER and INITIAL_CLUSTER_STATE. */}}
+{{- define "detcd.flags" -}}
+- --name=$(POD_NAME)
+# A subdirectory, because the volume's root may contain file system entries such as lost+found.
+- --data-dir=/var/lib/detcd/data
+- --listen-client-urls={{ include "detcd.clientScheme" . }}://0.0.0.0:2379
+- --advertise-client-urls={{ include "detcd.clientScheme" . }}://$(POD_NAME).{{ include "detcd.domain" . }}:2379
+- --listen-peer-urls={{ include "detcd.peerScheme" . }}://0.0.0.0:2380
+- --initial-advertise-peer-urls={{ include "detcd.peerScheme" . }}://$(POD_NAME).{{ include "detcd.domain" . }}:2380
+- --initial-cluster=$(INITIAL_CLUSTER)
+- --initial-cluster-state=$(INITIAL_CLUSTER_STATE)
+# Members that lost their volumes must not bootstrap an empty cluster while the member with the data is down.
+- --strict-bootstrap=true
+# Probes and Prometheus have no certificates.
+- --listen-metrics-urls=http://0.0.0.0:2381
+{{- if .Values.tls.clients.secretName }}
+- --cert-file=/etc/detcd/clients/tls.crt
+- --key-file=/etc/detcd/clients/tls.key
+{{- if .Values.tls.clients.requireCertificate }}
+- --client-cert-auth=true
+- --trusted-ca-file=/etc/detcd/clients/ca.crt
+{{- end }}
+{{- end }}
+{{- if .Values.tls.peers.secretName }}
+- --peer-cert-file=/etc/detcd/peers/tls.crt
+- --peer-key-file=/etc/detcd/peers/tls.key
+- --peer-client-cert-auth=true
+- --peer-trusted-ca-file=/etc/detcd/peers/ca.crt
+{{- end }}
+{{- range .Values.extraArgs }}
+- {{ . | quote }}
+{{- end }}
+{{- end -}}
+
+{{/* A member's mounts. */}}
+{{- define "detcd.volumeMounts" -}}
+- name: data
+  mountPath: /var/lib/detcd
+# Profiling (--enable-pprof) needs a temporary directory.
+- name: tmp
+  mountPath: /tmp
+{{- if .Values.tls.clients.secretName }}
+- name: clients-tls
+  mountPath: /etc/detcd/clients
+  readOnly: true
+{{- end }}
+{{- if .Values.tls.peers.secretName }}
+- name: peers-tls
+  mountPath: /etc/detcd/peers
+  readOnly: true
+{{- end }}
+{{- end -}}
+
+{{/* A member's volumes, except `data`. */}}
+{{- define "detcd.volumes" -}}
+- name: tmp
+  emptyDir: {}
+{{- if .Values.tls.clients.secretName }}
+- name: clients-tls
+  secret:
+    secretName: {{ .Values.tls.clients.secretName }}
+    defaultMode: 0440
+{{- end }}
+{{- if .Values.tls.peers.secretName }}
+- name: peers-tls
+  secret:
+    secretName: {{ .Values.tls.peers.secretName }}
+    defaultMode: 0440
+{{- end }}
+{{- end -}}
+
+{{- define "detcd.isRestoring" -}}
+{{- if (.Values.restore | default dict).args }}true{{ end -}}
+{{- end -}}

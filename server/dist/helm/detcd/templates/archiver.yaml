@@ -11,7 +11,7 @@ metadata:
     {{- include "detcd.labels" . | nindent 4 }}
 spec:
   # An archive has one writer.
-  replicas: 1
+  replicas: {{ if include "detcd.isRestoring" . }}0{{ else }}1{{ end }}
   strategy:
     type: Recreate
   selector:
@@ -40,7 +40,7 @@ spec:
           command:
             - /usr/local/bin/detcd
             - backup
-            - {{ printf "--archive=%s" ($settings.archive | default "/backups/archive") | quote }}
+            - {{ printf "--archive=%s" ($settings.archive | default (printf "/backups/%s" ($settings.directory | default "archive"))) | quote }}
             - {{ printf "--retention=%s" ($settings.retention | default "24h") | quote }}
             - {{ printf "--snapshot-interval=%s" ($settings.snapshotInterval | default "1h") | quote }}
             - --listen-metrics-address=0.0.0.0:2381

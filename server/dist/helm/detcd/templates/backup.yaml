@@ -26,6 +26,10 @@ metadata:
     {{- include "detcd.labels" . | nindent 4 }}
 spec:
   schedule: {{ .Values.backup.schedule | quote }}
+  {{- if include "detcd.isRestoring" . }}
+  # A job would remove old backups.
+  suspend: true
+  {{- end }}
   concurrencyPolicy: Forbid
   successfulJobsHistoryLimit: 1
   jobTemplate:

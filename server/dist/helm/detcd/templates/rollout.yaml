@@ -10,7 +10,8 @@ that strategy's defaults. Its access rights must exist before the upgrade, so th
 {{- range until (int .Values.replicaCount) }}
 {{- $pods = append $pods (printf "%s-%d" (include "detcd.name" $) .) }}
 {{- end }}
-{{- if include "detcd.hasRollout" . }}
+{{- if include "detcd.isRestoring" . }}
+{{- else if include "detcd.hasRollout" . }}
 {{- range $prepares := uniq (list false $isRolling) }}
 {{- with $ }}
 {{- $name := printf "%s-%s" (include "detcd.name" .) (ternary "prepare" "rollout" $prepares) }}

@@ -1,14 +1,17 @@
 {{- $name := include "detcd.name" . -}}
 {{- $clientTls := .Values.tls.clients.secretName -}}
-{{- $peerTls := .Values.tls.peers.secretName -}}
 apiVersion: apps/v1
 kind: StatefulSet
 metadata:
   name: {{ $name }}
   labels:
     {{- include "detcd.labels" . | nindent 4 }}
+  {{- if include "detcd.isRestoring" . }}
+  annotations:
+    detcd/restoring: "true"
+  {{- end }}
 spec:
-  replicas: {{ .Values.replicaCount }}
+  replicas: {{ if include "detcd.isRestoring" . }}0{{ else }}{{ .Values.replicaCount }}{{ end }}
   serviceName: {{ $name }}-peers
   # The initial members wait for each other, so they must start together.
   podManagementPolicy: Parallel
@@ -62,36 +65,7 @@ spec:
           imagePullPolicy: {{ .Values.image.pullPolicy }}
           command: [/usr/local/bin/detcd]
           args:
-            - --name=$(POD_NAME)
-            # A subdirectory, because the volume's root may contain file system entries such as lost+found.
-            - --data-dir=/var/lib/detcd/data
-            - --listen-client-urls={{ include "detcd.clientScheme" . }}://0.0.0.0:2379
-            - --advertise-client-urls={{ include "detcd.clientScheme" . }}://$(POD_NAME).{{ include "detcd.domain" . }}:2379
-            - --listen-peer-urls={{ include "detcd.peerScheme" . }}://0.0.0.0:2380
-            - --initial-advertise-peer-urls={{ include "detcd.peerScheme" . }}://$(POD_NAME).{{ include "detcd.domain" . }}:2380
-            - --initial-cluster=$(INITIAL_CLUSTER)
-            - --initial-cluster-state=$(INITIAL_CLUSTER_STATE)
-            # Members that lost their volumes must not bootstrap an empty cluster while the member with the data is down.
-            - --strict-bootstrap=true
-            # Probes and Prometheus have no certificates.
-            - --listen-metrics-urls=http://0.0.0.0:2381
-            {{- if $clientTls }}
-            - --cert-file=/etc/detcd/clients/tls.crt
-            - --key-file=/etc/detcd/clients/tls.key
-            {{- if .Values.tls.clients.requireCertificate }}
-            - --client-cert-auth=true
-            - --trusted-ca-file=/etc/detcd/clients/ca.crt
-            {{- end }}
-            {{- end }}
-            {{- if $peerTls }}
-            - --peer-cert-file=/etc/detcd/peers/tls.crt
-            - --peer-key-file=/etc/detcd/peers/tls.key
-            - --peer-client-cert-auth=true
-            - --peer-trusted-ca-file=/etc/detcd/peers/ca.crt
-            {{- end }}
-            {{- range .Values.extraArgs }}
-            - {{ . | quote }}
-            {{- end }}
+            {{- include "detcd.flags" . | nindent 12 }}
           env:
             - name: POD_NAME
               valueFrom:
@@ -153,36 +127,9 @@ spec:
           securityContext:
             {{- toYaml .Values.securityContext | nindent 12 }}
           volumeMounts:
-            - name: data
-              mountPath: /var/lib/detcd
-            # Profiling (--enable-pprof) needs a temporary directory.
-            - name: tmp
-              mountPath: /tmp
-            {{- if $clientTls }}
-            - name: clients-tls
-              mountPath: /etc/detcd/clients
-              readOnly: true
-            {{- end }}
-            {{- if $peerTls }}
-            - name: peers-tls
-              mountPath: /etc/detcd/peers
-              readOnly: true
-            {{- end }}
+            {{- include "detcd.volumeMounts" . | nindent 12 }}
       volumes:
-        - name: tmp
-          emptyDir: {}
-        {{- if $clientTls }}
-        - name: clients-tls
-          secret:
-            secretName: {{ $clientTls }}
-            defaultMode: 0440
-        {{- end }}
-        {{- if $peerTls }}
-        - name: peers-tls
-          secret:
-            secretName: {{ $peerTls }}
-            defaultMode: 0440
-        {{- end }}
+        {{- include "detcd.volumes" . | nindent 8 }}
   volumeClaimTemplates:
     - metadata:
         name: data
