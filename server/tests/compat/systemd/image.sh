@@ -1,9 +1,9 @@
 #!/usr/bin/env bash
 # Builds a Debian image for qemu, unless it is cached, and prints its directory, which holds vmlinuz, initrd.img and root.ext4.
 #
-#   image.sh
+#   image.sh [PACKAGE..]
 #
-# The image contains nothing of detcd. After booting, it mounts the second virtio disk on /mnt, runs /mnt/guest.sh with its
+# The image contains these additional packages, and nothing of detcd. After booting, it mounts the second virtio disk on /mnt, runs /mnt/guest.sh with its
 # output on the second serial port, and powers off. Boot it with `snapshot=on`, so that the cached copy stays unchanged.
 #
 # A build needs root, access to Debian's mirror, and the packages debootstrap and e2fsprogs.
@@ -16,7 +16,8 @@ source "$here/skip.sh"
 # shellcheck source=/dev/null
 suite=$(source /etc/os-release && [ "$ID" = debian ] && echo "${VERSION_CODENAME:-sid}") || suite=stable
 cache=$(realpath -m "${CARGO_TARGET_DIR:-$here/../../../../target}/debian-image")
-image=$cache/$suite-$(sha256sum <"$0" | cut -c 1-12)
+packages=$(IFS=,; set -- linux-image-cloud-amd64 systemd-sysv dbus netbase iproute2 jq "$@"; echo "$*")
+image=$cache/$suite-$(sha256sum <<<"$(<"$0") $packages" | cut -c 1-12)
 [ ! -d "$image" ] || { echo "$image"; exit; }
 
 [ "$EUID" = 0 ] || skip "building the Debian image needs root"
@@ -29,8 +30,7 @@ trap 'exit 1' INT TERM
 tree=$work/tree
 
 # netbase writes the stock /etc/hosts.
-if ! debootstrap --variant=minbase --include=linux-image-cloud-amd64,systemd-sysv,dbus,netbase,iproute2,jq \
-  "$suite" "$tree" >"$work/log" 2>&1; then
+if ! debootstrap --variant=minbase --include="$packages" "$suite" "$tree" >"$work/log" 2>&1; then
   tail -n 20 "$work/log" "$tree/debootstrap/debootstrap.log" >&2 || true
   if grep -q 'Failed getting release file' "$work/log"; then skip "Debian's mirror is unreachable"; fi
   exit 1

@@ -108,7 +108,7 @@ func (d *drill) require(what string, err error) {
 }
 
 // patience bounds every command and wait. It is generous because builds share the machine.
-const patience = 2 * time.Minute
+var patience = 2 * time.Minute
 
 func (d *drill) eventually(what string, attempt func() error) {
 	d.Helper()

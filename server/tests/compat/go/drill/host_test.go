@@ -2,11 +2,13 @@ package drill
 
 import (
 	"bufio"
+	"cmp"
 	"context"
 	"fmt"
 	"os"
 	"os/exec"
 	"path/filepath"
+	"slices"
 	"strconv"
 	"strings"
 	"syscall"
@@ -24,6 +26,9 @@ type host struct {
 	// number is the last byte of a member's address, or 0 for the administrator's host.
 	number int
 	init   *exec.Cmd
+	// A host of the node test has no namespaces. It has a command that runs a script, or a DNS name.
+	runner  []string
+	dnsName string
 }
 
 func newHost(t *testing.T, name string, number int) *host {
@@ -35,8 +40,11 @@ func newHost(t *testing.T, name string, number int) *host {
 
 func (h *host) dir() string             { return filepath.Join(scratch, h.name) }
 func (h *host) path(file string) string { return filepath.Join(h.dir(), "root", file) }
-func (h *host) endpoint() string        { return fmt.Sprintf("https://10.0.1.%d:2379", h.number) }
 func (h *host) pid() string             { return strconv.Itoa(h.init.Process.Pid) }
+
+func (h *host) endpoint() string {
+	return "https://" + cmp.Or(h.dnsName, fmt.Sprintf("10.0.1.%d", h.number)) + ":2379"
+}
 
 // port is the host's port on the bridge. Each boot has another, because the kernel removes the old one asynchronously.
 func (h *host) port() string { return "port" + h.pid() }
@@ -88,6 +96,11 @@ func (h *host) replaceMachine() {
 
 // shell runs a script as root and without `set -e`.
 func (h *host) shell(ctx context.Context, script string) *exec.Cmd {
+	if h.runner != nil {
+		command := exec.CommandContext(ctx, h.runner[0], slices.Concat(h.runner[1:], []string{script})...)
+		command.WaitDelay = time.Second
+		return command
+	}
 	command := exec.CommandContext(ctx, "nsenter", "--target", h.pid(), "--mount", "--net", "--pid", "--root", "--wd",
 		"bash", "-c", "[ ! -e ~/.variables ] || . ~/.variables\n"+script)
 	command.Env = []string{"PATH=/usr/local/sbin:/usr/sbin:/usr/bin:/sbin:/bin", "HOME=" + home, "LANG=C.UTF-8"}
