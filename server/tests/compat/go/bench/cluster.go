@@ -17,14 +17,19 @@ import (
 	"google.golang.org/grpc/backoff"
 )
 
-type server struct{ name, path string }
+type server struct {
+	name, path string
+	// portOffset lets two clusters run at once.
+	portOffset int
+}
 
 // cluster is a new cluster on loopback.
 type cluster struct {
-	dir     string
-	configs []launch.Config
-	members []*launch.Process
-	clients []*clientv3.Client
+	dir        string
+	portOffset int
+	configs    []launch.Config
+	members    []*launch.Process
+	clients    []*clientv3.Client
 	// endpoints has the leader first.
 	endpoints []string
 	// Both are nil without TLS.
@@ -54,18 +59,18 @@ func (s server) startBehind(size, listenPorts int) *cluster {
 }
 
 func (s server) launch(size, listenPorts int, flags ...string) *cluster {
-	c := &cluster{dir: must(os.MkdirTemp(*dataDir, "bench"))}
+	c := &cluster{dir: must(os.MkdirTemp(*dataDir, "bench")), portOffset: s.portOffset}
 	var peers, tlsFlags []string
 	if *usesTLS {
 		tlsFlags, c.loadFlags, c.tls = mutualTLS(c.dir)
 	}
 	for i := range size {
-		peers = append(peers, fmt.Sprintf("m%d=%s", i, loopback(peerPorts+i)))
+		peers = append(peers, fmt.Sprintf("m%d=%s", i, loopback(s.portOffset+peerPorts+i)))
 	}
 	for i := range size {
 		config := launch.Config{
 			Program: s.path, Name: fmt.Sprint("m", i), DataDir: fmt.Sprintf("%s/m%d", c.dir, i),
-			ClientURL: loopback(i), PeerURL: loopback(peerPorts + i), ListenPeerURL: loopback(listenPorts + i),
+			ClientURL: loopback(s.portOffset + i), PeerURL: loopback(s.portOffset + peerPorts + i), ListenPeerURL: loopback(s.portOffset + listenPorts + i),
 			InitialCluster: strings.Join(peers, ","),
 			Flags:          slices.Concat([]string{"--quota-backend-bytes=137438953472", "--log-level=error"}, tlsFlags, flags),
 			Log:            os.Stderr,
@@ -80,13 +85,14 @@ func (c *cluster) awaitEndpoints(size int) {
 	ctx, cancel := context.WithTimeout(context.Background(), time.Minute)
 	defer cancel()
 	for i := range size {
-		client := c.connect(loopback(i))
+		endpoint := loopback(c.portOffset + i)
+		client := c.connect(endpoint)
 		must(client.Get(ctx, "ready"))
 		position := len(c.endpoints)
-		if status := must(client.Status(ctx, loopback(i))); status.Leader == status.Header.MemberId {
+		if status := must(client.Status(ctx, endpoint)); status.Leader == status.Header.MemberId {
 			position = 0
 		}
-		c.endpoints = slices.Insert(c.endpoints, position, loopback(i))
+		c.endpoints = slices.Insert(c.endpoints, position, endpoint)
 	}
 }
 
@@ -100,10 +106,15 @@ func (c *cluster) connect(endpoint string) *clientv3.Client {
 	return client
 }
 
-func (c *cluster) stop() {
+func (c *cluster) disconnect() {
 	for _, client := range c.clients {
 		_ = client.Close()
 	}
+	c.clients = nil
+}
+
+func (c *cluster) stop() {
+	c.disconnect()
 	for _, member := range c.members {
 		member.Kill()
 	}

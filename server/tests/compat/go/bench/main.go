@@ -18,9 +18,12 @@ var (
 	dataDir   = flag.String("dir", ".", "parent of the temporary data directories; must be on a disk")
 	rounds    = flag.Int("rounds", 3, "interleaved rounds of the CPU and write workloads; the tables have their medians")
 	only      = flag.String("only", "", "regular expression that selects workloads by name")
-	chartPath = flag.String("chart", "", "file for an SVG chart of the CPU ratios")
+	chartPath = flag.String("chart", "", "file for an SVG chart of the CPU ratios, or of -soak")
 	firstPort = flag.Int("port", 23790, "first of nine free loopback ports")
 	usesTLS   = flag.Bool("tls", false, "mutual TLS for clients and peers, in the CPU and large workloads")
+
+	soakTime  = flag.Duration("soak", 0, "instead of the other workloads, run kube-apiserver from PATH for this long, with faults; needs 20 ports")
+	soakNodes = flag.Int("nodes", 400, "nodes of -soak")
 
 	baselinePath    = flag.String("baseline", "", "another build of detcd, for the CPU and large workloads")
 	largeKeys       = flag.Int("keys", 10_000_000, "keys of the large workload")
@@ -36,13 +39,17 @@ func main() {
 		flag.Usage()
 		os.Exit(2)
 	}
-	servers := []server{{"detcd", *detcdPath}}
+	servers := []server{{name: "detcd", path: *detcdPath}}
 	if *etcdPath != "" {
-		servers = append(servers, server{"etcd", *etcdPath})
+		servers = append(servers, server{name: "etcd", path: *etcdPath})
+	}
+	if *soakTime > 0 {
+		compareSoak(servers)
+		return
 	}
 	withBaseline := slices.Clone(servers)
 	if *baselinePath != "" {
-		withBaseline = append(withBaseline, server{"baseline", *baselinePath})
+		withBaseline = append(withBaseline, server{name: "baseline", path: *baselinePath})
 	}
 	compareCPU(withBaseline, filter)
 	compareLarge(withBaseline, filter)
