@@ -135,6 +135,14 @@ install_tool() {
     cargo install "$1" --version "$2" --locked --force
 }
 
+# build_release COMMIT: a debug build, in releases/COMMIT of the target directory.
+build_release() {
+  local tree=${CARGO_TARGET_DIR:-target}/releases/$1
+  mkdir -p "$tree"
+  git archive "$1" | tar -x -C "$tree"
+  env -C "$tree" CARGO_TARGET_DIR=target cargo build --locked --bin detcd
+}
+
 # with_conda DIR PACKAGE.. -- COMMAND..: runs a command with programs from conda-forge, which Debian lacks and which take
 # minutes to build. Skips the check if they cannot be installed.
 with_conda() {
