@@ -213,7 +213,7 @@ fn must_join(flags: &Flags, (derived, me): (ClusterId, MemberId), cluster: &Init
 /// A lagging peer may not know that this member was added, so one that does is enough.
 fn join(flags: &Flags, peers: &[Peer]) -> Option<Start> {
     if flags.rejoins {
-        return Some(Start::Apply);
+        return rejoin(flags, peers);
     }
     let place = peers.iter().find_map(|peer| match peer {
         Peer::Runs { cluster, listed_as: Some(me), .. } => Some((cluster, *me)),
@@ -225,6 +225,20 @@ fn join(flags: &Flags, peers: &[Peer]) -> Option<Start> {
         }
         Some((cluster, me)) => Some(Start::Join(cluster.clone(), me)),
         None => (!is_pending(peers)).then_some(Start::Refuse(Refusal::Unlisted)),
+    }
+}
+
+/// Only a quorum can grant a place, and a restored cluster has none until this member takes the place that it reserves.
+fn rejoin(flags: &Flags, peers: &[Peer]) -> Option<Start> {
+    let reserved = peers.iter().find_map(|peer| match peer {
+        Peer::Runs { cluster, has_data: true, .. } => Some((cluster, member_at(cluster, &flags.peer_urls)?)),
+        _ => None,
+    });
+    let is_new = !clusters(peers).any(|cluster| cluster.members.values().any(Member::has_started));
+    match reserved.filter(|_| is_new) {
+        // A peer that has yet to respond may know that the cluster has served.
+        Some((cluster, place)) => (!is_pending(peers)).then(|| Start::Join(cluster.clone(), place.id)),
+        None => (peers.is_empty() || clusters(peers).next().is_some()).then_some(Start::Apply),
     }
 }
 

@@ -126,6 +126,24 @@ async fn two_members_and_a_witness_survive_each_disaster() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn empty_members_with_auto_rejoin_complete_a_restored_cluster() {
+    let mut cluster = Cluster::of_three(&["--auto-rejoin"]).await;
+    write(&cluster.members[0], "k").await;
+    let restore = format!("restore {}", save(&cluster.members[0]));
+    for state in ["new", "existing"] {
+        cluster.members.iter_mut().for_each(wipe);
+        recover(&cluster.members[0], &restore).unwrap();
+        assert!(cluster.members[0].data_dir.join("member/snap/db").exists());
+        for member in cluster.members.iter_mut().rev() {
+            member.flags.push(format!("--initial-cluster-state={state}"));
+            member.start();
+            member.flags.pop();
+        }
+        is_whole(&cluster, 1).await;
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_restore_on_every_member_is_corrected_by_a_join_and_old_flags_still_join() {
     let mut cluster = Cluster::of_three(&[]).await;
     write(&cluster.members[0], "k").await;

@@ -55,6 +55,25 @@ fn an_empty_member_founds_only_a_cluster_that_has_no_data_and_does_not_know_it()
 }
 
 #[test]
+fn a_rejoining_member_takes_its_place_in_a_restored_cluster_that_has_never_served() {
+    let (restored, served) = (cluster(8, [(3, ""), (4, "")]), cluster(8, [(3, ""), (4, "b")]));
+    let join = Some(Start::Join(restored.clone(), MemberId(3)));
+    for (peers, expected) in [
+        ([Empty, runs(&restored, true)], &join),
+        ([Unreachable, runs(&restored, true)], &join),
+        ([Pending, runs(&restored, true)], &None),
+        ([Unreachable, Empty], &None),
+        ([runs(&restored, true), runs(&served, true)], &Some(Start::Apply)),
+        ([Empty, runs(&without(3, restored.clone()), true)], &Some(Start::Apply)),
+    ] {
+        for founds in [None, Some((cluster(7, [(1, ""), (2, "")]), ME))] {
+            let flags = Flags { founds, is_strict: true, rejoins: true, ..flags() };
+            assert_eq!(&decide(&flags, Directory::Empty, &peers), expected, "{flags:?}, {peers:?}");
+        }
+    }
+}
+
+#[test]
 fn a_strict_bootstrap_does_not_wait_for_a_removed_founder() {
     let (first, later) = (cluster(7, [(1, ""), (2, "")]), cluster(7, [(1, ""), (3, "c")]));
     let flags = Flags { founds: Some((first, ME)), is_strict: true, ..flags() };
