@@ -211,7 +211,7 @@ async fn a_database_that_etcd_left_in_our_directory_is_ignored() {
     assert_eq!(member.revision().await, 202);
 }
 
-#[tokio::test]
+#[tokio::test(flavor = "multi_thread")]
 async fn the_placeholder_of_etcds_database_is_never_taken_for_one() {
     let (mut cluster, dir) = with_history().await;
     let member = &mut cluster.members[0];
@@ -220,7 +220,7 @@ async fn the_placeholder_of_etcds_database_is_never_taken_for_one() {
     member.kill();
     let mut restore = detcd();
     restore.arg("restore").arg(&path).arg("--skip-hash-check").arg("--data-dir").arg(dir.path().join("new"));
-    assert!(!restore.output().unwrap().status.success());
+    assert!(crate::on_call::run(&mut restore).unwrap_err().contains("holds no data"));
     std::fs::remove_file(member.data_dir.join("member/meta")).unwrap();
     member.start();
     member.has_logged("member/meta is missing").await;

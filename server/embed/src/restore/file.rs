@@ -5,6 +5,7 @@ use aws_lc_rs::digest::{Context, SHA256};
 use detcd_engine::bbolt::{ReadError, Reader, Source};
 use detcd_engine::etcd_file::{Contents, ImportError, ValuePass};
 use detcd_engine::storage::FlushChunk;
+use detcd_member::disk::data_dir::PLACEHOLDER;
 use indicatif::ProgressBar;
 use std::fs::File;
 use std::io;
@@ -129,6 +130,12 @@ pub fn told(error: ImportError<io::Error>) -> String {
 
 /// The length of the file without its checksum.
 fn pages_length(length: u64, skips_hash_check: bool) -> Result<u64, String> {
+    if length == PLACEHOLDER.len() as u64 {
+        return Err(format!(
+            "the file has {length} bytes, like member/snap/db of a detcd member, which holds no data; make backups with \
+             `etcdctl snapshot save`"
+        ));
+    }
     if length % SECTOR_BYTES == CHECKSUM_BYTES {
         return Ok(length - CHECKSUM_BYTES);
     }

@@ -156,7 +156,9 @@ pub(crate) async fn found(
         }
         None => member::found(config, state, disk, seed).await,
     };
-    founded.map_err(|error| error.to_string())
+    founded.map_err(|error| error.to_string())?;
+    crate::placeholder::create(&server.data_dir);
+    Ok(())
 }
 
 /// Whether the file has all that an etcd's log has, if it is that etcd's `member/snap/db` and still lies beside the log.
