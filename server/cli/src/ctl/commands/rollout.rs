@@ -91,6 +91,18 @@ fn next_restart(pods: &[Pod]) -> Option<usize> {
     })
 }
 
+/// The ordinals that must become ready before the rollout is complete.
+fn awaited(pods: &[Pod], restarted: &BTreeSet<usize>) -> impl Iterator<Item = usize> {
+    // The last pod may be a new learner, which is promoted only after the upgrade.
+    let may_be_learner = move |ordinal: usize| {
+        ordinal > 0
+            && ordinal + 1 == pods.len()
+            && !restarted.contains(&ordinal)
+            && pods.iter().all(|pod| !pod.is_outdated)
+    };
+    (0..pods.len()).filter(move |ordinal| pods[*ordinal].health != Health::Ready && !may_be_learner(*ordinal))
+}
+
 /// The ordinals that this process has seen ready, and those that it has restarted.
 #[derive(Default)]
 struct History {
@@ -212,15 +224,8 @@ impl Api {
             history.restarted.insert(ordinal);
             return Ok(Some(format!("Restarting {pod}")));
         }
-        let has_outdated = pods.iter().any(|pod| pod.is_outdated);
-        // One ready pod shows a quorum. Another may be a learner, which is promoted only after the upgrade.
-        let is_down = pods.iter().all(|pod| pod.health != Health::Ready);
-        let is_awaited = |ordinal: &usize| {
-            pods[*ordinal].health != Health::Ready
-                && (has_outdated || is_down || history.restarted.contains(ordinal))
-        };
         let awaited: Vec<String> =
-            (0..pods.len()).filter(is_awaited).map(|ordinal| format!("{name}-{ordinal}")).collect();
+            awaited(&pods, &history.restarted).map(|ordinal| format!("{name}-{ordinal}")).collect();
         Ok((!awaited.is_empty()).then(|| format!("Waiting for {} to become ready", awaited.join(", "))))
     }
 }
@@ -301,6 +306,17 @@ mod tests {
             assert_eq!(next_restart(&pods(true)), None, "{:?}", pods(true));
             // A hook that was restarted itself has not seen them ready.
             assert!(updated != Health::Down || next_restart(&pods(false)).is_none(), "{:?}", pods(false));
+        }
+    }
+
+    #[test]
+    fn only_a_new_last_pod_may_stay_unready() {
+        for (size, unready, restarted, expected) in
+            [(3, 0, None, vec![0]), (3, 2, None, vec![]), (3, 2, Some(2), vec![2]), (1, 0, None, vec![0])]
+        {
+            let mut pods = vec![Pod { health: Health::Ready, is_outdated: false, was_ready: true }; size];
+            pods[unready].health = Health::Unready;
+            assert_eq!(Vec::from_iter(awaited(&pods, &BTreeSet::from_iter(restarted))), expected, "{pods:?}");
         }
     }
 

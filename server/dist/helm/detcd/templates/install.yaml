@@ -1,8 +1,9 @@
 {{- /*
 Helm's --wait takes a StatefulSet with the OnDelete strategy for ready at once. It waits for this Deployment, whose pod is never ready and scales
 it to 0 once the cluster serves. A hook would also block an installation without --wait. The first upgrade removes these objects.
+Images of 0.1.0 lack the flag.
 */ -}}
-{{- if and .Release.IsInstall (include "detcd.hasRollout" .) }}
+{{- if and .Release.IsInstall (include "detcd.hasRollout" .) (not (regexMatch `^v?0\.1\.0` (toString .Values.image.tag))) }}
 {{- $name := printf "%s-install" (include "detcd.name" .) }}
 {{- $selector := dict "app.kubernetes.io/name" .Chart.Name "app.kubernetes.io/instance" .Release.Name "app.kubernetes.io/component" "install" | toYaml }}
 apiVersion: v1

@@ -60,7 +60,8 @@ func (n *nodeTest) chart() {
 		{"eviction", r.evict},
 		{"lost volume", r.loseVolume},
 		{"all pods killed", r.killAll},
-		{"backup and restore", r.restore},
+		{"restore from the archive", r.restoreArchive},
+		{"restore from a snapshot", r.restoreSnapshot},
 	} {
 		report("== %s", step.name)
 		step.run()
@@ -111,7 +112,7 @@ func (r *release) ctl(arguments string) string {
 }
 
 func (r *release) install() {
-	r.addVolumes(10)
+	r.addVolumes(12)
 	r.admin.run(createSecrets)
 	files := r.admin.path(clusterDir + "/clients/root")
 	r.admin.run(fmt.Sprintf("mkdir -p %[1]s && cp pki/root.crt %[1]s/client.crt && cp pki/root.key %[1]s/client.key && cp pki/ca.crt %[1]s/client-ca.crt", files))
@@ -200,21 +201,37 @@ func (r *release) killAll() {
 	r.becomes(restarts, "1 1 1")
 }
 
-func (r *release) restore() {
-	r.admin.run("kubectl create job manual --from=cronjob/detcd-backup && kubectl wait --for=condition=Complete job/manual --timeout 7m")
+func (r *release) restoreArchive() {
 	archived := r.revisionAt(r.members[0])
 	r.eventually("the archiver", r.admin.succeeds(fmt.Sprintf(
 		"kubectl exec deploy/detcd-archiver -- detcd restore --archive /backups/archive --to-revision %d --data-dir /tmp/trial", archived)))
+	r.restore(archived, "restored")
+}
+
+func (r *release) restoreSnapshot() {
+	saved := r.revisionAt(r.members[0])
+	r.admin.run("kubectl create job manual --from=cronjob/detcd-backup && kubectl wait --for=condition=Complete job/manual --timeout 7m")
+	r.restore(saved, "again", "=detcd-archiver", "=detcd-backup", "--archive=/backups/archive", "/backups/manual.db")
+}
+
+// restore runs the README's commands with these replacements. The backup has at least this revision.
+func (r *release) restore(revision int64, directory string, replacements ...string) {
+	replacer := strings.NewReplacer(append(replacements, "=restored", "="+directory, "--reuse-values", "--reuse-values --timeout 7m")...)
+	commands := strings.Split(replacer.Replace(nodeBlock(chartPage, "chart-restore")), "&&")
 	r.quorum.Store(0)
 	r.watcher.allowedLists.Add(1)
-	r.admin.run(strings.ReplaceAll(nodeBlock(chartPage, "chart-restore"), "--reuse-values", "--reuse-values --timeout 7m"))
-	r.writer.mayLoseAfter(archived)
-	r.admin.run("kubectl get pods " + memberPods + " -o jsonpath={..ready} | grep true")
+	r.admin.run(commands[0])
+	if output, _ := r.admin.try(commands[len(commands)-1]); !strings.Contains(output, "holds the cluster from before the restore") {
+		r.Fatalf("the members may start with their old volumes: %s", output)
+	}
+	r.writer.mayLoseAfter(revision)
+	r.admin.run(strings.Join(commands[1:], "&&"))
+	r.expect(r.admin, "kubectl get pod detcd-0 detcd-1 -o jsonpath={..ready}", "true true")
 	r.awaitPods()
-	r.eventually("the new archive", r.admin.succeeds("kubectl exec deploy/detcd-archiver -- detcd backup verify --archive /backups/restored"))
+	r.eventually("the new archive", r.admin.succeeds("kubectl exec deploy/detcd-archiver -- detcd backup verify --archive /backups/"+directory))
 	r.require("the restored revision", r.ask(r.members[0], func(ctx context.Context, c *clientv3.Client) error {
-		if _, err := c.Get(ctx, "/probe", clientv3.WithRev(archived)); err == nil {
-			return fmt.Errorf("revision %d is not compacted, so the cluster was not restored", archived)
+		if _, err := c.Get(ctx, "/probe", clientv3.WithRev(revision)); err == nil {
+			return fmt.Errorf("revision %d is not compacted, so the cluster was not restored", revision)
 		}
 		return nil
 	}))
