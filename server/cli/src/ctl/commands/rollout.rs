@@ -181,7 +181,7 @@ impl Api {
 
     /// Helm's `--wait` takes a StatefulSet with the OnDelete strategy for ready, so it waits for the Deployment `gate` instead.
     async fn release_gate(&self, name: &str, gate: &str) -> Result<(), Failure> {
-        output::line(&format!("Waiting for a pod of {name} to become ready"))?;
+        output::line(format!("Waiting for a pod of {name} to become ready"))?;
         loop {
             let set = self.call(Method::GET, &format!("statefulsets/{name}"), None).await?;
             let patch = Some(json!({ "spec": { "replicas": 0 } }));
