@@ -38,8 +38,10 @@ func (v *violation) requireNone(d *drill) {
 	}
 }
 
+var requestTimeout = 3 * time.Second
+
 func requestContext() (context.Context, context.CancelFunc) {
-	return context.WithTimeout(context.Background(), 3*time.Second)
+	return context.WithTimeout(context.Background(), requestTimeout)
 }
 
 func connect(admin *host, user string, members ...*host) *clientv3.Client {

@@ -122,7 +122,7 @@ func (r *release) install() {
 	r.awaitPods()
 	r.eventually("the Service", r.admin.succeeds(r.ctl("endpoint health")))
 	r.admin.run(r.ctl("user add root:dummy") + " && " + r.ctl("user grant-role root root") + " && " + r.ctl("auth enable"))
-	r.admin.run("kubectl exec detcd-0 -- etcdctl --user root:dummy --dial-timeout 20s endpoint status --cluster")
+	r.admin.run("kubectl exec detcd-0 -- etcdctl --user root:dummy --dial-timeout 1m --command-timeout 1m endpoint status --cluster")
 	service := &host{dnsName: "detcd.default.svc"}
 	r.writer, r.watcher = startWriter(connect(r.admin, "root", service)), startWatcher(connect(r.admin, "root", service))
 	go r.watchQuorum()

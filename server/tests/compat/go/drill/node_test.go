@@ -28,7 +28,7 @@ func TestNode(t *testing.T) {
 		t.Skip("needs the cluster of ../../node/run.sh")
 	}
 	// The node is emulated.
-	patience = 8 * time.Minute
+	patience, requestTimeout = 8*time.Minute, 30*time.Second
 	t.Chdir(scratch)
 	must(0, os.RemoveAll("server"))
 	must(0, os.Symlink(*repository+"/server", "server"))
