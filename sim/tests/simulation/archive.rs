@@ -158,6 +158,11 @@ fn restores_metrics_and_retention_keep_their_promises_under_faults() {
 }
 
 #[test]
+fn a_snapshot_that_replaces_a_lost_one_is_not_restorable_while_reads_fail() {
+    simulate(704, None, faults_and_recovery);
+}
+
+#[test]
 fn a_seed_gives_the_same_run_again() {
     for seed in seeds("ARCHIVE_SEEDS", 0..3) {
         assert_eq!(

@@ -223,6 +223,8 @@ impl Archiver {
             return;
         }
         shared.damaged = Some(base.position);
+        // Nothing is audited until the next snapshot, which must not count before the storage is known to be readable.
+        shared.is_audit_failing = true;
         (shared.status.restorable, shared.status.snapshot_at_ms) = (None, None);
         drop(shared);
         self.report(&format!("{problem}; taking a new snapshot"));
