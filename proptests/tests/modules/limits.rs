@@ -119,7 +119,7 @@ proptest! {
 fn the_largest_value_is_read_back() {
     const LIMIT_BYTES: usize = 2016 << 20;
     let mut member =
-        SingleMember::new(|config| (config.request_bytes_max, config.quota_bytes) = (usize::MAX, 1 << 40));
+        SingleMember::new(|config| (config.request_bytes_max, config.quota_bytes) = (4 << 30, 1 << 40));
     assert_eq!(member.ask(put("key".to_owned(), LIMIT_BYTES)).err(), Some(RequestError::RequestTooLarge));
     // An earlier version of the key shares the section.
     for value_bytes in [15 << 20, LIMIT_BYTES - 128] {
