@@ -118,12 +118,14 @@ impl Archive {
         Ok(chains)
     }
 
-    /// The newest chain that has a segment or a manifest.
+    /// The newest chain that has any object.
     pub(crate) async fn newest_chain(&self, manifests: &Manifests) -> Result<Option<u64>, Error> {
         let with_manifest = manifests.keys().next_back().map(|position| position.chain);
         for chain in self.chains().await?.into_iter().rev().take_while(|chain| Some(*chain) > with_manifest) {
-            if !self.list(Kind::Segment, Position { chain, number: 0 }).await?.is_empty() {
-                return Ok(Some(chain));
+            for kind in [Kind::Segment, Kind::Snapshot] {
+                if !self.list(kind, Position { chain, number: 0 }).await?.is_empty() {
+                    return Ok(Some(chain));
+                }
             }
         }
         Ok(with_manifest)
@@ -179,6 +181,24 @@ impl Archive {
             }
             return Ok(manifests);
         }
+    }
+
+    /// The oldest object of a kind that can be read.
+    pub(crate) async fn first<M: Stored>(&self, kind: Kind) -> Result<Option<M>, Error> {
+        for position in self.list_all(kind).await?.into_keys() {
+            if let Ok((message, _)) = split_damage(self.read(kind, position).await)? {
+                return Ok(Some(message));
+            }
+        }
+        Ok(None)
+    }
+
+    /// The identity of the oldest manifest or, without one, of the oldest segment.
+    pub(crate) async fn identity(&self) -> Result<Option<Identity>, Error> {
+        Ok(match self.first::<Manifest>(Kind::Manifest).await? {
+            Some(manifest) => Some(manifest.identity),
+            None => self.first::<Segment>(Kind::Segment).await?.map(|segment| segment.identity),
+        })
     }
 
     pub(crate) fn check_identity(

@@ -5,6 +5,7 @@ use crate::archive::{Archive, Kind};
 use crate::encryption::Recipients;
 use crate::error::Error;
 use crate::format::{self, Checksum, Cut, Position, Repeat, Revision, Secrets, Segment};
+use crate::plan::TOLERANCE_MS;
 use crate::source::Sample;
 use crate::timekeeper::SKEW_MAX_MS;
 use flate2::Compression;
@@ -18,6 +19,8 @@ const IDLE_CUT_MS: i64 = 10_000;
 /// A repeated period is extended by this much beyond its last sample, to cover the time until the next one.
 const REPEAT_MARGIN_MS: i64 = 60_000;
 const REPEATS_MAX: usize = 8;
+/// How far a cut's time can be after its sample: by a round trip, by the member's clock, and by that of an earlier cut.
+const DATING_ERROR_MAX_MS: i64 = TOLERANCE_MS + 2 * SKEW_MAX_MS;
 
 /// A sample, and when it was taken.
 pub(crate) struct TimedSample {
@@ -106,6 +109,15 @@ impl LogWriter {
         }
     }
 
+    /// Continues a log that ends with `last`. That segment's time is only an upper bound for the time of its sample.
+    pub(crate) fn after(self, last: Option<&Segment>) -> LogWriter {
+        let earliest_ms = match last.and_then(|last| last.cut.as_ref()) {
+            Some(cut) => cut.unchanged_until_ms.min(self.segment.time_ms),
+            None => self.segment.time_ms - DATING_ERROR_MAX_MS,
+        };
+        LogWriter { unchanged_until_ms: earliest_ms.max(0), ..self }
+    }
+
     /// Adds the next revision, and writes the segment if it is full.
     pub(crate) async fn append(&mut self, revision: Revision) -> Result<(), Error> {
         self.segment_bytes += revision.encoded_len();
@@ -177,19 +189,15 @@ impl LogWriter {
         }
     }
 
+    /// After a failure, the segment is unchanged and can be written again.
     pub(crate) async fn write(&mut self) -> Result<(), Error> {
-        let mut segment = take(&mut self.segment);
-        if let Some(last) = segment.revisions.last() {
-            segment.revision_checksum = revision_checksum(last);
+        if let Some(last) = self.segment.revisions.last() {
+            self.segment.revision_checksum = revision_checksum(last);
         }
-        let (fingerprints, revision_checksum) =
-            (segment.fingerprints.clone(), segment.revision_checksum.clone());
+        let segment = &self.segment;
         let (bytes, checksum) = match &self.settings.recipients {
-            Some(recipients) => {
-                seal(&mut segment, recipients);
-                format::encode(&segment, Compression::none())
-            }
-            None => format::encode(&segment, Compression::fast()),
+            Some(recipients) => format::encode(&sealed(segment.clone(), recipients), Compression::none()),
+            None => format::encode(segment, Compression::fast()),
         };
         self.settings.attempted_bytes.store(bytes.len() as u64, Ordering::Relaxed);
         let written = self.archive.write(Kind::Segment, segment.position, bytes).await;
@@ -204,12 +212,14 @@ impl LogWriter {
         }
         written?;
         self.written_bytes += take(&mut self.segment_bytes) as u64;
-        self.segment = Segment { fingerprints, revision_checksum, ..successor(&segment, &checksum) };
+        let (next, Segment { fingerprints, revision_checksum, .. }) =
+            (successor(segment, &checksum), take(&mut self.segment));
+        self.segment = Segment { fingerprints, revision_checksum, ..next };
         Ok(())
     }
 }
 
-fn seal(segment: &mut Segment, recipients: &Recipients) {
+fn sealed(mut segment: Segment, recipients: &Recipients) -> Segment {
     let mut secrets = Secrets { revisions: take(&mut segment.revisions), ..Secrets::default() };
     if let Some(cut) = &mut segment.cut {
         (secrets.store_hash, secrets.entries) = (take(&mut cut.store_hash), take(&mut cut.entries));
@@ -223,4 +233,5 @@ fn seal(segment: &mut Segment, recipients: &Recipients) {
         }
         *member = u64::from_le_bytes(salted(*member, b""));
     }
+    segment
 }

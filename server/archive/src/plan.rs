@@ -320,6 +320,10 @@ impl Plan {
 async fn steps_back(time_ms: i64, mut log: LogReader<'_>) -> Result<bool, Error> {
     for _ in 0..STEP_SEARCH_SEGMENTS {
         let Ok(Some(segment)) = split_damage(log.next().await)? else { break };
+        // Later formats record a step in `repeats`, and their first cut may repeat an earlier time.
+        if segment.writer_id != 0 {
+            break;
+        }
         if segment.cut.is_some_and(|cut| cut.unchanged_until_ms < time_ms - TOLERANCE_MS) {
             return Ok(true);
         }

@@ -39,6 +39,12 @@ impl Tail {
                     .get_or_insert(archive.damaged(Kind::Segment, newest.ready(), "is missing").to_string());
                 listed = archive.list(Kind::Segment, start).await?;
             }
+            if listed.is_empty() && Some(chain) == newest_chain {
+                tail.damage.get_or_insert(format!(
+                    "the log of chain {chain} of archive {} is missing",
+                    archive.location
+                ));
+            }
             tail.end = tail.end.max(listed.keys().next_back().copied()).max(newest.map(Manifest::ready));
             for position in listed.into_keys().rev() {
                 match split_damage(archive.segment(position).await)? {
@@ -61,11 +67,15 @@ impl Tail {
     }
 
     /// The archive's identity, if the sample is of the archive's cluster.
-    fn identity(&self, archive: &Archive, sample: &Sample, new_id: u64) -> Result<Identity, Error> {
-        let first = self.manifests.values().flatten().next().map(|manifest| manifest.identity);
-        let identity = first.or(self.segment().map(|last| last.identity));
-        let identity = identity.unwrap_or(Identity { archive_id: new_id, cluster_id: sample.cluster_id });
-        if let Some(last) = self.segment() {
+    async fn identity(&self, archive: &Archive, sample: &Sample, new_id: u64) -> Result<Identity, Error> {
+        let identity = match (self.manifests.values().flatten().next(), self.segment()) {
+            (Some(first), _) => first.identity,
+            (None, Some(last)) => archive.identity().await?.unwrap_or(last.identity),
+            (None, None) => Identity { archive_id: new_id, cluster_id: sample.cluster_id },
+        };
+        if let Some(last) = self.segment().filter(|last| last.identity != identity)
+            && !was_begun_again(archive, last, sample).await?
+        {
             let checked = archive.check_identity(Kind::Segment, last.position, last.identity, identity);
             checked.map_err(|error| Error::Fatal(error.to_string()))?;
         }
@@ -89,6 +99,13 @@ impl Tail {
         };
         Err(Error::Fatal(format!("archive {} {problem}; {USE_ANOTHER}", archive.location)))
     }
+}
+
+/// Whether both ends of the log are of the sampled cluster. If their identities differ, the archive was deleted under its
+/// archiver and begun again by another one.
+async fn was_begun_again(archive: &Archive, last: &Segment, sample: &Sample) -> Result<bool, Error> {
+    let is_own = |segment: &Segment| lists_a_member(segment, &sample.fingerprints);
+    Ok(is_own(last) && archive.first(Kind::Segment).await?.is_some_and(|first| is_own(&first)))
 }
 
 /// Whether the end of an archive lists the data directory with this fingerprint.
@@ -168,7 +185,7 @@ pub(crate) async fn resume(
     tail: &Tail,
     (writer_id, head): (u64, Option<Position>),
 ) -> Result<Resumed, Error> {
-    let identity = tail.identity(archive, sample, writer_id)?;
+    let identity = tail.identity(archive, sample, writer_id).await?;
     let anchor = tail.segment().map_or(Ok(None), |last| anchor::check(last, sample)).map_err(|revision| {
         Error::Fatal(format!(
             "archive {} and the cluster differ at or before revision {revision}; {USE_ANOTHER}",
@@ -179,6 +196,12 @@ pub(crate) async fn resume(
     let mut gap = tail.damage.clone();
     if head > after_last.as_ref().map(|next| next.position) {
         gap.get_or_insert(format!("the newest segments of archive {} have disappeared", archive.location));
+    }
+    if tail.segment().is_some_and(|last| last.identity != identity) {
+        gap.get_or_insert(format!(
+            "archive {} was deleted and begun again by another archiver",
+            archive.location
+        ));
     }
     if tail.segment().is_some_and(|last| anchor::is_compacted_further(last, sample)) {
         gap.get_or_insert("the cluster has gone back to before a compaction".to_owned());

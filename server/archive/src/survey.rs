@@ -140,7 +140,8 @@ pub async fn survey(archive: &Archive, reads_all: bool) -> Result<Survey, Error>
         let mut problems: Vec<String> = problems.into_iter().map(|(_, problem)| problem).collect();
         problems.sort();
         problems.dedup();
-        let (last, newest) = (spans.last().map(|span| &span.last), inventory.segments.keys().next_back());
+        let last = spans.last().map(|span| &span.last);
+        let newest = inventory.segments.keys().next_back().max(inventory.snapshots.keys().next_back());
         if let Some(last) = last
             .filter(|last| last.is_closing || newest.is_some_and(|newest| newest.chain > last.position.chain))
         {

@@ -23,9 +23,10 @@ use sim_core::trace::Trace;
 use sim_core::workload::client::put;
 use source::Host;
 use std::ops::Range;
+use std::sync::atomic::Ordering;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
-use world::{Fault, SNAPSHOT_INTERVAL_MS, World, ask, start_cluster};
+use world::{Fault, SNAPSHOT_INTERVAL_MS, State, World, ask, start_cluster};
 
 /// The true wall clock at the start of a run.
 const EPOCH_MS: i64 = 1_800_000_000_000;
@@ -158,8 +159,89 @@ fn restores_metrics_and_retention_keep_their_promises_under_faults() {
 }
 
 #[test]
-fn a_snapshot_that_replaces_a_lost_one_is_not_restorable_while_reads_fail() {
-    simulate(704, None, faults_and_recovery);
+fn a_snapshot_is_not_restorable_while_reads_fail() {
+    for replaces_a_lost_one in [0, 1] {
+        simulate(replaces_a_lost_one, Some(&[]), |world| async move {
+            let restorable = || world.state().processes[0].archiver.status().restorable;
+            sleep_ms(1).await;
+            if world.seed.0 == 1 {
+                sleep_ms(20_000).await;
+                world.storage.state().objects.retain(|path, _| !path.ends_with(".db"));
+            }
+            while restorable().is_some() {
+                sleep_ms(1).await;
+            }
+            world.storage.state().health = storage::Health::WriteOnly;
+            for _ in 0..300 {
+                sleep_ms(100).await;
+                assert_eq!(restorable(), None);
+            }
+            world.storage.state().health = storage::Health::Normal;
+            sleep_ms(30_000).await;
+            assert!(restorable().is_some());
+        });
+    }
+}
+
+#[test]
+fn an_archive_recovers_if_it_is_deleted_and_begun_by_a_second_archiver() {
+    for seed in seeds("ARCHIVE_SEEDS", 0..12) {
+        simulate(seed, Some(&[]), |world| async move {
+            let mut random = world.seed.stream("deletion");
+            sleep_ms(random.within(20_000..28_000) as i64).await;
+            world.storage.state().objects.clear();
+            world.start_archiver();
+            if random.happens(500_000) {
+                sleep_ms(random.within(0..3000) as i64).await;
+                world.kill_archivers(0);
+            }
+            sleep_ms(RECOVERY_MS).await;
+            let objects = world.storage.state().objects.clone();
+            assert_eq!(verify(&world.frozen(objects), &Memory).await.unwrap().problems, [""; 0]);
+            let State { exits, processes, .. } = &*world.state();
+            assert!(exits.iter().all(|exit| matches!(exit, Error::Conflict(_))), "{exits:?}");
+            assert!(matches!(&processes[..], [only] if only.archiver.status().restorable.is_some()));
+        });
+    }
+}
+
+#[test]
+fn a_chain_of_which_only_a_snapshot_is_left_counts_as_a_gap() {
+    simulate(0, Some(&[]), |world| async move {
+        sleep_ms(5000).await;
+        world.kill_archivers(0);
+        world.storage.state().replace("chains/000003/snapshots/000000000002.db", "snapshot".into());
+        let frozen = || world.frozen(world.storage.state().objects.clone());
+        let (before, error) = (frozen(), "no complete snapshot after its last gap");
+        assert!(restore(&before, Target::Latest).await.is_err_and(|found| found.to_string().contains(error)));
+        assert!(verify(&before, &Memory).await.unwrap().problems[0].contains(error));
+        sleep_ms(5000).await;
+        restore(&frozen(), Target::Latest).await.unwrap();
+    });
+}
+
+#[test]
+fn a_restore_within_an_outage_allows_for_a_clock_that_was_ahead() {
+    const OUTAGE_MS: i64 = 12_000;
+    let scenario = |world: Arc<World>| async move {
+        world.host.member_error_ms.store(2500, Ordering::Relaxed);
+        sleep_ms(15_000).await;
+        world.kill_archivers(OUTAGE_MS);
+        let killed_ms = now_ms();
+        sleep_ms(OUTAGE_MS + 1000).await;
+        let archive = world.frozen(world.storage.state().objects.clone());
+        let (reference, mut count) = (ReferenceHistory::new(world.event_log.revisions()).unwrap(), 0);
+        for time_ms in (killed_ms..killed_ms + OUTAGE_MS).step_by(500) {
+            if let Ok(restore) = restore(&archive, Target::TimeMs(EPOCH_MS + time_ms)).await {
+                restore.check(&world, &reference);
+                count += 1;
+            }
+        }
+        count
+    };
+    let restores: usize =
+        seeds("ARCHIVE_SEEDS", 0..6).map(|seed| simulate(seed, Some(&[]), scenario).0).sum();
+    assert!(restores > 0);
 }
 
 #[test]

@@ -20,6 +20,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 const RETRY_DELAY_MS: i64 = 1000;
+const FULL_RETRIES_MAX: u32 = 5;
 const SEGMENT_BYTES_MIN: usize = 256 * 1024;
 const PROGRESS_REVISIONS_MIN: i64 = 10_000;
 /// A snapshot is taken early once the log after the last one exceeds both this and that snapshot. That bounds the time and
@@ -218,7 +219,7 @@ impl Archiver {
             let mut shared = self.shared();
             // A full archive may have no room for a segment before it is trimmed.
             shared.wants_trim |= shared.head.is_none();
-            shared.head = Some(Head { position, elapsed_ms, retention });
+            shared.head = Some(Head::before(&segment));
             shared.has_rival = false;
             shared.base = base.filter(|base| Some(base.position) != shared.damaged);
             shared.status.snapshot_at_ms = shared.base.as_ref().map(|base| {
@@ -254,7 +255,7 @@ impl Archiver {
         {
             self.say(&format!("warning: {warning}"));
         }
-        Ok((LogWriter::new(archive.clone(), settings, segment), changes))
+        Ok((LogWriter::new(archive.clone(), settings, segment).after(tail.segment()), changes))
     }
 
     /// The chain's newest snapshot, if its objects are present.
@@ -279,7 +280,7 @@ impl Archiver {
         let is_far_behind = wanted - log.segment.last_revision() > PROGRESS_REVISIONS_MIN;
         while log.segment.last_revision() < wanted {
             match changes.received.pop_front() {
-                Some(revision) => log.append(revision).await?,
+                Some(revision) => self.retry_if_full(log.append(revision).await, log).await?,
                 None => {
                     changes.received = in_time(&*self.archive.clock, changes.feed.next_batch()).await?.into()
                 }
@@ -300,7 +301,18 @@ impl Archiver {
                 time::format(log.segment.time_ms)
             ));
         }
-        log.cut(sample).await
+        self.retry_if_full(log.cut(sample).await, log).await
+    }
+
+    /// Keeps a rejected segment while room is made. A new connection would lose it if the cluster compacted meanwhile.
+    async fn retry_if_full(&self, mut written: Result<(), Error>, log: &mut LogWriter) -> Result<(), Error> {
+        for _ in 0..FULL_RETRIES_MAX {
+            let Err(error @ Error::Full(_)) = &written else { break };
+            self.report_retry(error);
+            self.wait(&self.wake_log, RETRY_DELAY_MS).await;
+            written = log.write().await;
+        }
+        written
     }
 
     /// Reading the feed between samples keeps the watcher synced, so that a compaction cannot overtake it.
@@ -312,7 +324,7 @@ impl Archiver {
     ) -> Result<(), Error> {
         while self.uploaded().is_none() && !self.shared().is_stopping {
             while let Some(revision) = changes.received.pop_front() {
-                log.append(revision).await?;
+                self.retry_if_full(log.append(revision).await, log).await?;
             }
             let left_ms = until_ms - self.now_ms();
             if left_ms <= 0 {
@@ -334,8 +346,7 @@ impl Archiver {
             return Err(self.archive.conflict());
         }
         shared.log_shortage = Shortage::default();
-        shared.head =
-            Some(Head { position: next.position, elapsed_ms: next.elapsed_ms, retention: next.retention });
+        shared.head = Some(Head::before(next));
         if !shared.is_audit_failing && !shared.is_read_back_failing {
             shared.status.restorable = shared.base.is_some().then_some((next.after_revision, asked_at_ms));
         }

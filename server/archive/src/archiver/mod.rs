@@ -11,7 +11,7 @@ mod upkeep;
 use crate::archive::Archive;
 use crate::encryption::Recipients;
 use crate::error::Error;
-use crate::format::{Manifest, Position, Retention};
+use crate::format::{Identity, Manifest, Position, Retention, Segment};
 use crate::retention::RetentionFlags;
 use crate::shortage::Shortage;
 use crate::source::{Connection, Source};
@@ -87,6 +87,13 @@ struct Head {
     position: Position,
     elapsed_ms: i64,
     retention: Option<Retention>,
+    identity: Identity,
+}
+
+impl Head {
+    fn before(&Segment { position, elapsed_ms, retention, identity, .. }: &Segment) -> Head {
+        Head { position, elapsed_ms, retention, identity }
+    }
 }
 
 /// The progress of the next snapshot.
@@ -120,7 +127,7 @@ struct Shared {
     wants_room: bool,
     log_shortage: Shortage,
     snapshot_shortage: Shortage,
-    /// An audit found objects that another archiver wrote after `head`.
+    /// Another archiver has written objects after `head`, or has begun the archive again.
     has_rival: bool,
     is_stopping: bool,
     /// When each kind of error was last printed.

@@ -36,12 +36,15 @@ impl Archiver {
             };
             let format = (self.settings.recipients.as_ref(), part_bytes);
             let mut size_bytes = 0;
-            let uploaded = match self.look_for_rival(position).await {
-                Ok(()) => {
-                    snapshot::upload(&self.archive, &*connection, position, format, &mut size_bytes).await
-                }
-                Err(error) => Err(error),
+            let uploaded = async {
+                self.look_for_rival(position).await?;
+                // This check saves an upload while reads fail. The next one keeps two identities from getting manifests.
+                self.check_identity().await?;
+                let manifest =
+                    snapshot::upload(&self.archive, &*connection, position, format, &mut size_bytes).await?;
+                self.check_identity().await.map(|()| manifest)
             };
+            let uploaded = uploaded.await;
             let is_unsupported = matches!(uploaded, Err(Error::Unsupported(_)));
             let adapts = is_unsupported && part_bytes > PART_BYTES_MIN;
             if adapts {
@@ -122,6 +125,16 @@ impl Archiver {
             && let mut shared = self.shared()
             && shared.head.is_some_and(|head| head.position <= newest)
         {
+            shared.has_rival = true;
+            return Err(self.archive.conflict());
+        }
+        Ok(())
+    }
+
+    /// If an archive is deleted under its archiver, a second one can begin it again, under another identity.
+    async fn check_identity(&self) -> Result<(), Error> {
+        let (found, mut shared) = (self.archive.identity().await?, self.shared());
+        if found.zip(shared.head).is_some_and(|(found, head)| found != head.identity) {
             shared.has_rival = true;
             return Err(self.archive.conflict());
         }
