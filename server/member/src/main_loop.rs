@@ -94,7 +94,7 @@ pub(crate) struct MainLoop {
     inboxes: Inboxes,
     outlets: Outlets,
     replies: Replies,
-    streams: BTreeMap<StreamId, mpsc::UnboundedSender<QueuedResponse>>,
+    streams: BTreeMap<StreamId, mpsc::UnboundedSender<Box<QueuedResponse>>>,
     /// Received snapshots that wait for the engine's verdict.
     offered: Vec<TakenSnapshot>,
     /// The store's revision after the previous turn.
@@ -222,6 +222,10 @@ impl MainLoop {
         let (state, limits) = (self.engine.state(), self.outlets.store.limits());
         metrics.index_bytes.set(index_bytes(state, &limits).cast_signed());
         self.outlets.store.fit_around(state);
+        if self.outlets.store.begin_cache_sweep(state.store().compacted_revision()) {
+            let (store, view) = (Arc::clone(&self.outlets.store), state.store().view());
+            self.outlets.readers.run(Box::new(move || store.sweep_cache(&view)));
+        }
         let (store, spare_bytes) = (&self.outlets.store, limits.spare_bytes(used_index_bytes(state)));
         let is_contended = store.memory.is_contended(Use::Sorts);
         let revoked = store.stalls.survey(now, full_index_bytes(state), spare_bytes, is_contended);

@@ -174,7 +174,7 @@ async fn what_a_stream_takes_makes_room_and_its_end_is_told() {
     for _ in 0..4 {
         let queued = response.clone().map_events(|events| QueuedEvents::Ready(Events::Encoded(events)));
         responses
-            .send(QueuedResponse { response: queued, size_bytes: piece, revisions: None })
+            .send(Box::new(QueuedResponse { response: queued, size_bytes: piece, revisions: None }))
             .expect("the stream is open");
         assert_eq!(stream.recv().await.as_ref(), Some(&response));
         drained.push(match main_loop.watches.try_recv() {

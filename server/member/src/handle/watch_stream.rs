@@ -50,7 +50,7 @@ impl QueuedResponse {
 #[derive(Debug)]
 pub(crate) enum WatchCall {
     /// The stream was opened.
-    Open { require_leader: bool, responses: mpsc::UnboundedSender<QueuedResponse> },
+    Open { require_leader: bool, responses: mpsc::UnboundedSender<Box<QueuedResponse>> },
     /// It creates a watcher.
     Create { caller: Result<Caller, RequestError>, create: WatchCreate, is_application: bool },
     /// It was dropped, after asking for this many watchers.
@@ -64,8 +64,8 @@ pub(crate) enum WatchCall {
 pub struct WatchStream {
     id: StreamId,
     watches: mpsc::UnboundedSender<(StreamId, WatchCall)>,
-    /// Bounded by the room that the engine gives a stream.
-    responses: mpsc::UnboundedReceiver<QueuedResponse>,
+    /// Bounded by the room that the engine gives a stream. Boxed, because the channel allocates 32 slots at a time.
+    responses: mpsc::UnboundedReceiver<Box<QueuedResponse>>,
     /// The next response, while its events are being loaded. Later responses wait behind it.
     front: Option<QueuedResponse>,
     /// Received by the client, and not yet reported to the engine.
@@ -125,14 +125,14 @@ impl WatchStream {
     /// The result of `next`, if it is ready.
     pub(crate) fn try_next(&mut self) -> Option<Result<WatchResponse<Events>, ReadError>> {
         if self.front.is_none() {
-            self.front = Some(self.responses.try_recv().ok()?);
+            self.front = Some(*self.responses.try_recv().ok()?);
         }
         self.next().now_or_never()
     }
 
     async fn prepare_front(&mut self) -> Result<(), ReadError> {
         if self.front.is_none() {
-            self.front = Some(self.responses.recv().await.ok_or(RequestError::Stopped)?);
+            self.front = Some(*self.responses.recv().await.ok_or(RequestError::Stopped)?);
         }
         if let Some(QueuedResponse { response: WatchResponse::Events { events, .. }, size_bytes, .. }) =
             &mut self.front
@@ -201,7 +201,7 @@ impl Drop for WatchStream {
         self.call(WatchCall::Close { watchers: self.creates.load(Ordering::Relaxed) });
         self.responses.close();
         while let Some(QueuedResponse { response, .. }) =
-            self.front.take().or_else(|| self.responses.try_recv().ok())
+            self.front.take().or_else(|| self.responses.try_recv().ok().map(|queued| *queued))
         {
             self.metrics.events_taken(event_count(&response), false);
         }

@@ -195,7 +195,7 @@ impl MainLoop {
             let response = response.map_events(|events| output.events(events));
             let events = event_count(&response);
             outlets.metrics.requests.events_wait(events);
-            if responses.send(QueuedResponse { response, size_bytes, revisions }).is_err() {
+            if responses.send(Box::new(QueuedResponse { response, size_bytes, revisions })).is_err() {
                 outlets.metrics.requests.events_taken(events, false);
             }
         }

@@ -4,6 +4,7 @@
 //! that manifest is written. `collect` deletes a file once no manifest names it and no view uses it.
 
 mod budget;
+mod cache;
 mod collect;
 mod damage;
 mod load;
@@ -24,13 +25,11 @@ pub(crate) use write::WriteError;
 use crate::disk::{Context, Disk, DiskError};
 use crate::memory::{Account, Use};
 use crate::metrics::StorageMetrics;
+use cache::ValueCache;
 use damage::Damage;
-use detcd_engine::mvcc::RecordRef;
 use detcd_engine::state::StateView;
 use detcd_engine::storage::{Limits, charged_bytes};
 use detcd_engine::time::Time;
-use quick_cache::Weighter;
-use quick_cache::unsync::Cache;
 pub(crate) use registry::OpenBackup;
 use registry::Registry;
 use reserve::Reserve;
@@ -40,9 +39,6 @@ use std::fmt;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError, Weak};
-
-/// Sizes the cache's table.
-const TYPICAL_RECORD_BYTES: u64 = 4096;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Kind {
@@ -85,15 +81,6 @@ impl Dir {
     }
 }
 
-#[derive(Clone, Copy)]
-struct BySize;
-
-impl Weighter<(i64, u32), RecordRef> for BySize {
-    fn weight(&self, _position: &(i64, u32), record: &RecordRef) -> u64 {
-        record.size_bytes()
-    }
-}
-
 /// One member's value files and index runs.
 pub(crate) struct ValueStore {
     disk: Arc<dyn Disk>,
@@ -113,8 +100,7 @@ pub(crate) struct ValueStore {
     pub(crate) stalls: Stalls,
     /// Set once the member runs.
     repair: OnceLock<Weak<dyn Repair>>,
-    /// By position, which identifies a version on every member and across snapshots.
-    cache: Mutex<Cache<(i64, u32), RecordRef, BySize>>,
+    cache: Mutex<ValueCache>,
 }
 
 fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
@@ -124,7 +110,6 @@ fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
 impl ValueStore {
     /// Does no I/O. Only reads are allowed before `open`.
     pub(crate) fn new(disk: &Arc<dyn Disk>, snap_dir: &Path, limits: Limits) -> Arc<ValueStore> {
-        let items = usize::try_from(limits.cache_bytes / TYPICAL_RECORD_BYTES).unwrap_or(usize::MAX);
         Arc::new(ValueStore {
             disk: Arc::clone(disk),
             device: disk.uncached().unwrap_or_else(|| Arc::clone(disk)),
@@ -140,7 +125,7 @@ impl ValueStore {
             streams: OpenStream::default(),
             repair: OnceLock::new(),
             reserve: Reserve::new(disk, Dir::beside(snap_dir).0, limits.buffer_bytes),
-            cache: Mutex::new(Cache::with_weighter(items, limits.cache_bytes, BySize)),
+            cache: Mutex::new(ValueCache::new(limits.cache_bytes)),
         })
     }
 
@@ -227,7 +212,7 @@ impl ValueStore {
             metrics.revoked_files.inc_by(files);
         }
         metrics.pinned_bytes.set(registry.pinned_bytes().cast_signed());
-        metrics.cache_bytes.set(lock(&self.cache).weight().cast_signed());
+        metrics.cache_bytes.set(lock(&self.cache).records.weight().cast_signed());
         let read_bytes = self.memory.used_bytes(Use::Sorts) + self.memory.used_bytes(Use::Loads);
         metrics.read_memory_bytes.set(read_bytes.cast_signed());
         metrics.read_memory_waits.inc_by(self.memory.take_read_waits());

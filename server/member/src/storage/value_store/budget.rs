@@ -54,7 +54,7 @@ impl ValueStore {
     /// The cache gives way to reservations.
     pub(crate) fn resize_cache(&self) {
         let size_bytes = self.limits().cache_bytes.min(self.memory.free_bytes());
-        let mut cache = lock(&self.cache);
+        let cache = &mut lock(&self.cache).records;
         if cache.capacity() != size_bytes {
             cache.set_capacity(size_bytes);
         }

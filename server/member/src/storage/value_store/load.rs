@@ -81,8 +81,10 @@ impl ValueStore {
         if record.is_loaded() {
             return true;
         }
-        let loaded =
-            values.buffered(record).cloned().or_else(|| lock(&self.cache).get(&record.position()).cloned());
+        let loaded = values
+            .buffered(record)
+            .cloned()
+            .or_else(|| lock(&self.cache).records.get(&record.position()).cloned());
         loaded.map(|loaded| *record = loaded).is_some()
     }
 
@@ -158,7 +160,7 @@ impl Loader {
         }
         if self.caching == Caching::Fill {
             for record in records {
-                lock(&self.store.cache).insert(record.position(), record.clone());
+                lock(&self.store.cache).records.insert(record.position(), record.clone());
             }
         }
         Ok(())

@@ -1,0 +1,91 @@
+//! The cache of values that were read from files.
+
+use super::{ValueStore, lock};
+use detcd_engine::mvcc::{RecordRef, View};
+use quick_cache::Weighter;
+use quick_cache::unsync::Cache;
+
+/// Sizes the cache's table.
+const TYPICAL_RECORD_BYTES: u64 = 4096;
+/// Less growth is not worth a sweep.
+const SWEEP_BYTES_MIN: u64 = 256 * 1024;
+
+#[derive(Clone, Copy)]
+pub(super) struct BySize;
+
+impl Weighter<(i64, u32), RecordRef> for BySize {
+    fn weight(&self, _position: &(i64, u32), record: &RecordRef) -> u64 {
+        record.size_bytes()
+    }
+}
+
+pub(super) struct ValueCache {
+    /// By position, which identifies a version on every member and across snapshots.
+    pub(super) records: Cache<(i64, u32), RecordRef, BySize>,
+    /// The compacted revision and the size after the last sweep.
+    swept: (i64, u64),
+}
+
+impl ValueCache {
+    pub(super) fn new(size_bytes: u64) -> ValueCache {
+        let items = usize::try_from(size_bytes / TYPICAL_RECORD_BYTES).unwrap_or(usize::MAX);
+        ValueCache { records: Cache::with_weighter(items, size_bytes, BySize), swept: (0, 0) }
+    }
+}
+
+impl ValueStore {
+    /// Whether the caller must run `sweep_cache`. A sweep waits for a quarter of growth, so its cost per insertion is constant.
+    pub(crate) fn begin_cache_sweep(&self, compacted_revision: i64) -> bool {
+        let mut cache = lock(&self.cache);
+        let ((swept_revision, swept_bytes), size_bytes) = (cache.swept, cache.records.weight());
+        let is_due = compacted_revision > swept_revision
+            && size_bytes >= swept_bytes + (swept_bytes / 4).max(SWEEP_BYTES_MIN);
+        if is_due {
+            cache.swept = (compacted_revision, size_bytes);
+        }
+        is_due
+    }
+
+    /// Removes the compacted versions. Otherwise keys that change all the time would fill the cache, however few they are.
+    pub(crate) fn sweep_cache(&self, view: &View) {
+        let compacted = view.compacted_revision();
+        let is_old = |record: &&RecordRef| record.mod_revision() <= compacted;
+        let old = Vec::from_iter(
+            lock(&self.cache).records.iter().map(|(_, record)| record).filter(is_old).cloned(),
+        );
+        for record in old {
+            if view.get_at(record.key(), compacted).is_none_or(|kept| kept.position() != record.position()) {
+                lock(&self.cache).records.remove(&record.position());
+            }
+        }
+        let mut cache = lock(&self.cache);
+        cache.swept = (compacted, cache.records.weight());
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use detcd_engine::mvcc::Store;
+    use detcd_engine::request::LeaseId;
+
+    #[test]
+    fn a_sweep_removes_exactly_the_compacted_versions() {
+        let (values, mut store) = (ValueStore::unused_by_test(), Store::new());
+        lock(&values.cache).records.set_capacity(1 << 30);
+        for key in ["constant", "changing", "changing", "changing"] {
+            let mut write = store.write();
+            write.put(key.as_bytes(), &[7; 100_000], LeaseId(0));
+            write.finish();
+            let record = store.get(key.as_bytes()).unwrap();
+            lock(&values.cache).records.insert(record.position(), record);
+        }
+        assert!(!values.begin_cache_sweep(0));
+        store.compact(4).unwrap();
+        assert!(values.begin_cache_sweep(4) && !values.begin_cache_sweep(5));
+        values.sweep_cache(&store.view());
+        let mut kept = Vec::from_iter(lock(&values.cache).records.iter().map(|((revision, _), _)| *revision));
+        kept.sort_unstable();
+        assert_eq!(kept, [2, 4, 5]);
+    }
+}
