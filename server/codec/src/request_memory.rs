@@ -2,7 +2,10 @@
 //!
 //! A request reserves its whole size at once, so partly received requests cannot deadlock. Until then it is not read, and flow
 //! control stops its sender. A connection may reserve a part of the memory, and has one request at a time in the account's queue,
-//! so connections take turns. Small requests reserve nothing and never wait here.
+//! so connections take turns.
+//!
+//! A small write has arrived before its size is known, so it is only counted. When there are too many, the connections that have
+//! more than their share are not read until one of their writes ends.
 
 use detcd_member::memory::{Account, Reservation, Use};
 use futures_util::future::BoxFuture;
@@ -24,8 +27,18 @@ pub const SMALL_BYTES: usize = 16 * KIB;
 const COPIES: u64 = 2;
 const DEFAULT_BYTES: usize = 512 * MIB;
 const CONNECTION_BYTES_MAX: usize = 32 * MIB;
+/// The buffers and the task of an idle HTTP/2 connection.
+const IDLE_CONNECTION_BYTES: u64 = 32 * 1024;
+/// What a small write takes besides its copies: its stream, its future and its place in the member's queues.
+const CALL_BYTES: usize = 3 * KIB;
+/// Smaller writes are not counted. Tens of thousands would wait in the socket, in front of the client's window updates, and
+/// their responses would then take more memory than they did.
+const COUNTED_BYTES_MIN: usize = KIB;
+const SMALL_WRITES_BYTES_MAX: usize = 128 * MIB;
 /// Each queued request holds up to one stream window, which is sized so that this many fit.
 const QUEUED_REQUESTS: usize = 1024;
+/// The same for the send buffers of responses.
+const QUEUED_RESPONSES: usize = 4096;
 /// Silence is counted in checks, so that a pause of this process counts only once.
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 const SILENT_CHECKS_MAX: u32 = 5;
@@ -36,6 +49,16 @@ pub struct RequestMemory {
     account: Arc<Account>,
     connection_bytes: usize,
     queued_bytes_max: usize,
+    small_writes: Arc<SmallWrites>,
+}
+
+/// The small writes of all connections that have not been answered.
+#[derive(Debug, Default)]
+struct SmallWrites {
+    bytes_max: usize,
+    bytes: AtomicUsize,
+    /// Those that have any.
+    connections: AtomicUsize,
 }
 
 impl RequestMemory {
@@ -43,7 +66,9 @@ impl RequestMemory {
     pub fn within(account: Arc<Account>, budget_bytes: u64) -> RequestMemory {
         let budget_bytes = usize::try_from(budget_bytes).unwrap_or(usize::MAX).max(8 * MIB);
         let connection_bytes = (budget_bytes / 32).min(CONNECTION_BYTES_MAX);
-        RequestMemory { account, connection_bytes, queued_bytes_max: budget_bytes / 4 }
+        let bytes_max = (budget_bytes / 16).min(SMALL_WRITES_BYTES_MAX);
+        let small_writes = Arc::new(SmallWrites { bytes_max, ..SmallWrites::default() });
+        RequestMemory { account, connection_bytes, queued_bytes_max: budget_bytes / 4, small_writes }
     }
 
     /// For a process that has no other use of memory. Requests may reserve `size_bytes`.
@@ -66,10 +91,21 @@ impl RequestMemory {
         (self.queued_bytes_max / QUEUED_REQUESTS).clamp(64 * KIB, MIB) as u32
     }
 
+    /// What one HTTP/2 response may queue for its socket.
+    pub fn send_buffer_bytes(&self) -> usize {
+        (self.queued_bytes_max / QUEUED_RESPONSES).clamp(16 * KIB, 64 * KIB)
+    }
+
     pub fn for_connection(&self) -> Arc<ConnectionMemory> {
-        let own = Account::for_requests(self.connection_bytes as u64);
-        let (turn, arrivals) = Default::default();
-        Arc::new(ConnectionMemory { shared: Arc::clone(&self.account), own, turn, arrivals })
+        self.account.note_unreserved(0, IDLE_CONNECTION_BYTES);
+        Arc::new(ConnectionMemory {
+            shared: Arc::clone(&self.account),
+            own: Account::for_requests(self.connection_bytes as u64),
+            turn: Mutex::default(),
+            arrivals: AtomicUsize::new(0),
+            small_writes: Arc::clone(&self.small_writes),
+            small_bytes: AtomicUsize::new(0),
+        })
     }
 }
 
@@ -89,6 +125,60 @@ pub struct ConnectionMemory {
     turn: Mutex<()>,
     /// Counts the pieces of large requests. On a slow link, one request can get nothing for long while others arrive.
     arrivals: AtomicUsize,
+    small_writes: Arc<SmallWrites>,
+    /// This connection's part of `small_writes`.
+    small_bytes: AtomicUsize,
+}
+
+impl ConnectionMemory {
+    /// Whether the connection must not be read until one of its small writes ends. If so, it has at least one.
+    pub fn is_ahead(&self) -> bool {
+        let SmallWrites { bytes_max, bytes, connections } = &*self.small_writes;
+        bytes.load(Ordering::Relaxed) > *bytes_max
+            && self.small_bytes.load(Ordering::Relaxed)
+                > bytes_max / connections.load(Ordering::Relaxed).max(1)
+    }
+}
+
+impl Drop for ConnectionMemory {
+    fn drop(&mut self) {
+        self.shared.note_unreserved(IDLE_CONNECTION_BYTES, 0);
+    }
+}
+
+/// Counts a write that needs no [`Claim`], until this is dropped.
+#[derive(Debug)]
+pub struct SmallWrite {
+    connection: Arc<ConnectionMemory>,
+    size_bytes: usize,
+}
+
+impl SmallWrite {
+    /// `None` if it is too small to count.
+    pub fn new(connection: &Arc<ConnectionMemory>, message_bytes: usize) -> Option<SmallWrite> {
+        if message_bytes < COUNTED_BYTES_MIN {
+            return None;
+        }
+        let (all, size_bytes) = (&connection.small_writes, CALL_BYTES + COPIES as usize * message_bytes);
+        if connection.small_bytes.fetch_add(size_bytes, Ordering::Relaxed) == 0 {
+            all.connections.fetch_add(1, Ordering::Relaxed);
+        }
+        all.bytes.fetch_add(size_bytes, Ordering::Relaxed);
+        connection.shared.note_unreserved(0, size_bytes as u64);
+        Some(SmallWrite { connection: Arc::clone(connection), size_bytes })
+    }
+}
+
+impl Drop for SmallWrite {
+    fn drop(&mut self) {
+        let (ConnectionMemory { shared, small_writes, small_bytes, .. }, size_bytes) =
+            (&*self.connection, self.size_bytes);
+        if small_bytes.fetch_sub(size_bytes, Ordering::Relaxed) == size_bytes {
+            small_writes.connections.fetch_sub(1, Ordering::Relaxed);
+        }
+        small_writes.bytes.fetch_sub(size_bytes, Ordering::Relaxed);
+        shared.note_unreserved(size_bytes as u64, 0);
+    }
 }
 
 /// The memory of one request, from its first bytes until this is dropped.

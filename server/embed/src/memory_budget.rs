@@ -1,5 +1,6 @@
 //! Chooses a member's memory budget, follows a cgroup limit that changes, and tells beforehand whether data will fit.
 
+use detcd_engine::command::COMMAND_BYTES_MAX;
 use detcd_flags::Settings;
 use detcd_member::disk::real::RealDisk;
 use detcd_member::handle::MemberHandle;
@@ -33,6 +34,13 @@ pub(crate) fn choose(settings: &Settings) -> Option<u64> {
             request_bytes_max,
             budget_bytes,
             "a write of --max-request-bytes can exceed the memory budget; lower it to an eighth of the budget, or provide more memory"
+        );
+    }
+    if settings.server.request_bytes_max > COMMAND_BYTES_MAX {
+        warn!(
+            request_bytes_max,
+            limit_bytes = COMMAND_BYTES_MAX,
+            "--max-request-bytes exceeds the largest write that can be read back; larger writes are rejected"
         );
     }
     info!(budget_bytes, "set the memory budget");

@@ -1,11 +1,11 @@
-//! Many large responses at once stay within the memory budget, also while their clients do not read.
+//! Many requests and responses at once stay within the memory budget, also while their clients do not read.
 
 use detcd::pb;
 use detcd::pb::request_op::Request;
 use detcd_testkit::load::large::{all, fill};
 use detcd_testkit::raw::{Connection, RANGE, framed, head};
 use detcd_testkit::{Cluster, Process, put};
-use futures_util::future::join_all;
+use futures_util::future::{join_all, try_join_all};
 use futures_util::stream;
 use std::time::Duration;
 
@@ -77,4 +77,17 @@ async fn watches_that_resume_together_get_all_events() {
         }
     };
     within_budget(member, join_all((0..1000).map(resume))).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[cfg_attr(not(target_os = "linux"), ignore = "reads memory use from /proc")]
+async fn small_writes_wait_outside_the_member() {
+    let (_machine, cluster) = (crate::MACHINE.write().await, cluster().await);
+    let member = &cluster.members[0];
+    let clients = Vec::from_iter((0..4).map(|_| member.kv()));
+    let write = |number: usize| {
+        let mut client = clients[number % clients.len()].clone();
+        tokio::spawn(async move { client.put(put("key", vec![7; 12_000])).await.unwrap() })
+    };
+    within_budget(member, try_join_all((0..10_000).map(write))).await.unwrap();
 }

@@ -83,3 +83,19 @@ async fn a_silent_request_is_ended_only_if_another_needs_its_memory() {
     drop(slow);
     assert!(is_granted(&mut waiting));
 }
+
+#[test]
+fn only_a_connection_with_more_than_its_share_of_too_many_small_writes_waits() {
+    let memory = RequestMemory::new(4 * MIB);
+    let [bulk, quiet, idle] = [(); 3].map(|()| memory.for_connection());
+    let (_write, mut writes) = (SmallWrite::new(&quiet, SMALL_BYTES), Vec::new());
+    while !bulk.is_ahead() {
+        writes.push(SmallWrite::new(&bulk, SMALL_BYTES));
+    }
+    assert!((MIB / 2..MIB).contains(&(writes.len() * SMALL_BYTES)), "{} writes", writes.len());
+    assert!(!quiet.is_ahead() && !idle.is_ahead());
+    writes.pop();
+    assert!(!bulk.is_ahead());
+    writes.clear();
+    assert_eq!(memory.small_writes.connections.load(Ordering::Relaxed), 1);
+}

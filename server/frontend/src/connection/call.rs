@@ -112,7 +112,8 @@ async fn answer_unary(
     let work = async {
         let message = poll_fn(|cx| messages.poll_message(cx)).await.unwrap_or_else(no_message)?;
         // The message stays in memory until it has been applied.
-        let _memory = messages.take_claim();
+        let claim = messages.take_claim();
+        let _small = (claim.is_none() && handler.may_write()).then(|| messages.count_write(message.len()));
         // HTTP/2 discards whatever else comes.
         drop(messages);
         call.received(message.len());

@@ -59,5 +59,6 @@ pub(super) const HEADER_LIST_BYTES_MAX: u32 = 4 * 1024 * 1024;
 
 /// Sent of one answer before other calls get their turn.
 pub(super) const SENT_BYTES_A_TURN: usize = 256 * 1024;
-/// Response bytes of one call that wait for the socket. h2's default of 400 KiB adds up over hundreds of calls.
+/// Response bytes of one call that wait for the socket. h2's default of 400 KiB adds up over hundreds of calls. A small
+/// memory budget lowers it.
 pub(super) const SEND_BUFFER_BYTES: usize = 64 * 1024;

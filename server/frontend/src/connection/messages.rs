@@ -11,7 +11,7 @@ use super::limits::TURN_BYTES;
 use super::unread::{Held, Unread};
 use bytes::{BufMut, Bytes, BytesMut};
 use detcd_codec::frame::PREFIX_BYTES;
-use detcd_codec::request_memory::{Claim, SMALL_BYTES};
+use detcd_codec::request_memory::{Claim, SMALL_BYTES, SmallWrite};
 use h2::RecvStream;
 use std::sync::{Mutex, MutexGuard};
 use std::task::{Context, Poll, Waker, ready};
@@ -145,6 +145,11 @@ impl Messages {
         let claim = self.claim.take()?;
         self.count();
         Some(claim)
+    }
+
+    /// Counts a write that has no reservation. Reads are not counted, because one can wait for its client to read another.
+    pub(super) fn count_write(&self, message_bytes: usize) -> Option<SmallWrite> {
+        SmallWrite::new(self.unread.memory()?, message_bytes)
     }
 
     /// For a call whose service reads them while the connection adds to them.

@@ -123,7 +123,12 @@ async fn drive(
             if !is_first_pass {
                 break;
             }
-            turn.begin();
+            // The end of a write wakes this task.
+            if unread.memory().is_some_and(|memory| memory.is_ahead()) {
+                turn.skip();
+            } else {
+                turn.begin();
+            }
             let calls_before = calls_open;
             while let Poll::Ready(accepted) = connection.poll_accept(cx) {
                 let Some(Ok((request, respond))) = accepted else { return Poll::Ready(()) };
@@ -164,7 +169,7 @@ fn settings(limits: &Limits, unread: &Unread) -> h2::server::Builder {
     settings
         .initial_window_size(unread.stream_window_bytes())
         .initial_connection_window_size(CONNECTION_WINDOW_BYTES)
-        .max_send_buffer_size(limits::SEND_BUFFER_BYTES)
+        .max_send_buffer_size(unread.send_buffer_bytes())
         .max_frame_size(limits.frame_bytes_max)
         .max_header_list_size(HEADER_LIST_BYTES_MAX)
         .max_concurrent_streams(limits.calls_max)

@@ -22,6 +22,9 @@ pub(super) struct Paced<S> {
     malformed: MalformedRequests,
 }
 
+/// `Turn::left_bytes` of a turn that reads nothing, and does not ask for another.
+const SKIPPED: usize = usize::MAX;
+
 /// What may still be read in the present turn.
 #[derive(Clone, Debug)]
 pub(super) struct Turn {
@@ -38,6 +41,11 @@ impl Turn {
     pub(super) fn begin(&self) {
         self.left_bytes.store(TURN_BYTES, Ordering::Relaxed);
     }
+
+    /// Begins a turn that only writes. The caller must be woken by something else than the socket's input.
+    pub(super) fn skip(&self) {
+        self.left_bytes.store(SKIPPED, Ordering::Relaxed);
+    }
 }
 
 impl<S> Paced<S> {
@@ -53,6 +61,9 @@ impl<S: AsyncRead + Unpin> AsyncRead for Paced<S> {
         buffer: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
         let left_bytes = self.turn.left_bytes.load(Ordering::Relaxed);
+        if left_bytes == SKIPPED {
+            return Poll::Pending;
+        }
         if left_bytes == 0 {
             cx.waker().wake_by_ref();
             return Poll::Pending;
@@ -131,6 +142,8 @@ mod tests {
         let turn = Turn::first();
         let mut socket = Paced::new(Endless, turn.clone(), MalformedRequests::default());
         assert_eq!(read_all(&mut socket), TURN_BYTES);
+        assert_eq!(read_all(&mut socket), 0);
+        turn.skip();
         assert_eq!(read_all(&mut socket), 0);
         turn.begin();
         assert_eq!(read_all(&mut socket), TURN_BYTES);

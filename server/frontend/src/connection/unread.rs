@@ -1,6 +1,6 @@
 //! Bounds the memory of requests that are incomplete, or that their call has not read, and that have no reservation.
 
-use super::limits::STREAM_WINDOW_BYTES;
+use super::limits::{SEND_BUFFER_BYTES, STREAM_WINDOW_BYTES};
 use detcd_codec::request_memory::{ConnectionMemory, RequestMemory, SMALL_BYTES};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -66,6 +66,10 @@ impl Unread {
 
     pub(super) fn stream_window_bytes(&self) -> u32 {
         self.0.memory.as_ref().map_or(STREAM_WINDOW_BYTES, RequestMemory::stream_window_bytes)
+    }
+
+    pub(super) fn send_buffer_bytes(&self) -> usize {
+        self.0.memory.as_ref().map_or(SEND_BUFFER_BYTES, RequestMemory::send_buffer_bytes)
     }
 
     /// Records a change in what one call holds.

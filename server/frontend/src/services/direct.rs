@@ -31,6 +31,12 @@ pub(crate) enum UnaryHandler {
     TimeToLive,
 }
 
+impl UnaryHandler {
+    pub(crate) fn may_write(self) -> bool {
+        matches!(self, UnaryHandler::Put | UnaryHandler::DeleteRange | UnaryHandler::Txn)
+    }
+}
+
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum StreamHandler {
     KeepAlive,
