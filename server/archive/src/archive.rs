@@ -118,14 +118,15 @@ impl Archive {
         Ok(chains)
     }
 
-    /// The newest chain that has any object.
+    /// The newest chain that has a segment or a manifest, or whose snapshot shows that an older chain is not the newest.
     pub(crate) async fn newest_chain(&self, manifests: &Manifests) -> Result<Option<u64>, Error> {
         let with_manifest = manifests.keys().next_back().map(|position| position.chain);
         for chain in self.chains().await?.into_iter().rev().take_while(|chain| Some(*chain) > with_manifest) {
-            for kind in [Kind::Segment, Kind::Snapshot] {
-                if !self.list(kind, Position { chain, number: 0 }).await?.is_empty() {
-                    return Ok(Some(chain));
-                }
+            let start = Position { chain, number: 0 };
+            if !self.list(Kind::Segment, start).await?.is_empty()
+                || chain > 1 && !self.list(Kind::Snapshot, start).await?.is_empty()
+            {
+                return Ok(Some(chain));
             }
         }
         Ok(with_manifest)

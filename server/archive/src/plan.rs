@@ -7,6 +7,7 @@ use crate::format::{Cut, Manifest, Segment};
 use crate::log_reader::LogReader;
 use crate::resume::Tail;
 use crate::time;
+use crate::timekeeper::TOLERANCE_MS;
 use bytes::Bytes;
 use detcd_engine::etcd_file::{BucketKey, Metadata};
 use detcd_engine::ids::LeaseId;
@@ -14,8 +15,6 @@ use std::collections::BTreeMap;
 
 /// For a lease that was granted and ended between two cuts.
 const PLACEHOLDER_TTL_SECS: i64 = 60;
-/// A restore by time fails if it could miss writes that are older than the target by more than this and one interval.
-pub(crate) const TOLERANCE_MS: i64 = 5000;
 /// How many segments of format 1 are searched for the end of a clock step.
 const STEP_SEARCH_SEGMENTS: usize = 3600;
 const SEE_LIST: &str = "`detcd backup list` shows what can be restored";

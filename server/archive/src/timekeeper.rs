@@ -7,6 +7,8 @@ use crate::time;
 const STEP_MIN_MS: i64 = 1000;
 /// The default of `--max-clock-skew`. Of two clocks that are this close, either may be the right one.
 pub(crate) const SKEW_MAX_MS: i64 = 3000;
+/// A restore by time fails if it could miss writes that are older than the target by more than this and one interval.
+pub(crate) const TOLERANCE_MS: i64 = 5000;
 /// A step that the member's clock confirms is accepted once it has lasted as long as its size, or this long. The two may be
 /// the same clock.
 const SETTLE_MAX_MS: i64 = 10 * 60_000;

@@ -9,7 +9,7 @@ mod storage;
 mod world;
 
 use check::{Memory, Restore, restore};
-use detcd_archive::{Error, Reporter, RetentionFlags, Target, verify};
+use detcd_archive::{Error, Reporter, RetentionFlags, Storage, Target, verify};
 use detcd_engine::request::Request;
 use madsim::task::spawn;
 use madsim::time::{sleep, timeout};
@@ -209,8 +209,8 @@ fn an_archive_recovers_if_it_is_deleted_and_begun_by_a_second_archiver() {
 fn a_chain_of_which_only_a_snapshot_is_left_counts_as_a_gap() {
     simulate(0, Some(&[]), |world| async move {
         sleep_ms(5000).await;
+        world.storage.create("chains/000003/snapshots/000000000002.db", "snapshot".into()).await.unwrap();
         world.kill_archivers(0);
-        world.storage.state().replace("chains/000003/snapshots/000000000002.db", "snapshot".into());
         let frozen = || world.frozen(world.storage.state().objects.clone());
         let (before, error) = (frozen(), "no complete snapshot after its last gap");
         assert!(restore(&before, Target::Latest).await.is_err_and(|found| found.to_string().contains(error)));
