@@ -8,7 +8,7 @@ use std::path::Path;
 use std::sync::Arc;
 
 /// A smaller window would cost more in disk reads than it saves.
-const WINDOW_BYTES_MIN: u64 = 8 * 1024;
+const WINDOW_BYTES_MIN: u64 = 4 * 1024;
 /// Released programs rely on a read being allowed a quarter of the budget, up to this.
 const READ_BYTES_MAX: u64 = 2 << 30;
 const CHUNK_BYTES: usize = 1024 * 1024;
