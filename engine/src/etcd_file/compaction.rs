@@ -4,8 +4,10 @@
 //! that are still live. In a large store, a compaction hashes only the changes. The older versions are hashed on
 //! request: each is still in the store, or a later compaction has kept its checksum.
 
-use super::hash_kv::{Checksum, HashKv, KvHash};
-use crate::mvcc::{Position, View};
+use super::crc::Checksum;
+use super::hash_kv::{HashKv, KvHash};
+use super::key_bucket::checksum;
+use crate::mvcc::{Position, Version, View};
 use std::cmp::Reverse;
 
 /// The whole hash is computed at once if the store has at most this many keys.
@@ -90,13 +92,11 @@ impl CompactionScan {
         let changes =
             self.before.superseded_from(start).take_while(|(record, _)| record.mod_revision() <= last);
         for (record, superseded) in changes.take(versions_max) {
-            found.changes.push(record, &mut scratch);
+            found.changes.push(checksum(&Version::of(record), &mut scratch));
             if let Some(removed) = &mut found.removed
                 && let Some(old) = superseded.filter(|old| old.mod_revision() <= found.previous)
             {
-                let mut checksum = Checksum::default();
-                checksum.push(old, &mut scratch);
-                removed.push((old.position(), checksum));
+                removed.push((old.position(), checksum(&Version::of(old), &mut scratch)));
             }
             self.next = (record.mod_revision(), record.sub() + 1);
         }

@@ -27,8 +27,34 @@ const fn multiply(mut left: u32, mut right: u32) -> u32 {
     product
 }
 
-pub(super) fn append(crc: u32, appended_crc: u32, appended_bytes: u64) -> u32 {
-    let bits = (0..(u64::BITS - appended_bytes.leading_zeros()) as usize)
+/// The CRC-32C and the length of some bytes.
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) struct Checksum {
+    pub(super) crc: u32,
+    pub(super) size_bytes: u64,
+}
+
+impl Checksum {
+    pub(super) fn push_bytes(&mut self, bytes: &[u8]) {
+        self.crc = crc32c::crc32c_append(self.crc, bytes);
+        self.size_bytes += bytes.len() as u64;
+    }
+
+    pub(super) fn push(&mut self, next: Checksum) {
+        self.crc = next.appended_to(self.crc);
+        self.size_bytes += next.size_bytes;
+    }
+
+    /// The CRC of the bytes that have this CRC, followed by these.
+    pub(super) fn appended_to(self, crc: u32) -> u32 {
+        append(crc, self.crc, self.size_bytes)
+    }
+}
+
+fn append(crc: u32, appended_crc: u32, appended_bytes: u64) -> u32 {
+    // Appending zeros multiplies too. For the low bits of the length, the processor's CRC instruction does that faster.
+    let crc = !crc32c::crc32c_append(!crc, &[0; 256][..usize::from(appended_bytes as u8)]);
+    let bits = (8..(u64::BITS - appended_bytes.leading_zeros()) as usize)
         .filter(|bit| appended_bytes >> bit & 1 == 1);
     bits.fold(crc, |crc, bit| multiply(SHIFTS[bit], crc)) ^ appended_crc
 }

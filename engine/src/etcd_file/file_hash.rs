@@ -1,10 +1,11 @@
 //! etcd's `Hash`: the CRC-32 (Castagnoli) of all that its file holds, bucket by bucket. Where the state stands in a log is left
 //! out, so that members with the same state have the same hash.
 
+use super::crc::Checksum;
 use super::export::{BUCKETS, Content, lease_value, leases_from};
 use super::key_bucket;
 use super::small_buckets;
-use crate::mvcc::ByRevision;
+use crate::mvcc::InOrder;
 use crate::state::StateView;
 use crc32c::crc32c_append;
 
@@ -15,8 +16,7 @@ const PLACE_IN_LOG: [&[u8]; 2] = [b"consistent_index", b"term"];
 #[derive(Debug)]
 pub struct FileHash {
     state: StateView,
-    /// Of versions, those that were not looked at yet.
-    records: ByRevision,
+    versions: InOrder<Checksum>,
     bucket: usize,
     is_named: bool,
     crc: u32,
@@ -25,8 +25,8 @@ pub struct FileHash {
 impl FileHash {
     /// Begins the hash of a state.
     pub fn begin(state: StateView) -> FileHash {
-        let records = state.mvcc.by_revision();
-        FileHash { state, records, bucket: 0, is_named: false, crc: 0 }
+        let versions = state.mvcc.by_revision().summarized(key_bucket::checksum);
+        FileHash { state, versions, bucket: 0, is_named: false, crc: 0 }
     }
 
     /// Looks at one bucket, and at this many keys or changes of it at most. The hash, once all was looked at.
@@ -39,9 +39,8 @@ impl FileHash {
         let mut add = |key: &[u8], value: &[u8]| crc = crc32c_append(crc32c_append(crc, key), value);
         match content {
             Content::Versions => {
-                let mut scratch = Vec::new();
-                for record in self.records.next_records(looks_max) {
-                    crc = key_bucket::append_crc(crc, &record, &mut scratch);
+                for (_, checksum) in self.versions.next_items(looks_max) {
+                    crc = checksum.appended_to(crc);
                 }
             }
             Content::Leases => {
@@ -55,7 +54,7 @@ impl FileHash {
             }
         }
         self.crc = crc;
-        if !matches!(content, Content::Versions) || self.records.is_done() {
+        if !matches!(content, Content::Versions) || self.versions.is_done() {
             self.bucket += 1;
             self.is_named = false;
         }

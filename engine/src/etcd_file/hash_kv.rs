@@ -4,32 +4,17 @@
 //! It is a function of that revision and the compacted one: which of the older versions are in it is said by
 //! `View::hashed`, and how far the physical work of a compaction has come does not matter.
 
-use super::{crc, key_bucket};
-use crate::mvcc::{ByRevision, Position, RecordRef, RevisionError, View};
-
-/// What consecutive versions add to a hash.
-#[derive(Clone, Copy, Debug, Default)]
-pub(super) struct Checksum {
-    crc: u32,
-    size_bytes: u64,
-}
-
-impl Checksum {
-    pub(super) fn push(&mut self, record: &RecordRef, scratch: &mut Vec<u8>) {
-        self.crc = key_bucket::append_crc(self.crc, record, scratch);
-        self.size_bytes += (key_bucket::key_bytes(record) + key_bucket::value_bytes(record)) as u64;
-    }
-}
+use super::crc::Checksum;
+use super::key_bucket;
+use crate::mvcc::{ByRevision, InOrder, Position, RevisionError, View};
 
 /// A hash that is computed in steps.
 #[derive(Debug)]
 pub struct HashKv {
-    records: ByRevision,
+    versions: InOrder<Checksum>,
     /// Versions that the store no longer has, in descending order.
     removed: Vec<(Position, Checksum)>,
     hash: KvHash,
-    /// The bytes of one version.
-    bytes: Vec<u8>,
 }
 
 /// etcd's `KeyValueHash`.
@@ -60,16 +45,16 @@ impl HashKv {
         revision: i64,
     ) -> HashKv {
         let hash = KvHash { crc: crc32c::crc32c(key_bucket::NAME), compacted_revision, revision };
-        HashKv { records, removed, hash, bytes: Vec::new() }
+        HashKv { versions: records.summarized(key_bucket::checksum), removed, hash }
     }
 
     /// Looks at this many keys or changes at most. The hash, once all were looked at.
     pub fn go_on(&mut self, looks_max: usize) -> Option<KvHash> {
-        for record in self.records.next_records(looks_max) {
-            self.add_removed_up_to(record.position());
-            self.hash.crc = key_bucket::append_crc(self.hash.crc, &record, &mut self.bytes);
+        for (position, checksum) in self.versions.next_items(looks_max) {
+            self.add_removed_up_to(position);
+            self.hash.crc = checksum.appended_to(self.hash.crc);
         }
-        self.records.is_done().then(|| {
+        self.versions.is_done().then(|| {
             self.add_removed_up_to((i64::MAX, 0));
             self.hash
         })
@@ -77,7 +62,7 @@ impl HashKv {
 
     fn add_removed_up_to(&mut self, end: Position) {
         while let Some((_, checksum)) = self.removed.pop_if(|(position, _)| *position <= end) {
-            self.hash.crc = crc::append(self.hash.crc, checksum.crc, checksum.size_bytes);
+            self.hash.crc = checksum.appended_to(self.hash.crc);
         }
     }
 

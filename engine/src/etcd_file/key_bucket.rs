@@ -4,10 +4,10 @@
 //! big-endian), and a `t` behind that where it is a tombstone. Its value is an `mvccpb.KeyValue`; a tombstone's has the
 //! key alone.
 
-use super::crc;
+use super::crc::Checksum;
 use super::protobuf::{self, KeyValue};
 use crate::ids::LeaseId;
-use crate::mvcc::{RecordHeader, RecordRef};
+use crate::mvcc::{Position, RecordHeader, RecordRef, Version};
 use prost::encoding::{WireType, encode_key, encode_varint, encoded_len_varint, key_len};
 
 /// The bucket's name.
@@ -27,10 +27,14 @@ pub(super) fn revision(main: i64, sub: u32) -> [u8; REVISION_BYTES] {
     bytes
 }
 
-/// Appends what a version stands under.
+/// Appends the bucket key of a version.
 pub(super) fn put_key(out: &mut Vec<u8>, record: &RecordRef) {
-    out.extend_from_slice(&revision(record.mod_revision(), record.sub()));
-    if record.is_tombstone() {
+    put_position(out, record.position(), record.is_tombstone());
+}
+
+fn put_position(out: &mut Vec<u8>, (main, sub): Position, is_tombstone: bool) {
+    out.extend_from_slice(&revision(main, sub));
+    if is_tombstone {
         out.push(b't');
     }
 }
@@ -38,68 +42,62 @@ pub(super) fn put_key(out: &mut Vec<u8>, record: &RecordRef) {
 /// Calls `visit` with the tag, wire type, varint and payload of each field of the version's `KeyValue` that is not at its
 /// default. Hashes and backups encode every version, and the derived encoder would need a copy of each value. The
 /// payload of a stub's value is empty.
-fn for_each_field(record: &RecordRef, mut visit: impl FnMut(u32, WireType, u64, &[u8])) {
-    let bytes = |payload| (WireType::LengthDelimited, <[u8]>::len(payload) as u64, payload);
-    let number = |number: i64| (WireType::Varint, number.cast_unsigned(), &[][..]);
-    let fields = [
-        bytes(record.key()),
-        number(record.create_revision()),
-        number(record.mod_revision()),
-        number(record.version()),
-        (
-            WireType::LengthDelimited,
-            record.value_bytes() as u64,
-            if record.is_loaded() { record.value() } else { &[] },
-        ),
-        number(record.lease().0),
-    ];
-    let count = if record.is_tombstone() { 1 } else { fields.len() };
-    for (tag, (wire_type, varint, payload)) in (1..).zip(fields).take(count) {
+fn for_each_field(version: &Version<'_>, mut visit: impl FnMut(u32, WireType, u64, &[u8])) {
+    let mut field = |tag, wire_type, varint: u64, payload: &[u8]| {
         if varint != 0 {
             visit(tag, wire_type, varint, payload);
         }
+    };
+    field(1, WireType::LengthDelimited, version.key.len() as u64, version.key);
+    if !version.is_tombstone() {
+        let header = version.header;
+        for (tag, number) in [(2, header.create_revision), (3, header.mod_revision), (4, header.version)] {
+            field(tag, WireType::Varint, number.cast_unsigned(), &[]);
+        }
+        field(
+            VALUE_TAG,
+            WireType::LengthDelimited,
+            version.value.len() as u64 + version.external_bytes(),
+            version.value,
+        );
+        field(6, WireType::Varint, header.lease.0.cast_unsigned(), &[]);
     }
 }
 
 /// Appends its value.
 pub(super) fn put_value(out: &mut Vec<u8>, record: &RecordRef) {
     assert!(record.is_loaded(), "the value at revision {:?} was not loaded", record.position());
-    for_each_field(record, |tag, wire_type, varint, payload| {
+    for_each_field(&Version::of(record), |tag, wire_type, varint, payload| {
         encode_key(tag, wire_type, out);
         encode_varint(varint, out);
         out.extend_from_slice(payload);
     });
 }
 
-/// Extends a CRC-32C by what `put_key` and `put_value` append, without reading the value of a stub.
-pub(super) fn append_crc(mut crc: u32, record: &RecordRef, scratch: &mut Vec<u8>) -> u32 {
+/// The checksum of what `put_key` and `put_value` append, without reading the value of a stub.
+pub(super) fn checksum(version: &Version<'_>, scratch: &mut Vec<u8>) -> Checksum {
+    let mut checksum = Checksum::default();
     scratch.clear();
-    put_key(scratch, record);
-    for_each_field(record, |tag, wire_type, varint, payload| {
+    put_position(scratch, version.position(), version.is_tombstone());
+    for_each_field(version, |tag, wire_type, varint, payload| {
         encode_key(tag, wire_type, scratch);
         encode_varint(varint, scratch);
         scratch.extend_from_slice(payload);
-        if let Some(external) = record.external().filter(|_| tag == VALUE_TAG) {
-            crc = crc::append(
-                crc32c::crc32c_append(crc, scratch),
-                external.digest.value_crc,
-                external.value_bytes.into(),
-            );
+        if let Some(external) = version.external.filter(|_| tag == VALUE_TAG) {
+            checksum.push_bytes(scratch);
+            checksum
+                .push(Checksum { crc: external.digest.value_crc, size_bytes: external.value_bytes.into() });
             scratch.clear();
         }
     });
-    crc32c::crc32c_append(crc, scratch)
-}
-
-/// How many bytes `put_key` appends.
-pub(super) fn key_bytes(record: &RecordRef) -> usize {
-    REVISION_BYTES + usize::from(record.is_tombstone())
+    checksum.push_bytes(scratch);
+    checksum
 }
 
 /// How many bytes `put_value` appends.
 pub(super) fn value_bytes(record: &RecordRef) -> usize {
     let mut bytes = 0;
-    for_each_field(record, |tag, wire_type, varint, _| {
+    for_each_field(&Version::of(record), |tag, wire_type, varint, _| {
         let payload_bytes = if wire_type == WireType::Varint { 0 } else { varint as usize };
         bytes += key_len(tag) + encoded_len_varint(varint) + payload_bytes;
     });

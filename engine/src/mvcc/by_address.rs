@@ -21,14 +21,14 @@ fn step_bytes() -> u64 {
 #[derive(Debug)]
 pub struct AddressPass {
     versions: KeptVersions,
-    lowest: Lowest<u64>,
+    lowest: Lowest<u64, RecordRef>,
     end: u64,
 }
 
 impl AddressPass {
     /// Scans nothing yet.
     pub fn new(view: &View, addresses: Range<u64>) -> AddressPass {
-        let lowest = Lowest::new(addresses.start, view.unpacked_max());
+        let lowest = Lowest::new(addresses.start, None, view.unpacked_max());
         AddressPass {
             versions: view.kept_versions(),
             lowest,
@@ -39,8 +39,10 @@ impl AddressPass {
     /// Scans a part of the index. Returns false once there is nothing left to scan.
     pub fn scan_step(&mut self) -> bool {
         self.versions.visit(usize::MAX, step_bytes(), |version| {
-            if let Some(external) = version.external.filter(|external| external.address < self.end) {
-                self.lowest.add(external.address, version);
+            if let Some(external) = version.external.filter(|external| external.address < self.end)
+                && self.lowest.wants(external.address)
+            {
+                self.lowest.add(external.address, version, version.to_record());
             }
         });
         !self.versions.is_done()
@@ -50,7 +52,7 @@ impl AddressPass {
     pub fn finish(self) -> (Vec<RecordRef>, Option<Range<u64>>) {
         assert!(self.versions.is_done(), "a pass was finished before its last step");
         let (stubs, rest) = self.lowest.finish();
-        (stubs, rest.map(|start| start..self.end))
+        (stubs.into_iter().map(|(_, stub)| stub).collect(), rest.map(|start| start..self.end))
     }
 }
 

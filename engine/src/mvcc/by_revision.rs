@@ -3,7 +3,7 @@
 //! The history has that order from the compacted revision on. Older versions are only in the key index, so they are
 //! collected from it and sorted, in several passes if there are many.
 
-use super::key_index::Stored;
+use super::key_index::Versions;
 use super::lowest::Lowest;
 use super::range_request::RevisionError;
 use super::record::{Position, RecordRef};
@@ -13,14 +13,27 @@ use crate::key_range::KeyRange;
 use bytes::Bytes;
 use std::vec::IntoIter;
 
-/// See the module.
+/// Enough to predict the size of a pass within a few percent.
+const SAMPLES_PER_PASS: usize = 1024;
+
+/// Yields the kept versions of a view in the order of their changes.
 #[derive(Clone, Debug)]
-pub struct ByRevision {
+pub struct ByRevision(InOrder<RecordRef>);
+
+/// Yields an item for each version, in the order of their changes.
+#[derive(Clone, Debug)]
+pub(crate) struct InOrder<T> {
     view: View,
     wanted: Wanted,
+    item_of: ItemOf<T>,
     gathered_max: usize,
-    stage: Stage,
+    /// Where passes end, in ascending order.
+    pass_ends: Vec<Position>,
+    stage: Stage<T>,
 }
+
+/// The second argument is scratch space.
+type ItemOf<T> = fn(&Version<'_>, &mut Vec<u8>) -> T;
 
 /// Which versions.
 #[derive(Clone, Copy, Debug)]
@@ -33,12 +46,22 @@ struct Wanted {
     end: Position,
 }
 
+impl Wanted {
+    /// The end of the versions that come from the index of keys.
+    fn index_end(self) -> Position {
+        self.history.min(self.seen_before)
+    }
+}
+
 #[derive(Clone, Debug)]
-enum Stage {
-    /// A pass over the keys, and the key at which it continues.
-    Gather(Lowest<Position>, Vec<u8>),
-    /// What was gathered is handed out; then comes what lies from this position on, unless that was all.
-    HandOut(IntoIter<RecordRef>, Option<Position>),
+enum Stage<T> {
+    Start,
+    /// A pass over the recent keys, and the key at which it continues.
+    GatherRecent(Lowest<Position, T>, Vec<u8>),
+    /// The same pass over the packed keys.
+    GatherPacked(Lowest<Position, T>, Vec<u8>),
+    /// The result of a pass, and the start of the next one, if any.
+    HandOut(IntoIter<(Position, T)>, Option<Position>),
     /// The changes from this position on.
     History(Position),
     Done,
@@ -91,67 +114,143 @@ impl ByRevision {
         let oldest = view.compacted_revision();
         let is_available = wanted.history.0 >= oldest || wanted.end <= wanted.history;
         assert!(is_available, "the changes from {:?} on are compacted up to {oldest}", wanted.history);
-        // The first change has revision 2.
-        let stage = Stage::HandOut(IntoIter::default(), (wanted.history.0 > 1).then_some((0, 0)));
-        ByRevision { view: view.clone(), wanted, gathered_max: view.unpacked_max(), stage }
+        ByRevision(InOrder::new(view.clone(), wanted, |version, _| version.to_record(), view.unpacked_max()))
     }
 
-    /// Looks at this many keys or changes at most, and answers what is found. Nothing found does not mean that there is
-    /// no more.
+    /// Examines at most this many keys or changes, and returns the versions that are next. The result can be empty before the end.
     pub fn next_records(&mut self, looks_max: usize) -> Vec<RecordRef> {
-        assert!(looks_max > 0, "looking at nothing never comes to an end");
-        let (found, stage) = match std::mem::replace(&mut self.stage, Stage::Done) {
-            Stage::Gather(lowest, key) => (Vec::new(), self.gather(lowest, &key, looks_max)),
-            Stage::HandOut(mut gathered, then) => {
-                let found = gathered.by_ref().take(looks_max).collect();
-                let stage = match then {
-                    _ if gathered.len() > 0 => Stage::HandOut(gathered, then),
-                    Some(from) => Stage::Gather(Lowest::new(from, self.gathered_max), Vec::new()),
-                    None => Stage::History(self.wanted.history),
-                };
-                (found, stage)
+        self.0.next_items(looks_max).into_iter().map(|(_, record)| record).collect()
+    }
+
+    /// Whether all versions have been returned.
+    pub fn is_done(&self) -> bool {
+        self.0.is_done()
+    }
+
+    /// Starts again, and yields a summary of a few bytes instead of each record. That needs fewer passes in the same memory.
+    pub(crate) fn summarized<T>(self, summary_of: ItemOf<T>) -> InOrder<T> {
+        const SUMMARIES_PER_RECORD: usize = 4;
+        const { assert!(size_of::<(Position, T)>() <= 32) };
+        let InOrder { view, wanted, gathered_max, .. } = self.0;
+        InOrder::new(view, wanted, summary_of, SUMMARIES_PER_RECORD * gathered_max)
+    }
+}
+
+impl<T> InOrder<T> {
+    fn new(view: View, wanted: Wanted, item_of: ItemOf<T>, gathered_max: usize) -> InOrder<T> {
+        // The first change has revision 2.
+        let stage = if wanted.history.0 > 1 { Stage::Start } else { Stage::History(wanted.history) };
+        InOrder { view, wanted, item_of, gathered_max, pass_ends: Vec::new(), stage }
+    }
+
+    /// As `ByRevision::next_records`.
+    pub(crate) fn next_items(&mut self, looks_max: usize) -> Vec<(Position, T)> {
+        assert!(looks_max > 0, "a step must examine something");
+        let mut found = Vec::new();
+        self.stage = match std::mem::replace(&mut self.stage, Stage::Done) {
+            Stage::Start => {
+                self.pass_ends = self.plan_passes();
+                self.begin_pass((0, 0))
             }
-            Stage::History(from) => self.changes(from, looks_max),
-            Stage::Done => (Vec::new(), Stage::Done),
+            Stage::GatherRecent(lowest, key) => self.gather_recent(lowest, &key, looks_max),
+            Stage::GatherPacked(lowest, key) => self.gather_packed(lowest, &key, looks_max),
+            Stage::HandOut(mut gathered, then) => {
+                found.extend(gathered.by_ref().take(looks_max));
+                match then {
+                    _ if gathered.len() > 0 => Stage::HandOut(gathered, then),
+                    Some(from) => self.begin_pass(from),
+                    None => Stage::History(self.wanted.history),
+                }
+            }
+            Stage::History(from) => {
+                found = self.changes(from, looks_max);
+                let last = found.last().filter(|_| found.len() == looks_max);
+                last.map_or(Stage::Done, |((main, sub), _)| Stage::History((*main, sub + 1)))
+            }
+            Stage::Done => Stage::Done,
         };
-        self.stage = stage;
         found
     }
 
-    /// Whether all were handed out.
-    pub fn is_done(&self) -> bool {
+    pub(crate) fn is_done(&self) -> bool {
         matches!(self.stage, Stage::Done)
     }
 
-    fn gather(&self, mut lowest: Lowest<Position>, key: &[u8], looks_max: usize) -> Stage {
-        let mut keys = self.view.index.iter_from(key);
-        let mut add = |stored: Stored<'_, '_>| {
-            let version = match stored {
-                Stored::Recent(versions) => versions.live_before(self.wanted.seen_before).map(Version::of),
-                Stored::Packed(version) => Some(version),
-            };
-            let end = self.wanted.history.min(self.wanted.seen_before);
-            if let Some(version) = version.filter(|version| version.position() < end) {
-                lowest.add(version.position(), &version);
-            }
-        };
-        (0..looks_max).try_for_each(|_| keys.visit_next(&mut add));
-        if let Some(key) = keys.next_key() {
-            return Stage::Gather(lowest, key.to_vec());
+    /// Chooses from a sample where each pass will be nearly full. A wrong estimate only costs another pass.
+    fn plan_passes(&self) -> Vec<Position> {
+        let (index, capacity) = (&self.view.index, 2 * self.gathered_max);
+        if index.packed.count() < capacity as u64 {
+            return Vec::new();
         }
-        let (records, rest) = lowest.finish();
-        Stage::HandOut(records.into_iter(), rest)
+        let stride = capacity.div_ceil(SAMPLES_PER_PASS);
+        let recent = index.recent.iter().step_by(stride).filter_map(|versions| self.old_version(versions));
+        let mut sample: Vec<(Position, usize)> = recent.map(|record| (record.position(), stride)).collect();
+        sample
+            .extend(index.packed.sample(stride).filter(|(position, _)| *position < self.wanted.index_end()));
+        sample.sort_unstable();
+        let (mut ends, mut versions) = (Vec::new(), 0);
+        for (position, weight) in sample {
+            versions += weight;
+            if versions > capacity - capacity / 8 {
+                ends.push(position);
+                versions = weight;
+            }
+        }
+        ends
     }
 
-    fn changes(&self, from: Position, looks_max: usize) -> (Vec<RecordRef>, Stage) {
-        let changes = self.view.history.iter_from(from).map(|change| change.record.clone());
-        let found: Vec<RecordRef> =
-            changes.take_while(|record| record.position() < self.wanted.end).take(looks_max).collect();
-        let stage = match found.last() {
-            Some(last) if found.len() == looks_max => Stage::History((last.mod_revision(), last.sub() + 1)),
-            _ => Stage::Done,
-        };
-        (found, stage)
+    fn begin_pass(&self, from: Position) -> Stage<T> {
+        let until = self.pass_ends.iter().copied().find(|end| *end > from);
+        Stage::GatherRecent(Lowest::new(from, until, self.gathered_max), Vec::new())
+    }
+
+    /// The version of a recent key that does not come from the history.
+    fn old_version<'a>(&self, versions: &'a Versions) -> Option<&'a RecordRef> {
+        versions
+            .live_before(self.wanted.seen_before)
+            .filter(|record| record.position() < self.wanted.index_end())
+    }
+
+    fn gather_recent(&self, mut lowest: Lowest<Position, T>, key: &[u8], looks_max: usize) -> Stage<T> {
+        let (mut keys, mut scratch) = (self.view.index.recent.iter_from(key), Vec::new());
+        for record in keys.by_ref().take(looks_max).filter_map(|versions| self.old_version(versions)) {
+            if lowest.wants(record.position()) {
+                let version = Version::of(record);
+                lowest.add(record.position(), &version, (self.item_of)(&version, &mut scratch));
+            }
+        }
+        match keys.next() {
+            Some(versions) => Stage::GatherRecent(lowest, versions.key().to_vec()),
+            None => Stage::GatherPacked(lowest, Vec::new()),
+        }
+    }
+
+    fn gather_packed(&self, mut lowest: Lowest<Position, T>, key: &[u8], mut looks_max: usize) -> Stage<T> {
+        let (mut cursor, mut scratch, end) =
+            (self.view.index.packed.cursor_from(key), Vec::new(), self.wanted.index_end());
+        while let Some(key) = cursor.key() {
+            if looks_max == 0 {
+                return Stage::GatherPacked(lowest, key.to_vec());
+            }
+            let position = cursor.position();
+            if lowest.wants(position) && position < end {
+                let version = cursor.version();
+                lowest.add(position, &version, (self.item_of)(&version, &mut scratch));
+            }
+            cursor.advance();
+            looks_max -= 1;
+        }
+        let (items, rest) = lowest.finish();
+        Stage::HandOut(items.into_iter(), rest)
+    }
+
+    fn changes(&self, from: Position, looks_max: usize) -> Vec<(Position, T)> {
+        let (records, mut scratch) =
+            (self.view.history.iter_from(from).map(|change| &change.record), Vec::new());
+        let records = records.take_while(|record| record.position() < self.wanted.end).take(looks_max);
+        records
+            .map(|record| (record.position(), (self.item_of)(&Version::of(record), &mut scratch)))
+            .collect()
     }
 }
 
@@ -160,6 +259,7 @@ mod tests {
     use super::*;
     use crate::ids::LeaseId;
     use crate::mvcc::Store;
+    use std::cell::Cell;
 
     /// Thirty keys, some of them deleted, in an order that is not that of the keys, compacted on the way.
     fn store() -> Store {
@@ -199,8 +299,34 @@ mod tests {
             expected.iter().filter(|record| record.mod_revision() < view.compacted_revision()).count() > 20
         );
         for (looks_max, gathered_max) in [(1, 1), (3, 2), (1000, 1), (7, 1000), (1000, 1000)] {
-            let found = ByRevision { gathered_max, ..view.by_revision() };
+            let found = ByRevision(InOrder { gathered_max, ..view.by_revision().0 });
             assert_eq!(all(found, looks_max), expected, "{looks_max} looks, {gathered_max} gathered");
+        }
+    }
+
+    /// Making an item is the main cost, and each pass scans the whole index.
+    #[test]
+    fn passes_are_nearly_full_and_make_each_item_once() {
+        thread_local!(static MADE: Cell<usize> = const { Cell::new(0) });
+        const KEYS: usize = 100_000;
+        let count = |_: &Version<'_>, _: &mut Vec<u8>| MADE.set(MADE.get() + 1);
+        let keys_of: [fn(u64) -> u64; 3] = [|n| n, |n| !n, |n| n.wrapping_mul(0x9e37_79b9_7f4a_7c15)];
+        for (order, key_of) in ["ascending", "descending", "scattered"].into_iter().zip(keys_of) {
+            let mut store = Store::new();
+            (0..=KEYS as u64)
+                .for_each(|n| drop(store.write().put(&key_of(n).to_be_bytes(), b"v", LeaseId(0))));
+            store.compact(store.revision()).unwrap();
+            store.compact_slice(usize::MAX);
+            let mut items =
+                InOrder { gathered_max: KEYS / 5, ..store.view().by_revision().summarized(count) };
+            let (mut passes, mut found) = (0, Vec::new());
+            MADE.set(0);
+            while !items.is_done() {
+                passes += usize::from(matches!(items.stage, Stage::GatherPacked(..)));
+                found.extend(items.next_items(usize::MAX).into_iter().map(|((main, _), ())| main));
+            }
+            assert!(found.into_iter().eq(2..=store.revision()), "{order} keys");
+            assert_eq!((passes, MADE.get()), (3, KEYS + 1), "{order} keys");
         }
     }
 

@@ -2,7 +2,6 @@
 //!
 //! Each pass keeps the lowest versions that earlier passes have left. Sorting all at once would unpack every key.
 
-use super::record::RecordRef;
 use super::version::Version;
 use super::view::View;
 
@@ -17,27 +16,30 @@ impl View {
     }
 }
 
-/// The result of one pass so far.
+/// The result of one pass so far: an item for each version that it keeps.
 #[derive(Clone, Debug)]
-pub(super) struct Lowest<O> {
+pub(super) struct Lowest<O, T> {
     from: O,
     /// Versions from here on are left for the next pass.
     until: Option<O>,
-    kept: Vec<(O, RecordRef)>,
+    kept: Vec<(O, T)>,
     kept_max: usize,
 }
 
-impl<O: Copy + Ord> Lowest<O> {
-    pub(super) fn new(from: O, kept_max: usize) -> Lowest<O> {
-        Lowest { from, until: None, kept: Vec::new(), kept_max }
+impl<O: Copy + Ord, T> Lowest<O, T> {
+    /// The pass ends before `until` if it finds more than twice `kept_max` versions, but then it has made items in vain.
+    pub(super) fn new(from: O, until: Option<O>, kept_max: usize) -> Lowest<O, T> {
+        Lowest { from, until, kept: Vec::new(), kept_max }
     }
 
-    pub(super) fn add(&mut self, order: O, version: &Version<'_>) {
-        if order < self.from || self.until.is_some_and(|until| order >= until) {
-            return;
-        }
-        self.kept.push((order, version.to_record()));
-        // A version that is not packed costs only a pointer.
+    pub(super) fn wants(&self, order: O) -> bool {
+        order >= self.from && self.until.is_none_or(|until| order < until)
+    }
+
+    /// Call it only for a version that the pass `wants`.
+    pub(super) fn add(&mut self, order: O, version: &Version<'_>, item: T) {
+        self.kept.push((order, item));
+        // A version that is not packed costs little beside its record.
         if version.record.is_none() && self.kept.len() >= 2 * self.kept_max {
             let (_, first_left, _) = self.kept.select_nth_unstable_by_key(self.kept_max, |(order, _)| *order);
             self.until = Some(first_left.0);
@@ -45,9 +47,9 @@ impl<O: Copy + Ord> Lowest<O> {
         }
     }
 
-    /// The versions in order, and where the next pass starts, if one is needed.
-    pub(super) fn finish(mut self) -> (Vec<RecordRef>, Option<O>) {
+    /// The items in order, and where the next pass starts, if one is needed.
+    pub(super) fn finish(mut self) -> (Vec<(O, T)>, Option<O>) {
         self.kept.sort_unstable_by_key(|(order, _)| *order);
-        (self.kept.into_iter().map(|(_, record)| record).collect(), self.until)
+        (self.kept, self.until)
     }
 }

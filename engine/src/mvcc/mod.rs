@@ -61,6 +61,7 @@ mod write;
 #[doc(hidden)]
 pub use by_address::{AddressPass, ByAddress};
 pub use by_revision::ByRevision;
+pub(crate) use by_revision::InOrder;
 pub(crate) use entries::{EntryWriter, for_each_entry};
 pub(crate) use files::{Extent, FileChanges, Files};
 #[doc(hidden)]

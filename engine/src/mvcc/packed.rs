@@ -2,8 +2,8 @@
 //!
 //! Blocks are immutable, and small enough that a search scans one and an edit rewrites one.
 
-use super::entries::{EntryCursor, EntryWriter, first_key, put_body, shared_bytes};
-use super::record::RecordRef;
+use super::entries::{EntryCursor, EntryWriter, decode_head, first_key, put_body, shared_bytes};
+use super::record::{Position, RecordRef};
 use super::version::Version;
 use crate::cow_tree::{Builder, CowTree, Item, Iter, Summary};
 use crate::key_range::KeyRange;
@@ -115,6 +115,13 @@ impl<'a> Cursor<'a> {
         self.entries.version().expect(CORRUPT)
     }
 
+    /// Cheaper than `version`.
+    #[inline]
+    pub(super) fn position(&self) -> Position {
+        decode_head(self.entries.body()).expect(CORRUPT).0
+    }
+
+    #[inline]
     pub(super) fn advance(&mut self) {
         if !self.entries.has_next() {
             match self.later.as_mut().and_then(Iterator::next) {
@@ -263,6 +270,16 @@ impl PackedKeys {
         let mut cursor = Cursor::new(None, Some(self.blocks_from(key)));
         cursor.seek(key);
         cursor
+    }
+
+    /// The position of about every `stride`-th key, with the number of keys that it stands for.
+    pub(super) fn sample(&self, stride: usize) -> impl Iterator<Item = (Position, usize)> {
+        let keys_per_block = self.blocks.first().map_or(1, |block| block.0.header.header.count);
+        let blocks = stride.div_ceil(keys_per_block);
+        self.blocks
+            .iter()
+            .step_by(blocks)
+            .map(move |block| (block.cursor().position(), blocks * block.0.header.header.count))
     }
 
     /// For the released API, which returns references. The records stay in memory until their block changes.
