@@ -33,6 +33,7 @@ mod pending;
 mod proposals;
 mod queries;
 mod raft_output;
+mod read_state;
 mod reads;
 mod releases;
 mod replacement;
@@ -81,6 +82,8 @@ use value_reads::ValueReads;
 use witness::Roster;
 
 pub use measurements::{Counters, LEASE_TTL_CLASSES, LeaseTtls, Measurements};
+#[doc(hidden)]
+pub use read_state::ReadState;
 #[doc(hidden)]
 pub use state_replay::apply_offline;
 pub use state_replay::{Replayed, StateReplay, StateReplayError};

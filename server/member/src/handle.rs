@@ -1,6 +1,6 @@
 //! The services' handle to a member: submits requests and watch streams, and returns their responses.
 //!
-//! This code runs on the client tasks. For a read, the main loop only takes a view, which `reads` then evaluates.
+//! This code runs on the client tasks. A read gets its view from `published` or from the main loop, and `reads` evaluates it.
 
 mod lost_values;
 mod replacement;
@@ -20,6 +20,7 @@ use crate::compaction_hashes::CompactionHashes;
 use crate::memory::Account;
 use crate::metrics::{Kind, Metrics};
 use crate::observation::diagnostics::Diagnostics;
+use crate::published::Published;
 use crate::query::{Query, ask};
 use crate::readers::{Readers, run_on};
 use crate::reads::{Evaluator, MaybeLoaded, ReadError};
@@ -59,6 +60,7 @@ pub struct MemberHandle {
     pub(crate) queries: mpsc::Sender<Query>,
     pub(crate) status: watch::Receiver<Status>,
     pub(crate) flags: Arc<Flags>,
+    pub(crate) published: Arc<Published>,
     /// The ID of the next watch stream.
     pub(crate) streams: Arc<AtomicU64>,
     pub(crate) readers: Arc<dyn Readers>,
@@ -324,21 +326,46 @@ impl MemberHandle {
         };
         let audited = self.callers.audit().and_then(|audit| Audited::new(audit, &caller, &request));
         let (kind, began) = (Kind::of(&request), Stopwatch::start());
+        // The probes must fail if the main loop is stuck.
+        let may_skip_turn = matches!(request, Request::Range(_)) && !matches!(proof, Proof::OfTheProcess);
+        let answer = match (may_skip_turn.then(|| self.published.get()).flatten(), request) {
+            (Some(state), Request::Range(range)) if state.serves(&range) => {
+                match state.read(&caller, range) {
+                    Ok(read) => Answer::Read(Box::new(read)),
+                    Err(refusal) => Answer::Done(Err(refusal)),
+                }
+            }
+            (state, request) => {
+                // The main loop copies whatever it changes while a view exists.
+                drop(state);
+                self.ask_main_loop(caller, request, require_leader, began).await
+            }
+        };
+        let refusal = if let Answer::Done(Err(refusal)) = &answer { Some(refusal) } else { None };
+        self.metrics.requests.decided(kind, refusal.is_none(), began.elapsed());
+        if let Some(audited) = audited {
+            audited.decided(refusal);
+        }
+        answer
+    }
+
+    async fn ask_main_loop(
+        &self,
+        caller: Caller,
+        request: Request,
+        require_leader: bool,
+        began: Stopwatch,
+    ) -> Answer {
         let permit = match write_bytes(&request) {
             Some(bytes) => match self.admission.admit(&caller, bytes).await {
-                Ok(permit) => {
-                    if permit.has_waited() {
-                        self.metrics.storage.admission_wait.observe(began.elapsed().as_secs_f64());
-                    }
-                    Some(permit)
-                }
-                Err(error) => {
-                    self.metrics.requests.decided(kind, false, began.elapsed());
-                    return Answer::Done(Err(error));
-                }
+                Ok(permit) => Some(permit),
+                Err(error) => return Answer::Done(Err(error)),
             },
             None => None,
         };
+        if permit.as_ref().is_some_and(|permit| permit.has_waited()) {
+            self.metrics.storage.admission_wait.observe(began.elapsed().as_secs_f64());
+        }
         // Dropped in reverse order: the channel is closed before the flag is set.
         let mut waiting = AbandonGuard { abandoned: &self.flags.has_abandoned, is_answered: false };
         let (client, answer) = oneshot::channel();
@@ -349,13 +376,8 @@ impl MemberHandle {
             Err(_) => Answer::Done(Err(RequestError::Stopped)),
         };
         waiting.is_answered = true;
-        let is_ok = !matches!(&answer, Answer::Done(Err(_)));
-        if let Some(permit) = permit.filter(|_| is_ok) {
+        if let Some(permit) = permit.filter(|_| !matches!(&answer, Answer::Done(Err(_)))) {
             permit.applied();
-        }
-        self.metrics.requests.decided(kind, is_ok, began.elapsed());
-        if let Some(audited) = audited {
-            audited.decided(if let Answer::Done(Err(refusal)) = &answer { Some(refusal) } else { None });
         }
         answer
     }

@@ -27,6 +27,7 @@ pub mod metrics;
 pub mod observation;
 pub mod pb;
 pub mod peer;
+mod published;
 mod query;
 pub mod readers;
 mod reads;

@@ -31,6 +31,7 @@ use crate::logging::Logs;
 use crate::memory::Use;
 use crate::metrics::Metrics;
 use crate::peer::{Addresses, Delivered, Transport};
+use crate::published::Publisher;
 use crate::query::{Inspection, Query, QueueLengths};
 use crate::readers::Readers;
 use crate::replies::Replies;
@@ -80,6 +81,7 @@ pub(crate) struct Outlets {
     pub(crate) compaction_hashes: CompactionHashes,
     pub(crate) status: watch::Sender<Status>,
     pub(crate) flags: Arc<Flags>,
+    pub(crate) publisher: Publisher,
     pub(crate) may_stop: watch::Sender<bool>,
     pub(crate) failed: mpsc::UnboundedSender<MemberError>,
     pub(crate) logs: Logs,
@@ -132,6 +134,7 @@ impl MainLoop {
         self.dispatch(*first_output);
         while self.inboxes.wait(&mut turn, &*self.clock, self.wake_at).await {
             let (began, inputs) = (Stopwatch::start(), turn.len());
+            self.outlets.publisher.set(None);
             self.handle_turn(&mut turn);
             let output = self.engine.poll();
             turn.is_continuation = output.has_more_work;

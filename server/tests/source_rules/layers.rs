@@ -52,7 +52,7 @@ const ENGINE: &[Layer] = &[
     ("interface", "ids txn state raft cluster storage input effects"),
     (
         "engine",
-        "simulation time random ids codec key_range release membership replacement config mvcc request lease command txn state raft cluster peer_message snapshot storage wal watch input effects interface",
+        "simulation time random ids codec key_range release membership replacement config mvcc request lease auth command txn state raft cluster peer_message snapshot storage wal watch input effects interface",
     ),
     ("survivor", "ids codec key_range release membership replacement state cluster engine"),
     (
@@ -96,9 +96,10 @@ const SERVER: &[Layer] = &[
     ("wire", "url pb encoded_events"),
     ("reads", "clock pb metrics cost readers disk memory storage encoded_events wire"),
     ("replies", "reads"),
+    ("published", ""),
     (
         "handle",
-        "clock metrics readers compaction_hashes memory storage query diagnostics replies encoded_events audit admission callers reads",
+        "clock metrics readers compaction_hashes memory storage query diagnostics replies published encoded_events audit admission callers reads",
     ),
     ("timekeeper", "clock timeline disk storage callers handle"),
     ("doctor", "clock pb storage diagnostics callers handle"),
@@ -112,11 +113,11 @@ const SERVER: &[Layer] = &[
     ("logging", "clock line_limit metrics disk peer"),
     (
         "main_loop",
-        "clock metrics readers compaction_hashes failure memory storage query peer background replies encoded_events callers reads handle logging",
+        "clock metrics readers compaction_hashes failure memory storage query peer background replies published encoded_events callers reads handle logging",
     ),
     (
         "member",
-        "clock config metrics readers compaction_hashes disk failure storage peer background replies admission callers handle repair logging main_loop",
+        "clock config metrics readers compaction_hashes disk failure storage peer background replies published admission callers handle repair logging main_loop",
     ),
     ("released", "pb disk storage encoded_events wire reads grpc member"),
 ];

@@ -7,13 +7,13 @@ use crate::command::{Command, Proposal};
 use crate::config::Config;
 use crate::effects::Effects;
 use crate::engine::Engine;
-use crate::ids::{CommandId, Incarnation, LeaseId, MemberId, StreamId};
+use crate::ids::{CommandId, Incarnation, LeaseId, MemberId, RequestId, StreamId};
 use crate::input::Input;
 use crate::membership::InitialCluster;
 use crate::memory_member::{MemoryDisk, MemoryMember, config, first_state, meta_of, write_snapshot};
 use crate::peer_message::{PeerBody, PeerMessage};
 use crate::raft::{RaftMessage, RaftMessageKind, SnapshotMeta};
-use crate::request::{Caller, Identity, Request};
+use crate::request::{Caller, Identity, RangeRequest, Request, RequestError};
 use crate::snapshot::OutgoingSnapshot;
 use crate::state::State;
 use crate::storage::Limits;
@@ -44,7 +44,12 @@ pub(super) struct Boot {
     /// Streams whose client does not read, and what they owe.
     pub(super) slow: BTreeMap<StreamId, usize>,
     leads: Option<u64>,
+    /// What `ReadState` has answered to the request of this turn.
+    expected: Option<(RequestId, ReadOutcome)>,
 }
+
+/// The revision and term of a response.
+type ReadOutcome = Result<(i64, u64), RequestError>;
 
 #[derive(Default)]
 pub(super) struct Cluster {
@@ -182,8 +187,21 @@ impl Cluster {
 
     pub(super) fn ask(&mut self, id: u64, require_leader: bool, request: Request) {
         let (now, caller) = (self.now, self.caller(id));
-        self.node(id).member.ask_as(now, require_leader, caller, request);
+        let expected = self.read_without_a_turn(id, &caller, &request);
+        let asked = self.node(id).member.ask_as(now, require_leader, caller, request);
+        self.node(id).boot.expected = expected.map(|expected| (asked, expected));
         self.stepped(id);
+    }
+
+    fn read_without_a_turn(&mut self, id: u64, caller: &Caller, request: &Request) -> Option<ReadOutcome> {
+        let Request::Range(range) = request else { return None };
+        let state = self
+            .engine(id)
+            .read_state()
+            .filter(|state| state.serves(range) && !self.node(id).boot.gathers)?;
+        // A count fails in the same way, and needs no values.
+        let read = state.read(caller, RangeRequest { count_only: true, ..range.clone() });
+        Some(read.and_then(|read| read.evaluate()).map(|reply| (reply.revision, reply.term)))
     }
 
     /// Who asks this member.
@@ -234,6 +252,12 @@ impl Cluster {
             let member = &self.node(id).member;
             let written: Vec<String> = member.unsynced.iter().skip(writes).map(words::persist).collect();
             written.iter().for_each(|write| self.say(&format!("{id} writes {write}")));
+        }
+        if let Some((asked, expected)) = self.node(id).boot.expected.take() {
+            let answer =
+                replies.iter().find(|(request, _)| *request == asked).map(|(_, answer)| answer.clone());
+            let found = answer.map(|answer| answer.map(|reply| (reply.revision, reply.term)));
+            assert_eq!(found, Some(expected), "I30: {asked} gets another answer without a turn");
         }
         for (request, answer) in replies {
             self.say(&format!("{id}#{}: {}", request.counter, words::answer(&answer)));

@@ -93,6 +93,11 @@ impl Driver {
         self.is_leader() && self.raw.raft.commit_to_current_term()
     }
 
+    /// The index for a read that begins now, if this member is the only voter.
+    pub(crate) fn read_index_alone(&self) -> Option<u64> {
+        (self.raw.raft.prs().is_singleton() && self.can_read()).then(|| self.committed())
+    }
+
     /// The index for a read that began while `follower` was in `term`, if that member and this leader are a quorum.
     pub(crate) fn read_index_confirmed_by(&self, follower: MemberId, term: u64) -> Option<u64> {
         let raft = &self.raw.raft;

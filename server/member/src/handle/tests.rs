@@ -39,6 +39,7 @@ fn member(status: Status) -> (MemberHandle, MainLoop) {
         queries,
         status,
         flags: Arc::default(),
+        published: Arc::default(),
         streams: Arc::default(),
         callers: Arc::new(Callers::plain(Arc::new(clock.clone()))),
         compaction_hashes: CompactionHashes::new(Arc::<OnTheSpot>::clone(&readers)),

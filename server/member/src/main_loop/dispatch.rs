@@ -34,6 +34,7 @@ impl MainLoop {
         // Before the replies: a client that has its reply must not read an older status.
         self.publish_health(output.health);
         self.publish(status, output.is_on_standby);
+        self.outlets.publisher.set(self.engine.read_state());
         // Before the checkpoint, whose task removes the WAL segments that are not retained.
         output.jobs.into_iter().for_each(|job| self.start_job(job));
         self.dispatch_effects(output.effects, output.cleanup);

@@ -14,6 +14,7 @@ use crate::logging::Logs;
 use crate::main_loop::{Inboxes, MainLoop, Outlets};
 use crate::peer::snapshot::receiver::{Receiver, ReceiverConfig};
 use crate::peer::{Addresses, PeerInbox, WAITING_BYTES_MAX, WAITING_PIECES_BYTES_MAX};
+use crate::published::Publisher;
 use crate::repair::Repairer;
 use crate::replies::Replies;
 use crate::storage::at_rest::FilesAtRest;
@@ -123,6 +124,7 @@ fn start(recovery: Recovery, mut setup: Setup, deps: Deps, seed: u64) -> Member 
         queries: queries.clone(),
         status,
         flags: Arc::clone(&flags),
+        published: Arc::default(),
         streams: Arc::new(AtomicU64::new(1)),
         readers: Arc::clone(&readers),
         store: Arc::clone(&store),
@@ -202,6 +204,7 @@ fn start(recovery: Recovery, mut setup: Setup, deps: Deps, seed: u64) -> Member 
         compaction_hashes: compaction_hashes.clone(),
         status: status_sender,
         flags: Arc::clone(&flags),
+        publisher: Publisher(Arc::clone(&handle.published)),
         may_stop: may_stop_sender,
         failed: failures.clone(),
         logs: Logs::new(cluster, me, engine.state(), &data_dir.wal()),

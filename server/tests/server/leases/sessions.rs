@@ -7,6 +7,7 @@ use crate::disk::real_disk;
 use crate::disk::recovery::config_in;
 use crate::moved_clock::{Moved, alone_on, ask, leading};
 use bytes::Bytes;
+use detcd::callers::Proof;
 use detcd::handle::MemberHandle;
 use detcd::recipes::{self, Observer, Refusal};
 use detcd::wire::KeyValue;
@@ -151,8 +152,8 @@ async fn an_observer_that_a_compaction_overtakes_is_told_what_is_there_now() {
         }
         ask(&handle, CompactRequest { revision, physical: false }).await;
     };
-    let observer = || Observer::new(handle.clone(), b"who", false);
-    // Each has asked, and does not hear the answer before all that: that nobody leads, and that `c` does.
+    // The process's own reads always wait for the main loop. So the writes fall between each observer's read and its watch.
+    let observer = || Observer::new(handle.on_behalf_of(Proof::OfTheProcess), b"who", false);
     let mut of_nobody = observer();
     let mut next = Box::pin(of_nobody.next());
     assert!((&mut next).now_or_never().is_none());

@@ -1,0 +1,39 @@
+//! Shares the engine's `ReadState` with the client threads, so that most reads need no turn of the main loop.
+//!
+//! The state is withdrawn during each turn, when reads take the queue instead. That keeps it current (I30), and lets the engine
+//! change its trees in place.
+
+use detcd_engine::engine::ReadState;
+use std::sync::{Arc, Mutex, MutexGuard};
+
+/// The client tasks' end.
+#[derive(Debug, Default)]
+pub(crate) struct Published(Mutex<Option<Arc<ReadState>>>);
+
+impl Published {
+    pub(crate) fn get(&self) -> Option<Arc<ReadState>> {
+        self.lock().clone()
+    }
+
+    fn lock(&self) -> MutexGuard<'_, Option<Arc<ReadState>>> {
+        self.0.lock().expect("only a pointer is copied under the lock")
+    }
+}
+
+/// The main loop's end. Dropping it withdraws the state, so a stopped member answers no read.
+#[derive(Debug)]
+pub(crate) struct Publisher(pub(crate) Arc<Published>);
+
+impl Publisher {
+    pub(crate) fn set(&self, state: Option<ReadState>) {
+        let state = state.map(Arc::new);
+        let previous = std::mem::replace(&mut *self.0.lock(), state);
+        drop(previous);
+    }
+}
+
+impl Drop for Publisher {
+    fn drop(&mut self) {
+        self.set(None);
+    }
+}
