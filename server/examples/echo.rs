@@ -1,83 +1,93 @@
-//! The floor: a gRPC server that answers every put and range with the same words and stores nothing.
+//! The floor of the CPU benchmarks: a gRPC server on bare `h2` that answers every Put and Range with a constant.
 //!
-//! What the load tool measures against it is the price of the transport alone; no store behind the same transport can
-//! be cheaper. Usage: `echo ADDRESS` (127.0.0.1:2379 if left out); prints "ready" when it serves.
+//! It has detcd's client threads and allocator, so its cost is that of the transport alone. Usage: `echo [ADDRESS]`; the default
+//! is 127.0.0.1:2379. It prints "ready" once it listens.
 
 use bytes::Bytes;
-use detcd::pb::kv_server::{Kv, KvServer};
-use detcd::pb::{
-    CompactionRequest, CompactionResponse, DeleteRangeRequest, DeleteRangeResponse, PutRequest, PutResponse,
-    RangeRequest, RangeResponse, RangeStreamResponse, ResponseHeader, TxnResponse,
-};
-use detcd::wire::EncodedTxn;
-use prost::Message;
-use tonic::transport::server::TcpIncoming;
-use tonic::{Request, Response, Status};
+use futures_util::StreamExt;
+use futures_util::stream::FuturesUnordered;
+use h2::RecvStream;
+use h2::server::SendResponse;
+use http::{HeaderMap, HeaderName, HeaderValue, Request, Response};
+use std::sync::LazyLock;
+use std::{io, net, thread};
+use tokio::runtime::{Builder, Handle};
 
-struct Echo {
-    header: ResponseHeader,
-    range: RangeResponse,
+#[cfg(feature = "process")]
+#[global_allocator]
+static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
+
+const STATUS: HeaderName = HeaderName::from_static("grpc-status");
+/// Field 1 of both responses, with 1 as the cluster ID, member ID, revision and term.
+const HEADER: &[u8] = b"\x0a\x08\x08\x01\x10\x01\x18\x01\x20\x01";
+
+static PUT: LazyLock<Vec<u8>> = LazyLock::new(|| framed(HEADER));
+/// A key of 32 bytes with a value of 256, and a count of 1.
+static RANGE: LazyLock<Vec<u8>> = LazyLock::new(|| {
+    framed(
+        &[HEADER, b"\x12\xa5\x02\x0a\x20", &[b'k'; 32], b"\x2a\x80\x02", &[b'v'; 256], b"\x20\x01"].concat(),
+    )
+});
+
+fn framed(message: &[u8]) -> Vec<u8> {
+    [&[0][..], &(message.len() as u32).to_be_bytes(), message].concat()
 }
 
-#[tonic::async_trait]
-impl Kv for Echo {
-    type RangeStreamStream = tokio_stream::Empty<Result<RangeStreamResponse, Status>>;
-
-    async fn put(&self, _: Request<PutRequest>) -> Result<Response<PutResponse>, Status> {
-        Ok(Response::new(PutResponse { header: Some(self.header), prev_kv: None }))
+async fn answer(request: Request<RecvStream>, mut respond: SendResponse<Bytes>) -> Result<(), h2::Error> {
+    let message: Option<&'static [u8]> = match request.uri().path() {
+        "/etcdserverpb.KV/Put" => Some(&PUT),
+        "/etcdserverpb.KV/Range" => Some(&RANGE),
+        _ => None,
+    };
+    let mut head = Response::new(());
+    head.headers_mut().insert(http::header::CONTENT_TYPE, HeaderValue::from_static("application/grpc"));
+    let Some(message) = message else {
+        head.headers_mut().insert(STATUS, HeaderValue::from_static("12"));
+        return respond.send_response(head, true).map(drop);
+    };
+    let mut body = request.into_body();
+    while let Some(data) = body.data().await {
+        body.flow_control().release_capacity(data?.len())?;
     }
+    let mut stream = respond.send_response(head, false)?;
+    stream.send_data(Bytes::from_static(message), false)?;
+    stream.send_trailers(HeaderMap::from_iter([(STATUS, HeaderValue::from_static("0"))]))
+}
 
-    async fn range(&self, _: Request<RangeRequest>) -> Result<Response<RangeResponse>, Status> {
-        Ok(Response::new(self.range.clone()))
-    }
-
-    async fn range_stream(
-        &self,
-        _: Request<RangeRequest>,
-    ) -> Result<Response<Self::RangeStreamStream>, Status> {
-        Err(Status::unimplemented("the echo knows put and range only"))
-    }
-
-    async fn txn(&self, _: Request<EncodedTxn>) -> Result<Response<TxnResponse>, Status> {
-        Err(Status::unimplemented("the echo knows put and range only"))
-    }
-
-    async fn delete_range(
-        &self,
-        _: Request<DeleteRangeRequest>,
-    ) -> Result<Response<DeleteRangeResponse>, Status> {
-        Err(Status::unimplemented("the echo knows put and range only"))
-    }
-
-    async fn compact(&self, _: Request<CompactionRequest>) -> Result<Response<CompactionResponse>, Status> {
-        Err(Status::unimplemented("the echo knows put and range only"))
+async fn serve(socket: net::TcpStream) -> Result<(), Box<dyn std::error::Error + Send + Sync>> {
+    socket.set_nodelay(true)?;
+    socket.set_nonblocking(true)?;
+    let socket = tokio::net::TcpStream::from_std(socket)?;
+    let mut connection =
+        h2::server::Builder::new().initial_connection_window_size(1 << 30).handshake(socket).await?;
+    let mut calls = FuturesUnordered::new();
+    loop {
+        tokio::select! {
+            biased;
+            Some(_) = calls.next() => {}
+            accepted = connection.accept() => match accepted.transpose()? {
+                Some((request, respond)) => calls.push(answer(request, respond)),
+                None => return Ok(()),
+            },
+        }
     }
 }
 
-/// One key of 32 bytes with a value of 256, as the load tool's defaults are, from its encoded form: field 2 of the
-/// response holds fields 1 (key) and 5 (value).
-fn one_key() -> RangeResponse {
-    let mut kv = vec![0x0a, 32];
-    kv.extend([b'k'; 32]);
-    kv.extend([0x2a, 0x80, 0x02]);
-    kv.extend([b'v'; 256]);
-    let mut encoded = vec![0x12, 0xa5, 0x02];
-    encoded.extend(kv);
-    RangeResponse::decode(Bytes::from(encoded)).expect("the encoding above is a RangeResponse")
+fn start_worker() -> io::Result<Handle> {
+    let runtime = Builder::new_current_thread().enable_all().build()?;
+    let handle = runtime.handle().clone();
+    thread::spawn(move || runtime.block_on(std::future::pending::<()>()));
+    Ok(handle)
 }
 
-#[tokio::main]
-async fn main() -> Result<(), Box<dyn std::error::Error>> {
-    let address = std::env::args().nth(1).unwrap_or_else(|| "127.0.0.1:2379".to_owned());
-    let header = ResponseHeader { cluster_id: 1, member_id: 1, revision: 1, raft_term: 1 };
-    let range = RangeResponse { header: Some(header), count: 1, ..one_key() };
-    // On the listener, not the builder: the builder's setting does not reach sockets that are handed to it, and with
-    // Nagle's algorithm an answer of two writes waits 40 ms for the client's delayed acknowledgement.
-    let incoming = TcpIncoming::bind(address.parse()?)?.with_nodelay(Some(true));
+fn main() -> io::Result<()> {
+    let listener = net::TcpListener::bind(std::env::args().nth(1).as_deref().unwrap_or("127.0.0.1:2379"))?;
+    let workers = (0..thread::available_parallelism()?.get())
+        .map(|_| start_worker())
+        .collect::<io::Result<Vec<_>>>()?;
     println!("ready");
-    tonic::transport::Server::builder()
-        .add_service(KvServer::new(Echo { header, range }))
-        .serve_with_incoming(incoming)
-        .await?;
+    for (socket, worker) in listener.incoming().zip(workers.iter().cycle()) {
+        worker.spawn(serve(socket?));
+    }
     Ok(())
 }

@@ -5,6 +5,7 @@ import (
 	"crypto/tls"
 	"fmt"
 	"os"
+	"os/exec"
 	"slices"
 	"strconv"
 	"strings"
@@ -13,6 +14,7 @@ import (
 	"detcd/clients/launch"
 	clientv3 "go.etcd.io/etcd/client/v3"
 	"go.uber.org/zap"
+	"golang.org/x/sys/unix"
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/backoff"
 )
@@ -50,6 +52,13 @@ func loopback(offset int) string {
 
 // start returns once every member serves.
 func (s server) start(size int) *cluster { return s.startBehind(size, peerPorts) }
+
+// startFloor starts server/examples/echo.rs. Clients wait until it listens.
+func (s server) startFloor() *cluster {
+	endpoint := loopback(s.portOffset)
+	process := must(launch.Run(exec.Command(s.path, strings.TrimPrefix(endpoint, "http://"))))
+	return &cluster{members: []*launch.Process{process}, endpoints: []string{endpoint}}
+}
 
 // startBehind starts members that listen for peers at the ports from listenPorts on, and advertise the usual ones.
 func (s server) startBehind(size, listenPorts int) *cluster {
@@ -133,11 +142,20 @@ func (c *cluster) sum(file string, pick func(text string) []string) (total float
 
 // cpuMicrosPer returns the members' user and system time during work, divided by count.
 func (c *cluster) cpuMicrosPer(count int, work func()) float64 {
-	const tickMicros = 10_000
-	ticks := func(stat string) []string { return strings.Fields(stat[strings.LastIndex(stat, ")")+1:])[11:13] }
-	before := c.sum("stat", ticks)
+	before := c.cpuMicros()
 	work()
-	return (c.sum("stat", ticks) - before) * tickMicros / float64(count)
+	return (c.cpuMicros() - before) / float64(count)
+}
+
+// cpuMicros reads the members' CPU clocks, because /proc counts in ticks of 10 ms.
+func (c *cluster) cpuMicros() (total float64) {
+	for _, member := range c.members {
+		var used unix.Timespec
+		// The ID that clock_getcpuclockid returns.
+		check(unix.ClockGettime(int32(^member.Pid<<3|2), &used))
+		total += float64(used.Nano()) / 1000
+	}
+	return total
 }
 
 func (c *cluster) anonymousBytes() float64 {

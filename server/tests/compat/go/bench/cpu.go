@@ -25,68 +25,108 @@ const (
 )
 
 var cpuWorkloads = []cpuWorkload{
-	{"put, 1 member", 1, 50_000, "put" + keySpace + manyClients},
-	{"put, 3 members", 3, 30_000, "put" + keySpace + manyClients},
-	{"txn, 1 member", 1, 50_000, "txn-put" + keySpace + manyClients},
-	{"txn, 3 members", 3, 30_000, "txn-put" + keySpace + manyClients},
-	{"linearizable get, 1 member", 1, 50_000, "range key" + manyClients},
-	{"linearizable get, 3 members", 3, 40_000, "range key" + manyClients},
-	{"keepalive, 1 member", 1, 30_000, "lease-keepalive --clients=64 --conns=8 --total=%d"},
-	{"watch event, 1 member", 1, 1000 * watchers,
+	{"put, 1 member", 1, 15_000, "put" + keySpace + manyClients},
+	{"put, 3 members", 3, 10_000, "put" + keySpace + manyClients},
+	{"txn, 1 member", 1, 15_000, "txn-put" + keySpace + manyClients},
+	{"txn, 3 members", 3, 10_000, "txn-put" + keySpace + manyClients},
+	{"linearizable get, 1 member", 1, 15_000, "range key" + manyClients},
+	{"linearizable get, 3 members", 3, 10_000, "range key" + manyClients},
+	{"keepalive, 1 member", 1, 10_000, "lease-keepalive --clients=64 --conns=8 --total=%d"},
+	{"watch event, 1 member", 1, 250 * watchers,
 		"watch-latency --clients=20 --conns=20 --streams=20 --watchers-per-stream=10 --val-size=256 --put-rate=250 --put-total=%d"},
-	{"put, one client, 3 members", 3, 3000, "put" + keySpace + " --total=%d"},
-	{"linearizable get, one client, 3 members", 3, 6000, "range key --total=%d"},
+	{"put, one client, 3 members", 3, 500, "put" + keySpace + " --total=%d"},
+	{"linearizable get, one client, 3 members", 3, 2000, "range key --total=%d"},
 }
 
-func (w cpuWorkload) microsPerOperation(s server) float64 {
-	c := s.start(w.members)
-	defer c.stop()
-	must(c.connect(c.endpoints[0]).Put(context.Background(), "key", strings.Repeat("v", 256)))
+// hasFloor reports whether server/examples/echo.rs serves the workload.
+func (w cpuWorkload) hasFloor() bool {
+	return w.members == 1 && !*usesTLS && (strings.HasPrefix(w.arguments, "put") || strings.HasPrefix(w.arguments, "range"))
+}
+
+// cpuSamples has one server's results per operation, for each round.
+type cpuSamples struct{ micros, switches []float64 }
+
+func (w cpuWorkload) run(name string, c *cluster, samples *cpuSamples) {
 	total := w.operations
 	if strings.HasPrefix(w.arguments, "watch") {
 		total /= watchers
 	}
 	arguments := append(strings.Fields(fmt.Sprintf(w.arguments, total)), "--endpoints="+strings.Join(c.endpoints, ","))
 	var output []byte
+	switchesBefore := c.contextSwitches()
 	micros := c.cpuMicrosPer(w.operations, func() {
 		var err error
 		output, err = exec.Command(*loadPath, append(arguments, c.loadFlags...)...).CombinedOutput()
 		if err != nil || strings.Contains(string(output), "Error distribution") {
-			panic(fmt.Sprintf("%s failed with %s: %v\n%s", w.name, s.name, err, output))
+			panic(fmt.Sprintf("%s failed with %s: %v\n%s", w.name, name, err, output))
 		}
 	})
+	samples.micros = append(samples.micros, micros)
+	samples.switches = append(samples.switches, (c.contextSwitches()-switchesBefore)/float64(w.operations))
 	rate := regexp.MustCompile(`Requests/sec:\s*(\d+)`).FindSubmatch(output)[1]
-	progress("%s, %s: %.1f µs, %s requests/s", w.name, s.name, micros, rate)
-	return micros
+	progress("%s, %s: %.1f µs, %s requests/s", w.name, name, micros, rate)
+}
+
+// measure keeps all servers running and loads them in turn, so that the runs of one round meet the same host.
+func (w cpuWorkload) measure(servers []server) []cpuSamples {
+	clusters, samples := make([]*cluster, len(servers)), make([]cpuSamples, len(servers))
+	for i, s := range servers {
+		s.portOffset = 10 * i
+		if s.name != "floor" {
+			clusters[i] = s.start(w.members)
+		} else if w.hasFloor() {
+			clusters[i] = s.startFloor()
+		} else {
+			continue
+		}
+		defer clusters[i].stop()
+		must(clusters[i].connect(clusters[i].endpoints[0]).Put(context.Background(), "key", strings.Repeat("v", 256)))
+		w.run(s.name+" (warm-up)", clusters[i], &cpuSamples{})
+	}
+	for round := range *cpuRounds {
+		for n := range servers {
+			if i := (n + round) % len(servers); clusters[i] != nil {
+				w.run(servers[i].name, clusters[i], &samples[i])
+			}
+		}
+	}
+	return samples
 }
 
 func compareCPU(servers []server, filter *regexp.Regexp) {
-	workloads := slices.DeleteFunc(slices.Clone(cpuWorkloads), func(w cpuWorkload) bool { return !filter.MatchString(w.name) })
-	var rows []string
+	if *floorPath != "" {
+		servers = append(slices.Clone(servers), server{name: "floor", path: *floorPath})
+	}
+	var rows, countRows []string
 	var bars []bar
-	for _, w := range workloads {
-		samples := map[string][]float64{}
-		for range *rounds {
-			for _, s := range servers {
-				samples[s.name] = append(samples[s.name], w.microsPerOperation(s))
+	for _, w := range cpuWorkloads {
+		if !filter.MatchString(w.name) {
+			continue
+		}
+		samples := w.measure(servers)
+		row, countRow := fmt.Sprintf("%s | %.1f", w.name, quantile(samples[0].micros, 0.5)), w.name
+		for i, theirs := range samples {
+			if theirs.micros == nil {
+				row, countRow = row+" | -", countRow+" | -"
+				continue
+			}
+			countRow += fmt.Sprintf(" | %.2f", quantile(theirs.switches, 0.5))
+			if i > 0 {
+				r := pairedRatio(samples[0].micros, theirs.micros)
+				row += " | " + r.String()
+				if servers[i].name == "etcd" {
+					bars = append(bars, bar{w.name, r.median})
+				}
 			}
 		}
-		ours, comparison := quantile(samples["detcd"], 0.5), "- | -"
-		if len(samples["etcd"]) > 0 {
-			theirs := quantile(samples["etcd"], 0.5)
-			comparison = fmt.Sprintf("%.1f | %.2f", theirs, ours/theirs)
-			bars = append(bars, bar{w.name, ours / theirs})
-		}
-		if baseline := samples["baseline"]; len(baseline) > 0 {
-			comparison += fmt.Sprintf(" | %.1f", quantile(baseline, 0.5))
-		}
-		rows = append(rows, fmt.Sprintf("%s | %.1f | %s", w.name, ours, comparison))
+		rows, countRows = append(rows, row), append(countRows, countRow)
 	}
-	header := []string{"CPU time per operation", "detcd, µs", "etcd, µs", "Ratio"}
-	if *baselinePath != "" {
-		header = append(header, "baseline, µs")
+	header, countHeader := []string{"CPU time per operation", "detcd, µs"}, []string{"Context switches per operation", "detcd"}
+	for _, s := range servers[1:] {
+		header, countHeader = append(header, "Ratio to "+s.name), append(countHeader, s.name)
 	}
 	printTable(header, rows)
+	printTable(countHeader, countRows)
 	if *chartPath != "" && len(bars) > 0 {
 		writeChart(*chartPath, bars)
 	}

@@ -127,6 +127,29 @@ func manyKeys(c *cluster, keys int) []figure {
 		figure{"CPU time of a put, its compaction and an idle second, ms", compacting.total / compactions / 1000})
 }
 
+// hashAndCompact measures the work that visits every key in the order of revisions.
+func hashAndCompact(c *cluster, keys int) []figure {
+	client, value := c.connect(c.endpoints[0]), strings.Repeat("v", 64)
+	fill(client, 0, keys, value)
+	compactAll(client)
+	// A compaction's own revision has a cached hash.
+	must(client.Put(context.Background(), "revision", ""))
+	c.awaitIdle()
+	var hashing []float64
+	for range 5 {
+		hashing = append(hashing, c.cpuMicrosPer(keys, func() { must(client.HashKV(context.Background(), c.endpoints[0], 0)) }))
+	}
+	fill(client, 0, keys/100*9, value)
+	c.awaitIdle()
+	compacting := c.cpuMicrosPer(keys, func() {
+		compactAll(client)
+		c.awaitIdle()
+	})
+	return []figure{
+		{"CPU time of HashKV per key, ns", 1000 * quantile(hashing, 0.5)},
+		{"the same for a compaction after 9% have changed, ns", 1000 * compacting}}
+}
+
 // checkpointWithLeases reports what a checkpoint writes besides the keys and values that have changed.
 func checkpointWithLeases(c *cluster, leases int) []figure {
 	client := c.connect(c.endpoints[0])

@@ -16,10 +16,12 @@ var (
 	etcdPath  = flag.String("etcd", "", "program built from ../peer, or from ../etcd with -tls; without it, there are no ratios")
 	loadPath  = flag.String("benchmark", "benchmark", "etcd's load generator, go.etcd.io/etcd/v3/tools/benchmark")
 	dataDir   = flag.String("dir", ".", "parent of the temporary data directories; must be on a disk")
-	rounds    = flag.Int("rounds", 3, "interleaved rounds of the CPU and write workloads; the tables have their medians")
+	rounds    = flag.Int("rounds", 3, "interleaved rounds of the fault and write workloads; the tables have their medians")
+	cpuRounds = flag.Int("cpu-rounds", 9, "short rounds of the CPU workloads; six or more give 95% confidence intervals")
+	floorPath = flag.String("floor", "", "release build of the example echo, for the CPU workloads")
 	only      = flag.String("only", "", "regular expression that selects workloads by name")
 	chartPath = flag.String("chart", "", "file for an SVG chart of the CPU ratios, or of -soak")
-	firstPort = flag.Int("port", 23790, "first of nine free loopback ports")
+	firstPort = flag.Int("port", 23790, "first of 40 free loopback ports")
 	usesTLS   = flag.Bool("tls", false, "mutual TLS for clients and peers, in the CPU and large workloads")
 
 	soakTime  = flag.Duration("soak", 0, "instead of the other workloads, run kube-apiserver from PATH for this long, with faults; needs 20 ports")
@@ -34,8 +36,8 @@ var (
 func main() {
 	flag.Parse()
 	filter, err := regexp.Compile(*only)
-	if *detcdPath == "" || flag.NArg() != 0 || *rounds < 1 || err != nil {
-		fmt.Fprintln(os.Stderr, "bench: -detcd is required, -rounds must be positive, and -only must be a regular expression")
+	if *detcdPath == "" || flag.NArg() != 0 || *rounds < 1 || *cpuRounds < 1 || err != nil {
+		fmt.Fprintln(os.Stderr, "bench: -detcd is required, -rounds and -cpu-rounds must be positive, and -only must be a regular expression")
 		flag.Usage()
 		os.Exit(2)
 	}

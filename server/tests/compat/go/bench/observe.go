@@ -40,6 +40,19 @@ func (c *cluster) threadMicros(member int, work func()) (times threadTimes) {
 	return times
 }
 
+// contextSwitches counts the voluntary and involuntary ones of all members. It leaves out threads that have ended.
+func (c *cluster) contextSwitches() (total float64) {
+	for _, member := range c.members {
+		for _, path := range must(filepath.Glob(fmt.Sprintf("/proc/%d/task/*/status", member.Pid))) {
+			status, _ := os.ReadFile(path)
+			for _, rest := range strings.Split(string(status), "ctxt_switches:")[1:] {
+				total += must(strconv.ParseFloat(strings.Fields(rest)[0], 64))
+			}
+		}
+	}
+	return total
+}
+
 // awaitIdle returns after a second in which the members used less than a twentieth of a core.
 func (c *cluster) awaitIdle() {
 	for isBusy := true; isBusy; {

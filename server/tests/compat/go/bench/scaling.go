@@ -22,6 +22,7 @@ var scalingWorkloads = []struct {
 	{"watchers of different keys", 100_000, func(c *cluster, size int) []figure { return manyWatchers(c, size, size) }},
 	{"watchers of one key", 100_000, func(c *cluster, size int) []figure { return manyWatchers(c, size, 1) }},
 	{"leases", 500_000, expiringLeases},
+	{"compacted keys", 2_000_000, hashAndCompact},
 }
 
 func measureScaling(s server, filter *regexp.Regexp) {
