@@ -5,6 +5,7 @@ use super::{Services, decoded};
 use bytes::Bytes;
 use detcd_codec::frame::Framed;
 use detcd_telemetry::metrics::Call;
+use futures_util::future::BoxFuture;
 use futures_util::stream::{self, BoxStream};
 use futures_util::{Stream, StreamExt};
 use std::net::SocketAddr;
@@ -59,25 +60,30 @@ impl Services {
         })
     }
 
-    pub(crate) async fn answer_unary(
-        &self,
+    /// The future is boxed, because it is most of a call's memory. A client can open thousands of calls before it sends their messages.
+    pub(crate) fn answer_unary<'a>(
+        &'a self,
         handler: UnaryHandler,
-        metadata: &MetadataMap,
+        metadata: &'a MetadataMap,
         message: Bytes,
-    ) -> Result<Framed, Status> {
+    ) -> BoxFuture<'a, Result<Framed, Status>> {
         let service = self.direct.as_ref().expect("only a member has handlers");
         match handler {
-            UnaryHandler::Range => {
+            UnaryHandler::Range => Box::pin(async move {
                 Framed::in_pieces(service.range_answer(metadata, decoded(message)?).await?)
+            }),
+            UnaryHandler::Put => {
+                Box::pin(async move { Framed::whole(&service.put(metadata, decoded(message)?).await?) })
             }
-            UnaryHandler::Put => Framed::whole(&service.put(metadata, decoded(message)?).await?),
-            UnaryHandler::DeleteRange => {
+            UnaryHandler::DeleteRange => Box::pin(async move {
                 Framed::of(service.delete_range_answer(metadata, decoded(message)?).await?)
-            }
-            UnaryHandler::TimeToLive => {
+            }),
+            UnaryHandler::TimeToLive => Box::pin(async move {
                 Framed::in_pieces(service.time_to_live_answer(metadata, decoded(message)?).await?)
+            }),
+            UnaryHandler::Txn => {
+                Box::pin(async move { Framed::of(service.txn_answer(metadata, decoded(message)?).await?) })
             }
-            UnaryHandler::Txn => Framed::of(service.txn_answer(metadata, decoded(message)?).await?),
         }
     }
 
