@@ -196,9 +196,16 @@ async fn a_watcher_that_does_not_read_cannot_keep_compacted_keys_in_memory() {
     let mut stalled = watch(member, 0, false).await;
     let delete = pb::DeleteRangeRequest { key: "k".into(), range_end: "l".into(), prev_kv: false };
     let revision = member.kv().delete_range(delete).await.unwrap().into_inner().header.unwrap().revision;
-    // The response has to fill the client's window first.
-    tokio::time::sleep(std::time::Duration::from_secs(1)).await;
+    let reaches = async |name: &str, least: u64| {
+        let metrics = crate::half_broken::http_get(member, "/metrics").await;
+        let value = metrics.lines().find_map(|line| line.strip_prefix(name)?.trim().parse::<u64>().ok());
+        (value.unwrap() >= least).then_some(())
+    };
+    eventually("the response to begin", || reaches("etcd_network_client_grpc_sent_bytes_total", 18 * MIB))
+        .await;
     member.kv().compact(pb::CompactionRequest { revision, physical: true }).await.unwrap();
+    eventually("the watch and its response to be revoked", || reaches("detcd_revoked_streams_total", 2))
+        .await;
     member.has_logged("ending responses that their clients do not read").await;
     stalled.message().await.unwrap_err();
 }

@@ -5,7 +5,7 @@ use super::{CallMetadata, Service};
 use crate::handle::MemberHandle;
 use crate::pb;
 use crate::reads::{
-    MaybeLoaded, Outgoing, Purpose, RangeChunks, RangeEncoding, ReadError, Source, StreamedResponse,
+    Items, MaybeLoaded, Outgoing, Purpose, RangeChunks, RangeEncoding, ReadError, Source, StreamedResponse,
     Unloaded, is_small, revocable,
 };
 use crate::replies::Answer;
@@ -189,7 +189,7 @@ impl pb::kv_server::Kv for Service {
                 }
             }
         });
-        Ok(Response::new(revocable(&self.member.store, Box::pin(chunks), has_reservation)))
+        Ok(Response::new(revocable(&self.member.store, Box::pin(chunks), Items::Messages, has_reservation)))
     }
 
     async fn put(&self, request: Request<pb::PutRequest>) -> Result<Response<pb::PutResponse>, Status> {

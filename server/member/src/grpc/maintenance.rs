@@ -5,7 +5,7 @@ use super::backup::Backup;
 use crate::clock::Stopwatch;
 use crate::pb;
 use crate::readers::LOOKS_AT_ONCE;
-use crate::reads::revocable;
+use crate::reads::{Items, revocable};
 use crate::wire::error::status;
 use crate::wire::maintenance;
 use detcd_engine::etcd_file::{FileHash, HashKv, KvHash};
@@ -131,7 +131,7 @@ impl pb::maintenance_server::Maintenance for Service {
                 }
             }
         });
-        Ok(Response::new(revocable(&self.member.store, Box::pin(messages), false)))
+        Ok(Response::new(revocable(&self.member.store, Box::pin(messages), Items::Messages, false)))
     }
 
     async fn defragment(

@@ -8,7 +8,7 @@ use crate::encoded_events::EncodedEvents;
 use crate::handle::WatchStream;
 use crate::observation::activity::WatchRegistration;
 use crate::pb;
-use crate::reads::{Events, Outgoing, ReadError, StreamedResponse, revocable};
+use crate::reads::{Events, Items, Outgoing, ReadError, StreamedResponse, revocable};
 use crate::wire::watch;
 use detcd_engine::watch::WatchResponse;
 use futures_util::stream::{self, BoxStream};
@@ -52,7 +52,7 @@ impl Service {
             client_half_closed: false,
         });
         let responses = stream::try_unfold(open, async |mut open| Ok(Some((open.next().await?, open))));
-        Ok(revocable(&self.member.store, responses.boxed(), false))
+        Ok(revocable(&self.member.store, responses.boxed(), Items::Messages, false))
     }
 }
 

@@ -1,5 +1,6 @@
 //! The errors of requests that load values.
 
+use crate::storage::value_store::Items;
 use crate::storage::value_store::{Unreadable, ValueStore};
 use crate::wire::error::status;
 use detcd_engine::request::RequestError;
@@ -41,6 +42,7 @@ impl From<ReadError> for Status {
 pub(crate) fn revocable<T: Send + 'static>(
     store: &ValueStore,
     stream: BoxStream<'static, Result<T, Status>>,
+    items: Items,
     has_reservation: bool,
 ) -> BoxStream<'static, Result<T, Status>> {
     let revoked = || {
@@ -48,5 +50,5 @@ pub(crate) fn revocable<T: Send + 'static>(
             "etcdserver: the response was not read while its memory was needed; retry, and read it without pauses",
         ))
     };
-    store.stalls.watch(stream, has_reservation, revoked)
+    store.stalls.watch(stream, items, has_reservation, revoked)
 }

@@ -16,6 +16,7 @@ use super::size::{SMALL_BYTES_MAX, UNCOUNTED_BYTES_MAX, small_bytes_max};
 use super::sliced::Sliced;
 use crate::metrics::HeldView;
 use crate::pb;
+use crate::storage::value_store::Items;
 use crate::storage::value_store::OpenStream;
 use bytes::{BufMut, Bytes, BytesMut};
 use detcd_engine::mvcc::{Listing, Scan};
@@ -234,7 +235,7 @@ impl StreamedResponse {
         };
         match self.source.as_deref().map(|(source, _)| (source.store(), source.has_reservation())) {
             Some((store, has_reservation)) => {
-                revocable(&store, stream::try_unfold(self, next).boxed(), has_reservation)
+                revocable(&store, stream::try_unfold(self, next).boxed(), Items::Pieces, has_reservation)
             }
             None => stream::try_unfold(self, next).boxed(),
         }

@@ -34,6 +34,7 @@ pub(crate) use registry::OpenBackup;
 use registry::Registry;
 use reserve::Reserve;
 use resume::Resumable;
+pub(crate) use stalls::Items;
 use stalls::Stalls;
 use std::fmt;
 use std::path::{Path, PathBuf};

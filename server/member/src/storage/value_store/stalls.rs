@@ -1,8 +1,8 @@
 //! Ends the streams whose clients have stopped reading, once the memory that they hold is needed.
 //!
 //! A response that waits for its client keeps its versions alive. That costs nothing while they are in the index too, so
-//! the measure is how far the index has shrunk since the client last read. A response that holds a reservation is also ended
-//! if other reads wait for that memory.
+//! the measure is how far the index has shrunk: since one message began, or since the client last read from a stream of many.
+//! A response that holds a reservation is also ended if other reads wait for that memory.
 
 use super::lock;
 use detcd_engine::probe;
@@ -33,6 +33,15 @@ struct Registry {
 /// The time, and `freed_bytes` before it.
 type Moment = (Time, u64);
 
+/// What the items of a stream are.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Items {
+    /// The stream may be open for hours, so only the compactions during a stall count.
+    Messages,
+    /// Parts of one message, which keeps its versions until the last is read.
+    Pieces,
+}
+
 struct Slot<T> {
     /// `None` once it is revoked.
     stream: Option<BoxStream<'static, T>>,
@@ -41,6 +50,8 @@ struct Slot<T> {
     /// The first survey since that poll.
     idle_since: Option<Moment>,
     has_reservation: bool,
+    /// For `Items::Pieces`, `freed_bytes` when the message began.
+    freed_at_start_bytes: Option<u64>,
 }
 
 trait Watched: Send + Sync {
@@ -52,7 +63,9 @@ impl<T: 'static> Watched for Mutex<Slot<T>> {
     fn survey(&self, now: Moment, is_too_old: &dyn Fn(Moment, bool) -> bool) -> Option<Garbage> {
         // If it is locked, it is being polled.
         let mut slot = self.try_lock().ok().filter(|slot| slot.awaits_client)?;
-        let (since, has_reservation) = (*slot.idle_since.get_or_insert(now), slot.has_reservation);
+        let (idle_since, freed_bytes) = *slot.idle_since.get_or_insert(now);
+        let (since, has_reservation) =
+            ((idle_since, slot.freed_at_start_bytes.unwrap_or(freed_bytes)), slot.has_reservation);
         slot.stream.take_if(|_| is_too_old(since, has_reservation)).map(|stream| Box::new(stream) as Garbage)
     }
 }
@@ -62,12 +75,21 @@ impl Stalls {
     pub(crate) fn watch<T: Send + 'static>(
         &self,
         stream: BoxStream<'static, T>,
+        items: Items,
         has_reservation: bool,
         revoked: fn() -> T,
     ) -> BoxStream<'static, T> {
-        let slot = Slot { stream: Some(stream), awaits_client: true, idle_since: None, has_reservation };
+        let mut registry = lock(&self.0);
+        let freed_at_start_bytes = (items == Items::Pieces).then_some(registry.freed_bytes);
+        let slot = Slot {
+            stream: Some(stream),
+            awaits_client: true,
+            idle_since: None,
+            has_reservation,
+            freed_at_start_bytes,
+        };
         let slot = Arc::new(Mutex::new(slot));
-        lock(&self.0).streams.push(Arc::downgrade(&slot) as Weak<dyn Watched>);
+        registry.streams.push(Arc::downgrade(&slot) as Weak<dyn Watched>);
         let mut revoked = Some(revoked);
         stream::poll_fn(move |cx| {
             let mut slot = lock(&slot);
@@ -125,7 +147,9 @@ mod tests {
     fn only_a_stream_that_waits_for_its_client_through_a_large_compaction_is_revoked() {
         let _probe = detcd_engine::simulation::require_probe("stalled_stream_revoked");
         let stalls = Stalls::default();
-        let open = |stream: BoxStream<'static, &'static str>| stalls.watch(stream, false, || "revoked");
+        let open = |stream: BoxStream<'static, &'static str>| {
+            stalls.watch(stream, Items::Messages, false, || "revoked")
+        };
         let [mut stalled, mut reading] = [(); 2].map(|()| open(stream::repeat("item").boxed()));
         let mut quiet = open(stream::pending().boxed());
         assert_eq!(quiet.next().now_or_never(), None);
@@ -143,9 +167,26 @@ mod tests {
     }
 
     #[test]
+    fn a_message_is_revoked_if_its_client_stalls_after_the_compaction() {
+        let stalls = Stalls::default();
+        let open = |items| stalls.watch(stream::repeat("item").boxed(), items, false, || "revoked");
+        let survey = |seconds: u64, index_bytes| {
+            stalls.survey(Time::from_ms(seconds * 1000), index_bytes, 100, false).len()
+        };
+        let next =
+            |stream: &mut BoxStream<'static, &'static str>| stream.next().now_or_never().flatten().unwrap();
+        let (mut pieces, mut messages) = (open(Items::Pieces), open(Items::Messages));
+        assert_eq!([survey(0, 500), survey(1, 0)], [0, 0]);
+        let mut later = open(Items::Pieces);
+        assert_eq!([&mut pieces, &mut messages].map(next), ["item"; 2]);
+        assert_eq!([survey(2, 0), survey(6, 0), survey(7, 0)], [0, 0, 1]);
+        assert_eq!([&mut pieces, &mut messages, &mut later].map(next), ["revoked", "item", "item"]);
+    }
+
+    #[test]
     fn an_unread_stream_keeps_its_reservation_until_another_read_waits() {
         let stalls = Stalls::default();
-        let _stalled = stalls.watch(stream::repeat("item").boxed(), true, || "revoked");
+        let _stalled = stalls.watch(stream::repeat("item").boxed(), Items::Messages, true, || "revoked");
         let survey = |seconds: u64, is_contended| {
             stalls.survey(Time::from_ms(seconds * 1000), 0, 100, is_contended).len()
         };
