@@ -219,12 +219,8 @@ pub(crate) async fn resume(
         Some(last) => {
             match follow_on(archive, (connection, sample), last).await? {
                 Some((changes, revision_checksum)) if gap.is_none() => {
-                    return Ok(Resumed {
-                        segment: Segment { revision_checksum, ..next },
-                        changes,
-                        gap,
-                        closing: None,
-                    });
+                    let segment = Segment { revision_checksum, ..next };
+                    return Ok(Resumed { segment, changes, gap, closing: None });
                 }
                 Some(_) => {}
                 None => {

@@ -13,7 +13,7 @@ use crate::membership::InitialCluster;
 use crate::memory_member::{MemoryDisk, MemoryMember, config, first_state, meta_of, write_snapshot};
 use crate::peer_message::{PeerBody, PeerMessage};
 use crate::raft::{RaftMessage, RaftMessageKind, SnapshotMeta};
-use crate::request::{Caller, Identity, RangeRequest, Request, RequestError};
+use crate::request::{Caller, Identity, RangeRequest, Reply, Request, RequestError};
 use crate::snapshot::OutgoingSnapshot;
 use crate::state::State;
 use crate::storage::Limits;
@@ -253,15 +253,7 @@ impl Cluster {
             let written: Vec<String> = member.unsynced.iter().skip(writes).map(words::persist).collect();
             written.iter().for_each(|write| self.say(&format!("{id} writes {write}")));
         }
-        if let Some((asked, expected)) = self.node(id).boot.expected.take() {
-            let answer =
-                replies.iter().find(|(request, _)| *request == asked).map(|(_, answer)| answer.clone());
-            let found = answer.map(|answer| answer.map(|reply| (reply.revision, reply.term)));
-            assert_eq!(found, Some(expected), "I30: {asked} gets another answer without a turn");
-        }
-        for (request, answer) in replies {
-            self.say(&format!("{id}#{}: {}", request.counter, words::answer(&answer)));
-        }
+        self.print_replies(id, replies);
         self.tell_watchers(id, &watch);
         for change in tokens {
             self.say(&format!("{id} is told of tokens: {}", words::token(&change)));
@@ -295,6 +287,18 @@ impl Cluster {
         if is_removed {
             self.say(&format!("{id} was removed, and ends"));
             self.crash(id);
+        }
+    }
+
+    fn print_replies(&mut self, id: u64, replies: Vec<(RequestId, Result<Reply, RequestError>)>) {
+        if let Some((asked, expected)) = self.node(id).boot.expected.take() {
+            let answer =
+                replies.iter().find(|(request, _)| *request == asked).map(|(_, answer)| answer.clone());
+            let found = answer.map(|answer| answer.map(|reply| (reply.revision, reply.term)));
+            assert_eq!(found, Some(expected), "I30: {asked} gets another answer without a turn");
+        }
+        for (request, answer) in replies {
+            self.say(&format!("{id}#{}: {}", request.counter, words::answer(&answer)));
         }
     }
 
