@@ -36,6 +36,7 @@ pub const TXN_DEPTH_MAX: usize = 200;
 pub(crate) const UNIT_BYTES_MAX: usize = 2 << 30;
 
 /// The largest command, whatever `--max-request-bytes` says. The margin is for what precedes its value in a unit.
+#[doc(hidden)]
 pub const COMMAND_BYTES_MAX: usize = UNIT_BYTES_MAX - (32 << 20);
 
 /// A command and where it came from.
