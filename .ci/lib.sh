@@ -12,8 +12,8 @@ export CI_RESULTS=${CI_RESULTS:-$work/results}
 # The process IDs of the jobs that have not been joined.
 unjoined=() step=prepare
 
-# record KIND TEXT
-record() { printf '%-8s %s\n' "$1" "$2" >>"$CI_RESULTS"; }
+# record KIND TEXT: takes a lock, because Bash writes each line separately and checks run concurrently.
+record() { { flock 9; printf '%-8s %s\n' "$1" "$2" >&9; } 9>>"$CI_RESULTS"; }
 
 # skip_part REASON
 skip_part() {
