@@ -44,6 +44,7 @@ pub(crate) enum Action {
 #[derive(Debug)]
 pub(crate) struct Coordinator {
     timing: Timing,
+    boot: u32,
     pub(crate) condition: Condition,
     pub(crate) peers: Peers,
     succession: Succession,
@@ -62,6 +63,7 @@ impl Coordinator {
         let timing = Timing::of(config);
         Coordinator {
             timing,
+            boot: config.boot,
             condition: Condition::new(timing),
             peers: Peers::new(config.member, timing),
             succession: Succession::new(priority),
@@ -282,6 +284,7 @@ impl Coordinator {
             is_damaged: self.condition.is_damaged,
             priority: self.succession.priority,
             unreachable: unreachable.map(|(member, _)| member).collect(),
+            boot: Some(self.boot),
         }
     }
 

@@ -125,6 +125,11 @@ impl Peers {
         self.count_voters(|_| true).div_ceil(2) + 1
     }
 
+    /// Whether this run of the member is known to be of release 0.1.1 or later. Its protocol could date from before a downgrade.
+    pub(crate) fn has_reported_boot(&self, member: MemberId, boot: u32) -> bool {
+        self.get(member).and_then(|peer| peer.report.as_ref()).is_some_and(|report| report.boot == Some(boot))
+    }
+
     pub(crate) fn has_witness(&self) -> bool {
         self.me.is_witness() || self.with_role(|role| !role.holds_data()).next().is_some()
     }

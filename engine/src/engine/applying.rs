@@ -163,13 +163,16 @@ impl Engine {
         &mut self,
         id: RequestId,
         command: &Command,
-        outcome: Result<Outcome, RequestError>,
+        mut outcome: Result<Outcome, RequestError>,
         revision: i64,
     ) {
         let is_physical = matches!(command, Command::Compact(_)) && self.physical_compactions.contains(&id);
         if is_physical && outcome.is_ok() {
             self.pending.change(id, WaitsFor::Compaction);
             return;
+        }
+        if let Ok(outcome) = &mut outcome {
+            self.restore_results(id, command, outcome);
         }
         let response = match outcome {
             Ok(Outcome::Put(before)) => Ok(Response::Put(before)),

@@ -8,10 +8,11 @@
 use super::Engine;
 use super::proposals::Queued;
 use crate::command::{Command, Proposal, decode, encode};
-use crate::ids::CommandId;
+use crate::ids::{CommandId, RequestId};
 use crate::interface::Job;
 use crate::request::Caller;
-use crate::txn::{Evaluation, is_costly};
+use crate::state::Outcome;
+use crate::txn::{Evaluation, is_costly, restore_results};
 use bytes::{Bytes, BytesMut};
 use std::collections::VecDeque;
 
@@ -86,6 +87,22 @@ impl Engine {
         }
     }
 
+    /// Corrects the outcome of a client's transaction, in case the leader has swapped its branches.
+    pub(super) fn restore_results(&self, id: RequestId, applied: &Command, outcome: &mut Outcome) {
+        // The leader leaves no compare when it swaps.
+        if let Command::Txn(applied) = applied
+            && applied.compares.is_empty()
+            && let Some(original) = self.pending.command_of(id).filter(|command| command.may_be_costly)
+            && let Ok(Proposal { command: Command::Txn(original), .. }) = decode(original.bytes.clone())
+        {
+            match outcome {
+                Outcome::Txn(response) => restore_results(&original, applied, response),
+                Outcome::UnfinishedTxn(rest, _) => restore_results(&original, applied, &mut rest.0),
+                _ => unreachable!("the command is a transaction"),
+            }
+        }
+    }
+
     /// A slice that hangs on a disk must not hold other commands for longer than its own client waits.
     pub(super) fn release_abandoned_hold(&mut self) {
         let running = self.costly.running.as_ref();
@@ -120,7 +137,10 @@ impl Engine {
                 if self.state.authorize_txn(caller, evaluation.txn()).is_err() {
                     return Some(queued.command.bytes.clone());
                 }
-                if let Some(txn) = evaluation.decide_at(view) {
+                let CommandId { member, boot, .. } = queued.id;
+                let may_swap =
+                    member == self.config.member || self.cluster.peers.has_reported_boot(member, boot);
+                if let Some(txn) = evaluation.decide_at(view, may_swap) {
                     probe!("compares_decided_by_leader");
                     let proposal =
                         Proposal { id: queued.id, caller: caller.clone(), command: Command::Txn(txn) };

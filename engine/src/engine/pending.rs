@@ -125,6 +125,12 @@ impl Pending {
         self.waiting(id).is_some()
     }
 
+    /// The command as this member has proposed or forwarded it.
+    pub(super) fn command_of(&self, id: RequestId) -> Option<&Encoded> {
+        let WaitsFor::Command { command, .. } = &self.waiting(id)?.what else { return None };
+        Some(command)
+    }
+
     /// It is being answered with this: what its client is told, if it still waits.
     pub(super) fn answer<T>(
         &mut self,

@@ -43,6 +43,7 @@ impl From<Message> for PeerBody {
                 numbers.extend(flags.map(u64::from));
                 numbers.extend([report.priority, report.protocol.0, report.unreachable.len() as u64]);
                 numbers.extend(report.unreachable.iter().map(|member| member.0));
+                numbers.extend(report.boot.map(u64::from));
                 numbers
             }
             Message::StandbyHolding(released) => {
@@ -95,6 +96,7 @@ fn from_numbers(numbers: &[u64]) -> Option<Message> {
             priority: number(12),
             protocol: protocol(13, flag(11)),
             unreachable: list(14).map(MemberId).collect(),
+            boot: numbers.get(15 + list(14).len()).and_then(|boot| u32::try_from(*boot).ok()),
         }),
         [STANDBY_HOLDING, ref released @ ..] => {
             Message::StandbyHolding(released.iter().map(|id| LeaseId(id.cast_signed())).collect())
@@ -181,8 +183,8 @@ mod tests {
         for (message, numbers) in [
             (Message::Probe(Probe { protocol, ..Probe::default() }), &[1, 0, 0, 0, 0, 0, 0, 0, 2][..]),
             (
-                Message::Report(Report { protocol, unreachable, ..Report::default() }),
-                &[2, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 1, 0, 2, 2, 5, 6],
+                Message::Report(Report { protocol, unreachable, boot: Some(7), ..Report::default() }),
+                &[2, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 1, 0, 2, 2, 5, 6, 7],
             ),
         ] {
             assert_eq!(PeerBody::from(message.clone()), carried(numbers));

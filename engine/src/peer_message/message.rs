@@ -73,4 +73,6 @@ pub(crate) struct Report {
     pub(crate) priority: u64,
     /// The members that do not answer its probes. Empty unless it is measuring its links.
     pub(crate) unreachable: Vec<MemberId>,
+    /// Its boot count, from release 0.1.1 on.
+    pub(crate) boot: Option<u32>,
 }

@@ -6,9 +6,10 @@
 use super::compare::{
     COMPARE_LOOKS, COMPARE_LOOKS_MAX, Path, holds_for, holds_if_absent, looks, looks_per_key, ordering,
 };
+use super::decided::decided;
 use crate::key_range::KeyRange;
 use crate::mvcc::{Missing, Need, Provided, RecordRef, View};
-use crate::request::{Compare, CompareOperand, CompareResult, Txn, TxnOp};
+use crate::request::{Compare, Txn, TxnOp};
 use bytes::Bytes;
 
 /// One slice takes a few milliseconds.
@@ -119,35 +120,20 @@ impl Evaluation {
     }
 
     /// Continues with a later view of the same store, for one slice. If that is enough, it returns a transaction with cheap
-    /// compares that has the same effect and response on this view.
-    pub(crate) fn decide_at(&mut self, view: &View) -> Option<Txn> {
+    /// compares that has the same effect on this view (see `decided`).
+    pub(crate) fn decide_at(&mut self, view: &View, may_swap: bool) -> Option<Txn> {
         assert!(view.revision() >= self.view.revision(), "{view:?} is older than {:?}", self.view);
         if view.revision() > self.view.revision() {
             self.view = view.clone();
             self.advance();
         }
-        Some(decided(&self.txn, self.path.as_ref()?))
+        Some(decided(&self.txn, self.path.as_ref()?, may_swap))
     }
 
     /// The transaction as the client sent it.
     pub(crate) fn txn(&self) -> &Txn {
         &self.txn
     }
-}
-
-/// The other branch stays, because permissions and the NOSPACE alarm apply to both.
-fn decided(txn: &Txn, path: &Path) -> Txn {
-    let ops = path.ops(txn).map(|op| match op {
-        (TxnOp::Txn(nested), Some(path)) => TxnOp::Txn(decided(nested, path)),
-        (op, _) => op.clone(),
-    });
-    if path.succeeded {
-        return Txn { compares: Vec::new(), success: ops.collect(), failure: txn.failure.clone() };
-    }
-    // It fails at the first key, and needs no permission that the client's compares did not.
-    let range = txn.compares[0].range.clone();
-    let never = Compare { range, result: CompareResult::Less, operand: CompareOperand::Version(0) };
-    Txn { compares: vec![never], success: txn.success.clone(), failure: ops.collect() }
 }
 
 /// The methods return `None` when the slice is used up. They assume that a compare holds for a value that is missing.

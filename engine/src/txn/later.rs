@@ -25,7 +25,7 @@ const _: () = assert!(size_of::<TxnRange>() == size_of::<RangeResponse>());
 
 /// What a transaction did, without the answers to some of its ranges.
 #[derive(Clone, Debug, PartialEq)]
-pub struct Unfinished(pub(super) TxnResponse<TxnRange>);
+pub struct Unfinished(pub(crate) TxnResponse<TxnRange>);
 
 /// The response, where nothing was left for later.
 pub(super) fn finished(response: TxnResponse<TxnRange>) -> Result<TxnResponse, Unfinished> {

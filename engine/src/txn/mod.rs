@@ -16,6 +16,7 @@
 
 mod check;
 mod compare;
+mod decided;
 mod evaluation;
 mod execute;
 mod later;
@@ -29,6 +30,7 @@ use crate::request::{RequestError, Txn, TxnOp, TxnOpResponse, TxnResponse};
 pub use check::check;
 pub use compare::COMPARE_LOOKS_MAX;
 pub(crate) use compare::resolve_excessive_compares;
+pub(crate) use decided::restore_results;
 #[doc(hidden)]
 pub use evaluation::Evaluation;
 pub(crate) use evaluation::is_costly;

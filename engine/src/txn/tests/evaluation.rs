@@ -2,7 +2,7 @@
 
 use super::*;
 use crate::random::Random;
-use crate::txn::{COMPARE_LOOKS_MAX, Evaluation, is_costly};
+use crate::txn::{COMPARE_LOOKS_MAX, Evaluation, is_costly, restore_results};
 
 fn key(random: &mut Random) -> String {
     format!("k{}", random.below(10))
@@ -45,6 +45,8 @@ fn a_decided_transaction_responds_like_the_original_on_the_latest_state() {
         let (mut random, mut world) = (Random::new(seed), World::new());
         #[cfg(feature = "simulation")]
         crate::simulation::retune(crate::simulation::Tunable::CompareSliceLooks, Some(1 << random.below(8)));
+        #[cfg(feature = "simulation")]
+        crate::simulation::retune(crate::simulation::Tunable::AppliedCompareLooks, Some(0));
         (0..random.below(30)).for_each(|_| change(&mut world, &mut random));
         let original = draw(&mut random, 2);
         let mut evaluation = Evaluation::new(original.clone(), world.store.view());
@@ -53,9 +55,11 @@ fn a_decided_transaction_responds_like_the_original_on_the_latest_state() {
                 assert!(evaluation.advance().is_none(), "a resident store misses no value");
             }
             (0..random.below(4)).for_each(|_| change(&mut world, &mut random));
-            if let Some(decided) = evaluation.decide_at(world.store.current()) {
+            if let Some(decided) = evaluation.decide_at(world.store.current(), seed % 2 == 0) {
                 let replay = format!("seed {seed}; replay: cargo test -p detcd-engine a_decided_transaction");
-                assert_eq!(world.run(&decided), world.run(&original), "{replay}");
+                let mut response = world.run(&decided).unwrap();
+                restore_results(&original, &decided, &mut response);
+                assert_eq!(Ok(response), world.run(&original), "{replay}");
             }
         }
     }

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"hash/crc32"
 	"math/rand/v2"
+	"slices"
 	"strings"
 	"sync"
 	"time"
@@ -21,7 +22,7 @@ type clients []*clientv3.Client
 type load func(context.Context, clients) (string, error)
 
 var draws = []func(*rand.Rand, setting) (string, load){
-	largePuts, compares, lists, resumingWatches, liveWatch, keptValues, nesting,
+	largePuts, compares, lists, resumingWatches, liveWatch, keptValues, nesting, conditionalPuts,
 }
 
 func key(number int) string { return fmt.Sprintf("k/%038d", number) }
@@ -220,5 +221,35 @@ func nesting(random *rand.Rand, _ setting) (string, load) {
 			return "", err
 		}
 		return all.contents(ctx)
+	}
+}
+
+// conditionalPuts is one transaction of thousands of nested ones, most of which fail.
+func conditionalPuts(random *rand.Rand, _ setting) (string, load) {
+	const width = 60
+	period := pick(random, 3, 50)
+	return fmt.Sprintf("%d nested transactions, of which one in %d succeeds", width*width, period), func(ctx context.Context, all clients) (string, error) {
+		if _, err := all.fill(ctx, width*width, 10); err != nil {
+			return "", err
+		}
+		var puts, groups []clientv3.Op
+		for i := range width * width {
+			condition := clientv3.Compare(clientv3.Version(key(i)), ">", i%period)
+			puts = append(puts, clientv3.OpTxn([]clientv3.Cmp{condition}, []clientv3.Op{clientv3.OpPut(key(i), "")}, []clientv3.Op{clientv3.OpGet(key(i))}))
+		}
+		for group := range slices.Chunk(puts, width) {
+			groups = append(groups, clientv3.OpTxn(nil, group, nil))
+		}
+		response, err := all[0].Txn(ctx).Then(groups...).Commit()
+		if err != nil {
+			return "", err
+		}
+		var results []any
+		for _, group := range response.Responses {
+			for _, put := range group.GetResponseTxn().Responses {
+				results = append(results, put.GetResponseTxn().Succeeded, digest(0, put.GetResponseTxn().Responses[0].GetResponseRange().GetKvs()...))
+			}
+		}
+		return fmt.Sprint(results...), nil
 	}
 }

@@ -24,7 +24,7 @@ var (
 	detcd   = flag.String("detcd", "detcd", "binary under test")
 	control = flag.String("control", "etcd", "etcd, or an earlier release of detcd")
 	seed    = flag.Uint64("seed", 1, "seed of the first case")
-	cases   = flag.Uint64("cases", 7, "number of cases; consecutive seeds take the loads in turn")
+	cases   = flag.Uint64("cases", 8, "number of cases; consecutive seeds take the loads in turn")
 	port    = flag.Int("port", 15600, "first of six free loopback ports")
 )
 

@@ -1,0 +1,58 @@
+//! Rewrites a transaction whose compares the leader has evaluated, so that members of every release apply it cheaply.
+//!
+//! Compares that hold are dropped, and those that fail become one that never holds. If even those are too many for apply, the
+//! transactions that fail have their branches swapped instead. They then report success, which the member that has the
+//! client's original corrects.
+
+use super::compare::{COMPARE_LOOKS, COMPARE_LOOKS_MAX, Path};
+use crate::request::{
+    Compare, CompareOperand, CompareResult, RangeRequest, Txn, TxnOp, TxnOpResponse, TxnResponse,
+};
+
+/// `may_swap` is whether the member that answers the client calls `restore_results`.
+pub(super) fn decided(txn: &Txn, path: &Path, may_swap: bool) -> Txn {
+    let looks = failures(path) * (COMPARE_LOOKS + 1);
+    rewritten(txn, path, may_swap && looks > tunable!(AppliedCompareLooks, COMPARE_LOOKS_MAX))
+}
+
+fn failures(path: &Path) -> u64 {
+    u64::from(!path.succeeded) + path.nested.iter().map(failures).sum::<u64>()
+}
+
+/// The other branch stays, because permissions and the NOSPACE alarm apply to both. What is added needs no permission that the
+/// client's compares did not.
+fn rewritten(txn: &Txn, path: &Path, swaps: bool) -> Txn {
+    let ops = path.ops(txn).map(|op| match op {
+        (TxnOp::Txn(nested), Some(path)) => TxnOp::Txn(rewritten(nested, path, swaps)),
+        (op, _) => op.clone(),
+    });
+    if path.succeeded {
+        return Txn { compares: Vec::new(), success: ops.collect(), failure: txn.failure.clone() };
+    }
+    let (range, mut other) = (txn.compares[0].range.clone(), txn.success.clone());
+    if !swaps {
+        // It fails at the first key.
+        let never = Compare { range, result: CompareResult::Less, operand: CompareOperand::Version(0) };
+        return Txn { compares: vec![never], success: other, failure: ops.collect() };
+    }
+    // A swap is recognized by a failure branch that differs from the original's.
+    if other == txn.failure {
+        other.push(TxnOp::Range(RangeRequest::of(range)));
+    }
+    Txn { compares: Vec::new(), success: ops.collect(), failure: other }
+}
+
+/// Turns the response to `applied` into that to `original`.
+pub(crate) fn restore_results<R>(original: &Txn, applied: &Txn, response: &mut TxnResponse<R>) {
+    let applied_ops = if response.succeeded { &applied.success } else { &applied.failure };
+    if response.succeeded && applied.failure != original.failure {
+        probe!("swapped_branches_restored");
+        response.succeeded = false;
+    }
+    let original_ops = if response.succeeded { &original.success } else { &original.failure };
+    for op in original_ops.iter().zip(applied_ops).zip(&mut response.responses) {
+        if let ((TxnOp::Txn(original), TxnOp::Txn(applied)), TxnOpResponse::Txn(response)) = op {
+            restore_results(original, applied, response);
+        }
+    }
+}
