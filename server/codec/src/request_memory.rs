@@ -81,9 +81,14 @@ impl RequestMemory {
         self.account.note_unreserved(old_bytes as u64, new_bytes as u64);
     }
 
-    /// What requests without a reservation may hold together.
+    /// What requests without a reservation may always hold together.
     pub fn queued_bytes_max(&self) -> usize {
         self.queued_bytes_max
+    }
+
+    /// Whether they may hold more than that, because nothing else needs the memory.
+    pub fn has_spare_memory(&self) -> bool {
+        self.account.has_room_for_unreserved()
     }
 
     /// What a client may send of one HTTP/2 request before it is read.

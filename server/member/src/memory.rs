@@ -138,6 +138,13 @@ impl Account {
         self.unreserved_bytes.fetch_add(new_bytes.wrapping_sub(old_bytes), Ordering::Relaxed);
     }
 
+    /// Whether such memory leaves a third of the account, besides what reads hold, for the requests that it waits for.
+    pub fn has_room_for_unreserved(&self) -> bool {
+        let state = self.state();
+        let read_bytes = state.used_bytes.iter().sum::<u64>() - state.used_bytes[Use::Requests as usize];
+        self.unreserved_bytes() + read_bytes <= state.capacity_bytes / 3 * 2
+    }
+
     /// Whether a reservation for this use is waiting.
     pub fn is_contended(&self, purpose: Use) -> bool {
         !self.state().queues[purpose as usize].is_empty()

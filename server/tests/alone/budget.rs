@@ -3,7 +3,7 @@
 use detcd::pb;
 use detcd::pb::request_op::Request;
 use detcd_testkit::load::large::{all, fill};
-use detcd_testkit::raw::{Connection, RANGE, framed, head};
+use detcd_testkit::raw::{Connection, PUT, RANGE, framed, head};
 use detcd_testkit::{Cluster, Process, put};
 use futures_util::future::{join_all, try_join_all};
 use futures_util::stream;
@@ -16,10 +16,14 @@ async fn cluster() -> Cluster {
 }
 
 async fn within_budget<T>(member: &Process, load: impl Future<Output = T>) -> T {
+    within(BUDGET_BYTES, member, load).await
+}
+
+async fn within<T>(budget_bytes: u64, member: &Process, load: impl Future<Output = T>) -> T {
     let check = async {
         loop {
             let used_bytes = member.anonymous_bytes();
-            assert!(used_bytes < BUDGET_BYTES, "the member uses {} MiB", used_bytes >> 20);
+            assert!(used_bytes < budget_bytes, "the member uses {} MiB", used_bytes >> 20);
             tokio::time::sleep(Duration::from_millis(10)).await;
         }
     };
@@ -90,4 +94,19 @@ async fn small_writes_wait_outside_the_member() {
         tokio::spawn(async move { client.put(put("key", vec![7; 12_000])).await.unwrap() })
     };
     within_budget(member, try_join_all((0..10_000).map(write))).await.unwrap();
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[cfg_attr(not(target_os = "linux"), ignore = "reads memory use from /proc")]
+async fn waiting_requests_may_use_memory_that_nothing_else_needs() {
+    let (_machine, budget_bytes) = (crate::MACHINE.write().await, 256 << 20);
+    let cluster =
+        Cluster::alone(&[&format!("--memory-budget-bytes={budget_bytes}"), "--unsafe-no-fsync"]).await;
+    let member = &cluster.members[0];
+    let (connection, request) = (Connection::to(member).await, framed(&put("key", vec![7; 100_000])));
+    let write = async |_| {
+        let end = connection.clone().call(head(PUT), request.clone()).await;
+        assert_eq!(end.code(), Some(0), "{}", end.text());
+    };
+    within(budget_bytes, member, join_all((0..1600).map(write))).await;
 }

@@ -88,8 +88,16 @@ impl Unread {
     /// The error for a call that holds this much, if a limit is exceeded.
     pub(super) fn rejection(&self, held: Held) -> Option<Status> {
         let (total, max) = (self.0.bytes.load(Ordering::Relaxed), self.0.max_bytes);
-        if total > max && held.own_bytes() > 0 {
-            let text = format!("grpc: requests that wait to be read are larger than max ({total} vs. {max})");
+        let may_borrow =
+            || self.0.shared.is_none() && self.0.memory.as_ref().is_some_and(RequestMemory::has_spare_memory);
+        if total > max && held.own_bytes() > 0 && !may_borrow() {
+            let mut text =
+                format!("grpc: requests that wait to be read are larger than max ({total} vs. {max})");
+            if self.0.shared.is_none() && self.0.memory.is_some() {
+                text.push_str(
+                    " and have used the spare memory too; send fewer at once, or raise --memory-budget-bytes",
+                );
+            }
             return Some(Status::resource_exhausted(text));
         }
         self.0.shared.as_ref().filter(|_| held.shared().bytes > 0)?.rejection(held.shared())
