@@ -30,6 +30,11 @@ const REST_MS: u64 = 10_000;
 /// the least that a snapshot can free.
 const LOG_BYTES_MIN: u64 = 64 * 1024 * 1024;
 
+/// A write buffer that fills slowly is flushed at this size, because only a high write rate needs the memory of a full one.
+const SLOW_BUFFER_BYTES: u64 = 4 * 1024 * 1024;
+/// It fills slowly if the last checkpoint began this long ago.
+const SLOW_BUFFER_MS: u64 = 20_000;
+
 /// A witness's entries are empty, so it counts those.
 const WITNESS_ENTRIES_MAX: u64 = 4096;
 
@@ -41,6 +46,8 @@ pub(super) struct Checkpoints {
     /// The last one whose place in the log is durable, too: a restart begins with it.
     vouched_for: Place,
     being_written: Option<Place>,
+    /// When the last one began.
+    began_at: Time,
     /// One was given up: the next is due at this time.
     again_at: Option<Time>,
     /// The last attempt that ended found no room.
@@ -80,6 +87,7 @@ impl Checkpoints {
             written: Place::of(written, state),
             vouched_for: Place::of(written, state),
             being_written: None,
+            began_at: Time::ZERO,
             again_at: None,
             has_failed: false,
             wanted: 0,
@@ -161,11 +169,13 @@ impl Engine {
         let has_shrunk = self.state.mvcc.state_bytes() + buffer_bytes <= due.state_bytes;
         let has_packed =
             history_bytes(&self.state) + buffer_bytes <= due.history_bytes && !self.state.mvcc.is_sweeping();
+        let is_slow = self.now.ms_since(due.began_at) >= SLOW_BUFFER_MS;
+        let full_bytes = if is_slow { buffer_bytes.min(SLOW_BUFFER_BYTES) } else { buffer_bytes };
         let is_outweighed = is_outweighed
             || self.is_witness()
                 && index >= due.written.index + WITNESS_ENTRIES_MAX.min(self.config.snapshot_commands_min)
             || values.is_paged()
-                && (values.active.size_bytes >= buffer_bytes || has_enough_bytes || has_shrunk || has_packed);
+                && (values.active.size_bytes >= full_bytes || has_enough_bytes || has_shrunk || has_packed);
         let is_due = match due.again_at {
             Some(again_at) => self.now >= again_at || has_shrunk,
             None => is_outweighed || due.wanted > 0 || self.state.cluster_version() < due.written.reader,
@@ -175,6 +185,7 @@ impl Engine {
             return;
         }
         self.state.seal_buffer(0);
+        self.checkpoints.began_at = self.now;
         self.checkpoints.again_at = None;
         self.checkpoints.wanted = self.checkpoints.wanted.saturating_sub(1);
         self.checkpoints.being_written = Some(Place::of(index, &self.state));

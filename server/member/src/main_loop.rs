@@ -225,7 +225,7 @@ impl MainLoop {
         let (state, limits) = (self.engine.state(), self.outlets.store.limits());
         metrics.index_bytes.set(index_bytes(state, &limits).cast_signed());
         self.outlets.store.fit_around(state);
-        if self.outlets.store.begin_cache_sweep(state.store().compacted_revision()) {
+        if self.outlets.store.begin_cache_sweep(state.store().revision()) {
             let (store, view) = (Arc::clone(&self.outlets.store), state.store().view());
             self.outlets.readers.run(Box::new(move || store.sweep_cache(&view)));
         }

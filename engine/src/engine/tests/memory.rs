@@ -11,7 +11,7 @@ use crate::storage::{Limits, budget_for, used_index_bytes};
 
 const MIB: u64 = 1024 * 1024;
 
-fn cluster(members: u64) -> Cluster {
+pub(super) fn cluster(members: u64) -> Cluster {
     let mut cluster = Cluster::default();
     cluster
         .create(members, |config| (config.snapshot_commands_min, config.reports_hashes) = (u64::MAX, true));
@@ -19,7 +19,7 @@ fn cluster(members: u64) -> Cluster {
     cluster
 }
 
-fn leader(cluster: &mut Cluster) -> u64 {
+pub(super) fn leader(cluster: &mut Cluster) -> u64 {
     cluster.engine(1).status().leader.unwrap().0
 }
 
@@ -77,6 +77,27 @@ fn costly_compares_are_decided_on_the_state_that_they_are_applied_to() {
 }
 
 #[test]
+fn more_nested_transactions_may_fail_than_apply_can_compare() {
+    let mut cluster = cluster(3);
+    let nested = |number: u32| {
+        let version = u32::from(number >= 100);
+        TxnOp::Txn(
+            parse_txn(&format!("if version(absent)={version} then put a{number} 1 else put b{number} 2"))
+                .unwrap(),
+        )
+    };
+    for member in 1..=3 {
+        let txn = Txn { compares: Vec::new(), success: (0..3000).map(nested).collect(), failure: Vec::new() };
+        let response = run(&mut cluster, member, Request::Txn(txn));
+        assert_eq!(
+            ["then: put", "else: put"].map(|branch| response.matches(branch).count()),
+            [100, 2900],
+            "{response}"
+        );
+    }
+}
+
+#[test]
 fn writes_that_copy_stored_values_wait_for_each_other() {
     let mut cluster = cluster(1);
     run(&mut cluster, 1, Request::Put(put_request("a", &"v".repeat(MIB as usize), 0, false)));
@@ -91,6 +112,39 @@ fn writes_that_copy_stored_values_wait_for_each_other() {
     assert_eq!(cluster.engine(1).pending.commands_waiting(), 4, "a sixteenth of the budget");
     cluster.pass(50, None).unwrap();
     assert_eq!(cluster.out.matches(": put (").count(), 12, "{}", cluster.out);
+}
+
+#[test]
+fn entries_stay_in_memory_only_while_a_member_needs_them() {
+    let mut cluster = cluster(3);
+    (1..=3).for_each(|id| cluster.engine(id).raft.read_from_wal(None));
+    let leader = leader(&mut cluster);
+    let (absent, follower) = (leader % 3 + 1, (leader + 1) % 3 + 1);
+    cluster.cut.insert((leader, absent));
+    for _ in 0..10 {
+        run(&mut cluster, leader, Request::Put(put_request("a", &"v".repeat(200_000), 0, false)));
+    }
+    for expected_bytes in [2_000_000..2_100_000, 0..300_000] {
+        cluster.pass(3000, None).unwrap();
+        run(&mut cluster, leader, Request::Put(put_request("a", "", 0, false)));
+        for id in [leader, follower] {
+            let log_bytes = cluster.engine(id).raft.log_bytes();
+            assert!(expected_bytes.contains(&log_bytes), "member {id} holds {log_bytes} bytes");
+        }
+        cluster.cut.clear();
+    }
+}
+
+#[test]
+fn a_write_buffer_that_fills_slowly_is_flushed_early() {
+    let mut cluster = cluster(1);
+    for (written_mib, pause_ms, buffered_mib) in [(3, 30_000, 3), (1, 0, 0), (8, 10_000, 8), (0, 10_000, 0)] {
+        for _ in 0..written_mib {
+            run(&mut cluster, 1, Request::Put(put_request("a", &"v".repeat(MIB as usize), 0, false)));
+        }
+        cluster.pass(pause_ms, None).unwrap();
+        assert_eq!(cluster.engine(1).state().values().buffered_bytes() / MIB, buffered_mib);
+    }
 }
 
 #[test]

@@ -12,6 +12,8 @@ use std::collections::BTreeMap;
 /// How far the log may outgrow its bound for a snapshot under way: with 16 MiB, a snapshot of a minute and puts of
 /// 4 MiB/s.
 const CATCH_UP_FACTOR: usize = 16;
+/// Entries that every member has stay in memory only while the log is this small. The WAL still has them.
+const REPLICATED_BYTES_MAX: usize = 256 * 1024;
 
 /// Who is being brought back, and by a snapshot at which index.
 #[derive(Debug, Default)]
@@ -66,6 +68,10 @@ impl Driver {
             } else {
                 floor = floor.min(has);
             }
+        }
+        if self.raw.store().bytes() > REPLICATED_BYTES_MAX {
+            let replicated = self.needed_after().min(applied);
+            self.raw.mut_store().truncate(REPLICATED_BYTES_MAX, replicated);
         }
         let log = self.raw.mut_store();
         log.truncate(self.log_bytes_max, applied);

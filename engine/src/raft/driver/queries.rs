@@ -31,6 +31,12 @@ impl Follower {
 }
 
 impl Driver {
+    /// The size of the entries in memory.
+    #[cfg(test)]
+    pub(crate) fn log_bytes(&self) -> usize {
+        self.raw.store().bytes()
+    }
+
     /// Where this member stands.
     pub fn role(&self) -> Role {
         match self.raw.raft.state {

@@ -22,7 +22,7 @@ impl Weighter<(i64, u32), RecordRef> for BySize {
 pub(super) struct ValueCache {
     /// By position, which identifies a version on every member and across snapshots.
     pub(super) records: Cache<(i64, u32), RecordRef, BySize>,
-    /// The compacted revision and the size after the last sweep.
+    /// The store's revision and the size after the last sweep.
     swept: (i64, u64),
 }
 
@@ -35,31 +35,28 @@ impl ValueCache {
 
 impl ValueStore {
     /// Whether the caller must run `sweep_cache`. A sweep waits for a quarter of growth, so its cost per insertion is constant.
-    pub(crate) fn begin_cache_sweep(&self, compacted_revision: i64) -> bool {
+    pub(crate) fn begin_cache_sweep(&self, revision: i64) -> bool {
         let mut cache = lock(&self.cache);
         let ((swept_revision, swept_bytes), size_bytes) = (cache.swept, cache.records.weight());
-        let is_due = compacted_revision > swept_revision
-            && size_bytes >= swept_bytes + (swept_bytes / 4).max(SWEEP_BYTES_MIN);
+        let is_due =
+            revision > swept_revision && size_bytes >= swept_bytes + (swept_bytes / 4).max(SWEEP_BYTES_MIN);
         if is_due {
-            cache.swept = (compacted_revision, size_bytes);
+            cache.swept = (revision, size_bytes);
         }
         is_due
     }
 
-    /// Removes the compacted versions. Otherwise keys that change all the time would fill the cache, however few they are.
+    /// Removes the versions that were replaced or deleted. Otherwise keys that change all the time would fill the cache, however
+    /// few they are.
     pub(crate) fn sweep_cache(&self, view: &View) {
-        let compacted = view.compacted_revision();
-        let is_old = |record: &&RecordRef| record.mod_revision() <= compacted;
-        let old = Vec::from_iter(
-            lock(&self.cache).records.iter().map(|(_, record)| record).filter(is_old).cloned(),
-        );
-        for record in old {
-            if view.get_at(record.key(), compacted).is_none_or(|kept| kept.position() != record.position()) {
+        let cached = Vec::from_iter(lock(&self.cache).records.iter().map(|(_, record)| record.clone()));
+        for record in cached.into_iter().filter(|record| record.mod_revision() <= view.revision()) {
+            if view.get(record.key()).is_none_or(|current| current.position() != record.position()) {
                 lock(&self.cache).records.remove(&record.position());
             }
         }
         let mut cache = lock(&self.cache);
-        cache.swept = (compacted, cache.records.weight());
+        cache.swept = (view.revision(), cache.records.weight());
     }
 }
 
@@ -70,7 +67,7 @@ mod tests {
     use detcd_engine::request::LeaseId;
 
     #[test]
-    fn a_sweep_removes_exactly_the_compacted_versions() {
+    fn a_sweep_removes_exactly_the_replaced_versions() {
         let (values, mut store) = (ValueStore::unused_by_test(), Store::new());
         lock(&values.cache).records.set_capacity(1 << 30);
         for key in ["constant", "changing", "changing", "changing"] {
@@ -81,11 +78,10 @@ mod tests {
             lock(&values.cache).records.insert(record.position(), record);
         }
         assert!(!values.begin_cache_sweep(0));
-        store.compact(4).unwrap();
         assert!(values.begin_cache_sweep(4) && !values.begin_cache_sweep(5));
         values.sweep_cache(&store.view());
         let mut kept = Vec::from_iter(lock(&values.cache).records.iter().map(|((revision, _), _)| *revision));
         kept.sort_unstable();
-        assert_eq!(kept, [2, 4, 5]);
+        assert_eq!(kept, [2, 5]);
     }
 }
