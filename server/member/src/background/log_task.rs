@@ -114,15 +114,11 @@ impl LogTask {
         }
     }
 
-    /// Whenever nothing waits, the last batch is closed.
     async fn work_on(&mut self) -> Result<(), DiskError> {
         let mut waiting = Vec::new();
         while self.wait(&mut waiting).await {
             self.work(&mut waiting).await?;
             self.look_for_room().await?;
-            if self.jobs.is_empty() {
-                self.wal.close_batch().await?;
-            }
         }
         Ok(())
     }
@@ -210,7 +206,7 @@ impl LogTask {
         let began = Stopwatch::start();
         let mut left = batches;
         loop {
-            left = &left[self.wal.append(left).await?..];
+            left = &left[self.wal.append_and_close(left).await?..];
             if left.is_empty() {
                 break;
             }

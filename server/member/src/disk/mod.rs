@@ -117,6 +117,25 @@ pub trait File: Send + Sync + fmt::Debug {
     fn read_at(&self, offset: u64, length: usize) -> BoxFuture<'static, io::Result<Vec<u8>>>;
     /// Makes what was written, and the length, durable.
     fn sync_data(&self) -> BoxFuture<'static, io::Result<()>>;
+    /// Writes `bytes` and syncs. If both succeed, it writes `trailer` behind them without a sync. Returns the results of the writes
+    /// and of the sync. Await it before the next call.
+    #[doc(hidden)]
+    fn write_and_sync(
+        &self,
+        offset: u64,
+        bytes: Vec<u8>,
+        trailer: Vec<u8>,
+    ) -> BoxFuture<'_, [io::Result<()>; 2]> {
+        Box::pin(async move {
+            let end = offset + bytes.len() as u64;
+            let written = self.write_at(offset, bytes);
+            let synced = self.sync_data().await;
+            match [written.await, synced] {
+                [Ok(()), Ok(())] if !trailer.is_empty() => [self.write_at(end, trailer).await, Ok(())],
+                results => results,
+            }
+        })
+    }
     /// Gives an empty file this length, of zeros, and the space for it.
     fn preallocate(&self, length: u64) -> BoxFuture<'static, io::Result<()>>;
     /// How long it is.

@@ -213,14 +213,14 @@ impl RealDisk {
         let (pins, usage) = (self.pins.clone(), self.directories.usage.clone());
         let (kind, metrics, syncs) = (FileKind::of(path), Arc::clone(&self.metrics), self.syncs);
         self.change(path, move |path| {
-            let file = Arc::new(options.open(&path)?);
+            let file = options.open(&path)?;
             (reading.prepare)(&file);
             // A file may be renamed while it is open.
             let dir = path.parent().unwrap_or(&path).into();
             let worker = Worker::start("detcd-file", usage)?;
-            let unsynced_bytes = Arc::default();
-            Ok(Arc::new(RealFile { file, dir, pins, worker, kind, metrics, syncs, reading, unsynced_bytes })
-                as Arc<dyn File>)
+            let unsynced_bytes = AtomicU64::new(0);
+            let open = Arc::new(OpenFile { file, dir, pins, kind, metrics, syncs, reading, unsynced_bytes });
+            Ok(Arc::new(RealFile { open, worker }) as Arc<dyn File>)
         })
     }
 }
@@ -379,87 +379,118 @@ fn read_at(file: &fs::File, offset: u64, length: usize) -> io::Result<Vec<u8>> {
 
 #[derive(Debug)]
 struct RealFile {
-    file: Arc<fs::File>,
-    dir: Arc<Path>,
-    pins: Pins,
+    open: Arc<OpenFile>,
     worker: Worker,
+}
+
+/// What the jobs of one file share.
+#[derive(Debug)]
+struct OpenFile {
+    file: fs::File,
+    dir: PathBuf,
+    pins: Pins,
     kind: FileKind,
     metrics: Arc<DiskMetrics>,
     syncs: bool,
     reading: Reading,
     /// Written since the last sync that a write made.
-    unsynced_bytes: Arc<AtomicU64>,
+    unsynced_bytes: AtomicU64,
+}
+
+impl OpenFile {
+    fn write_at(&self, offset: u64, bytes: &[u8]) -> io::Result<()> {
+        let (began, length) = (Stopwatch::start(), bytes.len() as u64);
+        self.file.write_all_at(bytes, offset)?;
+        self.metrics.wrote(self.kind, bytes.len(), began.elapsed());
+        if self.syncs
+            && matches!(self.kind, FileKind::Checkpoint | FileKind::Received)
+            && self.unsynced_bytes.fetch_add(length, Ordering::Relaxed) + length >= UNSYNCED_BYTES_MAX
+        {
+            self.unsynced_bytes.store(0, Ordering::Relaxed);
+            self.file.sync_data()?;
+        }
+        Ok(())
+    }
+
+    fn sync_data(&self) -> io::Result<()> {
+        let began = Stopwatch::start();
+        if self.syncs {
+            self.file.sync_data()?;
+        }
+        let took = began.elapsed();
+        self.metrics.synced(self.kind, took);
+        if took >= SLOW_SYNC {
+            tracing::warn!(?took, expected_duration = ?SLOW_SYNC, path = %self.dir.display(), "slow fdatasync");
+        }
+        // Nothing may be acknowledged that the next start would not find.
+        self.pins.check(&self.dir)
+    }
+}
+
+impl RealFile {
+    fn run<T: Send + 'static>(
+        &self,
+        job: impl FnOnce(&OpenFile) -> io::Result<T> + Send + 'static,
+    ) -> BoxFuture<'static, io::Result<T>> {
+        let open = Arc::clone(&self.open);
+        self.worker.run(move || job(&open))
+    }
 }
 
 impl File for RealFile {
     fn write_at(&self, offset: u64, bytes: Vec<u8>) -> BoxFuture<'static, io::Result<()>> {
-        let (file, kind, metrics) = (Arc::clone(&self.file), self.kind, Arc::clone(&self.metrics));
-        let (unsynced_bytes, syncs) = (Arc::clone(&self.unsynced_bytes), self.syncs);
-        self.worker.run(move || {
-            let began = Stopwatch::start();
-            file.write_all_at(&bytes, offset)?;
-            metrics.wrote(kind, bytes.len(), began.elapsed());
-            let length = bytes.len() as u64;
-            if syncs
-                && matches!(kind, FileKind::Checkpoint | FileKind::Received)
-                && unsynced_bytes.fetch_add(length, Ordering::Relaxed) + length >= UNSYNCED_BYTES_MAX
-            {
-                unsynced_bytes.store(0, Ordering::Relaxed);
-                file.sync_data()?;
-            }
-            Ok(())
-        })
+        self.run(move |open| open.write_at(offset, &bytes))
     }
 
     fn read_at(&self, offset: u64, length: usize) -> BoxFuture<'static, io::Result<Vec<u8>>> {
-        let (file, read_at) = (Arc::clone(&self.file), self.reading.read_at);
-        self.worker.run(move || read_at(&file, offset, length))
+        self.run(move |open| (open.reading.read_at)(&open.file, offset, length))
     }
 
     fn sync_data(&self) -> BoxFuture<'static, io::Result<()>> {
-        let (file, kind, metrics) = (Arc::clone(&self.file), self.kind, Arc::clone(&self.metrics));
-        let (syncs, dir, pins) = (self.syncs, Arc::clone(&self.dir), self.pins.clone());
-        self.worker.run(move || {
-            let began = Stopwatch::start();
-            if syncs {
-                file.sync_data()?;
+        self.run(OpenFile::sync_data)
+    }
+
+    /// One job, because waking the thread costs more than a write to the page cache.
+    fn write_and_sync(
+        &self,
+        offset: u64,
+        bytes: Vec<u8>,
+        trailer: Vec<u8>,
+    ) -> BoxFuture<'_, [io::Result<()>; 2]> {
+        let job = self.run(move |open| {
+            open.write_at(offset, &bytes)?;
+            let synced = open.sync_data();
+            if synced.is_ok() && !trailer.is_empty() {
+                open.write_at(offset + bytes.len() as u64, &trailer)?;
             }
-            let took = began.elapsed();
-            metrics.synced(kind, took);
-            if took >= SLOW_SYNC {
-                tracing::warn!(?took, expected_duration = ?SLOW_SYNC, path = %dir.display(), "slow fdatasync");
-            }
-            // Nothing may be acknowledged that the next start would not find.
-            pins.check(&dir)
-        })
+            Ok([Ok(()), synced])
+        });
+        Box::pin(async move { job.await.unwrap_or_else(|error| [Err(error), Ok(())]) })
     }
 
     fn preallocate(&self, length: u64) -> BoxFuture<'static, io::Result<()>> {
-        let file = Arc::clone(&self.file);
-        self.worker.run(move || {
-            match rustix::fs::fallocate(&*file, rustix::fs::FallocateFlags::empty(), 0, length) {
+        self.run(move |open| {
+            match rustix::fs::fallocate(&open.file, rustix::fs::FallocateFlags::empty(), 0, length) {
                 Ok(()) => Ok(()),
-                Err(error) if CANNOT_PREALLOCATE.contains(&error) => file.set_len(length),
+                Err(error) if CANNOT_PREALLOCATE.contains(&error) => open.file.set_len(length),
                 Err(error) => Err(error.into()),
             }
         })
     }
 
     fn length(&self) -> BoxFuture<'static, io::Result<u64>> {
-        let file = Arc::clone(&self.file);
-        self.worker.run(move || Ok(file.metadata()?.len()))
+        self.run(|open| Ok(open.file.metadata()?.len()))
     }
 
     /// Linux reads ahead into folios of up to a megabyte, and a later write of one byte dirties a whole folio.
     #[cfg(target_os = "linux")]
     fn done_reading(&self) -> BoxFuture<'static, io::Result<()>> {
-        let file = Arc::clone(&self.file);
-        self.worker.run(move || Ok(rustix::fs::fadvise(&*file, 0, None, rustix::fs::Advice::DontNeed)?))
+        self.run(|open| Ok(rustix::fs::fadvise(&open.file, 0, None, rustix::fs::Advice::DontNeed)?))
     }
 
     /// macOS has no `posix_fadvise`.
     #[cfg(not(target_os = "linux"))]
     fn done_reading(&self) -> BoxFuture<'static, io::Result<()>> {
-        self.worker.run(|| Ok(()))
+        self.run(|_| Ok(()))
     }
 }

@@ -23,6 +23,7 @@ pub async fn every_sentence_holds(machine: &dyn Machine) {
     let dir = |name: &str| root.join(name);
     directories(&*disk, &dir("directories")).await;
     files(&*disk, &dir("files")).await;
+    trailers(&*disk, &dir("trailers")).await;
     calls_that_nobody_awaits(&*disk, &dir("order")).await;
     renames(&*disk, &dir("renames")).await;
     removals(&*disk, &dir("removals")).await;
@@ -56,6 +57,15 @@ async fn directories(disk: &dyn Disk, dir: &Path) {
     }
     assert_eq!(list(disk, dir).await, ["B", "a", "a.tmp", "above", "z"], "names are sorted");
     assert_eq!(disk.list(&dir.join("none")).await.unwrap_err().kind(), ErrorKind::NotFound);
+}
+
+async fn trailers(disk: &dyn Disk, dir: &Path) {
+    disk.create_dir(dir).await.unwrap();
+    let file = write(disk, &dir.join("file"), b"a").await;
+    for (offset, bytes, trailer) in [(1, "bc", "d"), (4, "e", "")] {
+        assert!(file.write_and_sync(offset, bytes.into(), trailer.into()).await.iter().all(Result::is_ok));
+    }
+    assert_eq!(read(disk, &dir.join("file")).await, b"abcde");
 }
 
 async fn files(disk: &dyn Disk, dir: &Path) {

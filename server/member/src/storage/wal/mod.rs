@@ -137,6 +137,15 @@ impl Wal {
     /// # Errors
     /// The disk failed. What of it is there nobody knows: the member must end.
     pub async fn append(&mut self, batches: &[Vec<LogRecord>]) -> Result<usize, DiskError> {
+        self.append_with(batches, false).await
+    }
+
+    /// Like `append` followed by `close_batch`, in one operation of the disk.
+    pub(crate) async fn append_and_close(&mut self, batches: &[Vec<LogRecord>]) -> Result<usize, DiskError> {
+        self.append_with(batches, true).await
+    }
+
+    async fn append_with(&mut self, batches: &[Vec<LogRecord>], closes: bool) -> Result<usize, DiskError> {
         if self.spans.is_corrupt(self.segments.back().expect("a log has a segment").number) {
             probe!("corrupt_newest_segment_left");
             // Without room for another, this one is still better than none.
@@ -152,7 +161,7 @@ impl Wal {
                 bytes.truncate(length_before);
                 probe!("segment_begun_within_a_sync", length_before > 0);
                 self.chain = chain_before;
-                self.write(start, std::mem::take(&mut bytes)).await?;
+                self.write(start, std::mem::take(&mut bytes), false).await?;
                 if !self.rotate(HEADER_BYTES as u64 + batch_bytes + CLOSING_BYTES).await? {
                     return Ok(place);
                 }
@@ -165,7 +174,7 @@ impl Wal {
             let newest = self.segments.back_mut().expect("a log has a segment");
             newest.highest_index = newest.highest_index.max(self.tail.last_index);
         }
-        self.write(start, bytes).await?;
+        self.write(start, bytes, closes).await?;
         Ok(batches.len())
     }
 
@@ -207,9 +216,8 @@ impl Wal {
         }
     }
 
-    /// Writes behind the last batch that it is durable, unless that is written already: with that, its damage is told
-    /// from a torn write. To be called when nothing waits to be appended, which would say the same. Not synced: nobody
-    /// waits for it, and until the operating system has written it, the batch is as good as without it.
+    /// Writes a closing record behind the last batch, unless it has one. Recovery can then tell corruption of that batch from a
+    /// torn write. The record is not synced.
     ///
     /// # Errors
     /// The disk failed: the member must end.
@@ -324,18 +332,20 @@ impl Wal {
         self.segments.len()
     }
 
-    async fn write(&mut self, offset: u64, bytes: Vec<u8>) -> Result<(), DiskError> {
+    async fn write(&mut self, offset: u64, bytes: Vec<u8>, closes: bool) -> Result<(), DiskError> {
         if bytes.is_empty() {
             return Ok(());
         }
         let end = offset + bytes.len() as u64;
-        // Operations complete in order, so awaiting the sync first wakes this task only once.
-        let written = self.file.write_at(offset, bytes);
-        let synced = self.file.sync_data().await;
-        written.await.context("write", &self.path)?;
+        let (mut chain, mut closing) = (self.chain, Vec::new());
+        if closes {
+            wal::encode_closing(&mut chain, &mut closing);
+        }
+        let [written, synced] = self.file.write_and_sync(offset, bytes, closing).await;
+        written.context("write", &self.path)?;
         synced.context("sync", &self.path)?;
-        (self.durable_bytes, self.is_closed) = (end, false);
         self.spans.extend(self.chain, self.segments.back().expect("a log has a segment").highest_index);
+        (self.chain, self.durable_bytes, self.is_closed) = (chain, end, closes);
         Ok(())
     }
 
