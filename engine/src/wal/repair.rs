@@ -16,7 +16,7 @@ mod tests;
 pub use linked::{LinkedEntry, Linker, decode_linked, encode_linked};
 
 use super::reader::{IntactRecords, zeros_at_end};
-use super::segment::record;
+use super::segment::{RECORD_MARKER, checksum_from_closing, record};
 use super::{
     Chain, ExpectedSegment, HEADER_BYTES, LogTail, MAGIC, SegmentHeader, VERSION, decode_header, read_header,
 };
@@ -172,10 +172,12 @@ impl Suffix {
     }
 }
 
-/// The checksum of a corrupt header, which the first record repeats after its marker and its length.
+/// The checksum of a corrupt header. The first record repeats it after its marker and its length, but shares its sector.
 fn guess_checksum(segment: &[u8]) -> Option<u32> {
-    let checksum = u32::from_le_bytes(*segment.get(HEADER_BYTES + 8..)?.first_chunk()?);
-    intact_header(segment[..HEADER_BYTES].to_vec()).is_none().then_some(checksum)
+    let repeated = u32::from_le_bytes(*segment.get(HEADER_BYTES + 8..)?.first_chunk()?);
+    let has_first = segment[HEADER_BYTES..].starts_with(&RECORD_MARKER);
+    let checksum = || if has_first { repeated } else { checksum_from_closing(segment).unwrap_or(repeated) };
+    intact_header(segment[..HEADER_BYTES].to_vec()).is_none().then(checksum)
 }
 
 /// The header of a segment of any member.

@@ -12,6 +12,9 @@ pub(super) const RECORD_HEAD_BYTES: usize = 16;
 /// `synced_bytes` and the kind.
 pub(super) const BODY_BYTES_MIN: usize = 9;
 
+/// What a record's checksum covers before its body.
+const PLACE_BYTES: usize = 20;
+
 /// The length of a closing record.
 pub const CLOSING_BYTES: u64 = 30;
 
@@ -48,6 +51,7 @@ impl SegmentContents {
 /// much of the segment, from its start, is durable now.
 pub fn encode_batch(chain: &mut Chain, records: &[LogRecord], synced_bytes: u64, out: &mut Vec<u8>) {
     assert!(synced_bytes <= chain.end_offset, "{synced_bytes} bytes durable of {} written", chain.end_offset);
+    out.reserve(records.iter().map(size_hint).sum());
     for record in records {
         let start = out.len();
         out.extend_from_slice(&RECORD_MARKER);
@@ -66,6 +70,11 @@ pub fn encode_batch(chain: &mut Chain, records: &[LogRecord], synced_bytes: u64,
     }
 }
 
+fn size_hint(record: &LogRecord) -> usize {
+    let LogRecord::Append { entries, .. } = record else { return 0 };
+    64 + entries.iter().map(fields::entry_bytes).sum::<usize>()
+}
+
 /// Appends a closing record to `out`, as `encode_batch` does: everything before it is durable. It changes nothing in the
 /// log, and counts as the proof that the last batch was not torn. It needs no sync: that is why nobody waits for it.
 pub fn encode_closing(chain: &mut Chain, out: &mut Vec<u8>) {
@@ -80,12 +89,34 @@ fn record_checksum(segment: u32, offset: u64, length: u32, previous: u32, body: 
 }
 
 pub(super) fn place_checksum(segment: u32, offset: u64, length: u32, previous: u32) -> u32 {
-    let mut head = [0; 20];
+    let mut head = [0; PLACE_BYTES];
     head[..4].copy_from_slice(&segment.to_le_bytes());
     head[4..12].copy_from_slice(&offset.to_le_bytes());
     head[12..16].copy_from_slice(&length.to_le_bytes());
     head[16..].copy_from_slice(&previous.to_le_bytes());
     crc32c::crc32c(&head)
+}
+
+/// Derives the checksum of a segment's header from its last record, if that is a closing record.
+///
+/// The header's checksum is the only unknown input of that record's, and a CRC is linear, so it can be run backwards.
+pub(super) fn checksum_from_closing(segment: &[u8]) -> Option<u32> {
+    /// CRC-32C's, reflected.
+    const POLYNOMIAL: u32 = 0x82f6_3b78;
+    let at = segment.windows(RECORD_MARKER.len()).rposition(|window| window == RECORD_MARKER)?;
+    let found = segment.get(at..at + CLOSING_BYTES as usize)?;
+    let field = |at: usize| found[at..].first_chunk().copied().map(u32::from_le_bytes);
+    let (previous, stored) = (field(8)?, field(12)?);
+    let encode = |segment| {
+        let (mut chain, mut bytes) =
+            (Chain { segment, checksum: previous, end_offset: at as u64 }, Vec::new());
+        encode_closing(&mut chain, &mut bytes);
+        (chain.checksum, bytes)
+    };
+    let input_bits = 8 * (PLACE_BYTES + found.len() - RECORD_HEAD_BYTES);
+    let step_back = |crc: u32, _| if crc >> 31 == 1 { ((crc ^ POLYNOMIAL) << 1) | 1 } else { crc << 1 };
+    Some((0..input_bits).fold(stored ^ encode(0).0, step_back))
+        .filter(|checksum| encode(*checksum).1 == found)
 }
 
 fn put_record(out: &mut Vec<u8>, record: &LogRecord) {

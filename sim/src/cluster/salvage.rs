@@ -6,7 +6,7 @@ use bytes::Bytes;
 use detcd_engine::{bbolt, probe};
 use madsim::time::sleep;
 use server_sim::disk::Disk;
-use server_sim::member::salvage::{Backup, Salvage, SalvageError};
+use server_sim::member::salvage::{Backup, OnLostEntry, Salvage, SalvageError};
 use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
@@ -69,7 +69,8 @@ async fn salvage(
 ) -> Result<(), SalvageError> {
     let backup = backup.map(|file| Backup::open(Pages(Bytes::copy_from_slice(file)), file.len() as u64));
     let backups = backup.transpose().map_err(SalvageError::Backup)?.into_iter().collect();
-    let salvage = Salvage::examine_with(disk, Path::new("/data"), backups, &|_, _| {}).await?;
+    let salvage =
+        Salvage::examine_with(disk, Path::new("/data"), backups, OnLostEntry::Stop, &|_, _| {}).await?;
     lost_keys.extend(salvage.losses.keys.iter().map(|(key, _)| key.clone()));
     salvage.commit().await.map(drop)
 }

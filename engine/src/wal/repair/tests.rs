@@ -116,6 +116,18 @@ fn a_salvage_reads_the_records_after_a_corrupt_header() {
 }
 
 #[test]
+fn a_salvage_reads_the_records_after_a_lost_first_sector() {
+    for seed in 0..100 {
+        let Written { mut bytes, log, last_record_offset } = write(seed);
+        bytes[..last_record_offset.min(512)].fill(seed as u8);
+        let mut fragments = Fragments { guesses_headers: true, ..Fragments::new(vec![FIRST]) };
+        fragments.push_segment(&bytes, &EXPECTED);
+        let Suffix { base, entries, hard_state } = fragments.suffix().unwrap();
+        assert_eq!((Some(&entries[..]), hard_state), (log.after(base), log.hard_state), "seed {seed}");
+    }
+}
+
+#[test]
 fn a_truncated_segment_has_no_known_end() {
     let bytes = write(1).bytes;
     assert!((0..bytes.len()).all(|length| read(&bytes[..length]).suffix().is_none()));

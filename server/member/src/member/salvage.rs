@@ -9,6 +9,7 @@
 
 mod backup;
 mod checkpoint;
+mod gaps;
 
 use super::initialize::{recovery_term, wal_config};
 use super::start_error::StartError;
@@ -23,7 +24,7 @@ use checkpoint::{Readable, newest_readable};
 use detcd_engine::engine::apply_offline;
 use detcd_engine::ids::MemberId;
 use detcd_engine::mvcc::RecordRef;
-use detcd_engine::raft::{HardState, LogEntry};
+use detcd_engine::raft::{EntryKind, HardState, LogEntry};
 use detcd_engine::snapshot::{Checkpoint, SnapshotError, Writer, meta_of};
 use detcd_engine::state::State;
 use detcd_engine::storage::{
@@ -32,12 +33,13 @@ use detcd_engine::storage::{
 };
 use detcd_engine::survivor::{self, Unfit};
 use detcd_engine::wal::repair::Suffix;
+use std::io::ErrorKind;
 use std::ops::RangeInclusive;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 #[doc(hidden)]
-pub use backup::Backup;
+pub use {backup::Backup, gaps::OnLostEntry};
 
 /// Stands in for each byte of a lost value that a WAL entry reads.
 const FILLER: u8 = 0xf5;
@@ -57,6 +59,9 @@ pub enum SalvageError {
     /// No manifest is left.
     #[error("cannot salvage this member, because {} has no usable manifest; use another member's data directory, or restore a backup", .0.display())]
     NoManifest(PathBuf),
+    /// The WAL's directory is missing. Its volume may only be unmounted.
+    #[error("the WAL directory {} is missing; mount its volume or, if it is lost, create it empty and salvage again", .0.display())]
+    NoWalDir(PathBuf),
     /// The directory cannot be opened.
     #[error(transparent)]
     Start(#[from] StartError),
@@ -100,8 +105,11 @@ pub struct Losses {
     /// The lost keys that writes in the WAL copy or compare by order, each with the revision before the write. The write is applied
     /// as if the key had another value.
     pub reads: Vec<(Bytes, i64)>,
-    /// The corrupt or missing WAL segment, and the last revision before it. All later writes are lost.
+    /// The corrupt or missing WAL segment, and the last revision before it. All later writes are lost, except in `later_entries`
+    /// if those are applied.
     pub log: Option<(PathBuf, i64)>,
+    /// The number of intact WAL entries behind that loss.
+    pub later_entries: usize,
     /// The WAL cannot be opened, but none of the entries after the manifest is lost.
     pub is_covered_log_corrupt: bool,
     /// `member/meta` is corrupt or missing, and is rebuilt from the WAL.
@@ -156,7 +164,7 @@ impl Salvage {
         dir: &Path,
         progress: &(dyn Fn(u64, u64) + Sync),
     ) -> Result<Salvage, SalvageError> {
-        Salvage::examine_with(disk, dir, Vec::new(), progress).await
+        Salvage::examine_with(disk, dir, Vec::new(), OnLostEntry::Stop, progress).await
     }
 
     /// Like `examine`, with backups of this member, newest first. The last should be of the checkpoint's revision if the first
@@ -166,6 +174,7 @@ impl Salvage {
         disk: &Arc<dyn Disk>,
         dir: &Path,
         backups: Vec<Backup>,
+        on_lost_entry: OnLostEntry,
         progress: &(dyn Fn(u64, u64) + Sync),
     ) -> Result<Salvage, SalvageError> {
         let (data_dir, meta, is_meta_corrupt) = lock(disk, dir).await?;
@@ -173,6 +182,9 @@ impl Salvage {
             return Err(Unfit::Removed.into());
         }
         let (wal, snap) = (wal_config(SEGMENT_BYTES, data_dir.wal(), &meta), data_dir.snap());
+        if disk.list(&wal.dir).await.is_err_and(|error| error.kind() == ErrorKind::NotFound) {
+            return Err(SalvageError::NoWalDir(wal.dir));
+        }
         let store = ValueStore::open(disk, &snap, Limits::default()).await?;
         let readable = newest_readable(disk, &store, (&snap, &wal), backups.last().map(|last| &last.state));
         let Readable { state, log, corrupt_segment, reindexed } =
@@ -212,6 +224,9 @@ impl Salvage {
         if !joins_backup {
             salvage.prefer_backup(checkpoint_revision);
         }
+        if salvage.losses.log.is_some() {
+            salvage.examine_later_entries(on_lost_entry).await?;
+        }
         salvage.torn_after =
             (is_torn && salvage.losses.log.is_none()).then(|| salvage.state.store().revision());
         salvage.repairs.values = 0;
@@ -246,6 +261,35 @@ impl Salvage {
         Ok(has_joined)
     }
 
+    /// Counts the intact entries whose writes the state lacks, and applies them if it may.
+    async fn examine_later_entries(&mut self, on_lost_entry: OnLostEntry) -> Result<(), SalvageError> {
+        let mut entries = gaps::later_entries(&*self.disk, &self.wal, self.state.applied()).await?;
+        if let Some(revision) = self.repairs.replaced_at {
+            let store = self.state.store();
+            entries.drain(..gaps::archived_entries(&entries, store.history_from(revision).next()));
+        }
+        self.losses.later_entries = entries.len();
+        for entry in entries.iter().filter(|_| on_lost_entry == OnLostEntry::Skip) {
+            for index in self.state.applied().0 + 1..entry.index {
+                self.apply(&LogEntry {
+                    index,
+                    term: entry.term,
+                    kind: EntryKind::Commands,
+                    data: Bytes::new(),
+                })
+                .await?;
+            }
+            self.apply(entry).await?;
+        }
+        Ok(())
+    }
+
+    /// Whether the salvaged state requires authentication.
+    #[doc(hidden)]
+    pub fn is_auth_enabled(&self) -> bool {
+        self.state.auth().is_enabled()
+    }
+
     /// Takes the newest backup's state if that holds writes which the directory has lost.
     fn prefer_backup(&mut self, checkpoint_revision: i64) {
         let Some(backup) = self.backups.first() else { return };
@@ -276,8 +320,12 @@ impl Salvage {
 
     /// Whether `commit` keeps the revision and the history, because it only repairs.
     pub fn is_lossless(&self) -> bool {
-        let is_repair = self.repairs != Repairs::default() && self.repairs.replaced_at.is_none();
-        is_repair && self.losses == Losses::default() && self.other_members().is_empty()
+        let is_covered_log_corrupt = self.losses.is_covered_log_corrupt;
+        let is_repair = self.repairs != Repairs::default() || is_covered_log_corrupt;
+        is_repair
+            && self.repairs.replaced_at.is_none()
+            && self.losses == Losses { is_covered_log_corrupt, ..Losses::default() }
+            && self.other_members().is_empty()
     }
 
     /// The members that `commit` removes.

@@ -2,10 +2,14 @@
 //!
 //! A running member never reads its manifests, its index runs or most of its WAL, so only the next start would miss them.
 //! Listing their directories is cheap, so this does not wait for a scrub. A stop also looks for files that were truncated or replaced.
+//!
+//! A member without a peer also writes a checkpoint at its first start and at each stop, so that neither one manifest nor the WAL
+//! is the only copy of anything.
 
 use crate::disk::DiskError;
 use crate::handle::MemberHandle;
 use crate::storage::at_rest::FilesAtRest;
+use crate::storage::snapshot_file::{self, SnapshotName};
 use detcd_engine::interface::StorageEvent;
 use detcd_engine::storage::Values;
 use detcd_engine::time::Time;
@@ -24,6 +28,9 @@ const STOP_CHECK_INTERVAL_MS: u64 = 100;
 const STOP_CHECK_MS: u64 = 1000;
 /// How long a stop reads files. The end of the WAL comes early, and a large WAL is not read in full.
 const STOP_READ_MS: u64 = 500;
+/// How long a stop waits for a checkpoint, and how often it checks.
+const STOP_CHECKPOINT_MS: u64 = 2000;
+const CHECKPOINT_POLL_MS: u64 = 10;
 
 /// Watches one member's directory.
 #[derive(Debug)]
@@ -51,6 +58,9 @@ impl MissingFiles {
 
     /// Checks until it is dropped.
     pub async fn run(&mut self) -> Infallible {
+        if self.lone_manifests().await.is_some_and(|names| names.len() == 1) {
+            self.member.renew_files(1);
+        }
         self.pause(CHECK_INTERVAL_MS).await;
         if let Some(values) = self.values().await
             && self.member.store.lacks_parity(&values).await
@@ -67,6 +77,35 @@ impl MissingFiles {
 
     /// Returns once a start would find all its files, or after a timeout. Memory may have their only copy.
     pub async fn before_stop(&mut self) {
+        self.replace_lost_files().await;
+        let timeout = self.member.clock.sleep_until(self.member.clock.now().plus_ms(STOP_CHECKPOINT_MS));
+        tokio::select! {
+            biased;
+            () = self.cover_wal() => {}
+            () = timeout => {}
+        }
+    }
+
+    /// `None` if the member has a peer, or they cannot be listed.
+    async fn lone_manifests(&self) -> Option<Vec<SnapshotName>> {
+        self.member.members().await.filter(|members| members.len() == 1)?;
+        snapshot_file::list(&*self.files.disk, &self.files.snap).await.ok()
+    }
+
+    async fn cover_wal(&self) {
+        let applied = self.member.status().applied;
+        let is_due = async || {
+            self.lone_manifests().await.is_some_and(|names| names.iter().all(|name| name.index < applied))
+        };
+        if !self.member.health().is_out_of_space && is_due().await {
+            self.member.renew_files(1);
+            while is_due().await {
+                self.pause(CHECKPOINT_POLL_MS).await;
+            }
+        }
+    }
+
+    async fn replace_lost_files(&mut self) {
         let deadline = self.member.clock.now().plus_ms(STOP_WAIT_MS);
         let read_timeout = self.member.clock.sleep_until(self.member.clock.now().plus_ms(STOP_READ_MS));
         tokio::select! {

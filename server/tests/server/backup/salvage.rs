@@ -7,7 +7,7 @@ use super::Archive;
 use crate::on_call::{ctl, ctl_json, run};
 use detcd::pb;
 use detcd_engine::random::Random;
-use detcd_testkit::{Cluster, detcd, local_range, put};
+use detcd_testkit::{Cluster, detcd, eventually, local_range, put};
 use std::collections::BTreeMap;
 use std::fs;
 use std::os::unix::fs::FileExt;
@@ -304,6 +304,89 @@ async fn writes_after_an_archive_that_begins_behind_the_checkpoint_are_kept() {
     cluster.members[0].start();
     cluster.members[0].ready().await;
     assert_eq!(keys(&cluster).await, expected, "{report}");
+}
+
+/// A member that is too young for a regular checkpoint, and an archive of the first 40 of its 60 keys.
+async fn young_scene(is_killed: bool) -> (Scene, Keys) {
+    let (mut cluster, mut archive) = (Cluster::alone(&[]).await, Archive::local());
+    let snap = cluster.members[0].data_dir.join("member/snap");
+    eventually("a second manifest", || async { (files_of(&snap, "snap").len() == 2).then_some(()) }).await;
+    archive.start(&cluster, &[]);
+    for number in 1..=60 {
+        cluster.members[0]
+            .kv()
+            .put(put(format!("key/{number:02}"), vec![number; VALUE_BYTES]))
+            .await
+            .unwrap();
+        if number == 40 {
+            archive.reaches(41).await;
+            archive.stop();
+        }
+    }
+    let expected = keys(&cluster).await;
+    if is_killed {
+        cluster.members[0].kill();
+    } else {
+        cluster.members[0].ask_to_stop();
+        cluster.members[0].ended().await;
+    }
+    let scene =
+        Scene { cluster, archive, archived_revision: 41, history: BTreeMap::from([(61, expected.clone())]) };
+    copy(&scene.data_dir(), &scene.pristine());
+    (scene, expected)
+}
+
+fn files_of(dir: &Path, extension: &str) -> Vec<PathBuf> {
+    files_in(dir)
+        .into_iter()
+        .filter(|path| path.extension().is_some_and(|found| found == extension))
+        .collect()
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_sector_of_a_manifest_costs_nothing_and_neither_does_one_of_the_wal_after_a_stop() {
+    for (is_killed, extension, sectors) in [(true, "snap", &[0][..]), (false, "wal", &[0, 5])] {
+        let (mut scene, _) = young_scene(is_killed).await;
+        for path in files_of(&scene.data_dir(), extension) {
+            for sector in sectors {
+                copy(&scene.pristine(), &scene.data_dir());
+                Fault::Sector(*sector).apply(&path);
+                let (report, case) =
+                    (scene.salvage(false).unwrap(), format!("sector {sector} of {}", path.display()));
+                assert!(report.contains("nothing is lost"), "{case}\n{report}");
+                assert!(!scene.check(&report, false, &case).await);
+            }
+        }
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn skipping_lost_entries_costs_only_the_writes_of_their_sector() {
+    let (mut scene, expected) = young_scene(true).await;
+    let (data_dir, location) = (scene.data_dir(), scene.archive.location.clone());
+    let salvage =
+        |flags: &[&str]| run(detcd().args(["util", "salvage", "--data-dir"]).arg(&data_dir).args(flags));
+    for (sector, uses_archive) in [(0, false), (3, false), (3, true)] {
+        copy(&scene.pristine(), &data_dir);
+        Fault::Sector(sector).apply(&files_of(&data_dir, "wal")[0]);
+        let preview = salvage(&["--dry-run"]).unwrap();
+        assert!(
+            preview.contains("--skip-lost-entries") && preview.contains("authentication is DISABLED"),
+            "{preview}"
+        );
+        let report =
+            salvage(&["--skip-lost-entries", "--archive", &location][..if uses_archive { 3 } else { 1 }])
+                .unwrap();
+        assert!(report.contains("lost some writes after revision"), "{report}");
+        scene.start().await;
+        let found = keys(&scene.cluster).await;
+        scene.cluster.members[0].kill();
+        assert!(found.iter().all(|(key, version)| version.3 == expected[key].3), "{report}");
+        assert!(expected.len() - found.len() <= SECTOR_BYTES / VALUE_BYTES + 2, "{report}");
+        assert_eq!(found == expected, uses_archive, "{report}");
+    }
+    fs::remove_dir_all(data_dir.join("member/wal")).unwrap();
+    assert!(salvage(&[]).unwrap_err().contains("create it empty"));
 }
 
 #[tokio::test(flavor = "multi_thread")]

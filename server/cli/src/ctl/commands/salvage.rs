@@ -14,7 +14,7 @@ use detcd_embed::status_line;
 use detcd_member::disk::Disk;
 use detcd_member::disk::real::RealDisk;
 use detcd_member::member::offline;
-use detcd_member::member::salvage::{Losses, Repairs, Salvage};
+use detcd_member::member::salvage::{Losses, OnLostEntry, Repairs, Salvage};
 use detcd_member::metrics::Metrics;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -29,6 +29,10 @@ pub(in crate::ctl) const COMMAND: Command = Command {
         Flag::text("archive", "", "Take what is lost from this archive of `detcd backup`"),
         Flag::text("identity", "", "Private keys of an encrypted archive"),
         Flag::number("to-revision", "Use the archive only up to this revision"),
+        Flag::switch(
+            "skip-lost-entries",
+            "Also apply the intact WAL entries behind a lost one; their compares may have other results",
+        ),
         Flag::switch("dry-run", "List the losses, and change nothing"),
         Flag::switch("force-new-cluster", "Also remove all other members from the cluster, permanently"),
     ],
@@ -81,14 +85,19 @@ fn progress(message: &'static str) -> impl Fn(u64, u64) + Sync {
     }
 }
 
-async fn examine(dir: &Path, archived: Option<Archived>) -> Result<Salvage, Failure> {
+async fn examine(
+    dir: &Path,
+    archived: Option<Archived>,
+    on_lost_entry: OnLostEntry,
+) -> Result<Salvage, Failure> {
     let disk = RealDisk::start(Metrics::new().disk).map_err(|error| Failure::error(error.to_string()))?;
     let (disk, mut backups): (Arc<dyn Disk>, _) = (Arc::new(disk), Vec::new());
     if let Some(archived) = archived.clone() {
         let checkpoint = offline::checkpoint_revisions(&*disk, dir).await;
         backups = blocking(move || archived.read(checkpoint)).await?;
     }
-    let examined = Salvage::examine_with(&disk, dir, backups, &progress("checking values")).await;
+    let examined =
+        Salvage::examine_with(&disk, dir, backups, on_lost_entry, &progress("checking values")).await;
     let salvage = examined.map_err(|error| Failure::error(error.to_string()))?;
     if let Some(Archived { location, .. }) = archived {
         let (text, fingerprint) = (location.text.clone(), salvage.fingerprint());
@@ -102,7 +111,9 @@ async fn examine(dir: &Path, archived: Option<Archived>) -> Result<Salvage, Fail
 }
 
 async fn salvage_dir(call: &Call, dir: &Path) -> Result<(), Failure> {
-    let salvage = examine(dir, archived(call)?).await?;
+    let on_lost_entry =
+        if call.given.is_on("skip-lost-entries") { OnLostEntry::Skip } else { OnLostEntry::Stop };
+    let salvage = examine(dir, archived(call)?, on_lost_entry).await?;
     if let Some(revision) = salvage.torn_after {
         output::line(format!(
             "the WAL has an invalid record after revision {revision}: either a crash interrupted that write, or later writes are lost"
@@ -115,6 +126,7 @@ async fn salvage_dir(call: &Call, dir: &Path) -> Result<(), Failure> {
     }
     // Before the commit, so that an interruption cannot lose the list.
     print(&salvage.losses)?;
+    print_lost_log(&salvage, on_lost_entry)?;
     print_repairs(&salvage)?;
     if call.given.is_on("dry-run") {
         if removes_others {
@@ -151,6 +163,28 @@ async fn salvage_dir(call: &Call, dir: &Path) -> Result<(), Failure> {
     ))
 }
 
+fn print_lost_log(salvage: &Salvage, on_lost_entry: OnLostEntry) -> Result<(), Failure> {
+    let Losses { log: Some((segment, revision)), later_entries, .. } = &salvage.losses else { return Ok(()) };
+    let has_skipped = on_lost_entry == OnLostEntry::Skip && *later_entries > 0;
+    let (which, segment) = (if has_skipped { "some" } else { "any" }, segment.display());
+    output::line(format!(
+        "lost {which} writes after revision {revision}, because {segment} is corrupt or missing"
+    ))?;
+    if has_skipped {
+        output::line(format!(
+            "applied {later_entries} later entries, whose compares may have other results now"
+        ))?;
+    } else if *later_entries > 0 {
+        output::line(format!(
+            "{later_entries} later entries are intact; only a salvage with --skip-lost-entries applies them"
+        ))?;
+    }
+    let auth = if salvage.is_auth_enabled() { "enabled" } else { "DISABLED" };
+    output::line(format!(
+        "changes of leases, users and roles may be lost too; authentication is {auth} in the salvaged state"
+    ))
+}
+
 fn print_repairs(Salvage { repairs, losses, .. }: &Salvage) -> Result<(), Failure> {
     if let Some(revision) = repairs.replaced_at {
         return output::line(format!("took all keys and leases from the archive, at revision {revision}"));
@@ -178,12 +212,6 @@ fn print(losses: &Losses) -> Result<(), Failure> {
         let key = key.escape_ascii();
         output::line(format!(
             "a write after revision {revision} reads the lost value of \"{key}\", and may have another result now"
-        ))?;
-    }
-    if let Some((segment, revision)) = &losses.log {
-        output::line(format!(
-            "lost any writes after revision {revision}, because {} is corrupt or missing",
-            segment.display()
         ))?;
     }
     if let Some((run, revisions)) = &losses.index {
