@@ -4,7 +4,8 @@
 #   release.sh DIR [BINARY]
 #
 # Without BINARY, it first builds the server with the `dist` profile. If RELEASE_TAG is set, it must be `v` followed by the
-# version in Cargo.toml. Needs dpkg-dev.
+# version in Cargo.toml. Needs dpkg-dev. With RELEASE_IMAGE=NAME:TAG it also builds the container image, on RELEASE_IMAGE_BASE if
+# that is set, and needs buildah.
 set -euo pipefail
 shopt -s nullglob
 
@@ -22,6 +23,7 @@ root=$(realpath "$here/../..")
 # Stale files would be checksummed and published with the new ones.
 [ ! -e "$1" ] || [ -z "$(ls -A "$1")" ] || fail "$1 is not empty; remove it or choose another directory"
 command -v dpkg-shlibdeps >/dev/null || fail "dpkg-shlibdeps was not found; install dpkg-dev"
+[ -z "${RELEASE_IMAGE:-}" ] || command -v buildah >/dev/null || fail "buildah was not found; install it or unset RELEASE_IMAGE"
 [ -n "${SOURCE_DATE_EPOCH:-}" ] || git -C "$root" rev-parse HEAD >/dev/null 2>&1 ||
   fail "$root is not a Git checkout; set SOURCE_DATE_EPOCH to the timestamp that the files should have"
 
@@ -55,6 +57,10 @@ for package in "$out"/*~*.deb; do
   name=${package##*/}
   mv "$package" "$out/${name//\~/.}"
 done
+if [ -n "${RELEASE_IMAGE:-}" ]; then
+  "$here/image.sh" "$binary" "$RELEASE_IMAGE" "$work/image.tar" "${RELEASE_IMAGE_BASE:-}"
+  gzip -n <"$work/image.tar" >"${archive%.tar.gz}-image.tar.gz"
+fi
 "$here/checksums.sh" "$out"
 mkdir -p "$1"
 mv "$out"/* "$1"
