@@ -53,11 +53,15 @@ func loopback(offset int) string {
 // start returns once every member serves.
 func (s server) start(size int) *cluster { return s.startBehind(size, peerPorts) }
 
-// startFloor starts server/examples/echo.rs. Clients wait until it listens.
-func (s server) startFloor() *cluster {
-	endpoint := loopback(s.portOffset)
-	process := must(launch.Run(exec.Command(s.path, strings.TrimPrefix(endpoint, "http://"))))
-	return &cluster{members: []*launch.Process{process}, endpoints: []string{endpoint}}
+// startFloor starts copies of server/examples/echo.rs. Clients wait until they listen.
+func (s server) startFloor(size int) *cluster {
+	c := &cluster{}
+	for i := range size {
+		endpoint := loopback(s.portOffset + i)
+		process := must(launch.Run(exec.Command(s.path, strings.TrimPrefix(endpoint, "http://"))))
+		c.members, c.endpoints = append(c.members, process), append(c.endpoints, endpoint)
+	}
+	return c
 }
 
 // startBehind starts members that listen for peers at the ports from listenPorts on, and advertise the usual ones.

@@ -6,6 +6,7 @@ import (
 	"os/exec"
 	"regexp"
 	"slices"
+	"strconv"
 	"strings"
 )
 
@@ -40,23 +41,46 @@ var cpuWorkloads = []cpuWorkload{
 
 // hasFloor reports whether server/examples/echo.rs serves the workload.
 func (w cpuWorkload) hasFloor() bool {
-	return w.members == 1 && !*usesTLS && (strings.HasPrefix(w.arguments, "put") || strings.HasPrefix(w.arguments, "range"))
+	return !*usesTLS && (strings.HasPrefix(w.arguments, "put") || strings.HasPrefix(w.arguments, "range"))
 }
 
 // cpuSamples has one server's results per operation, for each round.
-type cpuSamples struct{ micros, switches []float64 }
+type cpuSamples struct {
+	micros, switches []float64
+	// systemCalls is from a round of its own, because counting them takes CPU time.
+	systemCalls string
+}
 
-func (w cpuWorkload) run(name string, c *cluster, samples *cpuSamples) {
+func (w cpuWorkload) command(c *cluster) *exec.Cmd {
 	total := w.operations
 	if strings.HasPrefix(w.arguments, "watch") {
 		total /= watchers
 	}
 	arguments := append(strings.Fields(fmt.Sprintf(w.arguments, total)), "--endpoints="+strings.Join(c.endpoints, ","))
+	return exec.Command(*loadPath, append(arguments, c.loadFlags...)...)
+}
+
+// countSystemCalls returns "-" unless perf is installed and may trace the members.
+func (w cpuWorkload) countSystemCalls(c *cluster) string {
+	var pids []string
+	for _, member := range c.members {
+		pids = append(pids, strconv.Itoa(member.Pid))
+	}
+	arguments := []string{"stat", "-x,", "-e", "raw_syscalls:sys_enter", "-p", strings.Join(pids, ","), "--"}
+	output, err := exec.Command("perf", append(arguments, w.command(c).Args...)...).CombinedOutput()
+	count := regexp.MustCompile(`(\d+),,raw_syscalls`).FindSubmatch(output)
+	if err != nil || count == nil {
+		return "-"
+	}
+	return fmt.Sprintf("%.2f", must(strconv.ParseFloat(string(count[1]), 64))/float64(w.operations))
+}
+
+func (w cpuWorkload) run(name string, c *cluster, samples *cpuSamples) {
 	var output []byte
 	switchesBefore := c.contextSwitches()
 	micros := c.cpuMicrosPer(w.operations, func() {
 		var err error
-		output, err = exec.Command(*loadPath, append(arguments, c.loadFlags...)...).CombinedOutput()
+		output, err = w.command(c).CombinedOutput()
 		if err != nil || strings.Contains(string(output), "Error distribution") {
 			panic(fmt.Sprintf("%s failed with %s: %v\n%s", w.name, name, err, output))
 		}
@@ -75,13 +99,14 @@ func (w cpuWorkload) measure(servers []server) []cpuSamples {
 		if s.name != "floor" {
 			clusters[i] = s.start(w.members)
 		} else if w.hasFloor() {
-			clusters[i] = s.startFloor()
+			clusters[i] = s.startFloor(w.members)
 		} else {
 			continue
 		}
 		defer clusters[i].stop()
 		must(clusters[i].connect(clusters[i].endpoints[0]).Put(context.Background(), "key", strings.Repeat("v", 256)))
 		w.run(s.name+" (warm-up)", clusters[i], &cpuSamples{})
+		samples[i].systemCalls = w.countSystemCalls(clusters[i])
 	}
 	for round := range *cpuRounds {
 		for n := range servers {
@@ -110,7 +135,7 @@ func compareCPU(servers []server, filter *regexp.Regexp) {
 				row, countRow = row+" | -", countRow+" | -"
 				continue
 			}
-			countRow += fmt.Sprintf(" | %.2f", quantile(theirs.switches, 0.5))
+			countRow += fmt.Sprintf(" | %.2f / %s", quantile(theirs.switches, 0.5), theirs.systemCalls)
 			if i > 0 {
 				r := pairedRatio(samples[0].micros, theirs.micros)
 				row += " | " + r.String()
@@ -121,7 +146,7 @@ func compareCPU(servers []server, filter *regexp.Regexp) {
 		}
 		rows, countRows = append(rows, row), append(countRows, countRow)
 	}
-	header, countHeader := []string{"CPU time per operation", "detcd, µs"}, []string{"Context switches per operation", "detcd"}
+	header, countHeader := []string{"CPU time per operation", "detcd, µs"}, []string{"Context switches / system calls per operation", "detcd"}
 	for _, s := range servers[1:] {
 		header, countHeader = append(header, "Ratio to "+s.name), append(countHeader, s.name)
 	}

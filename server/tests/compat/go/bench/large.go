@@ -55,17 +55,28 @@ func compareLarge(servers []server, filter *regexp.Regexp) {
 				rows[i] += strings.Replace(fmt.Sprintf(" | %.2f", f.value), "NaN", "-", 1)
 			}
 		}
+		if w.rounds > 1 {
+			for _, s := range servers[1:] {
+				header = append(header, "Ratio to "+s.name)
+				for i := range min(len(results[servers[0]][0]), len(results[s][0])) {
+					rows[i] += " | " + pairedRatio(figureValues(results[servers[0]], i), figureValues(results[s], i)).String()
+				}
+			}
+		}
 		printTable(header, rows)
 	}
 }
 
+func figureValues(rounds [][]figure, index int) (values []float64) {
+	for _, round := range rounds {
+		values = append(values, round[index].value)
+	}
+	return values
+}
+
 func medianFigures(rounds [][]figure) (medians []figure) {
 	for i, first := range rounds[0] {
-		var values []float64
-		for _, round := range rounds {
-			values = append(values, round[i].value)
-		}
-		medians = append(medians, figure{first.name, quantile(values, 0.5)})
+		medians = append(medians, figure{first.name, quantile(figureValues(rounds, i), 0.5)})
 	}
 	return medians
 }
