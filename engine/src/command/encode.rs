@@ -61,17 +61,11 @@ pub fn encode(out: &mut BytesMut, proposal: &Proposal) -> Bytes {
 
 fn payload_size_hint(command: &Command) -> usize {
     match command {
-        Command::Put(put) => {
-            put.key.len()
-                + match &put.value {
-                    PutValue::Set(value) => value.len(),
-                    PutValue::Keep => 0,
-                }
-        }
+        Command::Put(put) => put_size_hint(put),
+        Command::Txn(txn) => txn_size_hint(txn),
         Command::LeaseExpire(grants) => grants.len() * 16,
         Command::LeaseRemaining(notes) => notes.len() * 25,
         Command::DeleteRange(_)
-        | Command::Txn(_)
         | Command::Compact(_)
         | Command::LeaseGrant { .. }
         | Command::LeaseRevoke(_)
@@ -84,6 +78,16 @@ fn payload_size_hint(command: &Command) -> usize {
         | Command::Auth(_)
         | Command::Authenticate(_) => 128,
     }
+}
+
+fn put_size_hint(put: &PutRequest) -> usize {
+    put.key.len() + if let PutValue::Set(value) = &put.value { value.len() } else { 0 }
+}
+
+/// Enough for a typical compare-and-swap, whose value would be copied again if the buffer grew.
+fn txn_size_hint(txn: &Txn) -> usize {
+    let of_op = |op: &TxnOp| if let TxnOp::Put(put) = op { put_size_hint(put) } else { 0 };
+    512 + txn.success.iter().chain(&txn.failure).map(of_op).sum::<usize>()
 }
 
 fn put_command_id(out: &mut BytesMut, id: CommandId) {

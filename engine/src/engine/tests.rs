@@ -7,6 +7,7 @@
 mod chances;
 mod cluster;
 mod command;
+mod costs;
 mod inputs;
 mod memory;
 mod parse;

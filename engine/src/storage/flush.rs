@@ -69,6 +69,7 @@ impl Flush {
     /// A version has changed in memory. No manifest may name the files, because the WAL that holds it would be removed.
     pub fn next_chunk(&mut self) -> Result<Option<FlushChunk>, MemoryDamage> {
         let (mut chunk, mut size_bytes, from) = (FlushChunk::default(), 0, self.next);
+        let mut values = Vec::new();
         for version in self.files.sealed.iter().flat_map(|buffer| buffer.iter_from(from)) {
             if size_bytes >= chunk_bytes() {
                 break;
@@ -81,13 +82,14 @@ impl Flush {
             self.hash = self.hash.wrapping_add(hash);
             size_bytes += version.indexed.size_bytes();
             if self.is_needed(&version.indexed) {
-                chunk.values.extend_from_slice(version.loaded.as_ref().map_or(&[], RecordRef::value));
+                values.extend(version.loaded.as_ref().map(RecordRef::value));
                 chunk.records.push(version.indexed.clone());
             } else {
                 probe!("compacted_version_not_flushed");
             }
             self.next = (version.indexed.mod_revision(), version.indexed.sub() + 1);
         }
+        chunk.values = values.concat();
         if size_bytes == 0 {
             self.check(
                 self.files.sealed.iter().fold(0, |sum, buffer| buffer.hash.wrapping_add(sum)),

@@ -63,6 +63,7 @@ pub(super) struct Cluster {
     /// A snapshot that somebody kept; outlives its cluster.
     pub(super) kept: Option<(SnapshotMeta, Vec<u8>)>,
     pub(super) is_traced: bool,
+    pub(super) sent_messages: usize,
     /// Who asks: a name and the auth revision of its proof; nobody where there is none.
     pub(super) user: Option<(String, Option<u64>)>,
     pub(super) out: String,
@@ -362,6 +363,7 @@ impl Cluster {
         if self.is_traced && !words::is_idle(&message) {
             self.say(&words::message(&message));
         }
+        self.sent_messages += 1;
         self.queue.push_back(message);
     }
 

@@ -1,0 +1,30 @@
+//! Counts the peer messages and WAL writes of requests, which take most of a cluster's CPU time (docs/performance.md#counts).
+
+use super::memory::{cluster, leader};
+use super::parse::{key_range, put_request};
+use crate::request::{RangeRequest, Request};
+
+#[test]
+fn the_requests_of_one_turn_share_their_messages_and_writes() {
+    let mut cluster = cluster(3);
+    let leader = leader(&mut cluster);
+    let follower = leader % 3 + 1;
+    let put = Request::Put(put_request("a", "1", 0, false));
+    let get = Request::Range(RangeRequest::of(key_range("a")));
+    // The transport drops two of a put's messages, which acknowledge only the new commit index.
+    for (member, request, messages, writes) in
+        [(leader, &put, 8, 3), (follower, &put, 9, 3), (leader, &get, 4, 0), (follower, &get, 2, 0)]
+    {
+        for count in [1, 100] {
+            (cluster.out, cluster.sent_messages, cluster.is_traced) = (String::new(), 0, true);
+            cluster.node(member).boot.gathers = true;
+            (0..count).for_each(|_| cluster.ask(member, false, request.clone()));
+            cluster.node(member).boot.gathers = false;
+            cluster.handle(member);
+            cluster.run().unwrap();
+            assert_eq!(cluster.engine(member).pending.len(), 0, "{}", cluster.out);
+            let found = (cluster.sent_messages, cluster.out.matches(" writes ").count());
+            assert_eq!(found, (messages, writes), "{}", cluster.out);
+        }
+    }
+}
