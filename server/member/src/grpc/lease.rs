@@ -1,5 +1,6 @@
 //! The Lease service.
 
+use super::renewals::renewals;
 use super::{CallMetadata, Service};
 use crate::handle::WatchStream;
 use crate::pb;
@@ -14,11 +15,6 @@ use std::sync::Arc;
 use tokio_stream::Stream;
 use tonic::metadata::MetadataMap;
 use tonic::{Request, Response, Status, Streaming};
-
-/// Renewals of one stream that are with the engine at once. Clients send those of all their leases in one burst, tens
-/// of thousands; so many share a turn of the main loop and a read-index round, and one stream's share of the queue of
-/// requests stays small.
-const IN_FLIGHT_MAX: usize = 256;
 
 /// The responses to a stream of renewals, in order. An error is the last.
 pub type KeepAliveStream = Pin<Box<dyn Stream<Item = Result<pb::LeaseKeepAliveResponse, Status>> + Send>>;
@@ -50,13 +46,13 @@ impl Service {
         let metadata = self.call_metadata(metadata)?;
         let leader_watch = metadata.require_leader.then(|| self.member.open_watch(true));
         let service = Arc::clone(&self);
-        let renewals = requests.map(move |request| {
+        let renew = move |id| {
             let (service, metadata) = (Arc::clone(&service), metadata.clone());
-            // Boxed, because `buffered` copies its futures.
-            Box::pin(async move { keep_alive(&service, metadata, LeaseId(request?.id)).await })
-        });
-        let open =
-            KeepAlives { service: self, leader_watch, responses: Box::pin(renewals.buffered(IN_FLIGHT_MAX)) };
+            // Boxed, because the future is moved several times.
+            Box::pin(async move { keep_alive(&service, metadata, id).await })
+        };
+        let requests = Box::pin(requests.map(|request| Ok(LeaseId(request?.id))));
+        let open = KeepAlives { service: self, leader_watch, responses: Box::pin(renewals(requests, renew)) };
         Ok(Box::pin(stream::unfold(Some(Box::new(open)), |open| async move {
             let mut open = open?;
             let item = open.next().await?;

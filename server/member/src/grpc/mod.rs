@@ -14,6 +14,7 @@ mod lease;
 mod lock;
 mod maintenance;
 mod operations;
+mod renewals;
 mod watch;
 
 pub use crate::released::grpc::*;

@@ -1,0 +1,125 @@
+//! Runs the renewals of one keepalive stream concurrently, and returns their results in order.
+//!
+//! clientv3 repeats a renewal every 500 ms until it has a response. If each repeat took a turn, a backlog would grow by itself until
+//! the leases expire. Requests for a lease whose renewal has not begun therefore share that renewal, which begins after all of them.
+
+use detcd_engine::request::LeaseId;
+use futures_util::stream::{self, FuturesOrdered};
+use futures_util::{FutureExt, Stream, StreamExt};
+use std::collections::btree_map::Entry;
+use std::collections::{BTreeMap, VecDeque};
+use std::task::{Poll, ready};
+
+/// Enough to share a turn of the main loop and a read-index round, and a small part of the main loop's queue.
+const IN_FLIGHT_MAX: usize = 256;
+/// How far a stream is read ahead to find repeats. Each request takes about 50 bytes.
+const UNANSWERED_MAX: usize = 32 * 1024;
+
+/// Where the response to a request comes from.
+enum Source {
+    NextRenewal,
+    Shared(LeaseId),
+}
+
+/// An error among the requests follows the responses before it, and nothing more is read.
+pub(super) fn renewals<T: Clone, E: Clone, F: Future<Output = Result<T, E>>>(
+    requests: impl Stream<Item = Result<LeaseId, E>> + Unpin,
+    renew: impl Fn(LeaseId) -> F,
+) -> impl Stream<Item = Result<T, E>> {
+    let (mut requests, mut error) = (requests.fuse(), None);
+    let (mut unanswered, mut running) = (VecDeque::new(), FuturesOrdered::new());
+    // The renewals that have not begun, and how many further requests each will answer.
+    let (mut waiting, mut repeats) = (VecDeque::new(), BTreeMap::<LeaseId, usize>::new());
+    // One result per lease is enough, because its repeats precede its next renewal.
+    let mut shared = BTreeMap::new();
+    let begin = move |lease, repeats: usize| renew(lease).map(move |result| (lease, repeats, result));
+    stream::poll_fn(move |cx| {
+        while error.is_none()
+            && unanswered.len() < UNANSWERED_MAX
+            && let Poll::Ready(Some(request)) = requests.poll_next_unpin(cx)
+        {
+            let Ok(lease) = request.map_err(|cause| error = Some(cause)) else { break };
+            if let Some(count) = repeats.get_mut(&lease) {
+                *count += 1;
+                unanswered.push_back(Source::Shared(lease));
+                continue;
+            }
+            unanswered.push_back(Source::NextRenewal);
+            if waiting.is_empty() && running.len() < IN_FLIGHT_MAX {
+                running.push_back(begin(lease, 0));
+            } else {
+                waiting.push_back(lease);
+                repeats.insert(lease, 0);
+            }
+        }
+        while let Some(lease) = waiting.pop_front_if(|_| running.len() < IN_FLIGHT_MAX) {
+            running.push_back(begin(lease, repeats.remove(&lease).expect("it was waiting")));
+        }
+        let result = match unanswered.front() {
+            None if error.is_none() && !requests.is_done() => return Poll::Pending,
+            None => return Poll::Ready(error.clone().map(Err)),
+            Some(Source::NextRenewal) => {
+                let (lease, repeats, result) =
+                    ready!(running.poll_next_unpin(cx)).expect("the oldest renewal has begun");
+                if repeats > 0 {
+                    shared.insert(lease, (repeats, result.clone()));
+                }
+                result
+            }
+            Some(Source::Shared(lease)) => {
+                let Entry::Occupied(mut entry) = shared.entry(*lease) else {
+                    unreachable!("its renewal came first")
+                };
+                entry.get_mut().0 -= 1;
+                if entry.get().0 == 0 { entry.remove().1 } else { entry.get().1.clone() }
+            }
+        };
+        unanswered.pop_front();
+        Poll::Ready(Some(result))
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use proptest::prelude::*;
+    use std::cell::Cell;
+    use tokio::sync::mpsc;
+    use tokio_stream::wrappers::UnboundedReceiverStream;
+
+    proptest! {
+        #![proptest_config(ProptestConfig::with_cases(32))]
+
+        #[test]
+        fn each_request_is_answered_in_order_by_a_renewal_that_began_after_it(
+            bursts in prop::collection::vec((prop::collection::vec(0..400_i64, 0..900), 0..900_usize), 1..5),
+        ) {
+            let ((sender, requests), sent) = (mpsc::unbounded_channel(), Cell::new(0));
+            let renew = |lease| std::future::ready(Ok((lease, sent.get())));
+            let mut responses = renewals(UnboundedReceiverStream::new(requests), renew);
+            let (mut leases, mut found) = (Vec::new(), Vec::new());
+            for (burst, reads) in bursts {
+                burst.iter().for_each(|lease| sender.send(Ok(LeaseId(*lease))).unwrap());
+                leases.extend(burst);
+                sent.set(leases.len());
+                found.extend((0..reads).filter_map(|_| responses.next().now_or_never()?));
+            }
+            sender.send(Err(())).unwrap();
+            while found.last() != Some(&Err(())) {
+                found.extend(responses.next().now_or_never().map(Option::unwrap));
+            }
+            prop_assert_eq!(found.len(), leases.len() + 1);
+            for (number, (lease, response)) in leases.into_iter().zip(found).enumerate() {
+                prop_assert!(response.is_ok_and(|(renewed, sent)| renewed.0 == lease && sent > number));
+            }
+        }
+    }
+
+    #[tokio::test]
+    async fn a_backlog_of_repeats_takes_about_one_renewal_per_lease() {
+        let (requests, begun) = ((0..10_000).map(|number| Ok::<_, ()>(LeaseId(number % 1000))), Cell::new(0));
+        let renew = |_| std::future::ready(Ok(begun.replace(begun.get() + 1)));
+        assert_eq!(renewals(stream::iter(requests), renew).count().await, 10_000);
+        assert_eq!(begun.get(), 1000 + IN_FLIGHT_MAX);
+    }
+}
