@@ -103,6 +103,8 @@ pub(crate) struct MainLoop {
     dispatched_revision: i64,
     wake_at: Time,
     survey_at: Time,
+    /// The most that the index has taken since the last survey.
+    index_peak_bytes: u64,
 }
 
 impl MainLoop {
@@ -125,6 +127,7 @@ impl MainLoop {
             dispatched_revision: 0,
             wake_at: now,
             survey_at: now,
+            index_peak_bytes: 0,
         }
     }
 
@@ -162,6 +165,7 @@ impl MainLoop {
                 self.engine.handle(now, Input::Abandon(id).into());
             }
         }
+        self.index_peak_bytes = self.index_peak_bytes.max(full_index_bytes(self.engine.state()));
         if now >= self.survey_at {
             self.survey_storage(now);
         }
@@ -231,6 +235,7 @@ impl MainLoop {
         }
         let (store, spare_bytes) = (&self.outlets.store, limits.spare_bytes(used_index_bytes(state)));
         let is_contended = store.memory.is_contended(Use::Sorts);
+        store.stalls.note_peak(std::mem::take(&mut self.index_peak_bytes));
         let revoked = store.stalls.survey(now, full_index_bytes(state), spare_bytes, is_contended);
         if !revoked.is_empty() {
             tracing::warn!(

@@ -103,6 +103,12 @@ impl Stalls {
         .boxed()
     }
 
+    /// The index has been this large since the last survey. A delete and its compaction can both fall between two.
+    pub(crate) fn note_peak(&self, index_bytes: u64) {
+        let mut registry = lock(&self.0);
+        registry.index_bytes = registry.index_bytes.max(index_bytes);
+    }
+
     /// Returns the revoked streams, which may take long to drop. `is_contended` is whether reads wait for a reservation.
     pub(crate) fn survey(
         &self,
@@ -181,6 +187,16 @@ mod tests {
         assert_eq!([&mut pieces, &mut messages].map(next), ["item"; 2]);
         assert_eq!([survey(2, 0), survey(6, 0), survey(7, 0)], [0, 0, 1]);
         assert_eq!([&mut pieces, &mut messages, &mut later].map(next), ["revoked", "item", "item"]);
+    }
+
+    #[test]
+    fn versions_that_come_and_go_between_two_surveys_count() {
+        let stalls = Stalls::default();
+        let _stalled = stalls.watch(stream::repeat("item").boxed(), Items::Pieces, false, || "revoked");
+        let survey = |seconds: u64| stalls.survey(Time::from_ms(seconds * 1000), 500, 100, false).len();
+        assert_eq!([survey(0), survey(5)], [0, 0]);
+        stalls.note_peak(601);
+        assert_eq!(survey(6), 1);
     }
 
     #[test]
