@@ -17,9 +17,6 @@ use std::sync::{Mutex, MutexGuard};
 use std::task::{Context, Poll, Waker, ready};
 use tonic::Status;
 
-/// What a peer's announcement of a message can allocate: an entry of the default maximum size.
-const RESERVED_BYTES_MAX: usize = 1280 * 1024;
-
 /// How a call's messages are read.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Rules {
@@ -191,10 +188,6 @@ impl Messages {
                 return Poll::Ready(Ok(Some(self.copied.split_to(whole_bytes).freeze())));
             } else if self.claim.is_some() {
                 self.copied.reserve(whole_bytes - self.copied.len());
-            } else if self.unread.memory().is_none() && whole_bytes > self.copied.capacity() {
-                // Doubling would copy each batch of a peer again. Its last piece may include the start of the next message.
-                self.copied
-                    .reserve((whole_bytes - self.copied.len() + whole_bytes / 4).min(RESERVED_BYTES_MAX));
             }
         }
         if self.has_ended {
