@@ -98,15 +98,20 @@ async fn small_writes_wait_outside_the_member() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[cfg_attr(not(target_os = "linux"), ignore = "reads memory use from /proc")]
-async fn waiting_requests_may_use_memory_that_nothing_else_needs() {
-    let (_machine, budget_bytes) = (crate::MACHINE.write().await, 256 << 20);
+async fn thousands_of_large_requests_wait() {
+    let _machine = crate::MACHINE.write().await;
+    let budget_bytes = 128 << 20;
     let cluster =
         Cluster::alone(&[&format!("--memory-budget-bytes={budget_bytes}"), "--unsafe-no-fsync"]).await;
     let member = &cluster.members[0];
-    let (connection, request) = (Connection::to(member).await, framed(&put("key", vec![7; 100_000])));
-    let write = async |_| {
-        let end = connection.clone().call(head(PUT), request.clone()).await;
-        assert_eq!(end.code(), Some(0), "{}", end.text());
+    let connections = join_all((0..2).map(|_| Connection::to(member))).await;
+    let request = framed(&put("key", vec![7; 70_000]));
+    let write = |mut connection: Connection| {
+        let request = request.clone();
+        tokio::spawn(async move { connection.call(head(PUT), request).await })
     };
-    within(budget_bytes, member, join_all((0..1600).map(write))).await;
+    let writes = try_join_all(connections.iter().cycle().take(4000).cloned().map(write));
+    for end in within(budget_bytes, member, writes).await.unwrap() {
+        assert_eq!(end.code(), Some(0), "{}", end.text());
+    }
 }

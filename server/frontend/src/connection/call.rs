@@ -8,6 +8,7 @@ use super::answer::{self, Answer};
 use super::head::{self, Encoding, Head};
 use super::http2_debug;
 use super::messages::{Messages, Rules};
+use super::stream_window::Frames;
 use super::unread::Unread;
 use crate::http::Site;
 use crate::services::{Handler, Services, StreamHandler, UnaryHandler};
@@ -15,7 +16,6 @@ use bytes::Bytes;
 use detcd_telemetry::metrics::Call;
 use futures_util::future::BoxFuture;
 use futures_util::{StreamExt, stream};
-use h2::RecvStream;
 use h2::server::SendResponse;
 use http_body::Frame;
 use std::future::{Future, poll_fn};
@@ -30,7 +30,7 @@ use tonic::{Code, Status};
 /// Serves a call that was accepted. Each kind of call gets a future of its own size, because copying one is a visible cost.
 pub(super) fn serve(
     Answers { services, http, certificate_name, remote, .. }: Answers,
-    request: http::Request<RecvStream>,
+    request: http::Request<Frames>,
     mut respond: SendResponse<Bytes>,
     unread: Unread,
 ) -> BoxFuture<'static, ()> {
@@ -75,7 +75,7 @@ pub(super) fn serve(
 async fn plain(
     http: Arc<Site>,
     request: http::request::Parts,
-    frames: RecvStream,
+    frames: Frames,
     mut respond: SendResponse<Bytes>,
 ) {
     let mut deadline = Deadline::new(None);
@@ -282,7 +282,7 @@ impl Deadline {
 
 /// What is read of a request that is not gRPC's.
 struct PlainBody {
-    frames: RecvStream,
+    frames: Frames,
 }
 
 impl http_body::Body for PlainBody {
@@ -298,7 +298,7 @@ impl http_body::Body for PlainBody {
             None => Poll::Ready(None),
             Some(Err(error)) => Poll::Ready(Some(Err(ended(error)))),
             Some(Ok(data)) => {
-                let released = self.frames.flow_control().release_capacity(data.len());
+                let released = self.frames.release(data.len());
                 Poll::Ready(Some(released.map(|()| Frame::data(data)).map_err(ended)))
             }
         }

@@ -8,11 +8,11 @@
 use super::gzip;
 use super::head::Encoding;
 use super::limits::TURN_BYTES;
+use super::stream_window::Frames;
 use super::unread::{Held, Unread};
 use bytes::{BufMut, Bytes, BytesMut};
 use detcd_codec::frame::PREFIX_BYTES;
 use detcd_codec::request_memory::{Claim, SMALL_BYTES, SmallWrite};
-use h2::RecvStream;
 use std::sync::{Mutex, MutexGuard};
 use std::task::{Context, Poll, Waker, ready};
 use tonic::Status;
@@ -30,7 +30,7 @@ pub(super) struct Rules {
 /// See the module.
 #[derive(Debug)]
 pub(super) struct Messages {
-    frames: RecvStream,
+    frames: Frames,
     rules: Rules,
     /// What came and was not handed over: one piece that is HTTP/2's own memory, or all of it copied together.
     piece: Bytes,
@@ -52,7 +52,7 @@ pub(super) struct Messages {
 }
 
 impl Messages {
-    pub(super) fn new(frames: RecvStream, rules: Rules, unread: Unread) -> Messages {
+    pub(super) fn new(frames: Frames, rules: Rules, unread: Unread) -> Messages {
         Messages {
             frames,
             rules,
@@ -283,7 +283,7 @@ impl Messages {
         // A stream that has ended gives everything back by itself.
         if released > 0 && !self.has_ended {
             // An error means that the stream was reset meanwhile, which is the same.
-            _ = self.frames.flow_control().release_capacity(released);
+            _ = self.frames.release(released);
         }
     }
 

@@ -21,6 +21,7 @@ mod malformed;
 mod messages;
 mod paced;
 mod pings;
+mod stream_window;
 mod unread;
 
 pub use limits::Limits;
@@ -46,6 +47,7 @@ use std::net::SocketAddr;
 use std::pin::pin;
 use std::sync::Arc;
 use std::task::Poll;
+use stream_window::StreamWindow;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::time::timeout;
 
@@ -100,7 +102,7 @@ async fn drive(
         pings.await;
         Ended::Client
     })));
-    let mut calls_open = 0_usize;
+    let (mut calls_open, mut window) = (0_usize, StreamWindow::new(unread.stream_window_bytes()));
     let mut idle = pin!(idle_sleep(&limits));
     poll_fn(|cx| {
         // The calls run first, so that the connection writes their responses in the same turn. Otherwise the send buffers of
@@ -135,10 +137,14 @@ async fn drive(
                 malformed.stop();
                 let method =
                     answers.audited.as_ref().map_or(String::new(), |_| request.uri().path().to_owned());
+                let request = request.map(|stream| window.frames(stream));
                 let call = call::serve(answers.clone(), request, respond, unread.clone());
                 let call = audit_log::audited(answers.audited.as_ref(), &method, call);
                 calls.push(Either::Right(call.map(|()| Ended::Call)));
                 calls_open += 1;
+            }
+            if window.resize(&mut connection, unread.next_window_bytes(window.size_bytes())) {
+                cx.waker().wake_by_ref();
             }
             // A call that has got input or room has woken this task, but a new one has not.
             if calls_open == calls_before {

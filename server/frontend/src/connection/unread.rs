@@ -6,6 +6,9 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use tonic::Status;
 
+/// By how much a stream window shrinks while too many requests wait.
+const WINDOW_DIVISOR: u32 = 16;
+
 /// A byte limit for a group of calls. The call that exceeds it is rejected.
 #[derive(Clone, Debug)]
 pub struct Unread(Arc<Counter>);
@@ -14,6 +17,8 @@ pub struct Unread(Arc<Counter>);
 struct Counter {
     bytes: AtomicUsize,
     max_bytes: usize,
+    /// The calls that wait for a reservation.
+    queued: AtomicUsize,
     shared: Option<Unread>,
     /// Set for all clients together, and for each of their connections. Peers do not wait for memory.
     memory: Option<RequestMemory>,
@@ -57,7 +62,7 @@ impl Unread {
     pub fn share(&self, max_bytes: usize) -> Unread {
         let (shared, memory) = (Some(self.clone()), self.0.memory.clone());
         let connection_memory = memory.as_ref().map(RequestMemory::for_connection);
-        Unread(Arc::new(Counter { bytes: AtomicUsize::new(0), max_bytes, shared, memory, connection_memory }))
+        Unread(Arc::new(Counter { max_bytes, shared, memory, connection_memory, ..Counter::default() }))
     }
 
     pub(super) fn memory(&self) -> Option<&Arc<ConnectionMemory>> {
@@ -66,6 +71,20 @@ impl Unread {
 
     pub(super) fn stream_window_bytes(&self) -> u32 {
         self.0.memory.as_ref().map_or(STREAM_WINDOW_BYTES, RequestMemory::stream_window_bytes)
+    }
+
+    /// The stream window that this connection should have. It shrinks early enough to leave room for what is in transit, and
+    /// grows again once full windows would fit well.
+    pub(super) fn next_window_bytes(&self, current_bytes: u32) -> u32 {
+        let full_bytes = self.stream_window_bytes();
+        let is_crowded = |shared: &Unread| {
+            let quarters = if current_bytes < full_bytes { 2 } else { 3 };
+            shared.0.queued.load(Ordering::Relaxed) * full_bytes as usize > shared.0.max_bytes / 4 * quarters
+        };
+        match self.0.queued.load(Ordering::Relaxed) > 0 && self.0.shared.as_ref().is_some_and(is_crowded) {
+            true => full_bytes / WINDOW_DIVISOR,
+            false => full_bytes,
+        }
     }
 
     pub(super) fn send_buffer_bytes(&self) -> usize {
@@ -77,6 +96,12 @@ impl Unread {
         if old == new {
             return;
         }
+        if old.is_queued != new.is_queued {
+            let change = usize::from(new.is_queued).wrapping_sub(old.is_queued.into());
+            for group in [Some(self), self.0.shared.as_ref()].into_iter().flatten() {
+                group.0.queued.fetch_add(change, Ordering::Relaxed);
+            }
+        }
         self.0.bytes.fetch_add(new.own_bytes().wrapping_sub(old.own_bytes()), Ordering::Relaxed);
         match (&self.0.shared, &self.0.memory) {
             (Some(shared), _) => shared.update(old.shared(), new.shared()),
@@ -87,6 +112,10 @@ impl Unread {
 
     /// The error for a call that holds this much, if a limit is exceeded.
     pub(super) fn rejection(&self, held: Held) -> Option<Status> {
+        // A request that keeps to the smaller window may wait however many others do.
+        if held.is_queued && held.bytes <= (self.stream_window_bytes() / WINDOW_DIVISOR) as usize {
+            return None;
+        }
         let (total, max) = (self.0.bytes.load(Ordering::Relaxed), self.0.max_bytes);
         let may_borrow =
             || self.0.shared.is_none() && self.0.memory.as_ref().is_some_and(RequestMemory::has_spare_memory);
@@ -121,6 +150,21 @@ mod tests {
         assert!(other.rejection(unread(200_000)).is_some() && other.rejection(unread(SMALL_BYTES)).is_none());
         one.update(unread(200_000), unread(0));
         assert!(other.rejection(unread(200_000)).is_none());
+    }
+
+    #[test]
+    fn only_connections_with_waiting_requests_get_a_smaller_window() {
+        let (shared, full) = (Unread::new(8 * STREAM_WINDOW_BYTES as usize), STREAM_WINDOW_BYTES);
+        let [bulk, other] = [(); 2].map(|()| shared.share(usize::MAX));
+        let (queued, mut window) = (Held { bytes: 5, is_queued: true }, full);
+        let mut is_small_after = |old, new| {
+            bulk.update(old, new);
+            window = bulk.next_window_bytes(window);
+            assert_eq!(other.next_window_bytes(full), full);
+            window < full
+        };
+        assert_eq!([(); 7].map(|()| is_small_after(unread(0), queued)).iter().position(|is| *is), Some(6));
+        assert_eq!([(); 3].map(|()| is_small_after(queued, unread(0))), [true, true, false]);
     }
 
     #[test]

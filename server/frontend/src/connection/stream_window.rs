@@ -1,0 +1,156 @@
+//! Changes the flow-control window of all streams of a connection.
+//!
+//! A request that waits for memory holds one window, so a smaller window lets more of them wait.
+
+use bytes::Bytes;
+use h2::server::Connection;
+use h2::{FlowControl, RecvStream};
+use std::collections::BTreeMap;
+use std::sync::{Arc, Mutex, MutexGuard};
+use std::task::{Context, Poll};
+use tokio::io::{AsyncRead, AsyncWrite};
+
+/// The streams that have released capacity, by ID.
+///
+/// h2 postpones a small WINDOW_UPDATE until more data arrives, and does not reconsider that when the window shrinks. The
+/// client may then have no capacity left, so the connection must prompt these streams.
+#[derive(Clone, Debug, Default)]
+struct Released(Arc<Mutex<BTreeMap<u32, FlowControl>>>);
+
+impl Released {
+    fn lock(&self) -> MutexGuard<'_, BTreeMap<u32, FlowControl>> {
+        self.0.lock().expect("no panic while it is held")
+    }
+}
+
+/// One connection's SETTINGS_INITIAL_WINDOW_SIZE.
+#[derive(Debug)]
+pub(super) struct StreamWindow {
+    size_bytes: u32,
+    /// The last change was a decrease, and the streams have not been prompted since.
+    has_shrunk: bool,
+    released: Released,
+}
+
+impl StreamWindow {
+    pub(super) fn new(size_bytes: u32) -> StreamWindow {
+        StreamWindow { size_bytes, has_shrunk: false, released: Released::default() }
+    }
+
+    pub(super) fn size_bytes(&self) -> u32 {
+        self.size_bytes
+    }
+
+    pub(super) fn frames(&self, stream: RecvStream) -> Frames {
+        Frames { stream, released: self.released.clone(), is_listed: false }
+    }
+
+    /// Call it after each read from the socket. Returns whether the connection has something to write.
+    pub(super) fn resize<S>(&mut self, connection: &mut Connection<S, Bytes>, size_bytes: u32) -> bool
+    where
+        S: AsyncRead + AsyncWrite + Unpin,
+    {
+        // h2 rejects a change until the client has acknowledged the previous one, and has no other way to report that.
+        if size_bytes == self.size_bytes && !self.has_shrunk
+            || connection.set_initial_window_size(size_bytes).is_err()
+        {
+            return false;
+        }
+        if self.has_shrunk {
+            self.released.lock().values_mut().for_each(|stream| _ = stream.release_capacity(0));
+        }
+        (self.has_shrunk, self.size_bytes) = (size_bytes < self.size_bytes, size_bytes);
+        true
+    }
+}
+
+/// The DATA frames of one request.
+#[derive(Debug)]
+pub(super) struct Frames {
+    stream: RecvStream,
+    released: Released,
+    is_listed: bool,
+}
+
+impl Frames {
+    pub(super) fn poll_data(&mut self, cx: &mut Context<'_>) -> Poll<Option<Result<Bytes, h2::Error>>> {
+        self.stream.poll_data(cx)
+    }
+
+    /// Lets the client send this much more. It fails if the stream was reset.
+    pub(super) fn release(&mut self, size_bytes: usize) -> Result<(), h2::Error> {
+        if !std::mem::replace(&mut self.is_listed, true) {
+            let (id, flow) = (self.stream.stream_id().as_u32(), self.stream.flow_control().clone());
+            self.released.lock().insert(id, flow);
+        }
+        self.stream.flow_control().release_capacity(size_bytes)
+    }
+}
+
+impl Drop for Frames {
+    fn drop(&mut self) {
+        if self.is_listed {
+            self.released.lock().remove(&self.stream.stream_id().as_u32());
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use std::future::poll_fn;
+    use std::time::Duration;
+
+    const WINDOW_BYTES: u32 = 65_535;
+    /// Too little for a WINDOW_UPDATE, but more than the smaller window.
+    const FIRST_BYTES: usize = 10_000;
+    const SECOND_BYTES: usize = 100_000;
+
+    #[tokio::test]
+    async fn a_stream_continues_after_its_window_shrinks_below_what_it_has_sent() {
+        let (client_end, server_end) = tokio::io::duplex(1 << 20);
+        let client = async {
+            let (mut requests, connection) = h2::client::handshake(client_end).await.unwrap();
+            tokio::spawn(connection);
+            let request = http::Request::post("http://localhost/").body(()).unwrap();
+            let (response, mut body) = requests.send_request(request, false).unwrap();
+            body.send_data(vec![0; FIRST_BYTES].into(), false).unwrap();
+            let _response = response.await.unwrap();
+            body.send_data(vec![0; SECOND_BYTES].into(), true).unwrap();
+            std::future::pending().await
+        };
+        let server = async {
+            let mut connection = h2::server::handshake(server_end).await.unwrap();
+            let (request, mut respond) = connection.accept().await.unwrap().unwrap();
+            let mut window = StreamWindow::new(WINDOW_BYTES);
+            let (mut frames, mut received_bytes, mut response) =
+                (window.frames(request.into_body()), 0, None);
+            poll_fn(|cx| {
+                _ = connection.poll_accept(cx);
+                while let Poll::Ready(data) = frames.poll_data(cx) {
+                    let Some(data) = data else { return Poll::Ready(received_bytes) };
+                    let size_bytes = data.unwrap().len();
+                    frames.release(size_bytes).unwrap();
+                    received_bytes += size_bytes;
+                }
+                if received_bytes > 0 && window.resize(&mut connection, 4096) {
+                    response.get_or_insert_with(|| respond.send_response(http::Response::new(()), false));
+                    cx.waker().wake_by_ref();
+                }
+                Poll::Pending
+            })
+            .await
+        };
+        let received = async {
+            tokio::select! {
+                biased;
+                received_bytes = server => received_bytes,
+                never = client => never,
+            }
+        };
+        assert_eq!(
+            tokio::time::timeout(Duration::from_secs(30), received).await,
+            Ok(FIRST_BYTES + SECOND_BYTES)
+        );
+    }
+}
