@@ -11,12 +11,17 @@ use std::cmp::Ordering;
 use std::collections::BinaryHeap;
 use std::vec::IntoIter;
 
-/// Versions that come in any order are sorted in batches of this many chunks.
-const BATCH_CHUNKS: u64 = 128;
 pub(super) const INVALID_ENTRY: &str = "invalid index entry";
 
+/// Versions that come in any order are sorted in batches of this size.
+fn batch_bytes() -> u64 {
+    128 * tunable!(PackedBlockBytes, 64 * 1024_usize) as u64
+}
+
+/// As large as a block of packed keys, so that the allocator can reuse a merged chunk for one. Larger chunks of one batch
+/// share their pages, which would all be freed only at the end of the merge.
 fn chunk_bytes() -> usize {
-    tunable!(PackedBlockBytes, 64 * 1024)
+    tunable!(PackedBlockBytes, 1920)
 }
 
 pub(crate) fn sort_by_key(records: &mut [RecordRef]) {
@@ -35,7 +40,7 @@ impl Merge {
     pub(crate) fn push(&mut self, record: RecordRef) {
         self.unsorted_bytes += record.resident_bytes();
         self.unsorted.push(record);
-        if self.unsorted_bytes >= BATCH_CHUNKS * chunk_bytes() as u64 {
+        if self.unsorted_bytes >= batch_bytes() {
             self.sort_batch();
         }
     }
