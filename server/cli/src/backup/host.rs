@@ -66,3 +66,19 @@ impl Scratch for TempFiles<'_> {
         NamedTempFile::with_prefix_in("detcd-restore-", self.0)
     }
 }
+
+/// Files in this directory that have no name, so that not even a killed process leaves one.
+pub(super) struct UnnamedFiles<'a>(pub(super) &'a Path);
+
+impl Scratch for UnnamedFiles<'_> {
+    type Working = File;
+    type Output = File;
+
+    fn working(&self) -> io::Result<File> {
+        TempFiles(self.0).working()
+    }
+
+    fn output(&self) -> io::Result<File> {
+        self.working()
+    }
+}

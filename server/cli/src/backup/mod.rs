@@ -15,8 +15,8 @@ use crate::remote::error::SOURCE;
 use crate::signals::asked_to_stop;
 use crate::subcommand;
 use arguments::{Archiving, Inspection};
-use detcd_archive::{Archive, Archiver, Clock, Identities, Storage, Target, time};
-use host::{Host, TempFiles};
+use detcd_archive::{Archive, Archiver, Clock, Identities, Scratch, Storage, Target, time};
+use host::{Host, TempFiles, UnnamedFiles};
 use std::io::Write;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
@@ -134,14 +134,21 @@ fn verify(
 
 /// Writes the requested state to a temporary snapshot file in `dir`.
 pub(crate) fn rebuild(source: &Source, dir: &Path) -> Result<Rebuilt, String> {
+    rebuild_in(source, &TempFiles(dir))
+}
+
+/// Like `rebuild`, for a caller that needs no path.
+pub(crate) fn rebuild_unnamed(source: &Source) -> Result<detcd_archive::Rebuilt<std::fs::File>, String> {
+    rebuild_in(source, &UnnamedFiles(&std::env::temp_dir()))
+}
+
+fn rebuild_in<S: Scratch>(source: &Source, files: &S) -> Result<detcd_archive::Rebuilt<S::Output>, String> {
     if let Target::TimeMs(time_ms) = source.target {
         eprintln!("--to-time is {}", time::format(time_ms));
     }
     let rebuilt = block_on(async {
         let archive = open(&source.location, source.identity_file.as_deref())?;
-        detcd_archive::rebuild(&archive, source.target, &TempFiles(dir))
-            .await
-            .map_err(|error| error.to_string())
+        detcd_archive::rebuild(&archive, source.target, files).await.map_err(|error| error.to_string())
     });
     rebuilt.map_err(|error| format!("{error}; nothing was written"))
 }

@@ -34,8 +34,8 @@ pub(super) fn source(given: &Given) -> Result<Source, Failure> {
 
 /// Blocks, and holds the prefix in memory.
 pub(super) fn read(source: &Source, prefix: &[u8]) -> Result<Archived, String> {
-    let rebuilt = backup::rebuild(source, &std::env::temp_dir())?;
-    let (mut reader, _) = file::open(rebuilt.file.reopen().map_err(|error| error.to_string())?)?;
+    let rebuilt = backup::rebuild_unnamed(source)?;
+    let (mut reader, _) = file::open(rebuilt.file)?;
     let mut keys = BTreeMap::new();
     let buckets = reader.buckets().map_err(|error| file::told(error.into()))?;
     for (_, versions) in buckets.into_iter().filter(|(name, _)| name == b"key") {
