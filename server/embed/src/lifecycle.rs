@@ -189,6 +189,9 @@ fn supervise(
                 }
             }
             Some(failure) => {
+                if matches!(failure, MemberError::Disk(_)) {
+                    missing_files.after_disk_error().await;
+                }
                 _ = failed.send(failure);
                 // Keep the data directory locked, and do not let a concurrent stop finish as if it were clean.
                 std::future::pending::<()>().await;

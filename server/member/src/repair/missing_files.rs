@@ -78,11 +78,27 @@ impl MissingFiles {
     /// Returns once a start would find all its files, or after a timeout. Memory may have their only copy.
     pub async fn before_stop(&mut self) {
         self.replace_lost_files().await;
-        let timeout = self.member.clock.sleep_until(self.member.clock.now().plus_ms(STOP_CHECKPOINT_MS));
+        self.within_checkpoint_time(self.cover_wal()).await;
+    }
+
+    /// Call it before the member exits with a disk error. If it has lost its WAL directory, memory has the only copy of the
+    /// writes since the last checkpoint.
+    pub async fn after_disk_error(&self) {
+        let rescue = async {
+            if self.lone_manifests().await.is_some()
+                && self.files.disk.pin(&self.files.wal.dir).await.is_err()
+            {
+                self.cover_wal().await;
+            }
+        };
+        self.within_checkpoint_time(rescue).await;
+    }
+
+    async fn within_checkpoint_time(&self, work: impl Future<Output = ()>) {
         tokio::select! {
             biased;
-            () = self.cover_wal() => {}
-            () = timeout => {}
+            () = work => {}
+            () = self.pause(STOP_CHECKPOINT_MS) => {}
         }
     }
 

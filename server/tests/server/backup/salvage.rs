@@ -447,3 +447,21 @@ async fn the_archiver_refuses_a_history_that_only_ends_like_its_own() {
         }
     }
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_running_member_that_loses_its_wal_directory_saves_its_keys_before_it_exits() {
+    for is_written_to in [false, true] {
+        let (mut scene, expected) = young_scene(true).await;
+        let wal = scene.data_dir().join("member/wal");
+        scene.start().await;
+        fs::remove_dir_all(&wal).unwrap();
+        if is_written_to {
+            scene.cluster.members[0].kv().put(put("other", "")).await.unwrap_err();
+        }
+        assert!(!scene.cluster.members[0].ended().await.success());
+        fs::create_dir(&wal).unwrap();
+        let report = scene.salvage(false).unwrap();
+        scene.start().await;
+        assert!(keys(&scene.cluster).await == expected, "{report}");
+    }
+}
