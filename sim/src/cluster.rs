@@ -32,6 +32,7 @@ pub use intruder::Intruder;
 use madsim::runtime::{Handle, NodeHandle};
 use releases::Releases;
 use replace::Replacement;
+pub(crate) use salvage::SalvagePlan;
 use server_sim::handle::MemberHandle;
 use server_sim::metrics::Metrics;
 use std::sync::atomic::{AtomicBool, Ordering};

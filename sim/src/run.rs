@@ -9,6 +9,7 @@ mod directed;
 mod exhaustion;
 mod follower_reads;
 mod given_back;
+mod last_copy;
 mod lasting_fault;
 mod leader_churn;
 mod live_member;

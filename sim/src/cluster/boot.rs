@@ -79,12 +79,16 @@ impl Cluster {
         if self.0.network.home_of(handle.member_id()) == Some(place) {
             self.meet_clients(place, process.boot, handle.clone());
         }
+        // Only a member without peers depends on it, and its checks would slow down every run.
+        let mut missing_files = (self.slot(place).is_salvaged)
+            .then(|| scrub::MissingFiles::new(handle.clone(), member.files_at_rest()));
         let failure = tokio::select! {
             biased;
             error = member.failed() => Some(error),
             error = damaged => Some(error),
             error = moved => Some(error.into()),
             Ok(()) = stopped => None,
+            Some(never) = async { Some(missing_files.as_mut()?.run().await) } => match never {},
         };
         match failure {
             Some(MemberError::Removed) => {
@@ -93,7 +97,12 @@ impl Cluster {
                 return Some(End::Removed { member: handle.member_id(), restarts });
             }
             Some(error) => return Some(End::Failed(error)),
-            None => member.stop().await,
+            None => {
+                if let Some(missing_files) = &mut missing_files {
+                    missing_files.before_stop().await;
+                }
+                member.stop().await;
+            }
         }
         self.drained(place).await;
         let mut slot = self.slot(place);

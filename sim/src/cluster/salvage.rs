@@ -2,6 +2,7 @@
 
 use super::Cluster;
 use crate::check::Promise;
+use crate::random::Stream;
 use bytes::Bytes;
 use detcd_engine::{bbolt, probe};
 use madsim::time::sleep;
@@ -11,19 +12,30 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
+/// About the number of disk operations in a salvage.
+const OPERATIONS_MAX: u64 = 120;
+
+#[derive(Clone, Copy)]
+pub(crate) struct SalvagePlan<'a> {
+    /// The first attempt loses power after this many disk operations, if it has as many.
+    operations: u64,
+    backup: Option<&'a [u8]>,
+    on_lost_entry: OnLostEntry,
+}
+
+impl<'a> SalvagePlan<'a> {
+    pub(crate) fn draw(stream: &mut Stream, backup: Option<&'a [u8]>, on_lost_entry: OnLostEntry) -> Self {
+        SalvagePlan { operations: stream.within(0..2 * OPERATIONS_MAX), backup, on_lost_entry }
+    }
+}
+
 impl Cluster {
-    /// Salvages a member and starts it. The first attempt loses power after this many disk operations, if it has as many.
-    /// Returns the keys that were listed as lost.
-    pub(crate) async fn salvage(
-        &self,
-        place: usize,
-        operations: u64,
-        backup: Option<&[u8]>,
-    ) -> Result<Vec<Bytes>, String> {
+    /// Salvages a member and starts it. Returns the keys that were listed as lost.
+    pub(crate) async fn salvage(&self, place: usize, plan: SalvagePlan<'_>) -> Result<Vec<Bytes>, String> {
         self.abort(place);
         (0..self.size()).for_each(|other| self.hold(other));
         let (machine, mut keys) = (self.machine(place), Vec::new());
-        machine.interrupt_after(operations);
+        machine.interrupt_after(plan.operations);
         loop {
             let disk: Arc<dyn Disk> = Arc::new(machine.boot());
             let power_failed = async {
@@ -33,7 +45,7 @@ impl Cluster {
             };
             tokio::select! {
                 biased;
-                done = salvage(&disk, backup, &mut keys) => {
+                done = salvage(&disk, plan, &mut keys) => {
                     done.map_err(|error| Promise::Starts.broken(format!("a salvage failed: {error}")))?;
                     break machine.lose_power();
                 }
@@ -64,13 +76,13 @@ impl bbolt::Source for Pages {
 
 async fn salvage(
     disk: &Arc<dyn Disk>,
-    backup: Option<&[u8]>,
+    SalvagePlan { backup, on_lost_entry, .. }: SalvagePlan<'_>,
     lost_keys: &mut Vec<Bytes>,
 ) -> Result<(), SalvageError> {
     let backup = backup.map(|file| Backup::open(Pages(Bytes::copy_from_slice(file)), file.len() as u64));
     let backups = backup.transpose().map_err(SalvageError::Backup)?.into_iter().collect();
-    let salvage =
-        Salvage::examine_with(disk, Path::new("/data"), backups, OnLostEntry::Stop, &|_, _| {}).await?;
+    let salvage = Salvage::examine_with(disk, Path::new("/data"), backups, on_lost_entry, &|_, _| {}).await?;
+    probe!("salvage_skipped_lost_entry", salvage.losses.later_entries > 0);
     lost_keys.extend(salvage.losses.keys.iter().map(|(key, _)| key.clone()));
     salvage.commit().await.map(drop)
 }

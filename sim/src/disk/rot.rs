@@ -123,6 +123,16 @@ impl Machine {
         }
     }
 
+    /// Removes every file of a kind. Index runs go with their parity files.
+    pub(crate) fn remove_all(&self, kind: DamagedFile) {
+        let mut state = self.lock();
+        let mut paths = state.filesystem.files_of(kind);
+        if kind == DamagedFile::Index {
+            paths.extend(state.filesystem.with_extension("par"));
+        }
+        paths.iter().for_each(|path| state.lose(path));
+    }
+
     /// As if an earlier release had written the index runs.
     pub(crate) fn remove_parity_files(&self) {
         let mut state = self.lock();
@@ -231,8 +241,7 @@ impl SimFilesystem {
         image.damage(damage, at, range).then_some((path, at))
     }
 
-    /// A file of this kind, an offset in it, and how many of its bytes may be damaged.
-    fn locate(&mut self, file: DamagedFile, at_per_million: u32) -> Option<(PathBuf, usize, usize)> {
+    fn files_of(&self, file: DamagedFile) -> Vec<PathBuf> {
         let mut found: Vec<PathBuf> = self.durable_files();
         found.retain(|path| match file {
             DamagedFile::Log => is_log(path) && path.extension().is_some_and(|end| end == "wal"),
@@ -240,6 +249,12 @@ impl SimFilesystem {
             DamagedFile::Meta => path.ends_with("member/meta"),
             DamagedFile::Index => path.extension().is_some_and(|end| end == "idx"),
         });
+        found
+    }
+
+    /// A file of this kind, an offset in it, and how many of its bytes may be damaged.
+    fn locate(&mut self, file: DamagedFile, at_per_million: u32) -> Option<(PathBuf, usize, usize)> {
+        let mut found = self.files_of(file);
         // Names of segments and snapshots are numbers of a fixed length.
         found.sort();
         let newest = found.len().checked_sub(1)?;

@@ -5,6 +5,7 @@
 use super::Run;
 use super::corruption::{KEYS, key, value};
 use crate::check::Promise;
+use crate::cluster::SalvagePlan;
 use crate::disk::Flaw;
 use crate::workload::client::put;
 use bytes::Bytes;
@@ -15,11 +16,10 @@ use detcd_engine::request::{
 };
 use detcd_engine::txn::check;
 use server_sim::grpc::Backup;
+use server_sim::member::salvage::OnLostEntry;
 
 const RUNS_PER_MILLION: u32 = 80_000;
 const LOST: usize = 0;
-/// About the number of disk operations in a salvage.
-const OPERATIONS_MAX: u64 = 120;
 
 /// Writes `KEYS` if the lost key has this value.
 fn compare_and_put(expected: Bytes) -> Request {
@@ -80,8 +80,8 @@ impl Run {
                 self.cluster.abort(place);
                 self.cluster.machine(place).remove_any_run(&mut backup_stream);
             }
-            let keys =
-                self.cluster.salvage(place, stream.within(0..2 * OPERATIONS_MAX), backup.as_deref()).await?;
+            let plan = SalvagePlan::draw(&mut stream, backup.as_deref(), OnLostEntry::Stop);
+            let keys = self.cluster.salvage(place, plan).await?;
             if keys != Vec::from_iter(backup.is_none().then(|| key(LOST))) {
                 return Err(Promise::Answers.broken(format!("a salvage listed {keys:?} as lost")));
             }
@@ -99,6 +99,9 @@ impl Run {
         self.until_none_is_damaged().await?;
         for number in 0..KEYS {
             self.must_read(place, number).await?;
+        }
+        if salvages {
+            self.last_copy_survives(place).await?;
         }
         Ok(true)
     }
