@@ -61,7 +61,7 @@ pub use cleanup::{
 };
 pub use estimate::BudgetEstimate;
 pub use flush::{Flush, FlushChunk};
-pub use index_size::{budget_for, full_index_bytes, index_bytes, used_index_bytes};
+pub use index_size::{budget_for, full_index_bytes, index_bytes, received_index_bytes, used_index_bytes};
 pub(crate) use index_size::{deletable_keys, deletion_fits, index_exceeds};
 pub use offline::missing_for_entry;
 pub use receipt::Receipt;

@@ -52,8 +52,9 @@ pub enum Directory<'a> {
 /// What can be wrong with a directory whose files are readable.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Defect {
-    /// The peers have compacted a value that is corrupt here. A start that ignores this finds the cause again.
-    CompactedValue,
+    /// The peers have compacted a value that is corrupt here, or their snapshot does not fit in memory beside this member's
+    /// index. A start that ignores this finds the cause again.
+    NeedsState,
     /// I28: the WAL lacks entries that this member acknowledged. The proof may never come again.
     LostEntries,
     /// I29: the cluster has a second history, which must not replace this one.
@@ -63,7 +64,7 @@ pub enum Defect {
 impl Defect {
     /// Whether a member with this defect must stay out of Raft.
     pub fn is_quarantine(self) -> bool {
-        self != Defect::CompactedValue
+        self != Defect::NeedsState
     }
 }
 
@@ -154,7 +155,7 @@ fn open(flags: &Flags, is_corrupt: bool, defect: Option<Defect>) -> Start {
         (Some(Defect::Conflict), _) => Start::Isolate,
         (Some(Defect::LostEntries), _) => Start::Repair(Repair::Log),
         (_, true) => Start::Repair(Repair::Files),
-        (Some(Defect::CompactedValue), false) => Start::Repair(Repair::State),
+        (Some(Defect::NeedsState), false) => Start::Repair(Repair::State),
         (None, false) => Start::Resume,
     }
 }

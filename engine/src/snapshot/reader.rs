@@ -12,8 +12,8 @@ use crate::ids::{ClusterId, Incarnation, LeaseId, MemberId};
 use crate::lease::{Lease, Lessor};
 use crate::membership::Member;
 use crate::mvcc::{
-    Digest, External, Forgotten, IndexRun, Merge, Pager, Rebuilt, Received, RecordHeader, RecordRef,
-    ValueFile, rebuild,
+    Digest, External, Forgotten, IndexRun, Merge, Pager, RECORD_OVERHEAD_BYTES, Rebuilt, Received,
+    RecordHeader, RecordRef, ValueFile, rebuild,
 };
 use crate::raft::SnapshotMeta;
 use crate::release::{Release, read_release};
@@ -36,12 +36,24 @@ pub struct Reader {
     records: Merge,
     /// Without those of the index runs.
     record_count: u64,
+    pub(crate) footprint: Footprint,
     /// `None` if the state is to be resident.
     pager: Option<Pager>,
     files: Option<FileList>,
     end: Option<End>,
     /// Set by a salvage, which compares the hash itself.
     skips_hash: bool,
+}
+
+/// The sizes of what a snapshot has delivered so far, from which the memory of its index is estimated.
+#[derive(Debug, Default)]
+pub(crate) struct Footprint {
+    /// The versions that will be packed, and the length of their keys and inline values.
+    pub(crate) packed: u64,
+    pub(crate) packed_bytes: u64,
+    /// The other versions, and their `resident_bytes`.
+    pub(crate) versions: u64,
+    pub(crate) resident_bytes: u64,
 }
 
 /// The parts of a snapshot that differ between releases. The default is the current layout.
@@ -234,9 +246,9 @@ impl Reader {
             let stub = RecordRef::stub(header, &key, External { address: 0, value_bytes, digest });
             let found = self.pager.as_ref().and_then(|pager| pager.find(&stub));
             probe!("received_value_reused", found.is_some());
-            self.records
-                .push(found.ok_or_else(|| from.error("stub", "no earlier transfer delivered its value"))?);
-            self.record_count += 1;
+            self.add_record(
+                found.ok_or_else(|| from.error("stub", "no earlier transfer delivered its value"))?,
+            );
         }
         Ok(())
     }
@@ -245,13 +257,30 @@ impl Reader {
         while from.remaining() > 0 {
             let (header, key) = read_record_head(&mut from)?;
             let record = RecordRef::new(header, &key, &from.bytes("record value")?);
-            self.records.push(match &mut self.pager {
+            let indexed = match &mut self.pager {
                 Some(pager) => pager.page(&record),
                 None => record,
-            });
-            self.record_count += 1;
+            };
+            self.add_record(indexed);
         }
         Ok(())
+    }
+
+    fn add_record(&mut self, record: RecordRef) {
+        let footprint = &mut self.footprint;
+        if self.header.as_ref().is_some_and(|header| record.mod_revision() < header.compacted_revision) {
+            footprint.packed += 1;
+            footprint.packed_bytes += record.resident_bytes() - RECORD_OVERHEAD_BYTES;
+        } else {
+            footprint.versions += 1;
+            footprint.resident_bytes += record.resident_bytes();
+        }
+        self.records.push(record);
+        self.record_count += 1;
+    }
+
+    pub(crate) fn lease_count(&self) -> u64 {
+        self.leases.len() as u64
     }
 }
 

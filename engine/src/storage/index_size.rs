@@ -5,12 +5,15 @@
 use super::Limits;
 use crate::command::Command;
 use crate::mvcc::Total;
+use crate::snapshot::Reader;
 use crate::state::State;
 
 /// What a version takes in addition to `RecordRef::resident_bytes`.
 pub(super) const VERSION_BYTES: u64 = 56;
 /// A lease with its deadline. Only the leader has deadlines, but any member may become the leader.
 pub(super) const LEASE_BYTES: u64 = 320;
+/// A packed key, besides its key and an inline value.
+const PACKED_KEY_BYTES: u64 = 45;
 /// Released programs rely on a delete being admitted as if packing saved at least this much of each key.
 const PACKING_SAVES_BYTES_MIN: u64 = 100;
 /// A delete of this many keys is always admitted, so that a full member can be emptied in parts.
@@ -34,6 +37,13 @@ pub fn full_index_bytes(state: &State) -> u64 {
 /// The memory that a paged state's index and leases take now.
 pub fn used_index_bytes(state: &State) -> u64 {
     full_index_bytes(state).saturating_sub(packing_saves_bytes(state))
+}
+
+/// The memory that the index of a snapshot will take, as far as it has been read.
+pub fn received_index_bytes(reader: &Reader) -> u64 {
+    let read = &reader.footprint;
+    let packed_bytes = read.packed_bytes + read.packed * PACKED_KEY_BYTES;
+    packed_bytes + read.resident_bytes + read.versions * VERSION_BYTES + reader.lease_count() * LEASE_BYTES
 }
 
 /// The smallest memory budget, in whole MiB, within which a paged state accepts writes.

@@ -13,7 +13,7 @@ use std::process::{Command, ExitCode};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use tokio::sync::Notify;
-use tracing::{error, info};
+use tracing::{error, info, warn};
 
 /// A variable whose name is not UTF-8 cannot belong to a flag.
 pub(crate) fn environment() -> impl Iterator<Item = (String, String)> {
@@ -71,18 +71,19 @@ fn serve(settings: Settings, level: LeastLevel) -> Result<(), Box<dyn std::error
     match runtime.block_on(Box::pin(launch.run(&*process))) {
         Ok(()) => Ok(()),
         Err(RunError::Serve(error)) => Err(error),
-        Err(RunError::Fatal(failure @ (MemberError::LogLost(_) | MemberError::Removed))) => {
-            match failure {
-                MemberError::Removed => {
-                    info!("this member was removed or replaced; restarting to rejoin (--auto-rejoin)")
-                }
-                _ => error!(%failure, "restarting to fetch the data from the other members"),
-            }
-            logging::finish();
-            eprintln!("cannot restart detcd: {}; start it again", restart());
-            std::process::exit(1);
+        Err(RunError::Fatal(MemberError::Removed)) => {
+            info!("this member was removed or replaced; restarting to rejoin (--auto-rejoin)");
+            restart()
+        }
+        Err(RunError::Fatal(failure @ MemberError::LogLost(_))) => {
+            error!(%failure, "restarting to fetch the data from the other members");
+            restart()
         }
         Err(RunError::Fatal(failure)) => {
+            if let Some(reason) = failure.planned_restart() {
+                warn!(reason, "restarting to fetch the data from the other members");
+                restart()
+            }
             error!(%failure, "the member stopped after a fatal error");
             logging::finish();
             // Without waiting for the runtime: one of its threads may be stuck.
@@ -91,15 +92,18 @@ fn serve(settings: Settings, level: LeastLevel) -> Result<(), Box<dyn std::error
     }
 }
 
-/// Replaces this process with a new one that has the same PID and arguments. It returns only on failure.
-fn restart() -> std::io::Error {
+/// Replaces this process with a new one that has the same PID and arguments.
+fn restart() -> ! {
+    logging::finish();
     let mut arguments = std::env::args_os();
-    match std::env::current_exe() {
+    let error = match std::env::current_exe() {
         Ok(program) => {
             Command::new(program).arg0(arguments.next().unwrap_or_default()).args(arguments).exec()
         }
         Err(error) => error,
-    }
+    };
+    eprintln!("cannot restart detcd: {error}; start it again");
+    std::process::exit(1);
 }
 
 #[derive(Default)]
@@ -127,6 +131,10 @@ impl Process {
 }
 
 impl Host for Process {
+    fn can_restart(&self) -> bool {
+        true
+    }
+
     fn started(&self) {
         self.has_started.store(true, Ordering::Relaxed);
     }

@@ -83,8 +83,15 @@ impl Launch {
         let Launch { mut settings, metrics, disk } = self;
         let listeners = Listeners::bind(&settings).await?;
         let encryption = Encryption::of(&settings)?;
-        let (member, dialer) =
-            startup::start(&mut settings, disk, metrics, &encryption.peers, &listeners.peers).await?;
+        let (member, dialer) = startup::start(
+            &mut settings,
+            disk,
+            metrics,
+            &encryption.peers,
+            &listeners.peers,
+            host.can_restart(),
+        )
+        .await?;
         let handle = member.handle();
         let sides = [&encryption.clients, &encryption.peers].map(Arc::clone);
         doctor::attach(

@@ -48,6 +48,11 @@ const QUIET: Duration = Duration::from_millis(25);
 
 /// The program that runs the member.
 pub trait Host {
+    /// Whether it starts the member again after a `MemberError::planned_restart`.
+    #[doc(hidden)]
+    fn can_restart(&self) -> bool {
+        false
+    }
     /// The member has opened its data directory and serves its peers.
     fn started(&self) {}
     /// The member serves clients.

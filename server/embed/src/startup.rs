@@ -28,6 +28,7 @@ pub(crate) fn start<'a>(
     metrics: Metrics,
     peer_tls: &'a Arc<Tls>,
     peer_listeners: &'a [Bound],
+    may_restart: bool,
 ) -> LocalBoxFuture<'a, Result<MemberWithDialer, Box<dyn Error>>> {
     Box::pin(async move {
         standalone::make_way(settings, &*disk, peer_tls).await?;
@@ -37,9 +38,10 @@ pub(crate) fn start<'a>(
         let config = &settings.server;
         Box::pin(restore::take_over(config, seed())).await?;
         let (deps, dialer, starting) = dependencies(settings, disk, metrics, peer_tls)?;
+        let options = member_options(settings, may_restart);
         let member = tokio::select! {
             biased;
-            member = Box::pin(restart_or_bootstrap(settings, deps, &dialer, peer_listeners)) => member?,
+            member = Box::pin(restart_or_bootstrap(settings, options, deps, &dialer, peer_listeners)) => member?,
             () = serve_repair(peer_listeners, peer_tls, starting) => unreachable!("it serves until it is dropped"),
         };
         crate::placeholder::create(&config.data_dir);
@@ -71,8 +73,9 @@ pub(crate) fn start<'a>(
     })
 }
 
-fn member_options(settings: &Settings) -> Options {
+fn member_options(settings: &Settings, may_restart: bool) -> Options {
     let mut options = Options::default();
+    options.may_restart = may_restart;
     options.memory_budget_bytes = memory_budget::choose(settings);
     options.catch_up_entries =
         settings.flags_given.contains("snapshot-catchup-entries").then_some(settings.catchup_entries);
@@ -84,11 +87,12 @@ fn member_options(settings: &Settings) -> Options {
 /// The bootstrap flags apply only if the data directory is empty.
 async fn restart_or_bootstrap(
     settings: &Settings,
+    options: Options,
     deps: Deps,
     dialer: &DialPeers,
     peer_listeners: &[Bound],
 ) -> Result<Member, Box<dyn Error>> {
-    let (config, options) = (&settings.server, member_options(settings));
+    let config = &settings.server;
     while let Some(directory) = examine(&*deps.disk, &config.data_dir).await? {
         let started = bootstrap::start(settings, directory, (options, deps.clone()), dialer, peer_listeners);
         if let Some(member) = Box::pin(started).await? {

@@ -181,7 +181,7 @@ impl Background {
             match error {
                 Some(error) if verdict == Some(Verdict::CompactedByPeer) => {
                     probe!("state_requested_for_compacted_value");
-                    data_dir::record_defect(&*disk, &member_dir, Defect::CompactedValue).await?;
+                    data_dir::record_defect(&*disk, &member_dir, Defect::NeedsState).await?;
                     let cause =
                         io::Error::other(format!("{}; the next start fetches their state", error.cause));
                     return Err(DiskError { cause, ..error }.into());

@@ -4,6 +4,8 @@ use crate::disk::{DiskError, NEXT_STEP_OF_A_LOSS};
 use detcd_engine::effects::{Diverged, LogLost};
 use detcd_engine::release::TooNew;
 use detcd_engine::state::MemoryDamage;
+use std::io;
+use std::path::Path;
 
 /// What to do about the directory of a member that was removed.
 pub(crate) const NEXT_STEP_OF_REMOVED: &str = "to bring it back, run `detcd recover join`. Otherwise \
@@ -37,4 +39,25 @@ pub enum MemberError {
     /// The main loop is gone: an assertion did not hold, its message is in the log.
     #[error("the main loop exited unexpectedly; restart the member, which then recovers from disk")]
     MainLoop,
+}
+
+impl MemberError {
+    /// The cause, if the member has ended only to fetch a peer's state at its next start (`Options::may_restart`).
+    #[doc(hidden)]
+    pub fn planned_restart(&self) -> Option<String> {
+        let MemberError::Disk(error) = self else { return None };
+        error.cause.get_ref()?.downcast_ref::<NoRoomForIndex>().map(ToString::to_string)
+    }
+}
+
+/// It travels in `MemberError::Disk`, because that released enum cannot gain a variant.
+#[derive(Debug, thiserror::Error)]
+#[error("the leader's snapshot does not fit in the memory budget beside this member's own keys")]
+pub(crate) struct NoRoomForIndex;
+
+impl NoRoomForIndex {
+    pub(crate) fn in_dir(self, dir: &Path) -> DiskError {
+        let cause = io::Error::new(io::ErrorKind::OutOfMemory, self);
+        DiskError { operation: "receive a snapshot in", path: dir.to_owned(), cause }
+    }
 }

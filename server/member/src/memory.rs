@@ -212,5 +212,32 @@ impl Drop for Reservation {
     }
 }
 
+/// Memory that is taken without waiting, and counted until this is dropped.
+#[derive(Debug)]
+pub(crate) struct Unreserved {
+    account: Arc<Account>,
+    size_bytes: u64,
+}
+
+impl Unreserved {
+    pub(crate) fn new(account: &Arc<Account>) -> Unreserved {
+        Unreserved { account: Arc::clone(account), size_bytes: 0 }
+    }
+
+    pub(crate) fn size_bytes(&self) -> u64 {
+        self.size_bytes
+    }
+
+    pub(crate) fn set(&mut self, size_bytes: u64) {
+        self.account.note_unreserved(std::mem::replace(&mut self.size_bytes, size_bytes), size_bytes);
+    }
+}
+
+impl Drop for Unreserved {
+    fn drop(&mut self) {
+        self.set(0);
+    }
+}
+
 #[cfg(test)]
 mod tests;

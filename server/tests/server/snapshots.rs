@@ -1,6 +1,7 @@
 //! A member that returns catches up from the leader's WAL, or by a snapshot if it is too far behind.
 
 use detcd::pb;
+use detcd_testkit::load::large::fill;
 use detcd_testkit::{Cluster, Process, eventually, put};
 
 /// More than the 16 MiB of log that a leader keeps in memory.
@@ -133,4 +134,23 @@ async fn a_corrupt_segment_that_is_retained_for_another_member_does_not_prevent_
     cluster.agreed().await;
     cluster.members[other].has_logged("discarding a corrupt WAL segment").await;
     assert!(!path.exists());
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_member_without_memory_for_two_indexes_restarts_and_fetches_the_state() {
+    let flags = ["--snapshot-catchup-entries=50", "--memory-budget-bytes=67108864", "--unsafe-no-fsync"];
+    let mut cluster = Cluster::of_three(&flags).await;
+    let leader = cluster.leader().await;
+    let late = (leader + 1) % 3;
+    fill(&cluster.members[leader], 90_000).await;
+    cluster.agreed().await;
+    cluster.members[late].kill();
+    for number in 0..200 {
+        cluster.members[leader].kv().put(put(format!("small {number}"), vec![7; 30_000])).await.unwrap();
+    }
+    cluster.members[late].start();
+    cluster.members[late].has_logged("replaced the data files with another member's state").await;
+    cluster.agreed().await;
+    let log = cluster.members[late].log();
+    assert_eq!(log.matches("does not fit in the memory budget").count(), 1, "{log}");
 }

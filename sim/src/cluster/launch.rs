@@ -163,6 +163,7 @@ impl Cluster {
         options.memory_budget_bytes =
             self.0.sizes.get().map(|sizes| sizes.memory_budget_bytes).or(self.0.memory_budget_bytes);
         options.is_on_standby = self.0.is_on_standby.load(Ordering::Relaxed);
+        options.may_restart = true;
         options.leader_priority = self.slot(place).priority;
         options
     }

@@ -140,7 +140,7 @@ fn a_recorded_defect_outranks_corruption_except_on_a_survivor() {
     // Intact and corrupt.
     for (defect, expected) in [
         (None, [&Resume, &files]),
-        (Some(Defect::CompactedValue), [&state, &files]),
+        (Some(Defect::NeedsState), [&state, &files]),
         (Some(Defect::LostEntries), [&log, &log]),
         (Some(Defect::Conflict), [&Isolate, &Isolate]),
     ] {

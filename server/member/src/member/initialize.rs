@@ -37,6 +37,8 @@ pub(super) struct Opening {
     pub(super) keeps_places: bool,
     /// The directory of a removed member is opened too.
     pub(super) ignores_removal: bool,
+    /// As in `Options`.
+    pub(super) may_restart: bool,
     pub(super) limits: Limits,
 }
 
@@ -60,6 +62,7 @@ impl Opening {
             is_survivor: false,
             keeps_places: false,
             ignores_removal: false,
+            may_restart: false,
             limits,
         }
     }

@@ -21,12 +21,16 @@ use detcd_engine::probe;
 use detcd_engine::raft::SnapshotMeta;
 use detcd_engine::state::State;
 use detcd_engine::storage::Urgency;
+use detcd_engine::time::Time;
 use detcd_engine::wal::repair::Fragments;
 use detcd_engine::wal::{LogReplay, WalError};
 use futures_util::future::BoxFuture;
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+
+/// After a start that has tried to fetch the state, another would probably fare no better for this long.
+const REFETCH_INTERVAL_MS: u64 = 600_000;
 
 /// What a member starts with.
 pub(super) struct Recovery {
@@ -43,6 +47,8 @@ pub(super) struct Recovery {
     pub(super) checkpoints_wanted: u8,
     pub(super) peers: Peers,
     pub(super) has_conflict: bool,
+    /// As in `ReceiverConfig`.
+    pub(super) restarts_from: Option<Time>,
 }
 
 /// Locks and reads the data directory; makes it on a first start.
@@ -67,7 +73,11 @@ pub(super) async fn open(opening: &Opening, deps: &Deps, seed: u64) -> Result<Re
         peers: &peers,
         release: opening.engine.release,
     };
-    let (read, has_conflict) = read_or_repair(opening, &files, (&data_dir, &mut meta), &deps.metrics).await?;
+    let defect = data_dir.defect().await?;
+    let (read, has_conflict) =
+        read_or_repair(opening, &files, (&data_dir, &mut meta), defect, &deps.metrics).await?;
+    let pause_ms = if defect == Some(Defect::NeedsState) { REFETCH_INTERVAL_MS } else { 0 };
+    let restarts_from = opening.may_restart.then(|| clock.now().plus_ms(pause_ms));
     let ReadFiles { name, damaged, mut wal, mut recovered, replayed, checkpoints_wanted } = read;
     wal.remove_skipped().await?;
     for damaged in damaged {
@@ -109,6 +119,7 @@ pub(super) async fn open(opening: &Opening, deps: &Deps, seed: u64) -> Result<Re
         checkpoints_wanted,
         peers,
         has_conflict,
+        restarts_from,
     })
 }
 
@@ -117,11 +128,11 @@ async fn read_or_repair(
     opening: &Opening,
     files: &Refetch<'_>,
     (data_dir, meta): (&DataDir, &mut Meta),
+    defect: Option<Defect>,
     metrics: &Metrics,
 ) -> Result<(ReadFiles, bool), StartError> {
-    let defect = data_dir.defect().await?;
-    if defect == Some(Defect::CompactedValue) {
-        data_dir.clear(Defect::CompactedValue).await?;
+    if defect == Some(Defect::NeedsState) {
+        data_dir.clear(Defect::NeedsState).await?;
     }
     let read = read_files(opening, files).await;
     let is_corrupt =
@@ -291,7 +302,7 @@ async fn repair(
             Ok(replacement) => replacement,
             Err(RefetchError::Disk(error)) => return Err(error.into()),
             Err(cause) => {
-                tracing::error!(error = %cause, "failed to replace the corrupt files");
+                tracing::error!(error = %cause, "failed to replace the data files");
                 error.map_or(Ok(()), Err)?;
                 return read_files(opening, files).await;
             }

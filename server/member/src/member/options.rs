@@ -25,6 +25,9 @@ pub struct Options {
     /// `--leader-priority`.
     #[doc(hidden)]
     pub leader_priority: u64,
+    /// The host starts the member again after a `MemberError::planned_restart`.
+    #[doc(hidden)]
+    pub may_restart: bool,
 }
 
 impl Options {
@@ -42,16 +45,20 @@ impl Options {
         setup
     }
 
+    async fn open(self, opening: Opening, deps: Deps, seed: u64) -> Result<Member, StartError> {
+        open_and_start(Opening { may_restart: self.may_restart, ..opening }, self.setup(), deps, seed).await
+    }
+
     /// Like [`start`](super::start).
     pub async fn start(self, config: MemberConfig, deps: Deps, seed: u64) -> Result<Member, StartError> {
         let first = State::first(&config.initial_cluster);
-        open_and_start(Opening::with(config, first, self.limits()), self.setup(), deps, seed).await
+        self.open(Opening::with(config, first, self.limits()), deps, seed).await
     }
 
     /// Like [`join`](super::join).
     pub async fn join(self, config: MemberConfig, deps: Deps, seed: u64) -> Result<Member, StartError> {
         let first = State::joining(&config.initial_cluster);
-        open_and_start(Opening::with(config, first, self.limits()), self.setup(), deps, seed).await
+        self.open(Opening::with(config, first, self.limits()), deps, seed).await
     }
 
     /// Like [`restart`](super::restart).
@@ -64,7 +71,7 @@ impl Options {
         seed: u64,
     ) -> Result<Member, StartError> {
         let opening = Opening::existing(engine, data_dir, wal_segment_bytes, self.limits());
-        open_and_start(opening, self.setup(), deps, seed).await
+        self.open(opening, deps, seed).await
     }
 
     /// Like [`survive`](super::survive).
@@ -80,6 +87,6 @@ impl Options {
             is_survivor: true,
             ..Opening::existing(engine, data_dir, wal_segment_bytes, self.limits())
         };
-        open_and_start(opening, self.setup(), deps, seed).await
+        self.open(opening, deps, seed).await
     }
 }

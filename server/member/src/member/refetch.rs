@@ -89,7 +89,7 @@ impl Refetch<'_> {
                 Err(RefetchError::Peers(reason)) if clock.now() < deadline => {
                     if clock.now() >= log_at {
                         log_at = clock.now().plus_ms(PROGRESS_INTERVAL_MS);
-                        tracing::warn!(reason, "waiting for the other members to replace corrupt files");
+                        tracing::warn!(reason, "waiting for the other members to replace the data files");
                     }
                 }
                 result => return result,
@@ -197,7 +197,7 @@ impl Refetch<'_> {
         write_manifest(self.disk, self.snap, Checkpoint { meta, state: state.view() }).await?;
         wal::replace(&**self.disk, self.wal, log, OldSegments::Remove).await?;
         probe!("state_fetched_from_peer");
-        tracing::info!(snapshot_index = name.index, "replaced the corrupt files with another member's state");
+        tracing::info!(snapshot_index = name.index, "replaced the data files with another member's state");
         snapshot_file::keep_only(&**self.disk, self.snap, name).await
     }
 }

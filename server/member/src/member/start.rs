@@ -63,6 +63,7 @@ fn start(recovery: Recovery, mut setup: Setup, deps: Deps, seed: u64) -> Member 
         checkpoints_wanted,
         peers,
         has_conflict,
+        restarts_from,
     } = recovery;
     let Deps { disk, clock, transport, encode_events, readers, metrics, callers, observer } = deps;
     let Config {
@@ -151,6 +152,7 @@ fn start(recovery: Recovery, mut setup: Setup, deps: Deps, seed: u64) -> Member 
         dir: data_dir.snap(),
         store: Arc::clone(&store),
         bytes_max: snapshot_bytes_max(quota_bytes),
+        restarts_from,
         queries: queries.clone(),
         failed: failures.clone(),
         metrics: Arc::clone(&metrics.peers),

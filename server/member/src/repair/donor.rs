@@ -87,7 +87,7 @@ impl Repairer {
                 if wanted.whole_log {
                     state = self.state_after_whole_log().await?;
                 }
-                tracing::info!(remote_peer_id = %from, "sending the state to a member with corrupt files");
+                tracing::info!(remote_peer_id = %from, "sending the state to a member that is starting");
                 let state = if from.is_witness() { state.for_witness() } else { state };
                 return self.send_state(state, responses).await;
             }

@@ -327,7 +327,7 @@ impl Drop for DataDir {
 
 fn marker_name(defect: Defect) -> &'static str {
     match defect {
-        Defect::CompactedValue => "refetch",
+        Defect::NeedsState => "refetch",
         Defect::LostEntries => "lost-entries",
         Defect::Conflict => "conflict",
     }
@@ -344,7 +344,7 @@ pub(crate) async fn record_defect(
 }
 
 fn worst_defect(names: &[String]) -> Option<Defect> {
-    let mut defects = [Defect::Conflict, Defect::LostEntries, Defect::CompactedValue].into_iter();
+    let mut defects = [Defect::Conflict, Defect::LostEntries, Defect::NeedsState].into_iter();
     defects.find(|defect| names.iter().any(|name| name == marker_name(*defect)))
 }
 

@@ -94,6 +94,8 @@ pub(crate) struct ValueStore {
     resumable: Mutex<Resumable>,
     /// The `charged_bytes` of the last checkpoint.
     checkpointed_bytes: AtomicU64,
+    /// The memory of the member's index at the last survey.
+    index_bytes: AtomicU64,
     pub(crate) reserve: Reserve,
     pub(crate) damage: Damage,
     pub(crate) memory: Arc<Account>,
@@ -120,6 +122,7 @@ impl ValueStore {
             registry: Mutex::default(),
             resumable: Mutex::default(),
             checkpointed_bytes: AtomicU64::default(),
+            index_bytes: AtomicU64::default(),
             damage: Damage::default(),
             stalls: Stalls::default(),
             memory: Account::new(budget::capacity_bytes(&limits, 0, 0)),

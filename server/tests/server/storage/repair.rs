@@ -108,7 +108,7 @@ async fn a_start_replaces_a_corrupt_index_or_wal_with_a_peers_state() {
         }
         member.start();
         member.ready().await;
-        assert!(member.log().contains("replaced the corrupt files with another member's state"));
+        assert!(member.log().contains("replaced the data files with another member's state"));
         restart(member).await;
         member.kv().put(touch("key/000")).await.unwrap();
         assert_filled(member, 32).await;

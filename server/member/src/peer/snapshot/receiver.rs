@@ -15,16 +15,20 @@
 //! crash before that record, the next start removes the file. A deposed leader may keep sending alongside its
 //! successor, so the higher term wins, and within a term the higher index. If each sender's chunks restarted the
 //! transfer, neither snapshot would complete.
+//!
+//! A snapshot builds a second index. If the two do not fit in memory, the member restarts and fetches the state without its own.
 
 use crate::clock::Clock;
 use crate::disk::{Disk, DiskError};
-use crate::failure::MemberError;
+use crate::failure::{MemberError, NoRoomForIndex};
 use crate::line_limit::LineLimit;
 use crate::metrics::{Arriving, PeerMetrics};
 use crate::peer::pb::{SnapshotAck, SnapshotChunk};
 use crate::query::{Fate, Query};
+use crate::storage::data_dir::record_defect;
 use crate::storage::snapshot_file::{SnapshotName, SnapshotWriter};
 use crate::storage::value_store::{Import, StateError, ValueStore};
+use detcd_engine::cluster::start::Defect;
 use detcd_engine::ids::MemberId;
 use detcd_engine::peer_message::{PeerBody, PeerMessage};
 use detcd_engine::raft::SnapshotMeta;
@@ -62,6 +66,8 @@ pub(crate) struct ReceiverConfig {
     pub(crate) store: Arc<ValueStore>,
     /// The largest snapshot that is taken.
     pub(crate) bytes_max: u64,
+    /// From when on the member may restart to make room for a snapshot. `None` if nothing would start it again.
+    pub(crate) restarts_from: Option<Time>,
     /// To the main loop.
     pub(crate) queries: mpsc::Sender<Query>,
     /// Told when the disk fails: the member ends, as for a log that cannot be written.
@@ -258,6 +264,7 @@ impl Receiver {
             self.discard().await?;
             return Err(reason.into());
         }
+        self.check_memory().await?;
         if is_last {
             self.hand_over(message, offset).await?;
         }
@@ -313,6 +320,20 @@ impl Receiver {
         incoming.measured.piece(chunk.piece.len());
         incoming.received_bytes += chunk.piece.len() as u64;
         Ok(Ok(()))
+    }
+
+    /// Requests a restart if the new index needs the memory of the old one.
+    async fn check_memory(&mut self) -> Result<(), Untaken> {
+        let ReceiverConfig { disk, dir, clock, restarts_from, .. } = &self.config;
+        let may_restart = restarts_from.is_some_and(|from| clock.now() >= from);
+        if !may_restart || !self.current.as_ref().is_some_and(|incoming| incoming.import.lacks_memory()) {
+            return Ok(());
+        }
+        probe!("restart_for_second_index");
+        record_defect(&**disk, &dir.with_file_name(""), Defect::NeedsState).await?;
+        let error = NoRoomForIndex.in_dir(dir);
+        self.discard().await?;
+        Err(error.into())
     }
 
     /// All of it is here: the engine decides, and the log task names the file.

@@ -6,6 +6,7 @@ use detcd_engine::state::State;
 use detcd_engine::storage::{BudgetEstimate, Limits, named_files, named_revisions, used_index_bytes};
 use std::path::Path;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
 /// A smaller window would cost more in disk reads than it saves.
 const WINDOW_BYTES_MIN: u64 = 4 * 1024;
@@ -48,7 +49,14 @@ impl ValueStore {
     pub(crate) fn fit_around(&self, state: &State) {
         let (index_bytes, buffered_bytes) = (used_index_bytes(state), state.values().buffered_bytes());
         self.memory.set_capacity(capacity_bytes(&self.limits(), index_bytes, buffered_bytes));
+        self.index_bytes.store(index_bytes, Ordering::Relaxed);
         self.resize_cache();
+    }
+
+    /// Whether a second index of this size exceeds the budget, and would gain much by the release of the first.
+    pub(super) fn lacks_room_for_index(&self, size_bytes: u64) -> bool {
+        size_bytes > self.memory.capacity_bytes()
+            && self.index_bytes.load(Ordering::Relaxed) > self.limits().memory_bytes / 8
     }
 
     /// The cache gives way to reservations.

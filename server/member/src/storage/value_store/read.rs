@@ -5,13 +5,14 @@ use super::load::Files;
 use super::write::{ValueWriter, WriteError};
 use super::{Dir, Kind, ValueStore, lock};
 use crate::disk::{Context, Disk, DiskError, File, is_media_error, read_around_errors};
+use crate::memory::Unreserved;
 use detcd_engine::probe;
 use detcd_engine::raft::SnapshotMeta;
 use detcd_engine::snapshot::{self, Reader, SnapshotError, Writer, meta_of};
 use detcd_engine::state::State;
 use detcd_engine::storage::parity::{self, Layout};
 use detcd_engine::storage::{
-    Fidelity, FileId, FileList, FlushChunk, Reindex, RunReader, ValueFile, relocate,
+    Fidelity, FileId, FileList, FlushChunk, Reindex, RunReader, ValueFile, received_index_bytes, relocate,
 };
 use std::io;
 use std::path::{Path, PathBuf};
@@ -102,14 +103,22 @@ pub(crate) struct Import {
     values: ValueWriter,
     /// Keeps the files with receipts from expiring.
     _transfer: Option<Arc<()>>,
+    /// The new index, for which the cache and requests give way.
+    index: Unreserved,
 }
 
 impl Import {
     /// Takes the snapshot's next bytes.
     pub(crate) async fn push(&mut self, bytes: &[u8]) -> Result<(), StateError> {
         self.reader.push(bytes)?;
+        self.index.set(received_index_bytes(&self.reader));
         let (stubs, values) = self.reader.take_values();
         Ok(self.values.append(&stubs, values).await?)
+    }
+
+    /// Whether the new index exceeds the budget beside the member's own.
+    pub(crate) fn lacks_memory(&self) -> bool {
+        self.store.lacks_room_for_index(self.index.size_bytes())
     }
 
     /// The verified state. Its files are durable, and it has no manifest yet.
@@ -130,6 +139,7 @@ impl ValueStore {
             reader: Reader::paged(false),
             values: ValueWriter::new(self),
             _transfer: None,
+            index: Unreserved::new(&self.memory),
         }
     }
 
@@ -142,7 +152,7 @@ impl ValueStore {
             tracing::info!(revision, received_bytes, "resuming an interrupted snapshot transfer");
         }
         let (reader, values) = (Reader::resuming(received), ValueWriter::resumable(self, files));
-        (Import { store: Arc::clone(self), reader, values, _transfer }, revision)
+        (Import { reader, values, _transfer, ..self.import() }, revision)
     }
 
     /// The paged form of a resident state.
