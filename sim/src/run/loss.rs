@@ -10,6 +10,7 @@ use crate::disk::Flaw;
 use crate::workload::client::put;
 use bytes::Bytes;
 use detcd_engine::key_range::KeyRange;
+use detcd_engine::probe;
 use detcd_engine::request::{
     CompactRequest, Compare, CompareOperand, CompareResult, RangeRequest, Request, RequestError, Response,
     Txn, TxnOp,
@@ -82,7 +83,8 @@ impl Run {
             }
             let plan = SalvagePlan::draw(&mut stream, backup.as_deref(), OnLostEntry::Stop);
             let keys = self.cluster.salvage(place, plan).await?;
-            if keys != Vec::from_iter(backup.is_none().then(|| key(LOST))) {
+            probe!("salvage_lost_key", !keys.is_empty());
+            if !keys.is_empty() && (backup.is_some() || keys != [key(LOST)]) {
                 return Err(Promise::Answers.broken(format!("a salvage listed {keys:?} as lost")));
             }
             let is_swapped = is_logged && expected == value(LOST);
@@ -92,6 +94,10 @@ impl Run {
             {
                 return Err(Promise::SameHistory
                     .broken(format!("a salvage changed the result of a compare: {found:?}")));
+            }
+            // The backup or the WAL had the value.
+            if keys.is_empty() {
+                self.must_read(place, LOST).await?;
             }
         }
         let revision = self.must_succeed(place, Request::Put(put(&key(LOST), value(LOST)))).await?.revision;

@@ -10,6 +10,7 @@
 mod backup;
 mod checkpoint;
 mod gaps;
+mod logged;
 
 use super::initialize::{recovery_term, wal_config};
 use super::start_error::StartError;
@@ -24,6 +25,7 @@ use checkpoint::{Readable, newest_readable};
 use detcd_engine::engine::apply_offline;
 use detcd_engine::ids::MemberId;
 use detcd_engine::mvcc::RecordRef;
+use detcd_engine::probe;
 use detcd_engine::raft::{EntryKind, HardState, LogEntry};
 use detcd_engine::snapshot::{Checkpoint, SnapshotError, Writer, meta_of};
 use detcd_engine::state::State;
@@ -33,6 +35,7 @@ use detcd_engine::storage::{
 };
 use detcd_engine::survivor::{self, Unfit};
 use detcd_engine::wal::repair::Suffix;
+use logged::LoggedValues;
 use std::io::ErrorKind;
 use std::ops::RangeInclusive;
 use std::path::{Path, PathBuf};
@@ -126,7 +129,7 @@ pub struct Losses {
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Repairs {
-    /// The number of values from a backup or the page cache.
+    /// The number of values from a backup, the WAL or the page cache.
     pub values: u64,
     /// The index run whose entries were rebuilt.
     pub index: Option<PathBuf>,
@@ -145,6 +148,8 @@ pub struct Salvage {
     /// damage to the last sector after a crash looks the same.
     pub torn_after: Option<i64>,
     backups: Vec<Backup>,
+    /// They are read when the first value is missing.
+    logged: Option<LoggedValues>,
     state: State,
     term: u64,
     meta: Meta,
@@ -209,6 +214,7 @@ impl Salvage {
             repairs,
             torn_after: None,
             backups,
+            logged: None,
             state,
             term,
             meta,
@@ -386,6 +392,15 @@ impl Salvage {
                 if let Some(loaded) = (backup.load)(stub).map_err(SalvageError::Backup)? {
                     *stub = loaded;
                 }
+            }
+        }
+        for stub in records.iter_mut().filter(|record| !record.is_loaded()) {
+            if self.logged.is_none() {
+                self.logged = Some(LoggedValues::read(&*self.disk, &self.wal).await?);
+            }
+            if let Some(loaded) = self.logged.as_ref().and_then(|logged| logged.load(stub)) {
+                probe!("salvage_took_value_from_wal");
+                *stub = loaded;
             }
         }
         self.repairs.values += unreadable - stubs(records);
