@@ -89,6 +89,10 @@ impl MissingFiles {
                 && self.files.disk.pin(&self.files.wal.dir).await.is_err()
             {
                 self.cover_wal().await;
+                tracing::error!(
+                    "the WAL directory is missing, so this member has saved its keys in a checkpoint; mount its volume or, if it \
+                     is lost, create it empty and run `detcd util salvage`"
+                );
             }
         };
         self.within_checkpoint_time(rescue).await;

@@ -133,6 +133,13 @@ impl ValueStore {
         })
     }
 
+    /// Also for a directory that was removed under the running member. It fails if the member's whole directory is gone.
+    async fn create_dir(&self) -> Result<(), DiskError> {
+        let (dir, parent) = (&self.dir.0, self.snap_dir.parent().unwrap_or(&self.snap_dir));
+        self.disk.create_dir(dir).await.context("create", dir)?;
+        self.disk.sync_dir(parent).await.context("sync", parent)
+    }
+
     /// Creates the directory if it is missing, and lists its files.
     pub(crate) async fn open(
         disk: &Arc<dyn Disk>,
@@ -140,9 +147,8 @@ impl ValueStore {
         limits: Limits,
     ) -> Result<Arc<ValueStore>, DiskError> {
         let store = ValueStore::new(disk, snap_dir, limits);
-        let (dir, parent) = (&store.dir.0, snap_dir.parent().unwrap_or(snap_dir));
-        disk.create_dir(dir).await.context("create", dir)?;
-        disk.sync_dir(parent).await.context("sync", parent)?;
+        let dir = &store.dir.0;
+        store.create_dir().await?;
         let names = disk.list(dir).await.context("list", dir)?;
         // A parity file without its run is collected like a run: it may restore one that a manifest names.
         let parse = |name: &String| Kind::parse(&name.replace(".par", ".idx"));

@@ -282,9 +282,54 @@ async fn members_that_all_lost_a_footer_start_and_rewrite_the_file() {
 }
 
 #[tokio::test]
+async fn salvage_takes_lost_values_from_the_wal() {
+    let mut cluster = Cluster::alone(&[]).await;
+    let member = &mut cluster.members[0];
+    // Each stop writes a checkpoint, so both manifests name the first value's file.
+    for number in 0..2 {
+        member.kv().put(put(format!("key/{number:03}"), value(number))).await.unwrap();
+        member.ask_to_stop();
+        assert!(member.ended().await.success());
+        member.start();
+        member.ready().await;
+    }
+    member.kill();
+    remove_all(member, "values", ".val");
+    let done = output(detcd().args(["util", "salvage", "--data-dir"]).arg(&member.data_dir));
+    assert!(done.status.success() && done.stdout.starts_with(b"recovered 2 values"), "{done:?}");
+    member.start();
+    member.ready().await;
+    assert_filled(member, 2).await;
+}
+
+#[tokio::test]
+async fn a_lone_member_writes_its_index_again_if_the_directory_is_removed() {
+    let mut cluster = Cluster::alone(&[]).await;
+    let member = &mut cluster.members[0];
+    for (number, key) in ["key/a", "key/b", "key/c"].into_iter().enumerate() {
+        member.kv().put(put(key, "inline")).await.unwrap();
+        if number == 2 {
+            fs::remove_dir_all(member.data_dir.join("member/values")).unwrap();
+        }
+        member.ask_to_stop();
+        assert!(member.ended().await.success());
+        member.start();
+        member.ready().await;
+    }
+    assert_eq!(member.kv().range(local_range("key/")).await.unwrap().into_inner().count, 3);
+    member.has_logged("a data file is missing").await;
+}
+
+#[tokio::test]
 async fn salvage_lists_the_lost_key_and_unblocks_a_lone_member() {
     let mut cluster = filled(32).await;
     let member = &mut cluster.members[0];
+    // The new WAL has no copy of the values.
+    remove_all(member, "wal", ".wal");
+    member.ask_to_stop();
+    assert!(member.ended().await.success());
+    member.start();
+    member.ready().await;
     flip(member, "values", ".val", 10);
     let mut kv = member.kv();
     let blocked = tokio::spawn(async move { kv.put(touch("key/000")).await });

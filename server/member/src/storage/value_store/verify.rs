@@ -110,7 +110,12 @@ impl ValueStore {
     }
 
     async fn listed(&self) -> Result<BTreeSet<u64>, DiskError> {
-        let names = self.disk.list(&self.dir.0).await.context("list", &self.dir.0)?;
+        let names = match self.disk.list(&self.dir.0).await {
+            Err(error) if error.kind() == io::ErrorKind::NotFound => {
+                self.create_dir().await.map(|()| Vec::new())?
+            }
+            names => names.context("list", &self.dir.0)?,
+        };
         Ok(names.iter().filter_map(|name| Some(Kind::parse(name)?.0)).collect())
     }
 

@@ -49,7 +49,12 @@ impl Appender {
     }
 
     async fn create_at(store: &ValueStore, path: PathBuf, id: FileId) -> Result<Appender, DiskError> {
-        let file = store.disk.create(&path).await.context("create", &path)?;
+        let mut file = store.disk.create(&path).await;
+        if file.as_ref().is_err_and(|error| error.kind() == std::io::ErrorKind::NotFound) {
+            store.create_dir().await?;
+            file = store.disk.create(&path).await;
+        }
+        let file = file.context("create", &path)?;
         Ok(Appender {
             id,
             path,
