@@ -192,7 +192,8 @@ impl Scenario {
 fn leases_are_held_until_an_authorized_application_uses_them() {
     for seed in seeds("STANDBY_SEEDS", 0..30) {
         let result = on_new_thread(seed, || {
-            Simulator::new(seed, Duration::from_secs(600)).run(async move {
+            let simulator = Simulator::new(seed, Duration::from_secs(600));
+            let result = simulator.run(async move {
                 let cluster = Cluster::new(&Case::standard(seed, 0).swarm, &Trace::default());
                 cluster.start_on_standby();
                 madsim::task::spawn(cluster.network().clone().deliver_all());
@@ -209,7 +210,9 @@ fn leases_are_held_until_an_authorized_application_uses_them() {
                 drop([require_probe("standby_lease_held"), require_probe("standby_lease_released")]);
                 scenario.cluster.clear();
                 Ok(())
-            })
+            });
+            simulator.clear(|| {});
+            result
         });
         assert_eq!(
             result,
