@@ -143,3 +143,27 @@ impl From<LeaderRefusal> for RequestError {
 }
 
 pub use crate::released::command::*;
+
+impl Command {
+    /// Whether it changes keys or leases.
+    pub(crate) fn changes_data(&self) -> bool {
+        match self {
+            Command::Put(_)
+            | Command::DeleteRange(_)
+            | Command::Txn(_)
+            | Command::Compact(_)
+            | Command::LeaseGrant { .. }
+            | Command::LeaseRevoke(_)
+            | Command::LeaseExpire(_)
+            | Command::LeaseRemaining(_) => true,
+            Command::AlarmActivate(_)
+            | Command::AlarmDeactivate(_)
+            | Command::Attributes(_)
+            | Command::Membership(..)
+            | Command::MembershipRefused(_)
+            | Command::Downgrade(_)
+            | Command::Auth(_)
+            | Command::Authenticate(_) => false,
+        }
+    }
+}

@@ -52,6 +52,7 @@ mod witness;
 use crate::cluster::{Coordinator, Handover, Rejection};
 use crate::config::Config;
 use crate::effects::Effects;
+use crate::gate::Phase;
 use crate::ids::{MemberId, RequestId};
 use crate::input::Input;
 use crate::interface::{Event, Garbage, Job, Output, Retention, Setup};
@@ -119,6 +120,8 @@ pub struct Engine {
     deadlines: Deadlines,
     /// Present while a restored cluster holds its leases.
     standby: Option<Standby>,
+    /// The gate's phase after the last entry, to notice a change.
+    phase: Phase,
     auto_compaction: AutoCompactor,
     watches: Hub,
     pending: Pending,
@@ -217,6 +220,7 @@ impl Engine {
             now,
             log_at_start: raft.last_index(),
             raft,
+            phase: state.gate.phase,
             state,
             limits: setup.limits,
             backlog: Backlog::default(),
@@ -280,10 +284,8 @@ impl Engine {
         self.now = now;
         match event {
             Event::Input(input) => self.on_input(input),
-            Event::Application(input) => {
-                self.note_application(&input);
-                self.on_input(input);
-            }
+            Event::Application(input) => self.on_application(input),
+            Event::Replay(input) => self.on_replay(input),
             Event::MemberGone(member) => {
                 self.raft.report_unreachable(member);
                 self.raft.member_gone(now, member);

@@ -49,6 +49,8 @@ pub enum Event {
     Input(Input),
     /// A request or a new watcher of an application, as opposed to a migration or a backup.
     Application(Input),
+    /// A request of the migration that a shadow follows. Its writes fail once the cluster is no longer a shadow.
+    Replay(Input),
     /// A connection to this member was reset and the next one was refused, so its process is gone.
     MemberGone(MemberId),
     /// Storage work has finished, or has found a fault.

@@ -85,7 +85,7 @@ fn convert_header(old: Bytes) -> Result<Bytes, DecodeError> {
 
 fn state_hash(state: &State) -> u128 {
     let mut fields = [state.cluster.0, state.applied.0, state.applied.1].map(u64::to_le_bytes).concat();
-    put_alarms(&mut fields, &state.alarms);
+    put_alarms(&mut fields, &state.alarms, state.gate);
     fields.put_u32_field(u32::try_from(state.members.len()).expect("the count was read from a u32"));
     state.members.values().for_each(|member| put_member(&mut fields, member));
     state.window.encode(&mut fields);

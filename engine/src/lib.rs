@@ -21,11 +21,15 @@ pub mod codec;
 pub mod command;
 pub mod config;
 mod cow_tree;
+#[doc(hidden)]
+pub mod cutover;
 mod dedup_window;
 pub mod effects;
 pub mod engine;
 pub mod etcd_file;
 pub mod frame;
+#[doc(hidden)]
+pub mod gate;
 pub mod ids;
 pub mod input;
 #[doc(hidden)]

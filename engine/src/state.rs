@@ -13,6 +13,7 @@ use crate::auth::Auth;
 use crate::codec::Encode;
 use crate::command::{put_alarm, put_urls};
 use crate::dedup_window::DedupWindow;
+use crate::gate::{Gate, Phase};
 use crate::ids::{ClusterId, CommandId, MemberId};
 use crate::lease::{LeaseView, Lessor};
 use crate::membership::{InitialCluster, Member};
@@ -45,6 +46,7 @@ pub struct State {
     /// The leases that the store's index runs describe. Not replicated.
     pub(crate) flushed_leases: LeaseView,
     pub(crate) alarms: BTreeSet<Alarm>,
+    pub(crate) gate: Gate,
     pub(crate) members: BTreeMap<MemberId, Member>,
     /// Members that are gone. Their ids never come back, and nothing that they say counts.
     pub(crate) removed: BTreeSet<MemberId>,
@@ -65,6 +67,7 @@ pub struct StateView {
     pub(crate) leases: LeaseView,
     pub(crate) flushed_leases: LeaseView,
     pub(crate) alarms: BTreeSet<Alarm>,
+    pub(crate) gate: Gate,
     pub(crate) members: BTreeMap<MemberId, Member>,
     pub(crate) removed: BTreeSet<MemberId>,
     pub(crate) version: Release,
@@ -139,6 +142,7 @@ impl State {
             leases: Lessor::default(),
             flushed_leases: LeaseView::default(),
             alarms: BTreeSet::new(),
+            gate: Gate::default(),
             members: cluster.members.clone(),
             removed: BTreeSet::new(),
             version: Release::FIRST,
@@ -163,6 +167,19 @@ impl State {
         let new = State::first(&InitialCluster { members: self.members.clone(), id: self.cluster });
         let is_restored = self.applied == new.applied && self.hash() != new.hash();
         if is_restored { State { applied: RESTORED, ..self } } else { self }
+    }
+
+    /// A restored state as that of a shadow.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn into_shadow(self) -> State {
+        State { gate: self.gate.next(Phase::Shadow), ..self }
+    }
+
+    /// `None` while the member is joining.
+    #[doc(hidden)]
+    pub fn gate(&self) -> Option<Gate> {
+        (!self.is_joining()).then_some(self.gate)
     }
 
     /// Nothing of the cluster's state has come yet.
@@ -210,7 +227,7 @@ impl State {
         small.put_u64_field(self.cluster.0);
         small.put_u64_field(self.applied.0);
         small.put_u64_field(self.applied.1);
-        put_alarms(&mut small, &self.alarms);
+        put_alarms(&mut small, &self.alarms, self.gate);
         put_members(&mut small, &self.members);
         put_removed(&mut small, &self.removed);
         put_release(&mut small, Some(self.version));
@@ -232,6 +249,7 @@ impl State {
             leases: self.leases.view(),
             flushed_leases: self.flushed_leases.clone(),
             alarms: self.alarms.clone(),
+            gate: self.gate,
             members: self.members.clone(),
             removed: self.removed.clone(),
             version: self.version,
@@ -266,9 +284,11 @@ impl State {
     }
 }
 
-pub(crate) fn put_alarms(out: &mut Vec<u8>, alarms: &BTreeSet<Alarm>) {
-    out.put_u32_field(u32::try_from(alarms.len()).expect("a few alarms"));
-    for alarm in alarms {
+/// The gate follows the alarms, unless it has never changed.
+pub(crate) fn put_alarms(out: &mut Vec<u8>, alarms: &BTreeSet<Alarm>, gate: Gate) {
+    let gate = (gate != Gate::default()).then(|| gate.to_alarm());
+    out.put_u32_field(u32::try_from(alarms.len() + gate.iter().len()).expect("a few alarms"));
+    for alarm in alarms.iter().chain(&gate) {
         put_alarm(out, *alarm);
     }
 }

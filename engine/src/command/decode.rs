@@ -6,6 +6,7 @@ use super::release::decode_downgrade;
 use super::{Command, Proposal, TXN_DEPTH_MAX};
 use crate::auth::read_caller;
 use crate::codec::{DecodeError, Decoder};
+use crate::gate::Gate;
 use crate::ids::{CommandId, Grant, Incarnation, LeaseId, MemberId};
 use crate::key_range::KeyRange;
 use crate::membership::MemberAttributes;
@@ -126,12 +127,17 @@ fn decode_attributes(from: &mut Decoder) -> Result<MemberAttributes, DecodeError
 
 /// An alarm, in a command as in a snapshot.
 pub(crate) fn decode_alarm(from: &mut Decoder) -> Result<Alarm, DecodeError> {
-    let kind = match from.u8("alarm kind")? {
+    let number = from.u8("alarm kind")?;
+    let kind = match number {
         1 => AlarmKind::NoSpace,
-        2 => AlarmKind::Corrupt,
+        2 | 3 => AlarmKind::Corrupt,
         other => return Err(from.error("alarm kind", format!("unknown kind {other}"))),
     };
-    Ok(Alarm { kind, member: MemberId(from.u64("alarm member")?) })
+    let alarm = Alarm { kind, member: MemberId(from.u64("alarm member")?) };
+    if Gate::of_alarm(alarm).is_some() != (number == 3) {
+        return Err(from.error("alarm member", format!("it does not suit kind {number}")));
+    }
+    Ok(alarm)
 }
 
 fn decode_key_range(from: &mut Decoder) -> Result<KeyRange, DecodeError> {

@@ -6,6 +6,7 @@ use super::release::put_downgrade;
 use super::{Command, Proposal};
 use crate::auth::put_caller;
 use crate::codec::Encode;
+use crate::gate::Gate;
 use crate::ids::{CommandId, Grant};
 use crate::key_range::KeyRange;
 use crate::request::{
@@ -187,6 +188,8 @@ fn put_remaining(out: &mut BytesMut, grant: Grant, remaining_secs: Option<i64>) 
 pub(crate) fn put_alarm(out: &mut impl Encode, alarm: Alarm) {
     out.put_u8_field(match alarm.kind {
         AlarmKind::NoSpace => 1,
+        // An earlier release must reject a gate, and not take it for an alarm that only it has.
+        AlarmKind::Corrupt if Gate::of_alarm(alarm).is_some() => 3,
         AlarmKind::Corrupt => 2,
     });
     out.put_u64_field(alarm.member.0);

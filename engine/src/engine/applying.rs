@@ -51,6 +51,7 @@ impl Engine {
                 Some(staged) => self.publish_staged(&entry, *staged),
                 None => self.apply_entry(&entry, &mut keys_left),
             }
+            self.note_phase();
             self.checkpoints.version_is(self.state.cluster_version());
             self.note_own_hash();
             self.report_hash();

@@ -2,6 +2,7 @@
 
 use super::pending::{WaitsFor, lease_of};
 use super::reads::{Asker, WaitingRead};
+use super::standby::is_held;
 use super::{Engine, queries};
 use crate::command::Command;
 use crate::ids::{Grant, RequestId};
@@ -189,9 +190,7 @@ impl Engine {
             self.propose_own(Command::LeaseExpire(due));
         }
         let mut left = self.deadlines.take_checkpoints(self.now, leases_per_command());
-        if let Some(standby) = &self.standby {
-            left.retain(|(grant, _)| !standby.holds(grant.lease));
-        }
+        left.retain(|(grant, _)| !is_held(grant.lease, self.state.gate, self.standby.as_ref()));
         if !left.is_empty() {
             probe!("remaining_recorded");
             let notes = left.into_iter().map(|(grant, secs)| (grant, Some(secs))).collect();

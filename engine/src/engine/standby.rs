@@ -9,9 +9,12 @@
 //!
 //! This state only grows towards "ended", so members merge it instead of replicating it. A member on standby sends its state to
 //! the others when it changes and each election timeout. A member that is not on standby answers that it has ended.
+//!
+//! A shadow is a standby that no application can release or end. It holds all leases until its gate opens (`crate::gate`).
 
 use super::Engine;
 use crate::cluster::Role;
+use crate::gate::Gate;
 use crate::ids::LeaseId;
 use crate::input::Input;
 use crate::key_range::KeyRange;
@@ -35,9 +38,14 @@ pub(super) struct Standby {
 }
 
 impl Standby {
-    pub(super) fn holds(&self, id: LeaseId) -> bool {
+    fn holds(&self, id: LeaseId) -> bool {
         !self.released.contains(&id)
     }
+}
+
+/// Whether a lease must not expire.
+pub(super) fn is_held(id: LeaseId, gate: Gate, standby: Option<&Standby>) -> bool {
+    !gate.is_open() || standby.is_some_and(|standby| standby.holds(id))
 }
 
 impl Engine {
@@ -46,8 +54,47 @@ impl Engine {
         self.standby = Some(Standby { ends_at, announce_at, released: BTreeSet::new() });
     }
 
+    pub(super) fn on_application(&mut self, input: Input) {
+        match input {
+            // The holder would take the response as proof that it still has its locks. Apply rejects writes.
+            Input::Request { id, request: Request::LeaseKeepAlive(_), .. } if !self.state.gate.is_open() => {
+                self.push_reply(id, Err(Gate::REJECTION));
+            }
+            input => {
+                self.note_application(&input);
+                self.on_input(input);
+            }
+        }
+    }
+
+    pub(super) fn on_replay(&mut self, mut input: Input) {
+        if let Input::Request { id, caller, request, .. } = &mut input {
+            let changes_data = match request {
+                Request::Put(_) | Request::DeleteRange(_) | Request::Compact(_) => true,
+                Request::LeaseGrant(_) | Request::LeaseRevoke(_) => true,
+                Request::Txn(txn) => !txn::is_read_only(txn),
+                _ => false,
+            };
+            if changes_data {
+                if let Err(refusal) = self.state.authorize_administrator(caller) {
+                    return self.push_reply(*id, Err(refusal));
+                }
+                *caller = Caller::replay();
+            }
+        }
+        self.on_input(input);
+    }
+
+    /// Call it after each entry. A new phase restarts all deadlines, also those of expiries that the gate has rejected.
+    pub(super) fn note_phase(&mut self) {
+        let phase = self.state.gate.phase;
+        if std::mem::replace(&mut self.phase, phase) != phase && self.leadership.committed_in_term {
+            self.deadlines.promote(self.now, self.config.election_timeout_ms, &self.state.leases);
+        }
+    }
+
     /// Releases the leases that an application's request or watcher uses. Call it before the input is handled.
-    pub(super) fn note_application(&mut self, input: &Input) {
+    fn note_application(&mut self, input: &Input) {
         if self.standby.is_none() {
             return;
         }
@@ -157,11 +204,13 @@ impl Engine {
     }
 
     pub(super) fn run_standby_timers(&mut self) {
-        let Some(standby) = &mut self.standby else { return };
-        if self.now >= standby.ends_at {
-            return self.end_standby();
+        if self.standby.as_ref().is_some_and(|standby| self.now >= standby.ends_at) {
+            self.end_standby();
         }
-        self.deadlines.hold_due(self.now, |id| standby.holds(id));
+        if self.standby.is_some() || !self.state.gate.is_open() {
+            self.deadlines.hold_due(self.now, |id| is_held(id, self.state.gate, self.standby.as_ref()));
+        }
+        let Some(standby) = &mut self.standby else { return };
         if self.now >= standby.announce_at {
             standby.announce_at = self.now.plus_ms(self.config.election_timeout_ms);
             let released = standby.released.iter().copied().collect();

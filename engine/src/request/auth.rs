@@ -16,6 +16,20 @@ pub enum Caller {
     User(Identity),
 }
 
+/// No cluster counts this many auth changes, so no credentials have it.
+const REPLAY_AUTH_REVISION: u64 = 0xdecd_6a7e << 32;
+
+impl Caller {
+    /// The caller of a write that is replayed on a shadow, once its member has found that the client is an administrator.
+    pub(crate) fn replay() -> Caller {
+        Caller::User(Identity { name: String::new(), auth_revision: REPLAY_AUTH_REVISION })
+    }
+
+    pub(crate) fn is_replay(&self) -> bool {
+        matches!(self, Caller::User(Identity { name, auth_revision: REPLAY_AUTH_REVISION }) if name.is_empty())
+    }
+}
+
 /// Who a client has proved to be, and when.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Identity {

@@ -8,6 +8,7 @@ use crate::auth::AuthReader;
 use crate::codec::{DecodeError, Decoder};
 use crate::command::{decode_alarm, decode_urls};
 use crate::dedup_window::DedupWindow;
+use crate::gate::Gate;
 use crate::ids::{ClusterId, Incarnation, LeaseId, MemberId};
 use crate::lease::{Lease, Lessor};
 use crate::membership::Member;
@@ -196,7 +197,8 @@ impl Reader {
             mvcc,
             leases,
             flushed_leases,
-            alarms: header.alarms,
+            gate: header.alarms.iter().find_map(|alarm| Gate::of_alarm(*alarm)).unwrap_or_default(),
+            alarms: header.alarms.into_iter().filter(|alarm| Gate::of_alarm(*alarm).is_none()).collect(),
             members: header.members,
             removed: header.removed,
             version: header.version,

@@ -203,7 +203,7 @@ impl Writer {
         payload.put_i64_field(self.state.mvcc.revision());
         payload.put_i64_field(self.state.mvcc.compacted_revision());
         payload.put_u64_field(self.state.leases.grants());
-        put_alarms(&mut payload, &self.state.alarms);
+        put_alarms(&mut payload, &self.state.alarms, self.state.gate);
         put_members(&mut payload, &self.state.members);
         put_removed(&mut payload, &self.state.removed);
         put_release(&mut payload, Some(self.state.version));

@@ -5,6 +5,7 @@
 
 use super::{LEASE_TTL_SECS_MAX, Progress, State};
 use crate::command::{Caller, Command, DowngradeStep, Proposal};
+use crate::gate::{Gate, Phase};
 use crate::ids::{Grant, LeaseId, MemberId};
 use crate::membership::Member;
 use crate::mvcc::{RecordRef, View};
@@ -116,6 +117,7 @@ impl State {
         }
         let Proposal { caller, command, .. } = proposal;
         let rejection = self.refused_by_alarm(command).or_else(|| self.authorize(caller, command).err());
+        let rejection = rejection.or((!self.passes_gate(caller, command)).then_some(Gate::REJECTION));
         Some(Progress::new(rejection))
     }
 
@@ -161,25 +163,7 @@ impl State {
     /// NOSPACE refuses what grows the state; CORRUPT refuses all that touches keys or leases (etcd's capped and
     /// corrupt appliers).
     fn refused_by_alarm(&self, command: &Command) -> Option<RequestError> {
-        let touches_data = match command {
-            Command::Put(_)
-            | Command::DeleteRange(_)
-            | Command::Txn(_)
-            | Command::Compact(_)
-            | Command::LeaseGrant { .. }
-            | Command::LeaseRevoke(_)
-            | Command::LeaseExpire(_)
-            | Command::LeaseRemaining(_) => true,
-            Command::AlarmActivate(_)
-            | Command::AlarmDeactivate(_)
-            | Command::Attributes(_)
-            | Command::Membership(..)
-            | Command::MembershipRefused(_)
-            | Command::Downgrade(_)
-            | Command::Auth(_)
-            | Command::Authenticate(_) => false,
-        };
-        if touches_data && self.has_alarm(AlarmKind::Corrupt) {
+        if command.changes_data() && self.has_alarm(AlarmKind::Corrupt) {
             return Some(RequestError::Corrupt);
         }
         if grows(command) && self.has_alarm(AlarmKind::NoSpace) {
@@ -248,6 +232,10 @@ impl State {
                 }
                 Ok(Outcome::OfAMember)
             }
+            Command::AlarmActivate(alarm) if let Some(wanted) = Gate::of_alarm(*alarm) => {
+                self.change_gate(wanted, effect);
+                Ok(Outcome::Alarm(vec![self.gate.to_alarm()]))
+            }
             Command::AlarmActivate(alarm) => {
                 self.alarms.insert(*alarm);
                 Ok(Outcome::Alarm(vec![*alarm]))
@@ -309,6 +297,29 @@ impl State {
             None => {
                 self.leases.clear_remaining(grant.lease);
                 effect.leases.push(LeaseChange::Cleared(grant.lease));
+            }
+        }
+    }
+
+    /// I31.
+    fn passes_gate(&self, caller: &Caller, command: &Command) -> bool {
+        match (self.gate.phase, command) {
+            (Phase::Open, _) => !caller.is_replay(),
+            (Phase::Shadow, Command::LeaseRemaining(_)) => true,
+            (Phase::Shadow, _) => caller.is_replay() || !command.changes_data(),
+            (Phase::Closed, _) => !command.changes_data() && !matches!(command, Command::Auth(_)),
+        }
+    }
+
+    /// The holders of leases are moving between clusters, so a new phase gives each lease its full TTL.
+    fn change_gate(&mut self, wanted: Gate, effect: &mut Effect) {
+        if wanted != self.gate.next(wanted.phase) {
+            return;
+        }
+        if std::mem::replace(&mut self.gate, wanted).phase != wanted.phase {
+            let recorded = self.leases.iter().filter(|lease| lease.remaining_ttl_secs.is_some());
+            for grant in Vec::from_iter(recorded.map(|lease| lease.grant())) {
+                self.note_remaining(grant, None, effect);
             }
         }
     }

@@ -99,11 +99,15 @@ impl Dialer {
 
     /// Prefers the URL at `first`, modulo their number. Certificates that have changed are reloaded.
     pub(crate) async fn connect(&self, first: usize) -> Result<Member, ConnectError> {
+        let (earlier, later) = self.urls().split_at(first % self.urls().len());
+        self.connect_to(&[later, earlier].concat()).await
+    }
+
+    /// Like `connect`, with other URLs.
+    pub(crate) async fn connect_to(&self, urls: &[Url]) -> Result<Member, ConnectError> {
         let settings = &self.settings;
         self.tls.look();
-        let (earlier, later) = settings.urls.split_at(first % settings.urls.len());
-        let reached =
-            reach(later.iter().chain(earlier), &self.tls, settings.pings, settings.dial_timeout).await;
+        let reached = reach(urls, &self.tls, settings.pings, settings.dial_timeout).await;
         let (url, channel) = reached.map_err(ConnectError::Unreachable)?;
         let mut token = settings.token.clone();
         if let (None, Some((user, password))) = (&token, &settings.user) {
@@ -116,8 +120,8 @@ impl Dialer {
             }
         }
         let is_long_running = settings.is_long_running;
-        let metadata =
-            Metadata { token: Token(token), requires_leader: is_long_running, is_migration: is_long_running };
+        let migration = is_long_running.then_some("true");
+        let metadata = Metadata { token: Token(token), requires_leader: is_long_running, migration };
         Ok(Member::new(url, channel, metadata, settings.receive_max_bytes))
     }
 
@@ -143,14 +147,17 @@ pub(crate) struct Metadata {
     token: Token,
     /// Without it, a watch on a member that lost its leader would stall silently.
     requires_leader: bool,
-    is_migration: bool,
+    /// The value of `standby::MIGRATION`.
+    migration: Option<&'static str>,
 }
 
 impl Interceptor for Metadata {
     fn call(&mut self, mut request: Request<()>) -> Result<Request<()>, Status> {
-        for (name, is_set) in [("hasleader", self.requires_leader), (standby::MIGRATION, self.is_migration)] {
-            if is_set {
-                request.metadata_mut().insert(name, MetadataValue::from_static("true"));
+        for (name, value) in
+            [("hasleader", self.requires_leader.then_some("true")), (standby::MIGRATION, self.migration)]
+        {
+            if let Some(value) = value {
+                request.metadata_mut().insert(name, MetadataValue::from_static(value));
             }
         }
         self.token.call(request)
@@ -197,9 +204,9 @@ impl Member {
         }
     }
 
-    /// The same connection, with requests that count as an application's.
-    pub(crate) fn as_application(&self) -> Member {
-        let metadata = Metadata { is_migration: false, ..self.metadata.clone() };
+    /// The same connection, with another value of `standby::MIGRATION`. Without one, requests count as an application's.
+    pub(crate) fn with_migration(&self, migration: Option<&'static str>) -> Member {
+        let metadata = Metadata { migration, ..self.metadata.clone() };
         Member::new(self.url.clone(), self.channel.clone(), metadata, self.receive_max_bytes)
     }
 }

@@ -3,7 +3,7 @@
 use crate::backup::{self, Source};
 use crate::subcommand::{self, is_set, option, switch};
 use clap::{Arg, ArgMatches, Command, value_parser};
-use detcd_embed::restore::{self, Arguments};
+use detcd_embed::restore::{self, Arguments, StartAs};
 use detcd_flags::{self as flags, Invocation};
 use std::process::ExitCode;
 
@@ -56,6 +56,10 @@ fn command() -> Command {
                 "standby",
                 "Hold restored leases until a client uses them, for `detcd migrate` [default: true]",
             ),
+            switch(
+                "shadow",
+                "Stay read-only and follow `detcd migrate` until a cutover; give it for every member",
+            ),
             // Accepted for compatibility with etcdutl, and ignored.
             option("initial-memory-map-size", "BYTES", "").hide(true),
         ])
@@ -74,17 +78,17 @@ pub(crate) fn run_for(arguments: impl IntoIterator<Item = String>, seed: u64) ->
 struct Restore {
     arguments: Arguments,
     source: Option<Source>,
-    has_standby: bool,
+    start_as: StartAs,
 }
 
-fn restore(Restore { mut arguments, source, has_standby }: Restore, seed: u64) -> Result<String, String> {
-    let Some(source) = source else { return restore::restore_with_standby(arguments, seed, has_standby) };
+fn restore(Restore { mut arguments, source, start_as }: Restore, seed: u64) -> Result<String, String> {
+    let Some(source) = source else { return restore::restore_as(arguments, seed, start_as) };
     restore::check_destination(&arguments.settings.server)?;
     let rebuilt = backup::rebuild(&source, &std::env::temp_dir())?;
     arguments.file = rebuilt.file.path().to_owned();
     let (path, description) = (arguments.file.display().to_string(), source.describe(&rebuilt));
     let name_source = |text: String| text.replace(&path, &description);
-    restore::restore_with_standby(arguments, seed, has_standby).map(name_source).map_err(name_source)
+    restore::restore_as(arguments, seed, start_as).map(name_source).map_err(name_source)
 }
 
 fn read(arguments: impl IntoIterator<Item = String>) -> Result<Restore, String> {
@@ -111,8 +115,17 @@ fn validate(matches: &ArgMatches) -> Result<Restore, String> {
         Invocation::Run(settings) => {
             let skips_hash_check = is_set(matches, "skip-hash-check");
             let arguments = Arguments { file, bump_revision, skips_hash_check, settings };
-            let has_standby = matches.get_one("standby").copied().unwrap_or(true);
-            Ok(Restore { arguments, source: Source::of(matches), has_standby })
+            let start_as = match (is_set(matches, "shadow"), matches.get_one("standby")) {
+                (true, _) if bump_revision > 0 => {
+                    return Err(
+                        "--shadow needs the source's revisions, so it excludes --bump-revision".to_owned()
+                    );
+                }
+                (true, _) => StartAs::Shadow,
+                (false, Some(false)) => StartAs::Ordinary,
+                (false, _) => StartAs::Standby,
+            };
+            Ok(Restore { arguments, source: Source::of(matches), start_as })
         }
         _ => unreachable!("no flag in SERVER_FLAGS selects another action"),
     }

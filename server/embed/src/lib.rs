@@ -26,5 +26,6 @@ mod start_line;
 mod startup;
 #[doc(hidden)]
 pub mod status_line;
+mod take_over;
 
 pub use cluster::{Builder, Certificates, Cluster, Error, Member};

@@ -8,6 +8,7 @@
 //! wait in the listen queue, as with etcd.
 
 use crate::memory_budget;
+use crate::take_over::TakenAddresses;
 use detcd_flags::{Access, Settings, SideTls};
 use detcd_frontend::acceptor::Port;
 use detcd_frontend::acceptor::handshake::{Handshake, Side};
@@ -16,14 +17,14 @@ use detcd_frontend::http::{Gateway, Http, Others, PROFILES, Paths, Site};
 use detcd_frontend::peers;
 use detcd_frontend::services::Services;
 use detcd_frontend::standby::Standby;
-use detcd_frontend::workers::{self, Workers};
+use detcd_frontend::workers::{self, Dealer, Workers};
 use detcd_member::config::ServerConfig;
 use detcd_member::grpc::{self, ServiceConfig};
 use detcd_member::handle::MemberHandle;
 use detcd_member::peer::grpc::PeerService;
 use detcd_member::url::Url;
 use detcd_net::dial::DialPeers;
-use detcd_net::listen::{self, BindError, Bound, Listener};
+use detcd_net::listen::{self, Bound, Listener};
 use detcd_net::resources::ConnectionLimits;
 use detcd_net::tls::{Tls, self_signed};
 use detcd_telemetry::metrics::{ServingMetrics, register_certificates, tell_gates, tell_tasks};
@@ -71,6 +72,7 @@ pub(crate) struct Listeners {
     http: Vec<Bound>,
     metrics: Vec<Bound>,
     pub peers: Vec<Bound>,
+    taken: TakenAddresses,
 }
 
 /// TLS of both sides.
@@ -100,7 +102,8 @@ impl Encryption {
     /// Reads what the flags name, and makes the certificates that they ask for.
     pub(crate) fn of(settings: &Settings) -> Result<Encryption, Box<dyn Error>> {
         let config = &settings.server;
-        let for_clients = [&config.listen_client_urls, &settings.listen_client_http_urls];
+        let for_clients =
+            [&config.listen_client_urls, &settings.listen_client_http_urls, &settings.take_over_client_urls];
         let side = |tls: &SideTls, name: &str, urls: Vec<&Url>| -> Result<Arc<Tls>, Box<dyn Error>> {
             let mut tls = tls.clone();
             if tls.is_automatic && tls.settings.certificate.is_none() {
@@ -121,7 +124,7 @@ impl Encryption {
 
 impl Listeners {
     /// Binds every listen URL.
-    pub(crate) async fn bind(settings: &Settings) -> Result<Listeners, BindError> {
+    pub(crate) async fn bind(settings: &Settings) -> Result<Listeners, Box<dyn Error>> {
         let (config, is_shared) = (&settings.server, settings.shares_ports);
         Ok(Listeners {
             peers: listen::bind("listen-peer-urls", &config.listen_peer_urls, is_shared).await?,
@@ -129,6 +132,7 @@ impl Listeners {
             http: listen::bind("listen-client-http-urls", &settings.listen_client_http_urls, is_shared)
                 .await?,
             metrics: listen::bind("listen-metrics-urls", &settings.listen_metrics_urls, is_shared).await?,
+            taken: TakenAddresses::before_start(settings).await?,
         })
     }
 }
@@ -169,12 +173,13 @@ where
     let http = Http::new(Paths::Peers, Access::default(), handle.clone(), Arc::clone(&metrics), None);
     let standby = Standby::start(&settings.server.data_dir, &handle, &dialer);
     let peer_ports = peer_ports(listeners.peers, &encryption, peer_service, http.with_standby(standby));
-    let ports = ClientPorts::start(settings, encryption.clients, (handle, dialer), metrics, stopping).await?;
+    let (ports, workers) =
+        ClientPorts::start(settings, encryption.clients, (handle, dialer), metrics, stopping).await?;
     let limits = ConnectionLimits::of_process();
     let peers = tokio::spawn(peers::serve(peer_ports, limits.peers, peers_stopping));
     ports.accept(listeners.metrics, Traffic::Monitoring, &Arc::new(Semaphore::new(limits.monitoring)));
     host.started();
-    let end = stop_requested(host, removed);
+    let (end, mut taken) = (stop_requested(host, removed), listeners.taken);
     tokio::pin!(end);
     let is_ready = tokio::select! {
         biased;
@@ -182,29 +187,28 @@ where
             told?;
             false
         }
+        error = taken.follow(&ports.handle, None) => return Err(error.into()),
         () = ready => true,
     };
+    let mut clients = tokio::spawn(workers.ended());
     if is_ready {
-        ports.serve_clients(listeners.clients, listeners.http, limits.clients);
+        let slots = ports.serve_clients(listeners.clients, listeners.http, limits.clients);
         host.ready(&ports.handle);
-    }
-    let mut clients = tokio::spawn(ports.workers.ended());
-    if is_ready {
+        let serve_taken = |bound: &Bound, cut| ports.accept_until(bound, &slots, cut);
         tokio::select! {
             biased;
             told = &mut end => told?,
+            error = taken.follow(&ports.handle, Some(&serve_taken)) => return Err(error.into()),
             _ = &mut clients => return Err("the client worker threads exited unexpectedly".into()),
         }
     }
+    taken.stop_listening();
+    drop(ports.dealer);
     host.stopping();
     // Clients do not retry a write that fails, so they are sent away while the member can still respond.
     stop_clients.send_replace(true);
     _ = tokio::time::timeout(FINISH_TIMEOUT, requests_finished(&ports.services)).await;
-    let stop_timeout = Duration::from_millis(settings.server.engine().election_timeout_ms) + DISK_TIMEOUT;
-    tokio::time::timeout(stop_timeout, stop).await.map_err(|_| {
-        let dir = settings.server.data_dir.display();
-        format!("writes to {dir} did not complete within {stop_timeout:?} of the shutdown; check the disk")
-    })?;
+    stop_member(&settings.server, stop).await?;
     stop_peers.send_replace(true);
     drain(clients, peers).await?;
     if let Some(exporter) = exporter {
@@ -212,6 +216,14 @@ where
     }
     info!("closed etcd server");
     Ok(())
+}
+
+async fn stop_member(config: &ServerConfig, stop: impl Future<Output = ()>) -> Result<(), String> {
+    let limit = Duration::from_millis(config.engine().election_timeout_ms) + DISK_TIMEOUT;
+    tokio::time::timeout(limit, stop).await.map_err(|_| {
+        let dir = config.data_dir.display();
+        format!("writes to {dir} did not complete within {limit:?} of the shutdown; check the disk")
+    })
 }
 
 /// Waits for the connections to close, but not for a frozen client.
@@ -275,7 +287,7 @@ struct ClientPorts<'a> {
     metrics: Arc<ServingMetrics>,
     settings: &'a Settings,
     tls: Arc<Tls>,
-    workers: Workers,
+    dealer: Dealer,
     memory: workers::RequestMemory,
     stopping: watch::Receiver<bool>,
 }
@@ -287,7 +299,7 @@ impl<'a> ClientPorts<'a> {
         (handle, dialer): (MemberHandle, Arc<DialPeers>),
         metrics: Arc<ServingMetrics>,
         stopping: watch::Receiver<bool>,
-    ) -> io::Result<ClientPorts<'a>> {
+    ) -> io::Result<(ClientPorts<'a>, Workers)> {
         let ServerConfig { txn_ops_max, learner_serves_reads, request_bytes_max, .. } = settings.server;
         let service = grpc::service(handle.clone(), ServiceConfig { txn_ops_max, learner_serves_reads });
         let services = Arc::new(Services::of_clients(service, request_bytes_max, &metrics.calls).await);
@@ -296,11 +308,15 @@ impl<'a> ClientPorts<'a> {
         let (workers, others) =
             (Workers::start_within(&stopping, memory.clone())?, Arc::new(Others::new(dialer)));
         tell_tasks(handle.metrics().registry(), workers.runtimes());
-        Ok(ClientPorts { services, handle, others, metrics, settings, tls, workers, memory, stopping })
+        let dealer = workers.dealer();
+        Ok((
+            ClientPorts { services, handle, others, metrics, settings, tls, dealer, memory, stopping },
+            workers,
+        ))
     }
 
-    /// Opens the client ports and announces that the member is ready.
-    fn serve_clients(&self, clients: Vec<Bound>, http: Vec<Bound>, connections_max: usize) {
+    /// Opens the client ports and announces that the member is ready. Returns the limit on their connections.
+    fn serve_clients(&self, clients: Vec<Bound>, http: Vec<Bound>, connections_max: usize) -> Arc<Semaphore> {
         if self.settings.has_profiles {
             info!(path = PROFILES, "pprof is enabled");
         }
@@ -308,13 +324,25 @@ impl<'a> ClientPorts<'a> {
         let slots = Arc::new(Semaphore::new(connections_max));
         self.accept(clients, if http.is_empty() { Traffic::All } else { Traffic::Grpc }, &slots);
         self.accept(http, Traffic::Http, &slots);
+        slots
     }
 
     fn accept(&self, listeners: Vec<Bound>, traffic: Traffic, slots: &Arc<Semaphore>) {
         for bound in listeners {
             let port = Arc::new(self.port(&bound, traffic));
-            self.workers.accept(bound.listener, port, Arc::clone(slots), self.stopping.clone());
+            self.dealer.accept(bound.listener, port, Arc::clone(slots), (self.stopping.clone(), None));
         }
+    }
+
+    /// Serves a socket that stays bound after `cut`.
+    fn accept_until(
+        &self,
+        bound: &Bound,
+        slots: &Arc<Semaphore>,
+        cut: watch::Receiver<bool>,
+    ) -> io::Result<JoinHandle<()>> {
+        let (port, ends) = (Arc::new(self.port(bound, Traffic::All)), (self.stopping.clone(), Some(cut)));
+        Ok(self.dealer.accept(bound.duplicate()?, port, Arc::clone(slots), ends))
     }
 
     fn port(&self, bound: &Bound, traffic: Traffic) -> Port {

@@ -40,7 +40,8 @@ impl Settings {
     }
 
     fn exposed_client_urls(&self) -> impl Iterator<Item = &Url> {
-        self.server.listen_client_urls.iter().chain(&self.listen_client_http_urls).filter(is_exposed)
+        let more = self.listen_client_http_urls.iter().chain(&self.take_over_client_urls);
+        self.server.listen_client_urls.iter().chain(more).filter(is_exposed)
     }
 
     fn client_risk(&self) -> Option<Finding> {

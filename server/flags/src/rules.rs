@@ -6,7 +6,7 @@ use super::problem::Problem;
 use super::reading::Reading;
 use super::values::{Given, Origin};
 use detcd_member::config::ServerConfig;
-use detcd_member::url::Url;
+use detcd_member::url::{Place, Url};
 use std::net::IpAddr;
 
 /// etcd refuses longer elections.
@@ -35,6 +35,19 @@ pub(super) fn check(reading: &mut Reading<'_>, server: &ServerConfig) {
         reading
             .contradiction("--advertise-client-urls is required when --listen-client-urls is set explicitly");
     }
+}
+
+/// Binding these URLs must prove that etcd no longer listens there, which only a fixed TCP port of its own does.
+pub(super) fn take_over_urls(reading: &mut Reading<'_>, server: &ServerConfig) -> Vec<Url> {
+    let urls = reading.more_urls("take-over-client-urls");
+    let is_private = |url: &Url| server.listen_client_urls.iter().any(|own| own.place == url.place);
+    if urls.iter().any(|url| !matches!(url.place, Place::Tcp { port: 1.., .. }) || is_private(url)) {
+        reading.misread(
+            "take-over-client-urls",
+            "TCP addresses with ports, none of them in --listen-client-urls",
+        );
+    }
+    urls
 }
 
 /// A URL to listen on: an address, because a name may come to mean another interface tomorrow.

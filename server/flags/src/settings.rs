@@ -38,6 +38,9 @@ pub struct Settings {
     pub first_members: FirstMembers,
     /// `--listen-client-http-urls`: empty where clients' URLs serve HTTP too.
     pub listen_client_http_urls: Vec<Url>,
+    /// `--take-over-client-urls`.
+    #[doc(hidden)]
+    pub take_over_client_urls: Vec<Url>,
     /// `--listen-metrics-urls`.
     pub listen_metrics_urls: Vec<Url>,
     /// TLS with clients.
@@ -106,7 +109,9 @@ pub(super) fn settings(values: &Values) -> Result<Settings, Refusal> {
     let first_members = reading.first_members();
     let listen_client_http_urls = reading.more_urls("listen-client-http-urls");
     let listen_metrics_urls = reading.more_urls("listen-metrics-urls");
-    let for_clients = [&server.listen_client_urls, &listen_client_http_urls].map(Vec::as_slice).concat();
+    let take_over_client_urls = rules::take_over_urls(&mut reading, &server);
+    let for_clients = [&server.listen_client_urls, &listen_client_http_urls, &take_over_client_urls];
+    let for_clients = for_clients.map(Vec::as_slice).concat();
     let client_tls = reading.client_tls(&for_clients, &listen_metrics_urls);
     let peer_tls = reading.peer_tls(&server.listen_peer_urls);
     let access = reading.access();
@@ -134,6 +139,7 @@ pub(super) fn settings(values: &Values) -> Result<Settings, Refusal> {
         server,
         first_members,
         listen_client_http_urls,
+        take_over_client_urls,
         listen_metrics_urls,
         client_tls,
         peer_tls,
@@ -141,10 +147,7 @@ pub(super) fn settings(values: &Values) -> Result<Settings, Refusal> {
         self_signed_years,
         auth,
         access,
-        calls_max: match u32::try_from(values.number("max-concurrent-streams")) {
-            Ok(0) | Err(_) => u32::MAX,
-            Ok(calls) => calls,
-        },
+        calls_max: calls_max(values),
         ping_interval_ms: interval_ms("grpc-keepalive-interval"),
         ping_answer_max_ms: interval_ms("grpc-keepalive-timeout"),
         shares_ports: values.boolean("socket-reuse-port"),
@@ -171,6 +174,13 @@ pub(super) fn settings(values: &Values) -> Result<Settings, Refusal> {
         log,
         notices,
     })
+}
+
+fn calls_max(values: &Values) -> u32 {
+    match u32::try_from(values.number("max-concurrent-streams")) {
+        Ok(0) | Err(_) => u32::MAX,
+        Ok(calls) => calls,
+    }
 }
 
 /// The files that `detcd init` wrote in release c29e6e2c lack the flag, and are recognized by their token.
@@ -239,7 +249,7 @@ impl Reading<'_> {
     }
 
     /// URLs to listen on, of a flag that need not be given.
-    fn more_urls(&mut self, flag: &'static str) -> Vec<Url> {
+    pub(super) fn more_urls(&mut self, flag: &'static str) -> Vec<Url> {
         if self.values.text(flag).is_empty() { Vec::new() } else { self.urls(flag, rules::bound_url) }
     }
 

@@ -92,6 +92,8 @@ const CLIENT_METHODS: Methods = &[
             ("ReplaceMember", Unary),
             ("Diagnose", Unary),
             ("RevisionAt", Unary),
+            ("Gate", Unary),
+            ("HoldAddresses", ServerStream),
         ],
     ),
     (

@@ -16,6 +16,7 @@ use detcd_net::listen::{Acceptor, Listener, stopped};
 use detcd_net::resources;
 use detcd_net::stream::Socket;
 use futures_util::FutureExt;
+use futures_util::future::{pending, select};
 use std::io;
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -23,7 +24,7 @@ use std::thread;
 use tokio::net::{TcpStream, UnixStream};
 use tokio::runtime::{Handle, RuntimeMetrics};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, oneshot, watch};
-use tokio::task::JoinSet;
+use tokio::task::{JoinHandle, JoinSet};
 use tokio_util::either::Either;
 use tracing::warn;
 
@@ -43,6 +44,8 @@ struct Dealt {
     socket: Either<std::net::TcpStream, std::os::unix::net::UnixStream>,
     remote: Option<SocketAddr>,
     port: Arc<Port>,
+    /// The connection is dropped at once when this becomes true.
+    cut: Option<watch::Receiver<bool>>,
 }
 
 impl Dealt {
@@ -52,16 +55,64 @@ impl Dealt {
             Either::Left(tcp) => Either::Left(tcp.into_std()?),
             Either::Right(unix) => Either::Right(unix.into_std()?),
         };
-        Ok(Dealt { socket, remote, port: Arc::clone(port) })
+        Ok(Dealt { socket, remote, port: Arc::clone(port), cut: None })
     }
 
-    /// Takes it onto the present one.
-    fn socket(self) -> io::Result<(Socket, Option<SocketAddr>, Arc<Port>)> {
-        let socket = match self.socket {
+    /// Registers it with the current runtime, and returns the future that serves it.
+    fn serve(self, unread: Unread, stop: watch::Receiver<bool>) -> io::Result<impl Future<Output = ()>> {
+        let Dealt { socket, remote, port, cut } = self;
+        let socket = match socket {
             Either::Left(tcp) => Either::Left(TcpStream::from_std(tcp)?),
             Either::Right(unix) => Either::Right(UnixStream::from_std(unix)?),
         };
-        Ok((socket, self.remote, self.port))
+        let served = admission::connection(port.serve(socket, remote, unread, stopped(stop)));
+        Ok(match cut {
+            None => served.left_future(),
+            Some(cut) => select(Box::pin(stopped(cut)), Box::pin(served)).map(drop).right_future(),
+        })
+    }
+}
+
+/// Hands the connections of listeners to the workers, which do not end while it exists.
+#[doc(hidden)]
+#[derive(Clone, Debug)]
+pub struct Dealer(Vec<mpsc::Sender<(Dealt, OwnedSemaphorePermit)>>);
+
+impl Dealer {
+    /// Like `Workers::accept`. Once `cut` is true, the listener and all its connections are dropped.
+    pub fn accept(
+        &self,
+        listener: Listener,
+        port: Arc<Port>,
+        slots: Arc<Semaphore>,
+        (stop, cut): (watch::Receiver<bool>, Option<watch::Receiver<bool>>),
+    ) -> JoinHandle<()> {
+        let (queues, mut acceptor) = (self.0.clone(), Acceptor::new(listener, stop));
+        let is_cut = cut.clone().map_or(pending().left_future(), |cut| stopped(cut).right_future());
+        let deal = async move {
+            let (mut next, clock, lines) = (0, RealClock::start(), LineLimit::new());
+            while let Some((socket, remote)) = acceptor.next().await {
+                if slots.available_permits() == 0
+                    && let Some(left_out) = lines.due(clock.now())
+                {
+                    warn!(
+                        left_out,
+                        "connection limit reached; close idle connections or raise the file descriptor limit"
+                    );
+                }
+                let slot = Arc::clone(&slots).acquire_owned().await.expect("the semaphore is never closed");
+                match Dealt::new(socket, remote, &port) {
+                    Ok(connection) => {
+                        // A worker that is gone is stopping, and so is this.
+                        let connection = Dealt { cut: cut.clone(), ..connection };
+                        drop(queues[next % queues.len()].send((connection, slot)).await);
+                        next += 1;
+                    }
+                    Err(error) => warn!(%error, "failed to hand a connection to a worker"),
+                }
+            }
+        };
+        tokio::spawn(select(Box::pin(is_cut), Box::pin(deal)).map(drop))
     }
 }
 
@@ -130,29 +181,12 @@ impl Workers {
         slots: Arc<Semaphore>,
         stop: watch::Receiver<bool>,
     ) {
-        let (queues, mut acceptor) = (self.queues.clone(), Acceptor::new(listener, stop));
-        tokio::spawn(async move {
-            let (mut next, clock, lines) = (0, RealClock::start(), LineLimit::new());
-            while let Some((socket, remote)) = acceptor.next().await {
-                if slots.available_permits() == 0
-                    && let Some(left_out) = lines.due(clock.now())
-                {
-                    warn!(
-                        left_out,
-                        "connection limit reached; close idle connections or raise the file descriptor limit"
-                    );
-                }
-                let slot = Arc::clone(&slots).acquire_owned().await.expect("the semaphore is never closed");
-                match Dealt::new(socket, remote, &port) {
-                    Ok(connection) => {
-                        // A worker that is gone is stopping, and so is this.
-                        drop(queues[next % queues.len()].send((connection, slot)).await);
-                        next += 1;
-                    }
-                    Err(error) => warn!(%error, "failed to hand a connection to a worker"),
-                }
-            }
-        });
+        self.dealer().accept(listener, port, slots, (stop, None));
+    }
+
+    #[doc(hidden)]
+    pub fn dealer(&self) -> Dealer {
+        Dealer(self.queues.clone())
     }
 
     /// Waits until all of them have ended; `false` where one ended by a panic.
@@ -178,14 +212,13 @@ async fn serve_connections(
             biased;
             // One that panicked has said so; the others go on.
             Some(_) = serving.join_next() => {}
-            connection = connections.recv() => match connection.map(|(dealt, slot)| (dealt.socket(), slot)) {
-                Some((Ok((socket, remote, port)), slot)) => {
-                    let served = port.serve(socket, remote, all_unread.share(UNREAD_BYTES_MAX), stopped(stop.clone()));
-                    serving.spawn(admission::connection(served).map(|()| drop(slot)));
+            connection = connections.recv() => {
+                let Some((dealt, slot)) = connection else { break };
+                match dealt.serve(all_unread.share(UNREAD_BYTES_MAX), stop.clone()) {
+                    Ok(served) => drop(serving.spawn(served.map(|()| drop(slot)))),
+                    Err(error) => warn!(%error, "failed to register a connection with its worker"),
                 }
-                Some((Err(error), _)) => warn!(%error, "failed to register a connection with its worker"),
-                None => break,
-            },
+            }
         }
     }
     while serving.join_next().await.is_some() {}

@@ -258,6 +258,17 @@ impl Background {
         });
     }
 
+    /// Keeps earlier releases out of the directory. On a full disk, the next start tries again.
+    pub(crate) fn record_gate(&mut self) {
+        let (disk, member_dir) = (Arc::clone(&self.disk), self.snap_dir.with_file_name(""));
+        self.spawn_fallible(async move {
+            match data_dir::record_gate(&*disk, &member_dir).await {
+                Err(error) if !error.is_no_room() => Err(error.into()),
+                _ => Ok(()),
+            }
+        });
+    }
+
     /// An error ends the member.
     fn spawn_fallible(&mut self, work: impl Future<Output = Result<(), WriteError>> + Send + 'static) {
         let failed = self.failed.clone();

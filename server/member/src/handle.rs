@@ -26,8 +26,10 @@ use crate::readers::{Readers, run_on};
 use crate::reads::{Evaluator, MaybeLoaded, ReadError};
 use crate::replies::Answer;
 use crate::storage::value_store::ValueStore;
+use crate::take_over::TakeOver;
 use detcd_engine::effects::Read;
 use detcd_engine::engine::{Measurements, Status};
+use detcd_engine::gate::Gate;
 use detcd_engine::ids::{ClusterId, MemberId, StreamId};
 use detcd_engine::input::Input;
 use detcd_engine::interface::{Event, Health, StorageEvent};
@@ -72,8 +74,27 @@ pub struct MemberHandle {
     pub(crate) diagnostics: Arc<Diagnostics>,
     /// The credentials of this handle's requests.
     pub(crate) proof: Proof,
-    /// False for a migration or a backup, whose requests release no lease of the standby.
-    pub(crate) is_application: bool,
+    pub(crate) origin: Origin,
+}
+
+/// The kind of client that a request comes from.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Origin {
+    Application,
+    /// A migration or a backup, whose requests release no lease of the standby.
+    Tool,
+    /// The migration that a shadow follows.
+    Replay,
+}
+
+impl Origin {
+    pub(crate) fn event(self, input: Input) -> Event {
+        match self {
+            Origin::Application => Event::Application(input),
+            Origin::Tool => Event::Input(input),
+            Origin::Replay => Event::Replay(input),
+        }
+    }
 }
 
 /// What client tasks and the main loop share without a wake-up.
@@ -83,6 +104,7 @@ pub(crate) struct Flags {
     pub(crate) is_learner: AtomicBool,
     pub(crate) is_on_standby: AtomicBool,
     pub(crate) health: Mutex<Health>,
+    pub(crate) take_over: Arc<TakeOver>,
     /// A client has stopped waiting, so the main loop should look for abandoned requests.
     pub(crate) has_abandoned: AtomicBool,
 }
@@ -99,7 +121,7 @@ pub(crate) struct RequestCall {
     pub(crate) request: Request,
     pub(crate) require_leader: bool,
     pub(crate) caller: Caller,
-    pub(crate) is_application: bool,
+    pub(crate) origin: Origin,
     pub(crate) client: oneshot::Sender<Answer>,
 }
 
@@ -171,6 +193,9 @@ impl MemberHandle {
             Box::pin(self.reject_doomed_write(proof, &request)).await?;
         }
         Ok(match self.ask_by(proof, request, require_leader).await {
+            Answer::Done(Err(Gate::REJECTION)) => {
+                return Err(ReadError::Gate(self.take_over().gate().unwrap_or_default().phase));
+            }
             Answer::Done(reply) => Ok(MaybeLoaded::Loaded(reply?)),
             Answer::Unloaded(reply) => Ok(MaybeLoaded::Unloaded(reply)),
             Answer::Read(read) => self.evaluator().small_reply(&read).transpose()?.ok_or(read),
@@ -247,7 +272,19 @@ impl MemberHandle {
     /// The same member, for requests that release no lease of the standby.
     #[doc(hidden)]
     pub fn for_migration(&self) -> MemberHandle {
-        MemberHandle { is_application: false, ..self.clone() }
+        MemberHandle { origin: Origin::Tool, ..self.clone() }
+    }
+
+    /// The same member, for writes that only a shadow accepts.
+    #[doc(hidden)]
+    pub fn for_replay(&self) -> MemberHandle {
+        MemberHandle { origin: Origin::Replay, ..self.clone() }
+    }
+
+    /// The member's gate, and the state of the addresses that it takes over.
+    #[doc(hidden)]
+    pub fn take_over(&self) -> &Arc<TakeOver> {
+        &self.flags.take_over
     }
 
     /// Whether the member is on standby; `None` once it has stopped.
@@ -306,7 +343,7 @@ impl MemberHandle {
             request,
             require_leader: true,
             caller: Caller::Member,
-            is_application: false,
+            origin: Origin::Tool,
             client,
         };
         self.requests.try_send(call).is_ok().then_some(answer)
@@ -369,8 +406,7 @@ impl MemberHandle {
         // Dropped in reverse order: the channel is closed before the flag is set.
         let mut waiting = AbandonGuard { abandoned: &self.flags.has_abandoned, is_answered: false };
         let (client, answer) = oneshot::channel();
-        let call =
-            RequestCall { request, require_leader, caller, is_application: self.is_application, client };
+        let call = RequestCall { request, require_leader, caller, origin: self.origin, client };
         let answer = match self.requests.send(call).await {
             Ok(()) => answer.await.unwrap_or(Answer::Done(Err(RequestError::Stopped))),
             Err(_) => Answer::Done(Err(RequestError::Stopped)),

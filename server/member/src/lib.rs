@@ -36,6 +36,8 @@ mod released;
 mod repair;
 mod replies;
 mod storage;
+#[doc(hidden)]
+pub mod take_over;
 pub mod url;
 pub mod wire;
 

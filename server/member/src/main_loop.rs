@@ -40,6 +40,7 @@ use crate::storage::wal::WalReader;
 use bytes::Bytes;
 use detcd_engine::effects::Effects;
 use detcd_engine::engine::{Engine, Status};
+use detcd_engine::gate::Gate;
 use detcd_engine::ids::StreamId;
 use detcd_engine::input::Input;
 use detcd_engine::interface::{Event, Output, StorageEvent, Survey};
@@ -101,6 +102,8 @@ pub(crate) struct MainLoop {
     offered: Vec<TakenSnapshot>,
     /// The store's revision after the previous turn.
     dispatched_revision: i64,
+    /// The gate after the previous turn.
+    dispatched_gate: Option<Gate>,
     wake_at: Time,
     survey_at: Time,
     /// The most that the index has taken since the last survey.
@@ -125,6 +128,7 @@ impl MainLoop {
             streams,
             offered,
             dispatched_revision: 0,
+            dispatched_gate: None,
             wake_at: now,
             survey_at: now,
             index_peak_bytes: 0,
@@ -175,10 +179,10 @@ impl MainLoop {
     }
 
     fn handle_request(&mut self, now: Time, call: RequestCall) {
-        let RequestCall { request, require_leader, caller, is_application, client } = call;
+        let RequestCall { request, require_leader, caller, origin, client } = call;
         if !client.is_closed() {
             let input = Input::Request { id: self.replies.expect(client), require_leader, caller, request };
-            self.engine.handle(now, client_event(input, is_application));
+            self.engine.handle(now, origin.event(input));
         }
     }
 
@@ -188,8 +192,8 @@ impl MainLoop {
                 self.streams.insert(stream, responses);
                 Input::Watch(stream, WatchInput::Open { require_leader }).into()
             }
-            WatchCall::Create { caller, create, is_application } => {
-                client_event(Input::WatchAs(stream, caller, create), is_application)
+            WatchCall::Create { caller, create, origin } => {
+                origin.event(Input::WatchAs(stream, caller, create))
             }
             WatchCall::Close { .. } | WatchCall::Input(WatchInput::Close) => {
                 self.streams.remove(&stream);
@@ -257,8 +261,4 @@ impl MainLoop {
         let latest = self.clock.now().plus_ms(IDLE_MS);
         self.wake_at = requested.map_or(latest, |requested| requested.min(latest));
     }
-}
-
-fn client_event(input: Input, is_application: bool) -> Event {
-    if is_application { Event::Application(input) } else { Event::Input(input) }
 }

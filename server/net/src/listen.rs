@@ -7,6 +7,7 @@ use detcd_member::url::{Place, Url};
 use rustix::net::sockopt;
 use std::io;
 use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr};
+use std::os::fd::AsFd;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 use tokio::net::{TcpListener, TcpSocket, TcpStream, UnixListener};
@@ -70,6 +71,13 @@ impl Bound {
             }
             Listener::Unix(_, file) => file.0.display().to_string(),
         }
+    }
+
+    /// A second handle of a TCP socket, which stays bound until both are dropped.
+    #[doc(hidden)]
+    pub fn duplicate(&self) -> io::Result<Listener> {
+        let Listener::Tcp(listener) = &self.listener else { return Err(io::ErrorKind::Unsupported.into()) };
+        TcpListener::from_std(listener.as_fd().try_clone_to_owned()?.into()).map(Listener::Tcp)
     }
 
     /// Whether a URL without TLS led here.

@@ -1,5 +1,6 @@
 //! `detcd migrate` and `detcd verify` between two detcd clusters. `differential migrate` covers a real etcd on either side.
 
+mod cutover;
 mod large_revisions;
 mod standby;
 mod verification;

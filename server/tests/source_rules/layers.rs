@@ -26,19 +26,21 @@ const ENGINE: &[Layer] = &[
     ("request", "ids key_range release membership mvcc"),
     ("lease", "time ids cow_tree request"),
     ("auth", "codec key_range request"),
-    ("command", "ids codec key_range release membership request auth"),
+    ("gate", "ids request"),
+    ("command", "ids codec key_range release membership request auth gate"),
+    ("cutover", "gate"),
     ("dedup_window", "ids codec"),
     ("txn", "ids key_range mvcc request lease command"),
     (
         "state",
-        "ids codec key_range release membership replacement mvcc request lease auth command dedup_window txn",
+        "ids codec key_range release membership replacement mvcc request lease auth command gate dedup_window txn",
     ),
     ("raft", "time random ids codec config"),
     ("peer_message", "time ids request command raft"),
     ("cluster", "time ids membership replacement config request raft peer_message"),
     (
         "snapshot",
-        "ids codec release membership mvcc request lease auth command dedup_window state raft peer_message",
+        "ids codec release membership mvcc request lease auth command gate dedup_window state raft peer_message",
     ),
     ("storage", "time ids codec mvcc request lease command state raft snapshot"),
     ("bbolt", "codec command"),
@@ -52,7 +54,7 @@ const ENGINE: &[Layer] = &[
     ("interface", "ids txn state raft cluster storage input effects"),
     (
         "engine",
-        "simulation time random ids codec key_range release membership replacement config mvcc request lease auth command txn state raft cluster peer_message snapshot storage wal watch input effects interface",
+        "simulation time random ids codec key_range release membership replacement config mvcc request lease auth command gate txn state raft cluster peer_message snapshot storage wal watch input effects interface",
     ),
     ("survivor", "ids codec key_range release membership replacement state cluster engine"),
     (
@@ -97,9 +99,10 @@ const SERVER: &[Layer] = &[
     ("reads", "clock pb metrics cost readers disk memory storage encoded_events wire"),
     ("replies", "reads"),
     ("published", ""),
+    ("take_over", ""),
     (
         "handle",
-        "clock metrics readers compaction_hashes memory storage query diagnostics replies published encoded_events audit admission callers reads",
+        "clock metrics readers compaction_hashes memory storage query diagnostics replies published take_over encoded_events audit admission callers reads",
     ),
     ("timekeeper", "clock timeline disk storage callers handle"),
     ("doctor", "clock pb storage diagnostics callers handle"),
@@ -108,7 +111,7 @@ const SERVER: &[Layer] = &[
     ("recipes", "wire handle"),
     (
         "grpc",
-        "clock pb metrics timeline readers key_scan activity storage replies encoded_events callers wire reads peer handle doctor log_in recipes",
+        "clock pb metrics timeline readers key_scan activity disk storage replies take_over encoded_events callers wire reads peer handle doctor log_in recipes",
     ),
     ("logging", "clock line_limit metrics disk peer"),
     (

@@ -1,21 +1,28 @@
 //! The command lines of `detcd migrate` and `detcd verify`.
 
+use super::cutover;
 use crate::client::Settings;
 use crate::ctl::variables::Variables;
 use crate::remote::settings::cluster_settings;
 use crate::subcommand::{is_set, option, switch};
-use clap::{ArgMatches, Command};
+use clap::{Arg, ArgMatches, Command};
+use std::time::Duration;
 
 const MIGRATE_ABOUT: &str = "\
 Replay the source's revisions on a target that was restored from its backup, and follow it until Ctrl-C or SIGTERM.
 
 It then waits for the source to be idle and compares the clusters. Exit status 0 means that the target can replace the
-source now. Either cluster may be etcd or detcd. Nothing else may write to the target. An interrupted run can be repeated.";
+source now. Either cluster may be etcd or detcd. Nothing else may write to the target. An interrupted run can be repeated.
+
+A target from `detcd restore --shadow` is read-only, and can follow for as long as you like. --cutover then moves the
+clients to it without restarting them, or back again (see docs/migration.md).";
 
 const VERIFY_ABOUT: &str = "\
 Compare the revisions, keys, leases, users, roles and alarms of two idle clusters, without modifying them.
 
 Exit status 0 means that they are equal; otherwise the first difference is reported. Either cluster may be etcd or detcd.";
+
+const DURATION_MAX: Duration = Duration::from_secs(366 * 24 * 3600);
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Mode {
@@ -25,18 +32,59 @@ pub(super) enum Mode {
     Verify,
 }
 
+fn duration(name: &'static str, help: &'static str) -> Arg {
+    let parse = |text: &str| match humantime::parse_duration(text).map_err(|error| error.to_string())? {
+        duration if duration.is_zero() || duration > DURATION_MAX => {
+            Err("expected more than 0s, and at most a year".to_owned())
+        }
+        duration => Ok(duration),
+    };
+    option(name, "DURATION", help).value_parser(parse)
+}
+
+fn cutover_flags() -> [Arg; 7] {
+    [
+        switch("cutover", "Move the clients to the target. --from and --to must name every member")
+            .conflicts_with_all(["once", "wait"]),
+        switch("abort", "Undo an interrupted cutover").conflicts_with_all(["once", "wait", "dry-run"]),
+        switch("yes", "Do not ask for confirmation"),
+        option("stop-command", "COMMAND", "Shell command that disables and kills every member of etcd"),
+        option(
+            "start-command",
+            "COMMAND",
+            "Shell command that starts or restarts etcd with its original flags",
+        ),
+        duration(
+            "max-lag",
+            "Refuse to switch while replaying the backlog takes longer than this [default: 500ms]",
+        ),
+        duration(
+            "step-timeout",
+            "How long a step may pause the clients before it is rolled back [default: 30s]",
+        ),
+    ]
+}
+
 /// `mode` is `Follow` for `detcd migrate`, or `Verify`.
 pub(super) fn command(mode: Mode) -> Command {
     let command = match mode {
         Mode::Verify => Command::new("detcd verify").about(VERIFY_ABOUT),
-        _ => Command::new("detcd migrate").about(MIGRATE_ABOUT).args([
-            switch("once", "Catch up, compare and exit without waiting for a signal"),
-            switch("wait", "Wait for the target to start, so that none of its leases expires first"),
-            switch("dry-run", "Check that the target can follow the source, without modifying it"),
-        ]),
+        _ => Command::new("detcd migrate")
+            .about(MIGRATE_ABOUT)
+            .args([
+                switch("once", "Catch up, compare and exit without waiting for a signal"),
+                switch("wait", "Wait for the target to start, so that none of its leases expires first"),
+                switch("dry-run", "Check that the target can follow the source, without modifying it"),
+                duration(
+                    "report-interval",
+                    "How often a shadow's lag, hash and resource use are reported [default: 1m]",
+                ),
+            ])
+            .next_help_heading("Cutover")
+            .args(cutover_flags()),
     };
     command
-        .next_help_heading("Source (the cluster that clients use now)")
+        .next_help_heading("Source (the cluster that has the current data)")
         .args([
             option("from", "URL,...", "Client URLs").alias("from-urls").required(true),
             option(
@@ -68,6 +116,9 @@ pub(super) struct Arguments {
     pub(super) mode: Mode,
     /// `--wait`.
     pub(super) waits: bool,
+    pub(super) report_interval: Duration,
+    /// With `--cutover` or `--abort`.
+    pub(super) cutover: Option<cutover::Options>,
 }
 
 /// Validates the arguments of [`command`] for the same `mode`.
@@ -82,7 +133,25 @@ pub(super) fn validate(mode: Mode, matches: &ArgMatches, variables: &Variables) 
         (false, true) => Mode::Once,
         (false, false) => mode,
     };
-    Ok(Arguments { from, to, mode, waits: is_set(matches, "wait") })
+    let duration = |name, default_ms| {
+        matches.try_get_one(name).ok().flatten().copied().unwrap_or(Duration::from_millis(default_ms))
+    };
+    let text = |name| matches.try_get_one::<String>(name).ok().flatten().cloned();
+    let options = cutover::Options {
+        aborts: is_set(matches, "abort"),
+        is_dry_run: mode == Mode::DryRun,
+        is_confirmed: is_set(matches, "yes"),
+        stop_command: text("stop-command"),
+        start_command: text("start-command"),
+        lag_max: duration("max-lag", 500),
+        step_timeout: duration("step-timeout", 30_000),
+    };
+    let switches = options.aborts || is_set(matches, "cutover");
+    if !switches && (options.stop_command.is_some() || options.start_command.is_some()) {
+        return Err("--stop-command and --start-command need --cutover or --abort".to_owned());
+    }
+    let (waits, report_interval) = (is_set(matches, "wait"), duration("report-interval", 60_000));
+    Ok(Arguments { from, to, mode, waits, report_interval, cutover: switches.then_some(options) })
 }
 
 #[cfg(test)]

@@ -3,14 +3,19 @@
 //! A cluster restored from a backup (the target) follows the cluster that the backup came from (the source). `feed` watches the
 //! source, `replay` repeats each revision at the target, `leases` and `renewal` keep the target's leases equal and alive, and
 //! `verify` decides whether the target can replace the source. No state is kept between runs: the target's revision is the cursor.
+//!
+//! If one cluster is or was a shadow, a run first claims its `gate`. It then reports on the `trial`, or makes the `cutover`.
 
 mod arguments;
+mod cutover;
 mod encode;
 mod follow;
+mod gate;
 mod leases;
 mod preflight;
 mod renewal;
 mod replay;
+mod trial;
 mod verify;
 
 use crate::remote::cluster::Endpoints;
@@ -19,14 +24,18 @@ use crate::remote::progress::Progress;
 use crate::signals::asked_to_stop;
 use crate::subcommand;
 use arguments::{Arguments, Mode};
+use detcd_engine::cutover::Direction;
+use detcd_engine::gate::Phase;
 use follow::Follower;
+use gate::Claim;
 use std::future::pending;
 use std::process::ExitCode;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::runtime::Builder;
 use tokio::sync::{mpsc, watch};
-use tokio::time::sleep;
+use tokio::time::{Instant, sleep, sleep_until};
+use trial::Trial;
 use verify::Verifier;
 
 /// Until the first check has passed, a lasting failure is more likely a wrong flag than an outage.
@@ -52,7 +61,9 @@ fn run_as(mode: Mode, arguments: impl IntoIterator<Item = String>) -> ExitCode {
     subcommand::run(arguments::command(mode), arguments, validate, execute)
 }
 
-fn execute(Arguments { from, to, mode, waits }: Arguments) -> Result<String, String> {
+fn execute(
+    Arguments { from, to, mode, waits, report_interval, cutover }: Arguments,
+) -> Result<String, String> {
     let (source, target) = (Endpoints::new(error::SOURCE, from)?, Endpoints::new(error::TARGET, to)?);
     let runtime = |mut builder: Builder| {
         builder
@@ -67,8 +78,26 @@ fn execute(Arguments { from, to, mode, waits }: Arguments) -> Result<String, Str
         let ((finish, is_finishing), (granted, grants)) =
             (watch::channel(mode == Mode::Once), mpsc::unbounded_channel());
         let (target, progress) = (Arc::new(target), Progress::new());
-        let mut run =
-            Run { source, target, mode, waits, progress, is_finishing, granted, has_passed_preflight: false };
+        if let Some(options) = cutover {
+            // A failed renewal shows as a conflict, which rolls the switch back.
+            if !options.aborts && !options.is_dry_run {
+                background.spawn(renewal::run(Arc::clone(&target), grants));
+            }
+            return Box::pin(cutover::run([&source, &target], &options, granted)).await;
+        }
+        let (trial, claim, has_passed_preflight) = (Trial::new(report_interval), None, false);
+        let mut run = Run {
+            source,
+            target,
+            mode,
+            waits,
+            progress,
+            is_finishing,
+            granted,
+            trial,
+            claim,
+            has_passed_preflight,
+        };
         if matches!(mode, Mode::DryRun | Mode::Verify) {
             return run.with_retries().await;
         }
@@ -82,11 +111,11 @@ fn execute(Arguments { from, to, mode, waits }: Arguments) -> Result<String, Str
     })
 }
 
-/// The first signal starts the cutover, and the second one aborts it.
+/// The first signal makes the run finish, and the second one aborts it.
 async fn second_signal(finish: watch::Sender<bool>, progress: Progress) {
     if asked_to_stop().await.is_ok() {
         finish.send_replace(true);
-        progress.say("finishing as soon as both clusters are equal; press Ctrl-C again to abort");
+        progress.say("finishing; press Ctrl-C again to abort");
         if asked_to_stop().await.is_ok() {
             return;
         }
@@ -102,6 +131,8 @@ struct Run {
     progress: Progress,
     is_finishing: watch::Receiver<bool>,
     granted: mpsc::UnboundedSender<i64>,
+    trial: Trial,
+    claim: Option<Claim>,
     has_passed_preflight: bool,
 }
 
@@ -109,7 +140,12 @@ impl Run {
     async fn with_retries(&mut self) -> Result<String, String> {
         let (mut failures, mut last_conflict) = (0, None);
         loop {
-            let (text, delay, attempts_max) = match self.attempt().await {
+            let result = self.attempt().await;
+            // A cutover takes the source away, and the next run's writes look like a conflict.
+            if result.is_err() && self.is_superseded().await {
+                return self.superseded().await;
+            }
+            let (text, delay, attempts_max) = match result {
                 Ok(summary) => return Ok(summary),
                 Err(Error::Fatal(text)) => return Err(text),
                 // The next preflight check names the difference, or finds that the write was a delayed one of ours.
@@ -129,6 +165,34 @@ impl Run {
             self.progress.say(&format!("{text}; retrying in {} s", delay.as_secs()));
             sleep(delay).await;
         }
+    }
+
+    async fn is_superseded(&self) -> bool {
+        let Some(claim) = self.claim else { return false };
+        let gated = if claim.direction == Direction::Forward { &*self.target } else { &self.source };
+        let Ok(member) = gated.connect().await else { return false };
+        matches!(gate::read(&member).await, Ok(Some(report)) if report.gate != claim.gate)
+    }
+
+    /// Only a run that follows without an end has done its job.
+    async fn superseded(&self) -> Result<String, String> {
+        let text = gate::superseded().to_string();
+        if self.mode != Mode::Follow || *self.is_finishing.borrow() {
+            return Err(text);
+        }
+        // If that run fails, nothing else keeps etcd's leases from expiring, which would end the way back.
+        if self.claim.is_some_and(|claim| claim.direction == Direction::Back) {
+            self.progress
+                .say(&format!("{text}; renewing the target's leases until the switch is made, or Ctrl-C"));
+            let has_switched = async || {
+                let report = gate::read(&self.source.connect().await.ok()?).await.ok()??;
+                Some(report.gate.phase == Phase::Shadow)
+            };
+            while !*self.is_finishing.borrow() && has_switched().await != Some(true) {
+                sleep(error::RETRY_DELAY).await;
+            }
+        }
+        Ok(text)
     }
 
     /// Runs from connecting to the end, or to the first error.
@@ -151,23 +215,45 @@ impl Run {
         if self.mode == Mode::Verify {
             return verifier.check_now(&mut self.progress).await;
         }
-        let (revision, summary) = preflight::check_prefix(&source, &target, &mut self.progress).await?;
         if self.mode == Mode::DryRun {
+            let (_, summary) = preflight::check_prefix(&source, &target, &mut self.progress).await?;
             return verifier.check_auth(&mut self.progress).await.map(|()| summary);
         }
-        self.progress.say(&summary);
+        if self.claim.is_none() && !self.has_passed_preflight {
+            self.claim = Claim::take(&source, &target).await?;
+        }
+        let granted = self.granted.clone();
+        let mut follower = Follower::start((source, target), self.claim, granted, &mut self.progress).await?;
         if let Some(difference) = verifier.auth_difference().await? {
             self.progress
                 .say(&format!("warning: {difference}; repeat the change at the target before the cutover"));
         }
         self.has_passed_preflight = true;
-        let mut follower = Follower::start(source, target, revision, self.granted.clone()).await?;
-        while !*self.is_finishing.borrow() {
-            let mut is_finishing = self.is_finishing.clone();
-            follower
-                .step(async move { _ = is_finishing.wait_for(|is| *is).await }, &mut self.progress)
-                .await?;
+        self.follow(&mut follower).await?;
+        if follower.is_shadow() && self.mode == Mode::Follow {
+            return Ok(format!("stopped at revision {}; the target is still a shadow", follower.revision()));
         }
         follower.finish(verifier, &mut self.progress).await
+    }
+
+    /// Returns after the first signal.
+    async fn follow(&mut self, follower: &mut Follower) -> Result<(), Error> {
+        while !*self.is_finishing.borrow() {
+            let (mut is_finishing, report_at) =
+                (self.is_finishing.clone(), self.claim.map(|_| self.trial.report_at));
+            if report_at.is_some_and(|at| at <= Instant::now()) {
+                self.trial.report(follower, [&self.source, &self.target], &mut self.progress).await?;
+                continue;
+            }
+            let interrupt = async move {
+                tokio::select! {
+                    biased;
+                    _ = is_finishing.wait_for(|is| *is) => {}
+                    Some(()) = async { sleep_until(report_at?).await; Some(()) } => {}
+                }
+            };
+            follower.step(interrupt, &mut self.progress).await?;
+        }
+        Ok(())
     }
 }

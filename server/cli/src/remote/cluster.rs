@@ -4,6 +4,7 @@ use super::error::{self, At, Error};
 use crate::client::{Calls, ConnectError, Dialer, Member, Settings};
 use crate::ctl::tls_hints;
 use bytes::Bytes;
+use detcd_member::grpc::REPLAY;
 use detcd_member::pb::auth_client::AuthClient;
 use detcd_member::pb::detcdpb::operations_client::OperationsClient;
 use detcd_member::pb::kv_client::KvClient;
@@ -11,7 +12,8 @@ use detcd_member::pb::lease_client::LeaseClient;
 use detcd_member::pb::maintenance_client::MaintenanceClient;
 use detcd_member::pb::watch_client::WatchClient;
 use detcd_member::pb::{
-    LeaseLeasesRequest, LeaseTimeToLiveRequest, RangeRequest, RangeResponse, StatusRequest, StatusResponse,
+    AlarmMember, AlarmRequest, AlarmType, LeaseLeasesRequest, LeaseTimeToLiveRequest, MemberListRequest,
+    MemberListResponse, RangeRequest, RangeResponse, StatusRequest, StatusResponse,
 };
 use detcd_member::url::Url;
 use detcd_member::wire::KeyValue;
@@ -42,8 +44,21 @@ impl Endpoints {
 
     /// Each call starts with the next URL, because a member can accept connections while it is cut off from its cluster.
     pub(crate) async fn connect(&self) -> Result<Cluster, Error> {
+        self.connected(self.dialer.connect(self.attempts.fetch_add(1, Ordering::Relaxed)).await)
+    }
+
+    /// Connects to one member, which need not be among the URLs.
+    pub(crate) async fn connect_to(&self, url: &Url) -> Result<Cluster, Error> {
+        self.connected(self.dialer.connect_to(std::slice::from_ref(url)).await)
+    }
+
+    pub(crate) fn urls(&self) -> &[Url] {
+        self.dialer.urls()
+    }
+
+    fn connected(&self, result: Result<Member, ConnectError>) -> Result<Cluster, Error> {
         let name = self.name;
-        match self.dialer.connect(self.attempts.fetch_add(1, Ordering::Relaxed)).await {
+        match result {
             Ok(member) => Ok(Cluster { name, url: member.url.clone(), member: Arc::new(member) }),
             Err(ConnectError::Unreachable(reasons)) => {
                 let prefix = if name == error::SOURCE { "--from-" } else { "--to-" };
@@ -81,7 +96,23 @@ pub(crate) struct Cluster {
 impl Cluster {
     /// The same connection, with calls that end a restored cluster's standby.
     pub(crate) fn ending_standby(&self) -> Cluster {
-        Cluster { member: Arc::new(self.member.as_application()), ..self.clone() }
+        Cluster { member: Arc::new(self.member.with_migration(None)), ..self.clone() }
+    }
+
+    /// The same connection, with writes that only a shadow accepts.
+    pub(crate) fn replaying(&self) -> Cluster {
+        Cluster { member: Arc::new(self.member.with_migration(Some(REPLAY))), ..self.clone() }
+    }
+
+    pub(crate) async fn members(&self) -> Result<MemberListResponse, Error> {
+        self.member.cluster.clone().member_list(MemberListRequest { linearizable: true }).await.at(self.name)
+    }
+
+    /// Without the entries of type NONE, which have no effect.
+    pub(crate) async fn alarms(&self) -> Result<Vec<AlarmMember>, Error> {
+        let mut alarms = self.maintenance().alarm(AlarmRequest::default()).await.at(self.name)?.alarms;
+        alarms.retain(|alarm| alarm.alarm() != AlarmType::None);
+        Ok(alarms)
     }
 
     pub(crate) fn kv(&self) -> KvClient<Calls> {

@@ -34,6 +34,8 @@ pub use take_over::take_over;
 const STANDBY_NOTICE: &str = "the cluster will start on standby: a restored lease does not expire until a client uses it, \
                               or for 30 minutes; `detcd restore --standby=false` disables that\n";
 
+const SHADOW_NOTICE: &str = "the cluster will start as a read-only shadow, until `detcd migrate --cutover`\n";
+
 /// What to restore, and where.
 #[derive(Debug)]
 pub struct Arguments {
@@ -62,12 +64,23 @@ pub fn check_destination(server: &ServerConfig) -> Result<(InitialCluster, Membe
 
 /// Creates the data directory and returns a report.
 pub fn restore(arguments: Arguments, seed: u64) -> Result<String, String> {
-    restore_with_standby(arguments, seed, true)
+    restore_as(arguments, seed, StartAs::Standby)
 }
 
-/// Like [`restore`], but the member starts on standby only if `has_standby`.
+/// How a restored cluster treats its leases and its clients.
 #[doc(hidden)]
-pub fn restore_with_standby(arguments: Arguments, seed: u64, has_standby: bool) -> Result<String, String> {
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum StartAs {
+    Ordinary,
+    /// It holds each lease until a client uses it.
+    Standby,
+    /// It holds all leases, and is read-only until a cutover.
+    Shadow,
+}
+
+/// Like [`restore`], which starts on standby.
+#[doc(hidden)]
+pub fn restore_as(arguments: Arguments, seed: u64, start_as: StartAs) -> Result<String, String> {
     let Arguments { file: path, bump_revision, skips_hash_check, settings } = arguments;
     let server = &settings.server;
     let dir = server.data_dir.clone();
@@ -81,6 +94,7 @@ pub fn restore_with_standby(arguments: Arguments, seed: u64, has_standby: bool) 
     let (revision, compacted, (versions, leases)) =
         (contents.revision(), contents.compacted_revision(), contents.counts());
     let state = first_state(&path, contents, &initial_cluster)?;
+    let state = if start_as == StartAs::Shadow { state.into_shadow() } else { state };
     // Without a pass, the state holds its values and would count them.
     if let Some(shortage) =
         value_pass.as_ref().and_then(|_| memory_budget::shortage(&settings, budget_for(&state)))
@@ -100,10 +114,12 @@ pub fn restore_with_standby(arguments: Arguments, seed: u64, has_standby: bool) 
         status.set_message(format!("writing {}", dir.display()));
     }
     runtime.block_on(found(server, (initial_cluster, me), (state, values), seed))?;
-    if has_standby {
-        standby::mark(&dir).map_err(|error| format!("{}: {error}", dir.display()))?;
-        told += STANDBY_NOTICE;
-    }
+    let notice = match start_as {
+        StartAs::Ordinary => Ok(""),
+        StartAs::Standby => standby::mark(&dir).map(|()| STANDBY_NOTICE),
+        StartAs::Shadow => crate::take_over::mark_released(&dir).map(|()| SHADOW_NOTICE),
+    };
+    told += notice.map_err(|error| format!("{}: {error}", dir.display()))?;
     server.wal_dir.iter().try_for_each(|wal_dir| owner.take(wal_dir, true))?;
     owner.take_data_dir(&dir)?;
     drop(status);

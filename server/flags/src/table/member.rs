@@ -54,6 +54,12 @@ pub(super) const FLAGS: &[Flag] = &[
         "",
         "URLs to listen on for HTTP only; --listen-client-urls then serves only gRPC",
     ),
+    works(
+        "take-over-client-urls",
+        Form::Urls,
+        "",
+        "etcd's --listen-client-urls on this host, where clients are served after `detcd migrate --cutover`",
+    ),
     means_nothing("max-snapshots", number("files"), "5", "Number of snapshot files to retain", SEGMENTS),
     means_nothing("max-wals", number("files"), "5", "Number of WAL files to retain", SEGMENTS),
     means_nothing("memory-mlock", Form::Boolean, "false", "Lock database pages in memory", NO_BBOLT),

@@ -65,7 +65,8 @@ fn the_names_are_etcds_and_our_own() {
             &"learner-serves-reads",
             &"memory-budget-bytes",
             &"print-config",
-            &"strict-bootstrap"
+            &"strict-bootstrap",
+            &"take-over-client-urls"
         ]
     );
     for name in aliases::names() {

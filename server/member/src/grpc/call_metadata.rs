@@ -1,6 +1,7 @@
 //! Parses the gRPC metadata of a client request.
 
 use crate::callers::Proof;
+use crate::handle::Origin;
 use detcd_engine::request::{RequestError, Secret};
 use tonic::metadata::MetadataMap;
 
@@ -12,7 +13,7 @@ pub(super) struct CallMetadata {
     /// Who it is from.
     pub(super) proof: Proof,
     /// See `MIGRATION`.
-    pub(super) is_migration: bool,
+    pub(super) origin: Origin,
 }
 
 /// Reads a call's metadata.
@@ -26,7 +27,11 @@ pub(super) fn read(metadata: &MetadataMap) -> Result<CallMetadata, RequestError>
     Ok(CallMetadata {
         require_leader,
         proof: proof(metadata),
-        is_migration: metadata.contains_key(super::MIGRATION),
+        origin: match metadata.get(super::MIGRATION) {
+            None => Origin::Application,
+            Some(value) if value == super::REPLAY => Origin::Replay,
+            Some(_) => Origin::Tool,
+        },
     })
 }
 

@@ -3,6 +3,7 @@
 use super::Service;
 use super::backup::Backup;
 use crate::clock::Stopwatch;
+use crate::handle::Origin;
 use crate::pb;
 use crate::readers::LOOKS_AT_ONCE;
 use crate::reads::{Items, revocable};
@@ -110,7 +111,8 @@ impl pb::maintenance_server::Maintenance for Service {
     ) -> Result<Response<Self::SnapshotStream>, Status> {
         let metadata = self.call_metadata_at_any(request.metadata())?;
         // An archiver reports what it has stored, and a migration makes no backup.
-        let diagnostics = (!metadata.is_migration).then(|| Arc::clone(&self.member.diagnostics));
+        let diagnostics =
+            (metadata.origin == Origin::Application).then(|| Arc::clone(&self.member.diagnostics));
         self.administrator(metadata).await?;
         let backup = Backup::begin(self.member.clone()).await.map_err(status)?;
         let (began, requests) = (Stopwatch::start(), Arc::clone(&self.member.metrics().requests));

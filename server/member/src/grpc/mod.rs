@@ -22,7 +22,7 @@ pub use backup::Backup;
 #[doc(hidden)]
 pub use {crate::reads::Outgoing, lease::KeepAliveStream};
 
-use crate::handle::MemberHandle;
+use crate::handle::{MemberHandle, Origin};
 use crate::observation::activity::Activity;
 use crate::pb;
 use crate::recipes::Refusal;
@@ -38,6 +38,9 @@ pub use crate::peer::certificates::CERTIFICATE_NAME;
 /// Metadata of the calls of `detcd migrate`, `verify` and `backup`, which release no lease of the standby.
 #[doc(hidden)]
 pub const MIGRATION: &str = "detcd-migration";
+/// Its value in the calls that replay revisions on a shadow.
+#[doc(hidden)]
+pub const REPLAY: &str = "replay";
 
 /// What the services are told once.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -54,6 +57,7 @@ pub struct ServiceConfig {
 pub struct Service {
     member: MemberHandle,
     member_for_migration: Arc<MemberHandle>,
+    member_for_replay: Arc<MemberHandle>,
     headers: Headers,
     config: ServiceConfig,
 }
@@ -61,8 +65,9 @@ pub struct Service {
 /// The services of this member.
 pub fn service(member: MemberHandle, config: impl Into<ServiceConfig>) -> Service {
     let headers = Headers { cluster: member.cluster_id(), member: member.member_id() };
-    let member_for_migration = Arc::new(member.for_migration());
-    Service { member, member_for_migration, headers, config: config.into() }
+    let (member_for_migration, member_for_replay) =
+        (member.for_migration().into(), member.for_replay().into());
+    Service { member, member_for_migration, member_for_replay, headers, config: config.into() }
 }
 
 /// A recipe's refusal, as etcd sends it: its recipes are a client of its own, whose errors carry no code. Where the
@@ -139,7 +144,11 @@ impl Service {
 
     /// The handle that takes a call's requests.
     fn handle_for(&self, metadata: &CallMetadata) -> &MemberHandle {
-        if metadata.is_migration { &self.member_for_migration } else { &self.member }
+        match metadata.origin {
+            Origin::Application => &self.member,
+            Origin::Tool => &self.member_for_migration,
+            Origin::Replay => &self.member_for_replay,
+        }
     }
 
     /// The member, asked on behalf of a caller.

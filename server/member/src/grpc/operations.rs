@@ -1,5 +1,6 @@
 //! The Operations service, which is detcd's own.
 
+mod cutover;
 mod members;
 mod times;
 
@@ -11,10 +12,11 @@ use crate::observation::key_scan::history::HistoryScan;
 use crate::observation::key_scan::usage::UsageScan;
 use crate::pb::detcdpb::operations_server::Operations;
 use crate::pb::detcdpb::{
-    AddWitnessRequest, AddWitnessResponse, BucketEntry, DiagnoseRequest, DiagnoseResponse, HistoryRequest,
-    HistoryResponse, KeyVersion, LaggingWatcher, ListRequest, ListResponse, ReplaceMemberRequest,
-    ReplaceMemberResponse, RevisionAtRequest, RevisionAtResponse, RevisionHashes, SampleRequest,
-    SampleResponse, TopRequest, TopResponse, UsageRequest, UsageResponse,
+    AddWitnessRequest, AddWitnessResponse, BucketEntry, DiagnoseRequest, DiagnoseResponse, GateRequest,
+    GateResponse, HistoryRequest, HistoryResponse, HoldAddressesRequest, HoldAddressesResponse, KeyVersion,
+    LaggingWatcher, ListRequest, ListResponse, ReplaceMemberRequest, ReplaceMemberResponse,
+    RevisionAtRequest, RevisionAtResponse, RevisionHashes, SampleRequest, SampleResponse, TopRequest,
+    TopResponse, UsageRequest, UsageResponse,
 };
 use crate::reads::{Purpose, Source};
 use crate::storage::data_dir::fingerprint;
@@ -149,6 +151,20 @@ impl Service {
 impl Operations for Service {
     type TopStream = BoxStream<'static, Result<TopResponse, Status>>;
     type SampleStream = BoxStream<'static, Result<SampleResponse, Status>>;
+    type HoldAddressesStream = BoxStream<'static, Result<HoldAddressesResponse, Status>>;
+
+    async fn gate(&self, request: Request<GateRequest>) -> Result<Response<GateResponse>, Status> {
+        let metadata = self.call_metadata(request.metadata())?;
+        self.read_or_set_gate(metadata, request.into_inner()).await.map(Response::new)
+    }
+
+    async fn hold_addresses(
+        &self,
+        request: Request<HoldAddressesRequest>,
+    ) -> Result<Response<Self::HoldAddressesStream>, Status> {
+        self.administrator(self.call_metadata(request.metadata())?).await?;
+        Ok(Response::new(self.hold_addresses_for(request.get_ref().attempt)))
+    }
 
     async fn add_witness(
         &self,

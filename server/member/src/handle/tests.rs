@@ -48,7 +48,7 @@ fn member(status: Status) -> (MemberHandle, MainLoop) {
         clock: Arc::new(clock.clone()),
         metrics: Metrics::new(),
         proof: Proof::None,
-        is_application: true,
+        origin: Origin::Application,
     };
     (handle, MainLoop { requests: requested, watches: watched, status: told, clock, _queries })
 }

@@ -1,6 +1,6 @@
 //! The client side of a watch stream.
 
-use super::MemberHandle;
+use super::{MemberHandle, Origin};
 use crate::audit;
 use crate::callers::{Callers, Proof};
 use crate::encoded_events::EncodedEvents;
@@ -52,7 +52,7 @@ pub(crate) enum WatchCall {
     /// The stream was opened.
     Open { require_leader: bool, responses: mpsc::UnboundedSender<Box<QueuedResponse>> },
     /// It creates a watcher.
-    Create { caller: Result<Caller, RequestError>, create: WatchCreate, is_application: bool },
+    Create { caller: Result<Caller, RequestError>, create: WatchCreate, origin: Origin },
     /// It was dropped, after asking for this many watchers.
     Close { watchers: usize },
     /// Any other input.
@@ -75,7 +75,7 @@ pub struct WatchStream {
     callers: Arc<Callers>,
     /// The client's credentials, which are checked again for each watcher.
     proof: Proof,
-    is_application: bool,
+    origin: Origin,
     status: watch::Receiver<Status>,
 }
 
@@ -92,7 +92,7 @@ impl WatchStream {
                 // Before the token is looked up: see `callers`.
                 let status = self.status.borrow().clone();
                 let caller = self.callers.caller(&self.proof, &status);
-                WatchCall::Create { caller, create, is_application: self.is_application }
+                WatchCall::Create { caller, create, origin: self.origin }
             }
             input => WatchCall::Input(input),
         });
@@ -226,7 +226,7 @@ impl MemberHandle {
             metrics,
             callers,
             proof,
-            is_application: self.is_application,
+            origin: self.origin,
             status,
         };
         stream.call(WatchCall::Open { require_leader, responses: sender });

@@ -33,6 +33,7 @@ impl MainLoop {
         self.outlets.callers.on_changes(std::mem::take(&mut output.effects.tokens));
         // Before the replies: a client that has its reply must not read an older status.
         self.publish_health(output.health);
+        self.publish_gate();
         self.publish(status, output.is_on_standby);
         self.outlets.publisher.set(self.engine.read_state());
         // Before the checkpoint, whose task removes the WAL segments that are not retained.
@@ -47,6 +48,22 @@ impl MainLoop {
         self.outlets.flags.is_learner.store(status.is_learner, Ordering::Relaxed);
         self.outlets.flags.is_on_standby.store(is_on_standby, Ordering::Relaxed);
         self.outlets.status.send_replace(status);
+    }
+
+    fn publish_gate(&mut self) {
+        let gate = self.engine.state().gate();
+        let before = std::mem::replace(&mut self.dispatched_gate, gate);
+        if gate == before {
+            return;
+        }
+        self.outlets.flags.take_over.set_gate(gate);
+        let (before, gate) = (before.unwrap_or_default(), gate.unwrap_or_default());
+        if gate.phase != before.phase {
+            tracing::info!(phase = ?gate.phase, attempt = gate.attempt, "the cutover phase has changed");
+        }
+        if before.attempt == 0 && gate.attempt > 0 {
+            self.outlets.background.record_gate();
+        }
     }
 
     fn publish_health(&mut self, health: Health) {

@@ -110,6 +110,7 @@ mod tests {
     use super::*;
     use crate::clock::RealClock;
     use crate::clock::tests::{Hasty, in_time};
+    use crate::handle::Origin;
     use detcd_engine::input::Input;
     use detcd_engine::request::{Caller, Request};
     use detcd_engine::watch::WatchInput;
@@ -131,8 +132,8 @@ mod tests {
             }
             for _ in 0..requests {
                 let (request, client) = (Request::MemberList { linearizable: true }, oneshot::channel().0);
-                let (require_leader, caller, is_application) = (false, Caller::Anonymous, true);
-                let call = RequestCall { request, require_leader, caller, is_application, client };
+                let (require_leader, caller, origin) = (false, Caller::Anonymous, Origin::Application);
+                let call = RequestCall { request, require_leader, caller, origin, client };
                 self.requests.try_send(call).expect("there is room");
             }
         }

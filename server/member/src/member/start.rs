@@ -9,7 +9,7 @@ use crate::background::Background;
 use crate::background::log_task::{LogTask, Room};
 use crate::callers::Proof;
 use crate::compaction_hashes::CompactionHashes;
-use crate::handle::{Flags, MemberHandle};
+use crate::handle::{Flags, MemberHandle, Origin};
 use crate::logging::Logs;
 use crate::main_loop::{Inboxes, MainLoop, Outlets};
 use crate::peer::snapshot::receiver::{Receiver, ReceiverConfig};
@@ -112,7 +112,9 @@ fn start(recovery: Recovery, mut setup: Setup, deps: Deps, seed: u64) -> Member 
         is_on_standby: first_output.is_on_standby.into(),
         has_abandoned: false.into(),
         health: Default::default(),
+        take_over: Arc::default(),
     });
+    flags.take_over.set_gate(engine.state().gate());
     let compaction_hashes = CompactionHashes::new(Arc::clone(&readers));
 
     let handle = MemberHandle {
@@ -135,7 +137,7 @@ fn start(recovery: Recovery, mut setup: Setup, deps: Deps, seed: u64) -> Member 
         compaction_hashes: compaction_hashes.clone(),
         diagnostics: Arc::default(),
         proof: Proof::None,
-        is_application: true,
+        origin: Origin::Application,
     };
     let repairer = Arc::new(Repairer::new(handle.clone(), peers, wal.reader()));
     store.set_repair(Arc::<Repairer>::downgrade(&repairer));

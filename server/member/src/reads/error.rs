@@ -3,15 +3,19 @@
 use crate::storage::value_store::Items;
 use crate::storage::value_store::{Unreadable, ValueStore};
 use crate::wire::error::status;
+use detcd_engine::gate::{Gate, Phase};
 use detcd_engine::request::RequestError;
 use futures_util::stream::BoxStream;
 use tonic::Status;
 
-/// A `RequestError`, or a value that no member can supply.
+/// A `RequestError`, or an error that this released type cannot express.
 #[derive(Clone, Debug)]
 pub(crate) enum ReadError {
     Request(RequestError),
+    /// No member can supply this value.
     Lost(Unreadable),
+    /// The gate rejects the request in this phase.
+    Gate(Phase),
 }
 
 impl From<RequestError> for ReadError {
@@ -25,6 +29,7 @@ impl From<ReadError> for RequestError {
         match error {
             ReadError::Request(error) => error,
             ReadError::Lost(_) => RequestError::Corrupt,
+            ReadError::Gate(_) => Gate::REJECTION,
         }
     }
 }
@@ -34,6 +39,12 @@ impl From<ReadError> for Status {
         match error {
             ReadError::Request(error) => status(error),
             ReadError::Lost(value) => Status::data_loss(format!("{}: {value}", RequestError::Corrupt)),
+            ReadError::Gate(Phase::Shadow) => Status::failed_precondition(
+                "etcdserver: this cluster is a read-only shadow; send the request to its source, or run `detcd migrate --cutover`",
+            ),
+            ReadError::Gate(Phase::Closed | Phase::Open) => Status::unavailable(
+                "etcdserver: the request was not applied, because of a cutover; retry it, or finish `detcd migrate --cutover`",
+            ),
         }
     }
 }

@@ -36,8 +36,11 @@ pub const PLACEHOLDER: &[u8] =
 
 /// The layout of the directory, the log and the snapshots in it. Earlier formats are converted.
 pub const FORMAT: u32 = 3;
-/// `FORMAT` with a marker that keeps the member out of Raft. Earlier releases would ignore the marker, and refuse this format.
-const QUARANTINE_FORMAT: u32 = 4;
+/// `FORMAT` with a marker that earlier releases must not ignore. They refuse this format.
+const MARKED_FORMAT: u32 = 4;
+/// The state or the WAL may hold a gate, which earlier releases would take for corruption.
+#[doc(hidden)]
+pub const GATE_MARKER: &str = "gate";
 const TITLE: &str = "detcd data directory";
 
 /// What the directory says of the member it belongs to.
@@ -96,7 +99,7 @@ pub enum DataDirError {
         problem: String,
     },
     /// Of a later release, or damaged just there.
-    #[error("{} has unsupported format {found}: this release reads formats 1 to {QUARANTINE_FORMAT}; start the release of detcd that \
+    #[error("{} has unsupported format {found}: this release reads formats 1 to {MARKED_FORMAT}; start the release of detcd that \
          wrote it",
             path.display())]
     Format {
@@ -343,15 +346,30 @@ pub(crate) async fn record_defect(
     update_format(disk, member_dir, defect).await
 }
 
+pub(crate) async fn record_gate(disk: &dyn Disk, member_dir: &Path) -> Result<(), DiskError> {
+    if has_gate(disk, member_dir).await? {
+        return Ok(());
+    }
+    replace(disk, member_dir, GATE_MARKER, Vec::new()).await?;
+    rewrite_meta(disk, member_dir).await
+}
+
+pub(super) async fn has_gate(disk: &dyn Disk, member_dir: &Path) -> Result<bool, DiskError> {
+    Ok(disk.list(member_dir).await.context("list", member_dir)?.iter().any(|name| name == GATE_MARKER))
+}
+
 fn worst_defect(names: &[String]) -> Option<Defect> {
     let mut defects = [Defect::Conflict, Defect::LostEntries, Defect::NeedsState].into_iter();
     defects.find(|defect| names.iter().any(|name| name == marker_name(*defect)))
 }
 
-/// Follows the creation or the removal of a marker. If `meta` is corrupt or the disk is full, its next write does this.
 async fn update_format(disk: &dyn Disk, member_dir: &Path, changed: Defect) -> Result<(), DiskError> {
-    if changed.is_quarantine()
-        && let Ok(bytes) = read_all(disk, &member_dir.join("meta")).await
+    if changed.is_quarantine() { rewrite_meta(disk, member_dir).await } else { Ok(()) }
+}
+
+/// Follows the creation or the removal of a marker. If `meta` is corrupt or the disk is full, its next write does this.
+async fn rewrite_meta(disk: &dyn Disk, member_dir: &Path) -> Result<(), DiskError> {
+    if let Ok(bytes) = read_all(disk, &member_dir.join("meta")).await
         && let Ok(Ok(meta)) = parse(&bytes)
         && let Err(error) = write_meta(disk, member_dir, &meta).await
         && !error.is_no_room()
@@ -362,8 +380,10 @@ async fn update_format(disk: &dyn Disk, member_dir: &Path, changed: Defect) -> R
 }
 
 async fn write_meta(disk: &dyn Disk, member_dir: &Path, meta: &Meta) -> Result<(), DiskError> {
-    let defect = worst_defect(&disk.list(member_dir).await.context("list", member_dir)?);
-    let format = if defect.is_some_and(Defect::is_quarantine) { QUARANTINE_FORMAT } else { FORMAT };
+    let names = disk.list(member_dir).await.context("list", member_dir)?;
+    let is_quarantined = worst_defect(&names).is_some_and(Defect::is_quarantine);
+    let format =
+        if is_quarantined || names.iter().any(|name| name == GATE_MARKER) { MARKED_FORMAT } else { FORMAT };
     replace(disk, member_dir, "meta", format_as(meta, format)).await
 }
 
@@ -438,7 +458,7 @@ fn parse(bytes: &[u8]) -> Result<Result<Meta, u32>, String> {
     let format = value("format")?.parse();
     probe!("data_dir_format_not_a_number", format.is_err());
     let format = format.map_err(|_| "the format version is not a number".to_owned())?;
-    if !(1..=QUARANTINE_FORMAT).contains(&format) {
+    if !(1..=MARKED_FORMAT).contains(&format) {
         return Ok(Err(format));
     }
     let hex =

@@ -46,6 +46,9 @@ pub enum DowngradeError {
     #[error("{} lacks acknowledged entries or has met a second history, which earlier releases ignore; recover the member with this \
          release, and convert again; see docs/disaster-recovery.md#volumes-and-disk-images", .0.display())]
     Quarantined(PathBuf),
+    /// An earlier release cannot read the gate.
+    #[error("{} has taken part in a cutover, which earlier releases cannot read; restore a backup with that release instead", .0.display())]
+    Gate(PathBuf),
     /// The disk is too small for the snapshot.
     #[error(
         "converting {} needs {needed_bytes} bytes of free space, but {free_bytes} are available; free some space and \
@@ -110,6 +113,9 @@ async fn convert(
         let meta = data_dir.read_meta().await?.ok_or_else(uninitialized)?;
         if data_dir.defect().await?.is_some_and(|defect| defect.is_quarantine()) {
             return Err(DowngradeError::Quarantined(dir.to_owned()));
+        }
+        if super::data_dir::has_gate(&**disk, &dir.join("member")).await? {
+            return Err(DowngradeError::Gate(dir.to_owned()));
         }
         let snap = data_dir.snap();
         snapshot_file::sync_names(&**disk, &snap).await?;

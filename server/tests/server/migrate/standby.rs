@@ -1,8 +1,8 @@
 //! A restored cluster keeps its leases until clients use it.
 
-use super::{assert_ends, ctl, grant, migrate, restored_from};
+use super::{assert_ends, ctl, done, grant, migrate, restored_from};
 use detcd::pb::{self, lease_client::LeaseClient};
-use detcd_testkit::{Cluster, Process, eventually, local_range};
+use detcd_testkit::{Cluster, Process, eventually, local_range, put};
 use std::time::Duration;
 use tokio::task::JoinSet;
 use tokio::time::sleep;
@@ -70,4 +70,19 @@ async fn clients_of_a_follower_pause_or_end_the_standby() {
             expires(follower).await;
         }
     }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn expiring_leases_are_not_blamed_on_clients() {
+    let source = Cluster::alone(&[]).await;
+    let source = &source.members[0];
+    // For half a minute, no second passes without an expiry.
+    for id in 1..=90 {
+        grant(source, id, 3 + id % 30).await;
+        source.kv().put(pb::PutRequest { lease: id, ..put(format!("key{id}"), "") }).await.unwrap();
+        sleep(Duration::from_millis(if id % 30 == 0 { 330 } else { 0 })).await;
+    }
+    let target = restored_from(source, 1, &[]).await;
+    let (succeeded, log) = done(migrate(source, &target.members[0], &["--once"])).await;
+    assert!(succeeded || log.contains("leases keep expiring"), "{log}");
 }

@@ -23,10 +23,7 @@ pub(super) struct AuthState {
 impl AuthState {
     pub(super) async fn read(cluster: &Cluster) -> Result<AuthState, Error> {
         let (mut auth, name) = (cluster.auth(), cluster.name);
-        let (is_enabled, revision) = match auth.auth_status(AuthStatusRequest {}).await {
-            Err(status) if status.code() == Code::Unimplemented => (is_enabled(cluster).await?, None),
-            status => status.at(name).map(|status| (status.enabled, Some(status.auth_revision)))?,
-        };
+        let (is_enabled, revision) = auth_status(cluster).await?;
         let (mut users, mut roles) = (BTreeMap::new(), BTreeMap::new());
         for user in auth.user_list(AuthUserListRequest {}).await.at(name)?.users {
             let found = listed(auth.user_get(AuthUserGetRequest { name: user.clone() }).await, name)?;
@@ -56,6 +53,14 @@ impl AuthState {
         }
         first_difference(("user", "roles"), &self.users, &target.users)
             .or_else(|| first_difference(("role", "permissions"), &self.roles, &target.roles))
+    }
+}
+
+/// Whether auth is enabled, and its revision if the cluster reports one.
+pub(in crate::migrate) async fn auth_status(cluster: &Cluster) -> Result<(bool, Option<u64>), Error> {
+    match cluster.auth().auth_status(AuthStatusRequest {}).await {
+        Err(status) if status.code() == Code::Unimplemented => Ok((is_enabled(cluster).await?, None)),
+        status => status.at(cluster.name).map(|status| (status.enabled, Some(status.auth_revision))),
     }
 }
 

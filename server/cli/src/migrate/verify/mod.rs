@@ -5,12 +5,12 @@ mod keys;
 mod passwords;
 
 use crate::remote::cluster::{Cluster, ZERO};
-use crate::remote::error::{At, Error, START_OVER};
+use crate::remote::error::{Error, START_OVER};
 use crate::remote::progress::Progress;
 use auth::AuthState;
-use detcd_member::pb::{AlarmRequest, AlarmType};
 use std::collections::{BTreeMap, BTreeSet};
 
+pub(super) use auth::auth_status;
 pub(super) use keys::{Keys, compare_keys};
 
 /// A difference that retrying cannot remove is a fatal error instead.
@@ -126,7 +126,7 @@ impl Verifier {
         let revisions = (source.revision, target.revision);
         let is_in_step = source.revision.is_some() && source.revision == target.revision;
         if source.has_users() && !is_in_step && self.equal_passwords != Some(revisions) {
-            passwords::compare(&self.source, &self.target, target.revision, progress).await?;
+            passwords::compare(&self.source, &self.target, revisions, progress).await?;
             self.equal_passwords = Some(revisions);
         }
         Ok(())
@@ -134,13 +134,7 @@ impl Verifier {
 }
 
 async fn alarms(cluster: &Cluster) -> Result<BTreeSet<&'static str>, Error> {
-    let alarms = cluster.maintenance().alarm(AlarmRequest::default()).await.at(cluster.name)?.alarms;
-    Ok(alarms
-        .iter()
-        .map(|alarm| alarm.alarm())
-        .filter(|kind| *kind != AlarmType::None)
-        .map(|kind| kind.as_str_name())
-        .collect())
+    Ok(cluster.alarms().await?.iter().map(|alarm| alarm.alarm().as_str_name()).collect())
 }
 
 async fn leases(cluster: &Cluster) -> Result<BTreeMap<i64, i64>, Error> {

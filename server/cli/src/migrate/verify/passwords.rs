@@ -26,14 +26,23 @@ struct Credentials {
 pub(super) async fn compare(
     source: &Cluster,
     target: &Cluster,
-    target_revision: Option<u64>,
+    (source_revision, target_revision): (Option<u64>, Option<u64>),
     progress: &mut Progress,
 ) -> Result<(), Error> {
-    let expected = credentials(source, progress).await?;
-    if target_revision.is_some() && expected.auth_revision == target_revision {
+    // One download is enough if the other cluster has reported its revision.
+    let (first, second, reported) = match source_revision {
+        Some(_) => (target, source, source_revision),
+        None => (source, target, target_revision),
+    };
+    let expected = credentials(first, progress).await?;
+    let is_in_step = |revision: Option<u64>| revision.is_some() && revision == expected.auth_revision;
+    if is_in_step(reported) {
         return Ok(());
     }
-    let found = credentials(target, progress).await?;
+    let found = credentials(second, progress).await?;
+    if is_in_step(found.auth_revision) {
+        return Ok(());
+    }
     match expected.hashes.iter().find(|(name, hash)| found.hashes.get(*name) != Some(hash)) {
         None => Ok(()),
         Some((name, _)) => Err(Error::Fatal(format!(

@@ -41,6 +41,8 @@ fn every_method_has_a_path_except_range_stream_and_the_extensions_that_only_ctl_
         unbound,
         [
             "detcdpb.Operations/AddWitness",
+            "detcdpb.Operations/Gate",
+            "detcdpb.Operations/HoldAddresses",
             "detcdpb.Operations/ReplaceMember",
             "detcdpb.Operations/RevisionAt",
             "detcdpb.Operations/Sample",

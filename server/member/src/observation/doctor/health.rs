@@ -3,6 +3,7 @@
 use super::finding::{count_voters, is_running, reports, size};
 use crate::observation::diagnostics::UNKNOWN_CALLER;
 use crate::pb::detcdpb::{ExaminedMember, Finding, MemberReport, Timing};
+use detcd_engine::gate::Gate;
 
 const SLOW_DISK_MS: u64 = 50;
 const SLOW_LINK_MS: u64 = 50;
@@ -220,6 +221,12 @@ fn link(one: (&ExaminedMember, &MemberReport), other: (&ExaminedMember, &MemberR
 
 /// A symptom, for when no check found a cause that is as severe.
 fn writes(report: &MemberReport) -> Option<Finding> {
+    if report.write_error == Gate::REJECTION.to_string() {
+        let remedy = "finish it with `detcd migrate --cutover`, or undo it with `--abort`";
+        return Some(
+            Finding::warning("slow_writes", "a cutover has closed this cluster", remedy).critical_if(true),
+        );
+    }
     let cause = match typical_ms(report.write) {
         _ if !report.write_error.is_empty() => format!("a test write failed: {}", report.write_error),
         took_ms @ SLOW_WRITE_MS.. => {

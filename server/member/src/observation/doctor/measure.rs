@@ -5,6 +5,7 @@ use crate::clock::{BoxFuture, Stopwatch, steady_ms, unix_ms};
 use crate::handle::MemberHandle;
 use crate::pb::detcdpb::{ClientLoad, HeaviestClient, MemberReport, Timing, TopRequest};
 use bytes::Bytes;
+use detcd_engine::gate::Phase;
 use detcd_engine::key_range::KeyRange;
 use detcd_engine::request::{AlarmKind, DeleteRangeRequest, Request};
 use futures_util::future::join;
@@ -62,7 +63,9 @@ struct TestWrites {
 impl TestWrites {
     /// An idle cluster would show no disk latency. Deleting an empty range goes through every WAL and changes nothing.
     async fn run(&mut self, member: &MemberHandle) {
-        let member = member.on_behalf_of(Proof::OfTheProcess).for_migration();
+        let member = member.on_behalf_of(Proof::OfTheProcess);
+        let is_shadow = member.take_over().gate().is_some_and(|gate| gate.phase == Phase::Shadow);
+        let member = if is_shadow { member.for_replay() } else { member.for_migration() };
         loop {
             // A witness and a learner take no writes, and a full disk has no room to spare for them.
             let status = member.status();

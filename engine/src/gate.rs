@@ -1,0 +1,133 @@
+//! The *gate*: the replicated value that says who may change a cluster's keys and leases during a cutover
+//! (docs/migration.md#cutover). Not a stable API.
+//!
+//! The released commands and the snapshot header cannot grow, so a gate travels in them as an alarm with a reserved member ID
+//! (docs/data-format.md#gate).
+
+use crate::ids::{ClusterId, MemberId};
+use crate::request::{Alarm, AlarmKind, RequestError};
+
+const ATTEMPT_BITS: u32 = 30;
+const ATTEMPT_MASK: u64 = (1 << ATTEMPT_BITS) - 1;
+/// The upper 32 bits of the member ID that carries a gate.
+const GATE_TAG: u64 = 0xdecd_6a7e;
+/// The upper 16 bits of the member ID of a fence. The next 18 are from the cluster ID.
+const FENCE_TAG: u64 = 0xfe0c;
+const FENCE_CLUSTER_MASK: u64 = (1 << 18) - 1;
+
+/// Who may write.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum Phase {
+    /// Applications, as in any cluster.
+    #[default]
+    Open = 0,
+    /// Only the replay of another cluster's revisions. No lease expires.
+    Shadow = 1,
+    /// Nobody, while a switch back drains this cluster. No lease expires.
+    Closed = 2,
+}
+
+impl Phase {
+    /// The inverse of `as u32`.
+    pub fn of_number(number: u32) -> Option<Phase> {
+        [Phase::Open, Phase::Shadow, Phase::Closed].get(number as usize).copied()
+    }
+}
+
+/// A phase, and the number of changes so far. Each run of `detcd migrate` begins with a change, which supersedes earlier runs.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Gate {
+    /// Who may write.
+    pub phase: Phase,
+    /// 0 in a cluster that has never had a part in a cutover.
+    pub attempt: u32,
+}
+
+/// What a member does with the client addresses that it takes over.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum AddressUse {
+    /// Leaves them to etcd.
+    Release,
+    /// Binds them, so that etcd cannot, and accepts no connection.
+    Hold,
+    /// Serves clients there.
+    Serve,
+}
+
+impl Gate {
+    /// The error for a request that the phase excludes. The engine has no other use for it, and the server replaces its text.
+    pub const REJECTION: RequestError = RequestError::NotSupportedForLearner;
+
+    /// The gate after one change to this phase.
+    #[must_use]
+    pub fn next(self, phase: Phase) -> Gate {
+        Gate { phase, attempt: (self.attempt + 1) & ATTEMPT_MASK as u32 }
+    }
+
+    /// Whether applications may write.
+    pub fn is_open(self) -> bool {
+        self.phase == Phase::Open
+    }
+
+    /// `is_requested`: the cutover of the current attempt wants the addresses.
+    pub fn address_use(self, is_requested: bool) -> AddressUse {
+        match self.phase {
+            Phase::Open => AddressUse::Serve,
+            Phase::Shadow if !is_requested => AddressUse::Release,
+            Phase::Shadow | Phase::Closed => AddressUse::Hold,
+        }
+    }
+
+    /// Raising this alarm sets the gate, if that is the `next` of the current one. The response has the resulting gate.
+    pub fn to_alarm(self) -> Alarm {
+        let low_bits = (self.phase as u64) << ATTEMPT_BITS | u64::from(self.attempt) & ATTEMPT_MASK;
+        Alarm { kind: AlarmKind::Corrupt, member: MemberId(GATE_TAG << 32 | low_bits) }
+    }
+
+    /// `None` for a real alarm.
+    pub fn of_alarm(Alarm { kind, member: MemberId(id) }: Alarm) -> Option<Gate> {
+        let phase = Phase::of_number(id as u32 >> ATTEMPT_BITS)?;
+        (kind == AlarmKind::Corrupt && id >> 32 == GATE_TAG)
+            .then_some(Gate { phase, attempt: (id & ATTEMPT_MASK) as u32 })
+    }
+
+    /// The member ID of the CORRUPT alarm with which this attempt fences etcd. `cluster` is the one that has the gate.
+    pub fn fence(self, cluster: ClusterId) -> u64 {
+        FENCE_TAG << 48 | (cluster.0 & FENCE_CLUSTER_MASK) << ATTEMPT_BITS | u64::from(self.attempt)
+    }
+
+    /// Whether an earlier attempt of the same cluster has raised the alarm with this member ID. Only those may be disarmed.
+    pub fn supersedes_fence(self, cluster: ClusterId, id: u64) -> bool {
+        (Gate::default().fence(cluster)..self.fence(cluster)).contains(&id)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_stored_form_does_not_change() {
+        for (phase, attempt, id) in [
+            (Phase::Open, 2, 0xdecd_6a7e_0000_0002),
+            (Phase::Shadow, 1, 0xdecd_6a7e_4000_0001),
+            (Phase::Closed, 0x3fff_ffff, 0xdecd_6a7e_bfff_ffff),
+        ] {
+            let (gate, alarm) =
+                (Gate { phase, attempt }, Alarm { kind: AlarmKind::Corrupt, member: MemberId(id) });
+            assert_eq!((gate.to_alarm(), Gate::of_alarm(alarm)), (alarm, Some(gate)));
+            assert_eq!(Gate::of_alarm(Alarm { kind: AlarmKind::NoSpace, ..alarm }), None);
+        }
+        for id in [0, 0xdecd_6a7e_c000_0000, u64::MAX] {
+            assert_eq!(Gate::of_alarm(Alarm { kind: AlarmKind::Corrupt, member: MemberId(id) }), None);
+        }
+    }
+
+    #[test]
+    fn only_earlier_fences_of_the_same_cluster_are_superseded() {
+        let ([first, second, third], own) =
+            ([1, 2, 3].map(|attempt| Gate { phase: Phase::Shadow, attempt }), ClusterId(7));
+        let fences = [first.fence(own), second.fence(own), third.fence(own), first.fence(ClusterId(6)), 1];
+        assert_eq!(fences.map(|id| second.supersedes_fence(own, id)), [true, false, false, false, false]);
+    }
+}

@@ -1,0 +1,192 @@
+//! `detcd migrate --cutover` and `--abort`. `detcd_engine::cutover` decides the order of the steps, and `steps` carries them out.
+
+mod operator;
+mod review;
+mod steps;
+
+use super::gate::{self, Report};
+use crate::remote::cluster::Endpoints;
+use crate::remote::error::Error;
+use crate::remote::progress::Progress;
+use crate::signals::asked_to_stop;
+use detcd_engine::cutover::{Cutover, Direction, Outcome, Step, Verdict};
+use detcd_engine::gate::{Gate, Phase};
+use detcd_member::url::{Place, Url};
+use std::net::IpAddr;
+use std::time::Duration;
+use steps::Steps;
+use tokio::sync::mpsc;
+use tokio::time::{Instant, timeout};
+
+/// The flags of a cutover.
+#[derive(Clone, Debug)]
+pub(super) struct Options {
+    pub(super) aborts: bool,
+    pub(super) is_dry_run: bool,
+    /// `--yes`.
+    pub(super) is_confirmed: bool,
+    pub(super) stop_command: Option<String>,
+    pub(super) start_command: Option<String>,
+    pub(super) lag_max: Duration,
+    pub(super) step_timeout: Duration,
+}
+
+/// `granted` is as for a `Follower`.
+pub(super) async fn run(
+    [source, target]: [&Endpoints; 2],
+    options: &Options,
+    granted: mpsc::UnboundedSender<i64>,
+) -> Result<String, String> {
+    let (direction, report) = find_gate(source, target).await?;
+    check_private(if direction == Direction::Forward { target } else { source }, &report)?;
+    let mut cutover = Cutover::new(direction, options.aborts, report.gate);
+    let progress = Progress::new();
+    let mut steps =
+        Steps::new([source, target], options, (direction, report.cluster), granted, progress.clone());
+    if options.is_dry_run {
+        return match cutover.step() {
+            Step::Review => steps.preview(report.gate).await.map_err(|error| error.to_string()),
+            _ => Ok("a switch has passed its point of no return; run this without --dry-run to finish it"
+                .to_owned()),
+        };
+    }
+    let (mut paused_at, mut errors) = (None, Vec::new());
+    loop {
+        let step = cutover.step();
+        if let Step::Done(verdict) = step {
+            let pause = paused_at.map(|at: Instant| at.elapsed());
+            return conclusion(verdict, (direction, cutover.gate()), options.aborts, pause, &errors);
+        }
+        if matches!(step, Step::Fence | Step::Close) {
+            paused_at = Some(Instant::now());
+        }
+        let since = paused_at.map_or(String::new(), |at| format!(" ({:.2} s)", at.elapsed().as_secs_f64()));
+        progress.say(&format!("{}{since}", description(step)));
+        let outcome = match carry_out(&mut steps, &cutover, options.step_timeout).await {
+            Ok(outcome) => outcome,
+            Err(error) => {
+                progress.say(&format!("error: {error}"));
+                errors.push(error.to_string());
+                if step == Step::Stop {
+                    progress.say("warning: a stop that is still under way on another host can take the source down again");
+                }
+                Outcome::Failed
+            }
+        };
+        cutover.advance(outcome);
+    }
+}
+
+/// The cluster that has the gate decides the direction. After a switch, the other one may be unreachable.
+async fn find_gate(source: &Endpoints, target: &Endpoints) -> Result<(Direction, Report), String> {
+    let read = async |endpoints: &Endpoints| gate::read(&endpoints.connect().await?).await;
+    let of_target = match read(target).await {
+        Ok(Some(report)) if report.gate.attempt > 0 => return Ok((Direction::Forward, report)),
+        of_target => of_target,
+    };
+    match (read(source).await, of_target) {
+        (Ok(Some(report)), _) if report.takes_part() => Ok((Direction::Back, report)),
+        (_, Err(error)) | (Err(error), _) => Err(error.to_string()),
+        _ => Err("the target is not a shadow, and the source has not taken over any addresses; create the target with \
+                  `detcd restore --shadow`"
+            .to_owned()),
+    }
+}
+
+/// A switch closes and opens the addresses that detcd takes over, so the command must reach detcd at others.
+fn check_private(gated: &Endpoints, report: &Report) -> Result<(), String> {
+    let taken = Vec::from_iter(report.member.take_over_urls.iter().filter_map(|url| Url::parse(url).ok()));
+    let may_lead_to = |url: &Url, taken: &Url| match (&url.place, &taken.place) {
+        (Place::Tcp { host, port }, Place::Tcp { host: taken_host, port: taken_port }) => {
+            let are_distinct = |(ip, taken): (IpAddr, IpAddr)| ip != taken && !taken.is_unspecified();
+            port == taken_port && !host.parse().ok().zip(taken_host.parse().ok()).is_some_and(are_distinct)
+        }
+        _ => false,
+    };
+    match gated.urls().iter().find(|url| taken.iter().any(|taken| may_lead_to(url, taken))) {
+        Some(url) => Err(format!(
+            "{url} leads to detcd at an address that it has taken over; name detcd by its --listen-client-urls, and for a switch \
+             back, name etcd by its private addresses in --to"
+        )),
+        None => Ok(()),
+    }
+}
+
+/// A signal fails the step, so the first one rolls a switch back.
+async fn carry_out(
+    steps: &mut Steps<'_>,
+    cutover: &Cutover,
+    step_timeout: Duration,
+) -> Result<Outcome, Error> {
+    let step = cutover.step();
+    // No client waits for these, and they take time in proportion to the data.
+    let limit = if matches!(step, Step::Review | Step::CatchUp) { Duration::MAX } else { step_timeout };
+    let result = tokio::select! {
+        biased;
+        Ok(_) = asked_to_stop() => return Err(Error::Fatal("interrupted".to_owned())),
+        result = timeout(limit, Box::pin(steps.carry_out(cutover))) => result,
+    };
+    result.unwrap_or_else(|_| {
+        let cause = steps.take_obstacle().map(|obstacle| format!(": {obstacle}")).unwrap_or_default();
+        Err(Error::Fatal(format!(
+            "{} took longer than --step-timeout ({step_timeout:?}){cause}",
+            description(step)
+        )))
+    })
+}
+
+fn description(step: Step) -> &'static str {
+    match step {
+        Step::Review => "checking the members",
+        Step::Claim => "taking over from earlier runs",
+        Step::Restart => "waiting for the source to run",
+        Step::CatchUp => "catching up",
+        Step::Fence => "fencing the source",
+        Step::Close => "closing the source",
+        Step::Drain => "replaying the last revisions",
+        Step::Stop => "stopping the source",
+        Step::TakeAddresses => "taking the addresses",
+        Step::Open => "opening the target",
+        Step::Release => "releasing the addresses",
+        Step::Start => "starting the target",
+        Step::Cancel => "cancelling the switch",
+        Step::Unfence => "lifting the fence",
+        Step::Done(_) => "done",
+    }
+}
+
+fn conclusion(
+    verdict: Verdict,
+    (direction, gate): (Direction, Gate),
+    aborts: bool,
+    pause: Option<Duration>,
+    errors: &[String],
+) -> Result<String, String> {
+    let is_back = direction == Direction::Back;
+    let rerun = if is_back && gate.phase == Phase::Shadow {
+        "run this again"
+    } else {
+        "run this again, or with --abort"
+    };
+    let follow = if is_back { "; restart the replay before the source compacts" } else { "" };
+    let pause =
+        pause.map_or(String::new(), |pause| format!(", after a pause of {:.2} s", pause.as_secs_f64()));
+    let cause = errors.iter().map(|error| format!("{error}; ")).collect::<String>();
+    match verdict {
+        Verdict::Switched if pause.is_empty() => {
+            Ok("the target serves the clients, and this run has paused none of them".to_owned())
+        }
+        Verdict::Switched => Ok(format!("switched: the target serves the clients{pause}")),
+        Verdict::Aborted if aborts => Ok(format!("aborted: the source serves the clients{follow}")),
+        Verdict::Aborted => Err(format!("{cause}rolled back: the source serves the clients{pause}{follow}")),
+        Verdict::Refused => Err(format!("{cause}this run has paused no client")),
+        Verdict::TooLate => Err(
+            "the switch has passed its point of no return; finish it with --cutover, and then switch back"
+                .to_owned(),
+        ),
+        Verdict::Superseded => Err(format!(
+            "{cause}another run of `detcd migrate` has taken over; if clients stay paused, {rerun}"
+        )),
+        Verdict::Unfinished => Err(format!("{cause}CLIENTS MAY BE PAUSED: remove the cause and {rerun}")),
+    }
+}

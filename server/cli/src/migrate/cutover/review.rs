@@ -1,0 +1,193 @@
+//! The checks of a cutover that change nothing, and the plan that the operator confirms.
+
+use super::Options;
+use crate::migrate::gate::{self, Claim};
+use crate::remote::cluster::{Cluster, Endpoints};
+use crate::remote::error::{At, Error, SOURCE};
+use detcd_engine::cutover::Direction;
+use detcd_engine::ids::MemberId;
+use detcd_member::pb;
+use detcd_member::pb::detcdpb::{HoldAddressesRequest, HoldAddressesResponse};
+use futures_util::future::try_join_all;
+use std::collections::BTreeMap;
+use tonic::Streaming;
+
+/// A connection to one member.
+pub(super) struct Member {
+    pub(super) cluster: Cluster,
+    pub(super) listed: pb::Member,
+}
+
+/// Every data member of a cluster.
+pub(super) struct Members {
+    pub(super) cluster_id: u64,
+    pub(super) all: Vec<Member>,
+}
+
+impl Members {
+    /// Fails unless the endpoints lead to all of them.
+    pub(super) async fn connect(endpoints: &Endpoints) -> Result<Members, Error> {
+        let identify = async |url| {
+            let cluster = endpoints.connect_to(url).await?;
+            let list = cluster.members().await?;
+            Ok::<_, Error>((cluster, list))
+        };
+        let responses = try_join_all(endpoints.urls().iter().map(identify)).await?;
+        let (name, list) = (responses[0].0.name, responses[0].1.clone());
+        let (cluster_id, flag) =
+            (list.header.unwrap_or_default().cluster_id, if name == SOURCE { "--from" } else { "--to" });
+        let mut reached = BTreeMap::new();
+        for (cluster, list) in responses {
+            let header = list.header.unwrap_or_default();
+            if header.cluster_id != cluster_id {
+                return Err(Error::Fatal(format!(
+                    "the URLs of {flag} lead to different clusters; check {}",
+                    cluster.url
+                )));
+            }
+            reached.insert(header.member_id, cluster);
+        }
+        let member = |listed: pb::Member| match reached.remove(&listed.id) {
+            Some(cluster) => Ok(Member { cluster, listed }),
+            None if listed.is_learner => {
+                Err(Error::Fatal(format!("{name} has the learner {:x}; promote or remove it", listed.id)))
+            }
+            None => Err(Error::Fatal(format!(
+                "member {} ({:x}) of {name} is missing; {flag} must name every member, and all must be running",
+                listed.name, listed.id
+            ))),
+        };
+        let data_members = list.members.into_iter().filter(|listed| !MemberId(listed.id).is_witness());
+        Ok(Members { cluster_id, all: data_members.map(member).collect::<Result<_, _>>()? })
+    }
+
+    pub(super) fn any(&self) -> &Cluster {
+        &self.all[0].cluster
+    }
+}
+
+/// Asks a member of a shadow to bind its addresses, until the stream is dropped.
+pub(super) async fn hold(member: &Cluster, attempt: u32) -> Result<Streaming<HoldAddressesResponse>, Error> {
+    member.operations().hold_addresses(HoldAddressesRequest { attempt }).await.at(member.name)
+}
+
+/// The error of the member's next attempt to bind, which is empty if it has succeeded.
+pub(super) async fn next_result(
+    stream: &mut Streaming<HoldAddressesResponse>,
+    member: &Cluster,
+) -> Result<String, Error> {
+    let response = stream.message().await.map_err(|status| Error::of(member.name, &status))?;
+    response.map(|response| response.error).ok_or_else(gate::superseded)
+}
+
+/// Both clusters, as a review has found them.
+pub(super) struct Reviewed {
+    pub(super) source: Members,
+    pub(super) target: Members,
+    /// Whether detcd has `--take-over-client-urls`.
+    pub(super) takes_over: bool,
+}
+
+impl Reviewed {
+    /// `claim` is the one that the run would take.
+    pub(super) async fn check(source: Members, target: Members, claim: Claim) -> Result<Reviewed, Error> {
+        if source.cluster_id == target.cluster_id {
+            return Err(Error::Fatal(format!(
+                "both clusters have the ID {:x}, and clients such as Patroni would reject the new one; restore the target \
+                 with another --initial-cluster-token",
+                source.cluster_id
+            )));
+        }
+        for cluster in [source.any(), target.any()] {
+            if let Some(alarm) = cluster.alarms().await?.iter().find(|alarm| !claim.supersedes(alarm)) {
+                return Err(Error::Fatal(format!(
+                    "{} has a {} alarm for member {:x}; remove its cause and disarm it",
+                    cluster.name,
+                    alarm.alarm().as_str_name(),
+                    alarm.member_id
+                )));
+            }
+        }
+        let gated = if claim.direction == Direction::Forward { &target } else { &source };
+        let reports =
+            try_join_all(gated.all.iter().map(|member| gate::require(&member.cluster, None))).await?;
+        let without =
+            gated.all.iter().zip(&reports).find(|(_, report)| report.member.take_over_urls.is_empty());
+        let takes_over = reports.iter().any(|report| !report.member.take_over_urls.is_empty());
+        if let Some((member, _)) = without.filter(|_| takes_over || claim.direction == Direction::Back) {
+            let name = &member.listed.name;
+            return Err(Error::Fatal(format!(
+                "member {name} of detcd has no --take-over-client-urls; restart it with that flag"
+            )));
+        }
+        if takes_over && claim.direction == Direction::Forward {
+            check_pairs(&source, &target, reports[0].gate.attempt).await?;
+        }
+        Ok(Reviewed { source, target, takes_over })
+    }
+
+    pub(super) fn plan(&self, direction: Direction, options: &Options) -> String {
+        let (source_id, target_id) = (self.source.cluster_id, self.target.cluster_id);
+        let gated = if direction == Direction::Forward { &self.target } else { &self.source };
+        let urls = gated.all.iter().flat_map(|member| &member.listed.client_ur_ls);
+        let urls = Vec::from_iter(urls.map(String::as_str)).join(", ");
+        let command = |command: &Option<String>| command.clone().unwrap_or_default();
+        let steps = match direction {
+            Direction::Forward => [
+                "fence the source with a CORRUPT alarm; writes fail from here on".to_owned(),
+                format!("stop the source with: {}", command(&options.stop_command)),
+                match self.takes_over {
+                    true => format!("open the target at {urls}; this cannot be aborted"),
+                    false => "open the target; this cannot be aborted. It takes over no addresses, so nothing but that \
+                              command keeps the source stopped, and you must redirect the clients"
+                        .to_owned(),
+                },
+            ],
+            Direction::Back => [
+                "close the source and disconnect its clients".to_owned(),
+                "make the source a shadow, which frees its addresses; this cannot be aborted".to_owned(),
+                format!("restart the target at {urls} with: {}", command(&options.start_command)),
+            ],
+        };
+        let [pause, second, third] = steps;
+        format!(
+            "plan to switch from cluster {source_id:x} to cluster {target_id:x}:\n  1. compare both, and replay until the lag is \
+             below {:?}\n  2. {pause}\n  3. replay the last revisions\n  4. {second}\n  5. {third}",
+            options.lag_max
+        )
+    }
+}
+
+/// A free address later proves that a member of etcd has stopped, but only if that member has the address now.
+async fn check_pairs(etcd: &Members, detcd: &Members, attempt: u32) -> Result<(), Error> {
+    let mut unpaired: Vec<&Member> = detcd.all.iter().collect();
+    for Member { listed: old, .. } in &etcd.all {
+        let advertises =
+            |new: &&Member| old.client_ur_ls.iter().all(|url| new.listed.client_ur_ls.contains(url));
+        let Some(at) = unpaired.iter().position(advertises) else {
+            return Err(Error::Fatal(format!(
+                "no member of the target advertises {}, as {} of the source does; run one on that host, with the same \
+                 --advertise-client-urls",
+                old.client_ur_ls.join(","),
+                old.name
+            )));
+        };
+        let Member { cluster, listed: new } = unpaired.swap_remove(at);
+        let error = next_result(&mut hold(cluster, attempt).await?, cluster).await?;
+        if !error.contains("in use") {
+            let found = if error.is_empty() { "nothing listens there" } else { &error };
+            return Err(Error::Fatal(format!(
+                "the --take-over-client-urls of {} are not those of {} of the source: {found}; give it that member's \
+                 --listen-client-urls",
+                new.name, old.name
+            )));
+        }
+    }
+    match unpaired.first() {
+        Some(extra) => Err(Error::Fatal(format!(
+            "member {} of the target has no member of the source beside it; add it after the cutover",
+            extra.listed.name
+        ))),
+        None => Ok(()),
+    }
+}

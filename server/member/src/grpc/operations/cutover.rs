@@ -1,0 +1,93 @@
+//! The calls with which `detcd migrate` reads and sets the gate, and has a member bind etcd's addresses.
+
+use super::{CallMetadata, Service};
+use crate::disk::{Context, DiskError};
+use crate::pb::detcdpb::{GateRequest, GateResponse, GateValue, HoldAddressesResponse};
+use crate::take_over::{AddressRequest, Addresses};
+use crate::wire::error::status;
+use detcd_engine::gate::{Gate, Phase};
+use detcd_engine::request::{AlarmRequest, RequestError};
+use futures_util::stream::{self, BoxStream, StreamExt};
+use tonic::Status;
+
+const POLL_MS: u64 = 5;
+
+impl Service {
+    pub(super) async fn read_or_set_gate(
+        &self,
+        metadata: CallMetadata,
+        request: GateRequest,
+    ) -> Result<GateResponse, Status> {
+        self.administrator(metadata.clone()).await?;
+        let alarms = match request.wanted {
+            None => self.call(metadata, AlarmRequest::List(None)).await?.response,
+            Some(wanted) => {
+                let phase = Phase::of_number(wanted.phase)
+                    .ok_or_else(|| Status::invalid_argument(format!("unknown phase {}", wanted.phase)))?;
+                let alarm = Gate { phase, attempt: wanted.attempt }.to_alarm();
+                self.call(metadata, AlarmRequest::Activate(alarm)).await?.response
+            }
+        };
+        let take_over = self.member.take_over();
+        // Either request has brought this member up to date.
+        let gate = alarms.into_iter().find_map(Gate::of_alarm).or(take_over.gate()).unwrap_or_default();
+        let (take_over_urls, addresses) = take_over.reported();
+        Ok(GateResponse {
+            gate: Some(GateValue { phase: gate.phase as u32, attempt: gate.attempt }),
+            cluster_id: self.member.cluster_id().0,
+            take_over_urls,
+            holds_addresses: matches!(addresses, Addresses::Held | Addresses::Served),
+            serves_addresses: addresses == Addresses::Served,
+            disk_bytes: if request.measures_disk { self.disk_bytes().await.unwrap_or(0) } else { 0 },
+        })
+    }
+
+    /// The counterpart of etcd's database file: the values and the index, without the WAL.
+    async fn disk_bytes(&self) -> Result<u64, DiskError> {
+        let Some((_, files)) = self.member.diagnostics.host.get() else { return Ok(0) };
+        let (dir, mut size_bytes) = (files.snap.with_file_name("values"), 0);
+        for name in files.disk.list(&dir).await.context("list", &dir)? {
+            // A file may have been collected meanwhile.
+            if !name.starts_with("reserve-")
+                && let Ok(file) = files.disk.open(&dir.join(name)).await
+            {
+                size_bytes += file.length().await.unwrap_or(0);
+            }
+        }
+        Ok(size_bytes)
+    }
+
+    /// Reports each result of binding the addresses that differs from the last.
+    pub(super) fn hold_addresses_for(
+        &self,
+        attempt: u32,
+    ) -> BoxStream<'static, Result<HoldAddressesResponse, Status>> {
+        let open = (self.clone(), self.member.take_over().request(attempt), None);
+        let next = move |(service, request, last): (
+            Service,
+            AddressRequest,
+            Option<HoldAddressesResponse>,
+        )| async move {
+            let member = &service.member;
+            loop {
+                if member.take_over().gate().is_some_and(|gate| gate.attempt > attempt) {
+                    return Ok(None);
+                }
+                let response = match member.take_over().reported().1 {
+                    Addresses::Released => None,
+                    Addresses::Unavailable(error) => Some(HoldAddressesResponse { error }),
+                    Addresses::Held | Addresses::Served => Some(HoldAddressesResponse::default()),
+                };
+                if let Some(response) = response.filter(|response| last.as_ref() != Some(response)) {
+                    return Ok(Some((response.clone(), (service, request, Some(response)))));
+                }
+                tokio::select! {
+                    biased;
+                    () = member.stopped() => return Err(status(RequestError::Stopped)),
+                    () = member.clock.sleep_until(member.clock.now().plus_ms(POLL_MS)) => {}
+                }
+            }
+        };
+        stream::try_unfold(open, next).boxed()
+    }
+}

@@ -1,0 +1,98 @@
+//! What the member, its cutover service and its listeners know of each other while it takes over etcd's client addresses.
+//! Not a stable API.
+
+use detcd_engine::gate::{AddressUse, Gate};
+use std::sync::{Arc, Mutex, MutexGuard};
+use tokio::sync::Notify;
+
+/// The state of `--take-over-client-urls`.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub enum Addresses {
+    /// They are not bound.
+    #[default]
+    Released,
+    /// They are wanted, and binding them fails with this error.
+    Unavailable(String),
+    /// They are bound, and have no connections.
+    Held,
+    /// Clients are served there.
+    Served,
+}
+
+/// Shared by one member's tasks.
+#[derive(Debug, Default)]
+pub struct TakeOver {
+    state: Mutex<State>,
+    changed: Notify,
+}
+
+#[derive(Debug, Default)]
+struct State {
+    /// `None` while the member is joining.
+    gate: Option<Gate>,
+    /// The attempt of each cutover that asks for the addresses.
+    requests: Vec<u32>,
+    urls: Vec<String>,
+    addresses: Addresses,
+}
+
+/// Asks for the addresses until it is dropped, or its attempt is superseded.
+#[derive(Debug)]
+pub(crate) struct AddressRequest {
+    take_over: Arc<TakeOver>,
+    attempt: u32,
+}
+
+impl TakeOver {
+    fn state(&self) -> MutexGuard<'_, State> {
+        self.state.lock().expect("no panic while it is held")
+    }
+
+    /// The gate as this member has applied it. `None` while it is joining.
+    pub fn gate(&self) -> Option<Gate> {
+        self.state().gate
+    }
+
+    pub(crate) fn set_gate(&self, gate: Option<Gate>) {
+        self.state().gate = gate;
+        self.changed.notify_one();
+    }
+
+    pub(crate) fn request(self: &Arc<Self>, attempt: u32) -> AddressRequest {
+        self.state().requests.push(attempt);
+        self.changed.notify_one();
+        AddressRequest { take_over: Arc::clone(self), attempt }
+    }
+
+    /// What the listeners should do now.
+    pub fn wanted(&self) -> AddressUse {
+        let State { gate, requests, .. } = &*self.state();
+        gate.map_or(AddressUse::Release, |gate| gate.address_use(requests.contains(&gate.attempt)))
+    }
+
+    /// Returns when `wanted` may have changed since the last call. Only one task may wait.
+    pub async fn changed(&self) {
+        self.changed.notified().await;
+    }
+
+    /// Records what the listeners have done.
+    pub fn report(&self, urls: Vec<String>, addresses: Addresses) {
+        let mut state = self.state();
+        (state.urls, state.addresses) = (urls, addresses);
+    }
+
+    /// The last `report`.
+    pub(crate) fn reported(&self) -> (Vec<String>, Addresses) {
+        let state = self.state();
+        (state.urls.clone(), state.addresses.clone())
+    }
+}
+
+impl Drop for AddressRequest {
+    fn drop(&mut self) {
+        let requests = &mut self.take_over.state().requests;
+        let at = requests.iter().position(|attempt| *attempt == self.attempt).expect("it was added");
+        requests.swap_remove(at);
+        self.take_over.changed.notify_one();
+    }
+}
