@@ -5,6 +5,8 @@ mod archive;
 #[cfg(madsim)]
 mod bad_input;
 #[cfg(madsim)]
+mod cutover;
+#[cfg(madsim)]
 mod fairness;
 #[cfg(madsim)]
 mod faults;
