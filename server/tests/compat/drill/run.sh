@@ -2,6 +2,7 @@
 # Takes one cluster on three hosts through the manual, from the package to the recovery from each disaster.
 #
 #   run.sh DRILL PROGRAMS DEB [-old DEB] [-full] [-seed N]
+#   run.sh DRILL PROGRAMS DEB -etcd BINARY [-switches N] [-seed N]    moves the clients between that etcd and detcd instead
 #
 # DRILL is the test binary of ../go/drill. PROGRAMS has kubernetes/bin/kube-apiserver, and a virtual environment patroni/ of
 # Debian's Python. DEB is the package under test. Needs root, and the Debian packages that `.ci/install TARGET drill` installs.

@@ -8,6 +8,7 @@ HARMLESS='^detcd ctl .* endpoint status'
 
 mkdir -p "$work"/{bin,target/debug,target/release,data/member,detcd-cluster,etc/default}
 touch "$work/detcd-cluster/admin.env"
+echo ETCD_CERT_FILE=member.crt >"$work/etc/default/etcd"
 cat >"$work/mock" <<'MOCK'
 #!/bin/bash
 echo "${0##*/} $*" >>steps

@@ -229,6 +229,6 @@ for runbook in readme secure there_and_back trial on_call witness; do
   "$runbook"
   echo "ok $runbook" >&3
 done
-# A marked block that nothing executes is an error. The drill verifies its own list.
-cat "$root/server/tests/compat/drill/blocks" >>executed
+# A marked block that nothing executes is an error. The drills verify their own lists.
+cat "$root"/server/tests/compat/drill/{,cutover-}blocks >>executed
 cat "$root/README.md" "$root"/docs/*.md | sed -n 's/.*<!-- runbook: \(.*\) -->/\1/p' | sort | diff - <(sort -u executed)

@@ -11,10 +11,14 @@ import (
 // checkAll verifies what must hold after every step.
 func (d *drill) checkAll() {
 	d.eventually("one cluster of three voters", d.oneCluster)
+	d.checkClients()
+	d.checkDoctor()
+}
+
+func (d *drill) checkClients() {
 	for _, client := range d.clients {
 		client.check(d)
 	}
-	d.checkDoctor()
 }
 
 func (d *drill) checkDoctor() {

@@ -65,8 +65,8 @@ type drill struct {
 }
 
 func TestDrill(t *testing.T) {
-	if scratch == "" {
-		t.Skip("needs the namespaces of ../../drill/run.sh")
+	if scratch == "" || *etcdBinary != "" {
+		t.Skip("needs the namespaces of ../../drill/run.sh, without -etcd")
 	}
 	d := &drill{T: t, random: rand.New(rand.NewPCG(*seed, 0)), manual: readManual()}
 	finished := false
@@ -88,7 +88,7 @@ func TestDrill(t *testing.T) {
 			}
 		}
 	}
-	d.require("the list of executed blocks", d.manual.checkCoverage())
+	d.require("the list of executed blocks", d.manual.checkCoverage("blocks"))
 	finished = true
 }
 

@@ -36,10 +36,10 @@ func (m *manual) block(name string) string {
 }
 
 // checkCoverage verifies the list from which runbooks/run.sh knows the blocks that it need not execute.
-func (m *manual) checkCoverage() error {
-	listed := strings.Fields(string(must(os.ReadFile(supportFile("blocks")))))
+func (m *manual) checkCoverage(list string) error {
+	listed := strings.Fields(string(must(os.ReadFile(supportFile(list)))))
 	if executed := slices.Sorted(maps.Keys(m.executed)); !slices.Equal(listed, executed) {
-		return fmt.Errorf("drill/blocks has %v, but the drill executed %v", listed, executed)
+		return fmt.Errorf("drill/%s has %v, but the drill executed %v", list, listed, executed)
 	}
 	return nil
 }
@@ -48,5 +48,5 @@ func (m *manual) checkCoverage() error {
 func (d *drill) paste(h *host, name string) {
 	d.Helper()
 	report("%s: %s", h.name, name)
-	h.run(`trap 'declare -p ARCHIVE PUBLIC_KEY ${!ETCDCTL_@} >~/.variables 2>/dev/null' EXIT` + "\n" + d.manual.block(name))
+	h.run(`trap 'declare -p ARCHIVE PUBLIC_KEY NAME HOST PUBLIC SHADOW FOLLOWER TLS ${!ETCDCTL_@} >~/.variables 2>/dev/null' EXIT` + "\n" + d.manual.block(name))
 }

@@ -68,11 +68,14 @@ func (d *drill) enableAuth() {
 	d.paste(d.admin, "secure-application")
 	d.admin.run(addKubernetesUser)
 	d.admin.run(addPatroniUser)
-	d.admin.send(clusterDir+"/clients/patroni/*", d.admin, "/etc/patroni")
 	// clientv3, and with it kube-apiserver, reads its CA file only once, so the manual restarts such clients after the first step of
 	// a rotation. To do without a restart, they start with the next CA already trusted. Members and Patroni get it in rotateCAs.
 	d.paste(d.admin, "ca-add")
+	d.startClients()
+}
 
+func (d *drill) startClients() {
+	d.admin.send(clusterDir+"/clients/patroni/*", d.admin, "/etc/patroni")
 	app := connect(d.admin, "app", d.members...)
 	d.writer, d.watcher = startWriter(app), startWatcher(app)
 	d.clients = []client{d.writer, d.watcher, startLockHolders(app), startKubernetes(d.admin), startPatroni(d.admin)}

@@ -38,10 +38,13 @@ type writer struct {
 	promised  map[string]entry
 	revision  int64
 	lastError error
+	// acknowledgedAt and longestGap concern successful puts.
+	acknowledgedAt time.Time
+	longestGap     time.Duration
 }
 
 func startWriter(c *clientv3.Client) *writer {
-	w := &writer{promised: map[string]entry{}}
+	w := &writer{promised: map[string]entry{}, acknowledgedAt: time.Now()}
 	go func() {
 		for n := 0; ; n++ {
 			w.put(c, strconv.Itoa(n))
@@ -65,6 +68,14 @@ func (w *writer) put(c *clientv3.Client, name string) {
 	}
 	w.revision = response.Header.Revision
 	w.promised[writtenPrefix+name] = entry{name, w.revision}
+	w.longestGap, w.acknowledgedAt = max(w.longestGap, time.Since(w.acknowledgedAt)), time.Now()
+}
+
+func (w *writer) takeLongestGap() (gap time.Duration) {
+	w.mutex.Lock()
+	defer w.mutex.Unlock()
+	gap, w.longestGap = w.longestGap, 0
+	return gap
 }
 
 func (w *writer) mayLoseAfter(revision int64) {
