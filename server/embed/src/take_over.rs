@@ -78,15 +78,18 @@ impl TakenAddresses {
                 take_over.changed().await;
                 continue;
             }
-            let may_lack_them =
-                take_over.gate().is_none_or(|gate| gate.address_use(false) == AddressUse::Release);
-            let addresses = match self.adjust(take_over.wanted(), serve).await {
+            // Until it is ready, a member that has restarted may show a gate from before its marker.
+            let is_catching_up = serve.is_none() && self.data_dir.join(MARKER).exists();
+            let wanted = if is_catching_up { AddressUse::Release } else { take_over.wanted() };
+            let may_lack_them = is_catching_up
+                || take_over.gate().is_none_or(|gate| gate.address_use(false) == AddressUse::Release);
+            let addresses = match self.adjust(wanted, serve).await {
                 Ok(addresses) => addresses,
                 Err(error) if may_lack_them => Addresses::Unavailable(error),
                 Err(error) => {
                     return format!(
-                        "{error}; this cluster is not a shadow, so its members need these addresses. Stop etcd on this \
-                         host, or remove --{FLAG}"
+                        "{error}; this cluster is not a shadow, so its members need these addresses. If etcd serves \
+                         the clients, start this member once without --{FLAG}. If detcd does, stop etcd on this host"
                     );
                 }
             };

@@ -59,6 +59,10 @@ fn disturb(world: &World) {
 /// A shadow keeps a lease that nobody renews, whatever applications ask of it.
 async fn trial(world: &World) {
     world.set_gate(Gate::default().next(Phase::Shadow)).await;
+    // Each member of a restored shadow starts as one.
+    while (0..HOSTS).any(|host| world.gate_at(host).is_none_or(Gate::is_open)) {
+        sleep_ms(10).await;
+    }
     world.replay(Request::LeaseGrant(LeaseGrantRequest { id: LEASE, ttl_secs: TTL_SECS })).await;
     world
         .replay(Request::Put(PutRequest { lease: PutLease::Set(LEASE), ..put(&"lock".into(), "".into()) }))

@@ -113,7 +113,7 @@ impl World {
         });
     }
 
-    fn gate_at(&self, host: usize) -> Option<Gate> {
+    pub(super) fn gate_at(&self, host: usize) -> Option<Gate> {
         self.cluster.handle(host)?.take_over().gate()
     }
 
@@ -136,7 +136,10 @@ impl World {
             }
             return;
         };
-        if gate.address_use(host.requested_by == Some(gate.attempt)) == AddressUse::Release {
+        let led = self.cluster.leader().and_then(|(leader, _)| self.gate_at(leader));
+        let is_catching_up = host.has_released && led.is_none_or(|led| led.attempt > gate.attempt);
+        if is_catching_up || gate.address_use(host.requested_by == Some(gate.attempt)) == AddressUse::Release
+        {
             (host.detcd_has_address, host.has_released) = (false, true);
         } else if can_bind {
             (host.detcd_has_address, host.has_released) = (true, false);
