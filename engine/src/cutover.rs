@@ -2,7 +2,7 @@
 //!
 //! ```text
 //!   forward   Review ─ Claim ─ CatchUp ─ Fence ─ Drain ─ Stop ─ TakeAddresses ─ Open*        abort   Cancel ─ Restart ─ Unfence
-//!   back      Review ─ Claim ─ CatchUp ─ Close ─ Drain ─ Release* ─ Start                    abort   Cancel
+//!   back      Review ─ Claim ─ CatchUp ─ Close ─ Drain ─ Release* ─ Start ─ Unfence          abort   Cancel
 //! ```
 //!
 //! A starred step is the point of no return. Nothing is kept between runs but the gate and the fences, so a run can be killed
@@ -198,7 +198,10 @@ impl Cutover {
             Step::Stop => Step::TakeAddresses,
             Step::TakeAddresses => Step::Open,
             Step::Release => Step::Start,
-            Step::Open | Step::Start => Step::Done(Verdict::Switched),
+            // The fence of a killed run can reach etcd after `CatchUp` has lifted the others.
+            Step::Start => Step::Unfence,
+            Step::Open => Step::Done(Verdict::Switched),
+            Step::Unfence if !is_forward => Step::Done(Verdict::Switched),
             Step::Cancel if is_forward => Step::Restart,
             Step::Cancel | Step::Unfence => Step::Done(Verdict::Aborted),
             Step::Done(verdict) => panic!("a step followed {verdict:?}"),

@@ -48,6 +48,8 @@ pub(super) struct Steps<'a> {
     replay: Option<Replay>,
     /// The members keep their addresses while these are open.
     holds: Vec<Streaming<HoldAddressesResponse>>,
+    /// A member of the target at its public address, after a switch back.
+    started: Option<Cluster>,
     has_cancelled: bool,
     has_restarted: bool,
     /// What the current step last waited for.
@@ -82,6 +84,7 @@ impl<'a> Steps<'a> {
             reviewed,
             replay,
             holds,
+            started: None,
             has_cancelled,
             has_restarted,
             obstacle,
@@ -131,6 +134,7 @@ impl<'a> Steps<'a> {
             Step::Stop => self.stop_source(claim).await,
             Step::TakeAddresses => self.take_addresses(claim).await,
             Step::Start => self.start_target().await,
+            Step::Unfence if self.direction == Direction::Back => self.unfence_target(claim).await,
             Step::Unfence => self.retry(async || claim.unfence(&self.source.connect().await?).await).await,
             other => unreachable!("{other:?} sets the gate or ends the run"),
         }
@@ -364,7 +368,13 @@ impl<'a> Steps<'a> {
             )
             .await?;
         }
-        let target = self.retry(async || self.any_serves(self.target, &urls).await).await?;
+        self.started = Some(self.retry(async || self.any_serves(self.target, &urls).await).await?);
+        Ok(())
+    }
+
+    async fn unfence_target(&self, claim: Claim) -> Result<(), Error> {
+        let target = self.started.as_ref().expect("the start comes first");
+        self.retry(async || claim.unfence(target).await).await?;
         match self.retry(async || target.alarms().await).await?.first() {
             Some(alarm) => {
                 Err(Error::Fatal(format!("the target runs, but has a {} alarm", alarm.alarm().as_str_name())))
