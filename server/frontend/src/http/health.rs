@@ -7,6 +7,7 @@ use super::query;
 use super::reply;
 use crate::probe;
 use bytes::Bytes;
+use detcd_engine::gate::Phase;
 use detcd_engine::interface::DiskWork;
 use detcd_engine::request::AlarmKind;
 use detcd_member::handle::MemberHandle;
@@ -65,6 +66,9 @@ impl Check {
 
 /// The read alone proves too little, because it needs no disk.
 async fn linearizable_read(member: &MemberHandle) -> Result<(), String> {
+    if member.take_over().gate().is_some_and(|gate| gate.phase == Phase::Closed) {
+        return Err("a cutover has closed this cluster; finish it with `detcd migrate --cutover`, or undo it with `--abort`".to_owned());
+    }
     let health = member.health();
     if let Some(work) = health.hung {
         let operation = if work == DiskWork::Wal { "a WAL write" } else { "a value read" };

@@ -59,6 +59,7 @@ impl MainLoop {
         self.outlets.flags.take_over.set_gate(gate);
         let (before, gate) = (before.unwrap_or_default(), gate.unwrap_or_default());
         if gate.phase != before.phase {
+            self.outlets.metrics.cutover_phase.set(gate.phase as i64);
             tracing::info!(phase = ?gate.phase, attempt = gate.attempt, "the cutover phase has changed");
         }
         if before.attempt == 0 && gate.attempt > 0 {

@@ -43,6 +43,7 @@ pub struct Metrics {
     /// Of what long work holds.
     pub views: HeldViews,
     pub(crate) storage: Arc<StorageMetrics>,
+    pub(crate) cutover_phase: IntGauge,
 }
 
 impl Metrics {
@@ -53,7 +54,20 @@ impl Metrics {
         let (disk, peers) = (Arc::new(DiskMetrics::new(names)), Arc::new(PeerMetrics::new(names)));
         let (requests, tasks) = (Arc::new(RequestMetrics::new(names)), Arc::new(TaskMetrics::new(names)));
         let storage = Arc::new(StorageMetrics::new(names));
-        Metrics { registry, storage, disk, peers, requests, tasks, views: HeldViews::default() }
+        let cutover_phase = names.gauge(
+            "detcd_cutover_phase",
+            "0 if clients may write, 1 on a shadow, 2 while a switch back has closed the cluster.",
+        );
+        Metrics {
+            registry,
+            storage,
+            cutover_phase,
+            disk,
+            peers,
+            requests,
+            tasks,
+            views: HeldViews::default(),
+        }
     }
 
     /// Where whoever serves the member registers what it measures itself, and where all of it is gathered.

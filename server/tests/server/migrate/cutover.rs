@@ -1,8 +1,12 @@
 //! `detcd migrate --cutover` and `--abort`. A detcd without a gate stands in for etcd; `.ci/run cutover` uses the real one.
 
 use super::{assert_ends, ctl, done, ended, grant, migrate};
+use crate::half_broken::http_get;
 use crate::restore::{backup, hash, restore, written};
+use detcd::pb::detcdpb::{GateRequest, GateValue, operations_client::OperationsClient};
 use detcd::pb::{self, lease_client::LeaseClient};
+use detcd_engine::gate::{Gate, Phase};
+use detcd_engine::ids::ClusterId;
 use detcd_testkit::{Cluster, Process, detcd, eventually, free_port, output, put};
 use std::path::PathBuf;
 use std::process::Command;
@@ -236,6 +240,55 @@ async fn a_switch_that_is_not_confirmed_or_not_safe_pauses_no_client() {
     ctl(host.old(), "role add new");
     assert_ends(host.cutover(&["--stop-command=true"]), false, "has paused no client").await;
     host.write("later").await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_switch_back_lifts_a_fence_that_has_arrived_late() {
+    let mut host = Host::new().await;
+    let old_id = host.write("first").await;
+    assert!(host.operate(host.cutover(&[])).await.0);
+    let new_id = host.write("second").await;
+    host.start_old_at(format!("http://127.0.0.1:{}", free_port()));
+    host.old().ready().await;
+    let killed = ["--cutover", "--yes", "--start-command=kill -KILL $PPID"];
+    assert!(!done(migrate(host.shadow(), host.old(), &killed)).await.0);
+    let fence = pb::AlarmRequest {
+        action: pb::alarm_request::AlarmAction::Activate.into(),
+        member_id: Gate::default().next(Phase::Shadow).fence(ClusterId(new_id)),
+        alarm: pb::AlarmType::Corrupt.into(),
+    };
+    pb::maintenance_client::MaintenanceClient::new(host.old().channel()).alarm(fence).await.unwrap();
+    let (succeeded, log) = host.operate(migrate(host.shadow(), host.old(), &["--cutover", "--yes"])).await;
+    assert!(succeeded && host.write("third").await == old_id, "{log}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn probes_metrics_and_the_doctor_show_a_closed_cluster() {
+    let cluster = Cluster::alone(&[]).await;
+    let member = &cluster.members[0];
+    for (phase, attempt) in [Phase::Shadow, Phase::Closed, Phase::Open].into_iter().zip(1..) {
+        let wanted = Some(GateValue { phase: phase as u32, attempt });
+        OperationsClient::new(member.channel())
+            .gate(GateRequest { wanted, ..Default::default() })
+            .await
+            .unwrap();
+        assert!(
+            http_get(member, "/metrics").await.contains(&format!("\ndetcd_cutover_phase {}\n", phase as u32))
+        );
+        let findings = output(detcd().args(["doctor", "--endpoints", &member.client_url])).stdout;
+        for report in [
+            http_get(member, "/readyz").await,
+            http_get(member, "/health").await,
+            String::from_utf8(findings).unwrap(),
+        ] {
+            assert_eq!(
+                report.contains("a cutover has closed"),
+                phase == Phase::Closed,
+                "{phase:?}: {report}"
+            );
+        }
+        assert!(http_get(member, "/livez").await.contains("ok"));
+    }
 }
 
 /// The fixture is from `restore --shadow`, a `migrate --once` that replayed one put, and SIGKILL.
