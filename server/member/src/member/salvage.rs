@@ -270,9 +270,8 @@ impl Salvage {
     /// Counts the intact entries whose writes the state lacks, and applies them if it may.
     async fn examine_later_entries(&mut self, on_lost_entry: OnLostEntry) -> Result<(), SalvageError> {
         let mut entries = gaps::later_entries(&*self.disk, &self.wal, self.state.applied()).await?;
-        if let Some(revision) = self.repairs.replaced_at {
-            let store = self.state.store();
-            entries.drain(..gaps::archived_entries(&entries, store.history_from(revision).next()));
+        if self.repairs.replaced_at.is_some() {
+            entries.drain(..gaps::archived_entries(&entries, &self.state.store().view()));
         }
         self.losses.later_entries = entries.len();
         for entry in entries.iter().filter(|_| on_lost_entry == OnLostEntry::Skip) {

@@ -390,6 +390,22 @@ async fn skipping_lost_entries_costs_only_the_writes_of_their_sector() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_repeat_of_the_last_archived_write_does_not_hide_the_writes_before_it() {
+    let (mut scene, _) = young_scene(true).await;
+    scene.start().await;
+    scene.cluster.members[0].kv().put(put("key/40", vec![40; VALUE_BYTES])).await.unwrap();
+    scene.cluster.members[0].kill();
+    let data_dir = scene.data_dir();
+    let segment = files_of(&data_dir, "wal").into_iter().min().unwrap();
+    let offset = fs::read(&segment).unwrap().windows(6).position(|bytes| bytes == b"key/40").unwrap();
+    Fault::Sector(offset / SECTOR_BYTES).apply(&segment);
+    let command = ["util", "salvage", "--skip-lost-entries", "--data-dir", data_dir.to_str().unwrap()];
+    let report = scene.archive.command(&command).unwrap();
+    scene.start().await;
+    assert!(60 - keys(&scene.cluster).await.len() <= SECTOR_BYTES / VALUE_BYTES + 2, "{report}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_dry_run_changes_no_file() {
     let scene = Scene::new(40, 40, false).await;
     let contents = || {

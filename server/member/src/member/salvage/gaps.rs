@@ -5,8 +5,8 @@
 
 use crate::disk::{Disk, DiskError};
 use crate::storage::wal::{self, WalConfig};
-use detcd_engine::command::decode_entry;
-use detcd_engine::mvcc::RecordRef;
+use detcd_engine::command::{Command, decode_entry};
+use detcd_engine::mvcc::View;
 use detcd_engine::raft::LogEntry;
 use detcd_engine::storage::may_have_made;
 use detcd_engine::wal::repair::{Fragments, LogPosition};
@@ -44,10 +44,27 @@ pub(super) async fn later_entries(
 }
 
 /// How many of the entries a backup holds: those up to the first that may have made its last change.
-pub(super) fn archived_entries(entries: &[LogEntry], last_change: Option<&RecordRef>) -> usize {
+pub(super) fn archived_entries(entries: &[LogEntry], backup: &View) -> usize {
+    let last_change = backup.history_from(backup.revision()).next();
     let first = last_change.and_then(|change| entries.iter().position(|entry| may_have_made(entry, change)));
+    // If the entry of that change is lost, this is a later one that repeats it, and the backup lacks the writes between the two.
+    let first = first.filter(|at| has_last_put(backup, &entries[..*at]));
     // The backup may end between the commands of an entry.
     let is_single =
         |at: usize| decode_entry(entries[at].data.clone()).is_ok_and(|commands| commands.len() == 1);
     first.map_or(0, |at| at + usize::from(is_single(at)))
+}
+
+/// Whether a backup has the last unconditional put of these entries, if they have one.
+fn has_last_put(backup: &View, entries: &[LogEntry]) -> bool {
+    let last_put = entries.iter().rev().find_map(|entry| {
+        decode_entry(entry.data.clone()).ok()?.into_iter().find_map(|proposal| match proposal.command {
+            Command::Put(put) => Some((entry, put.key)),
+            _ => None,
+        })
+    });
+    last_put.is_none_or(|(entry, key)| {
+        backup.get(&key).is_some_and(|live| may_have_made(entry, &live))
+            || backup.history_from(0).any(|change| change.key() == key && may_have_made(entry, change))
+    })
 }
