@@ -2,11 +2,17 @@
 //! field names as in the .proto files, zero and empty values omitted, 64-bit integers as strings. Input may contain
 //! camel-case names, nulls and unknown fields.
 
+mod integers;
+
 use detcd_member::pb;
 use prost_reflect::{
-    DescriptorPool, DeserializeOptions, DynamicMessage, MessageDescriptor, MethodDescriptor, SerializeOptions,
+    DescriptorPool, DeserializeOptions, DynamicMessage, Kind, MessageDescriptor, MethodDescriptor,
+    SerializeOptions,
 };
 use tonic::Status;
+
+/// A JSON tree can take a hundred times the size of its text, and the client is not authenticated yet.
+const TREE_TEXT_BYTES_MAX: usize = 64 * 1024;
 
 /// All messages and services that clients know.
 #[derive(Debug)]
@@ -38,8 +44,14 @@ impl Described {
 pub fn message(described: MessageDescriptor, text: &[u8]) -> Result<DynamicMessage, Status> {
     let options = DeserializeOptions::new().deny_unknown_fields(false);
     let mut reader = serde_json::Deserializer::from_slice(text);
-    DynamicMessage::deserialize_with_options(described, &mut reader, &options)
-        .map_err(|error| Status::invalid_argument(error.to_string()))
+    let normalized = || {
+        let mut tree =
+            serde_json::from_slice(Some(text).filter(|text| text.len() <= TREE_TEXT_BYTES_MAX)?).ok()?;
+        integers::normalize(&mut tree, &Kind::Message(described.clone()));
+        DynamicMessage::deserialize_with_options(described.clone(), tree, &options).ok()
+    };
+    DynamicMessage::deserialize_with_options(described.clone(), &mut reader, &options)
+        .or_else(|error| normalized().ok_or_else(|| Status::invalid_argument(error.to_string())))
 }
 
 /// A message as text.
