@@ -12,7 +12,7 @@ use crate::take_over::TakenAddresses;
 use detcd_flags::{Access, Settings, SideTls};
 use detcd_frontend::acceptor::Port;
 use detcd_frontend::acceptor::handshake::{Handshake, Side};
-use detcd_frontend::connection::Pings;
+use detcd_frontend::connection::{Pings, Spill};
 use detcd_frontend::http::{Gateway, Http, Others, PROFILES, Paths, Site};
 use detcd_frontend::peers;
 use detcd_frontend::services::Services;
@@ -305,8 +305,9 @@ impl<'a> ClientPorts<'a> {
         let services = Arc::new(Services::of_clients(service, request_bytes_max, &metrics.calls).await);
         let (account, budget_bytes) = handle.memory();
         let memory = workers::RequestMemory::within(account, budget_bytes);
-        let (workers, others) =
-            (Workers::start_within(&stopping, memory.clone())?, Arc::new(Others::new(dialer)));
+        let spill = Spill::new(settings.server.data_dir.clone(), budget_bytes);
+        let workers = Workers::start_within(&stopping, memory.clone(), Some(spill))?;
+        let others = Arc::new(Others::new(dialer));
         tell_tasks(handle.metrics().registry(), workers.runtimes());
         let dealer = workers.dealer();
         Ok((

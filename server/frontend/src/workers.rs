@@ -8,7 +8,7 @@
 pub use detcd_codec::request_memory::RequestMemory;
 
 use crate::acceptor::Port;
-use crate::connection::{self, Pings, Unread};
+use crate::connection::{self, Pings, Spill, Unread};
 use detcd_member::admission;
 use detcd_member::clock::{Clock, RealClock};
 use detcd_member::line_limit::LineLimit;
@@ -131,17 +131,21 @@ pub struct Workers {
 impl Workers {
     /// Starts a worker for each core. They end some time after `stop` has become true, when open calls have.
     pub fn start(stop: &watch::Receiver<bool>) -> io::Result<Workers> {
-        Workers::start_within(stop, RequestMemory::default())
+        Workers::start_within(stop, RequestMemory::default(), None)
     }
 
-    /// Like `start`, with this memory for the requests of all connections.
+    /// Like `start`, with this memory and temporary file for the requests of all connections.
     #[doc(hidden)]
-    pub fn start_within(stop: &watch::Receiver<bool>, memory: RequestMemory) -> io::Result<Workers> {
+    pub fn start_within(
+        stop: &watch::Receiver<bool>,
+        memory: RequestMemory,
+        spill: Option<Spill>,
+    ) -> io::Result<Workers> {
         let count = resources::cores().min(resources::workers_max());
         let runtimes = vec![Handle::current().metrics()];
         let mut workers =
             Workers { queues: Vec::new(), ends: Vec::new(), runtimes, abort: watch::Sender::new(()) };
-        let unread = Unread::within(memory);
+        let unread = Unread::within(memory, spill);
         for worker in 0..count {
             let (queue, connections) = mpsc::channel(CONNECTIONS_WAITING);
             let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;

@@ -7,6 +7,7 @@ use detcd_testkit::raw::{Connection, PUT, RANGE, framed, head};
 use detcd_testkit::{Cluster, Process, put};
 use futures_util::future::{join_all, try_join_all};
 use futures_util::stream;
+use rustix::process::Signal;
 use std::time::Duration;
 
 const BUDGET_BYTES: u64 = 96 << 20;
@@ -113,5 +114,38 @@ async fn thousands_of_large_requests_wait() {
     let writes = try_join_all(connections.iter().cycle().take(4000).cloned().map(write));
     for end in within(budget_bytes, member, writes).await.unwrap() {
         assert_eq!(end.code(), Some(0), "{}", end.text());
+    }
+}
+
+/// The member is stopped while the clients send, so that it cannot shrink their windows in time.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[cfg_attr(not(target_os = "linux"), ignore = "reads memory use from /proc")]
+async fn a_burst_over_many_connections_is_stored() {
+    const WRITES: usize = 2400;
+    let (_machine, budget_bytes) = (crate::MACHINE.write().await, 128 << 20);
+    let cluster =
+        Cluster::alone(&[&format!("--memory-budget-bytes={budget_bytes}"), "--unsafe-no-fsync"]).await;
+    let member = &cluster.members[0];
+    let mut connections = join_all((0..200).map(|_| Connection::to(member))).await;
+    join_all(connections.iter_mut().map(Connection::still_serves)).await;
+    let value = |number: usize| format!("{number:06},").repeat(10_000);
+    member.signal(Signal::STOP);
+    let mut calls = Vec::new();
+    for number in 0..WRITES {
+        let mut call = connections[number % 200].begin(head(PUT)).await;
+        call.send.send_data(framed(&put(number.to_string(), value(number))), true).unwrap();
+        calls.push(call.end());
+    }
+    member.signal(Signal::CONT);
+    for end in within(budget_bytes, member, try_join_all(calls)).await.unwrap() {
+        assert_eq!(end.code(), Some(0), "{}", end.text());
+    }
+    let mut kv = member.kv();
+    for number in (0..WRITES).step_by(7) {
+        let get = pb::RangeRequest { key: number.to_string().into(), ..Default::default() };
+        assert!(
+            kv.range(get).await.unwrap().into_inner().kvs[0].value() == value(number).as_bytes(),
+            "key {number}"
+        );
     }
 }

@@ -8,6 +8,7 @@
 use super::gzip;
 use super::head::Encoding;
 use super::limits::TURN_BYTES;
+use super::spill::Spilled;
 use super::stream_window::Frames;
 use super::unread::{Held, Unread};
 use bytes::{BufMut, Bytes, BytesMut};
@@ -47,6 +48,8 @@ pub(super) struct Messages {
     counted: Held,
     /// For the large request that is being received, or was handed over last.
     claim: Option<Box<Claim>>,
+    /// What has left `copied` while the claim is queued.
+    spilled: Option<Box<Spilled>>,
     /// What may still be handed over in the present turn.
     turn_left_bytes: usize,
 }
@@ -66,6 +69,7 @@ impl Messages {
             unread,
             counted: Held::default(),
             claim: None,
+            spilled: None,
             turn_left_bytes: TURN_BYTES,
         }
     }
@@ -174,13 +178,22 @@ impl Messages {
             claim.note_arrival();
         }
         self.count();
-        self.failure = self.unread.rejection(self.counted);
+        self.failure = self.unread.rejection(self.counted).filter(|_| !self.can_wait_on_disk());
+    }
+
+    fn can_wait_on_disk(&self) -> bool {
+        let is_large =
+            self.claim.is_some() || self.next_length().is_ok_and(|length| length > Some(SMALL_BYTES));
+        is_large
+            && self.rules.is_unary
+            && !self.has_handed_over
+            && self.spilled.as_ref().map_or(self.unread.spill().is_some(), |spilled| !spilled.has_failed())
     }
 
     /// The next message with its prefix, or `None` if the client has ended without one.
     fn poll_whole(&mut self, cx: &mut Context<'_>) -> Poll<Result<Option<Bytes>, Status>> {
         if let Some(length) = self.next_length()? {
-            ready!(self.poll_memory(cx, length));
+            ready!(self.poll_memory(cx, length))?;
             let whole_bytes = PREFIX_BYTES + length;
             if self.piece.len() >= whole_bytes {
                 return Poll::Ready(Ok(Some(self.piece.split_to(whole_bytes))));
@@ -213,7 +226,7 @@ impl Messages {
     }
 
     /// A stream's messages do not wait, because its call can stop reading for ever and would then block the queue.
-    fn poll_memory(&mut self, cx: &mut Context<'_>, length: usize) -> Poll<()> {
+    fn poll_memory(&mut self, cx: &mut Context<'_>, length: usize) -> Poll<Result<(), Status>> {
         if self.claim.is_none()
             && self.rules.is_unary
             && let size_bytes = self.inflated_bytes(length)
@@ -222,10 +235,31 @@ impl Messages {
         {
             self.claim = Some(Box::new(Claim::new(memory, size_bytes)));
         }
-        let Some(claim) = &mut self.claim else { return Poll::Ready(()) };
-        let polled = claim.poll_granted(cx);
+        let Some(claim) = &mut self.claim else { return Poll::Ready(Ok(())) };
+        let polled = match (claim.poll_granted(cx), &mut self.spilled) {
+            (Poll::Ready(()), None) => Poll::Ready(Ok(())),
+            (Poll::Ready(()), Some(spilled)) => spilled.poll_restored(cx, &mut self.copied),
+            (Poll::Pending, _) => {
+                self.spill_if_needed(cx);
+                Poll::Pending
+            }
+        };
+        self.spilled.take_if(|_| polled.is_ready());
         self.count();
         polled
+    }
+
+    fn spill_if_needed(&mut self, cx: &mut Context<'_>) {
+        if self.spilled.is_none()
+            && self.held_bytes() > Spilled::KEPT_BYTES_MAX
+            && self.unread.is_overflowing()
+        {
+            self.spilled = self.unread.spill().map(|spill| Box::new(spill.begin()));
+        }
+        if let Some(spilled) = &mut self.spilled {
+            self.copied.extend_from_slice(&std::mem::take(&mut self.piece));
+            spilled.store(cx, &mut self.copied);
+        }
     }
 
     /// The memory that the next message will take. gzip states the size only at the end.
@@ -272,7 +306,7 @@ impl Messages {
 
     fn clear(&mut self) {
         self.piece.clear();
-        (self.copied, self.claim) = (BytesMut::new(), None);
+        (self.copied, self.claim, self.spilled) = (BytesMut::new(), None, None);
         self.count();
     }
 
@@ -293,6 +327,7 @@ impl Messages {
         let held = Held {
             bytes: self.held_bytes().saturating_sub(reserved_bytes),
             is_queued: granted_bytes == Some(None),
+            is_spilling: self.spilled.as_ref().is_some_and(|spilled| spilled.is_writing()),
         };
         self.unread.update(std::mem::replace(&mut self.counted, held), held);
     }

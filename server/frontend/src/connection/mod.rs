@@ -21,11 +21,14 @@ mod malformed;
 mod messages;
 mod paced;
 mod pings;
+mod spill;
 mod stream_window;
 mod unread;
 
 pub use limits::Limits;
 pub use pings::Pings;
+#[doc(hidden)]
+pub use spill::Spill;
 pub use unread::Unread;
 
 use crate::http::Site;
@@ -125,8 +128,7 @@ async fn drive(
             if !is_first_pass {
                 break;
             }
-            // The end of a write wakes this task.
-            if unread.memory().is_some_and(|memory| memory.is_ahead()) {
+            if unread.pauses_reading() {
                 turn.skip();
             } else {
                 turn.begin();

@@ -1,6 +1,7 @@
 //! Bounds the memory of requests that are incomplete, or that their call has not read, and that have no reservation.
 
 use super::limits::{SEND_BUFFER_BYTES, STREAM_WINDOW_BYTES};
+use super::spill::Spill;
 use detcd_codec::request_memory::{ConnectionMemory, RequestMemory, SMALL_BYTES};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -19,7 +20,11 @@ struct Counter {
     max_bytes: usize,
     /// The calls that wait for a reservation.
     queued: AtomicUsize,
+    /// The calls that are moving their data to disk.
+    spilling: AtomicUsize,
     shared: Option<Unread>,
+    /// Set for all clients together, if the process has a data directory.
+    spill: Option<Spill>,
     /// Set for all clients together, and for each of their connections. Peers do not wait for memory.
     memory: Option<RequestMemory>,
     connection_memory: Option<Arc<ConnectionMemory>>,
@@ -31,6 +36,7 @@ pub(super) struct Held {
     pub(super) bytes: usize,
     /// It waits for a reservation.
     pub(super) is_queued: bool,
+    pub(super) is_spilling: bool,
 }
 
 impl Held {
@@ -43,7 +49,7 @@ impl Held {
     /// contend for the shared counter.
     fn shared(self) -> Held {
         let bytes = if self.is_queued { self.bytes } else { self.bytes.saturating_sub(SMALL_BYTES) };
-        Held { bytes, is_queued: false }
+        Held { bytes, ..Held::default() }
     }
 }
 
@@ -53,9 +59,9 @@ impl Unread {
     }
 
     /// The limit for all clients, whose large requests wait for `memory`.
-    pub(crate) fn within(memory: RequestMemory) -> Unread {
+    pub(crate) fn within(memory: RequestMemory, spill: Option<Spill>) -> Unread {
         let max_bytes = memory.queued_bytes_max();
-        Unread(Arc::new(Counter { max_bytes, memory: Some(memory), ..Counter::default() }))
+        Unread(Arc::new(Counter { max_bytes, memory: Some(memory), spill, ..Counter::default() }))
     }
 
     /// A limit for one connection, whose calls also count against this one.
@@ -67,6 +73,22 @@ impl Unread {
 
     pub(super) fn memory(&self) -> Option<&Arc<ConnectionMemory>> {
         self.0.connection_memory.as_ref()
+    }
+
+    pub(super) fn spill(&self) -> Option<&Spill> {
+        self.0.shared.as_ref()?.0.spill.as_ref()
+    }
+
+    /// Whether waiting requests should move to disk. They leave an eighth of the shared limit to streams, which cannot.
+    pub(super) fn is_overflowing(&self) -> bool {
+        let is_near_limit = |all: &Unread| all.0.bytes.load(Ordering::Relaxed) > all.0.max_bytes / 8 * 7;
+        self.0.shared.as_ref().is_some_and(is_near_limit)
+            || self.0.memory.as_ref().is_some_and(|memory| !memory.has_spare_memory())
+    }
+
+    /// Whether this connection's socket must not be read for now. One of its calls will wake its task.
+    pub(super) fn pauses_reading(&self) -> bool {
+        self.0.spilling.load(Ordering::Relaxed) > 0 || self.memory().is_some_and(|memory| memory.is_ahead())
     }
 
     pub(super) fn stream_window_bytes(&self) -> u32 {
@@ -101,6 +123,10 @@ impl Unread {
             for group in [Some(self), self.0.shared.as_ref()].into_iter().flatten() {
                 group.0.queued.fetch_add(change, Ordering::Relaxed);
             }
+        }
+        if old.is_spilling != new.is_spilling {
+            let change = usize::from(new.is_spilling).wrapping_sub(old.is_spilling.into());
+            self.0.spilling.fetch_add(change, Ordering::Relaxed);
         }
         self.0.bytes.fetch_add(new.own_bytes().wrapping_sub(old.own_bytes()), Ordering::Relaxed);
         match (&self.0.shared, &self.0.memory) {
@@ -138,7 +164,7 @@ mod tests {
     use super::*;
 
     fn unread(bytes: usize) -> Held {
-        Held { bytes, is_queued: false }
+        Held { bytes, ..Held::default() }
     }
 
     #[test]
@@ -156,7 +182,7 @@ mod tests {
     fn only_connections_with_waiting_requests_get_a_smaller_window() {
         let (shared, full) = (Unread::new(8 * STREAM_WINDOW_BYTES as usize), STREAM_WINDOW_BYTES);
         let [bulk, other] = [(); 2].map(|()| shared.share(usize::MAX));
-        let (queued, mut window) = (Held { bytes: 5, is_queued: true }, full);
+        let (queued, mut window) = (Held { is_queued: true, ..unread(5) }, full);
         let mut is_small_after = |old, new| {
             bulk.update(old, new);
             window = bulk.next_window_bytes(window);
@@ -170,7 +196,7 @@ mod tests {
     #[test]
     fn queued_requests_count_only_against_the_shared_limit() {
         let (connection, queued) =
-            (Unread::new(300_000).share(1000), Held { bytes: 200_000, is_queued: true });
+            (Unread::new(300_000).share(1000), Held { is_queued: true, ..unread(200_000) });
         connection.update(unread(0), queued);
         assert!(connection.rejection(queued).is_none());
         connection.update(unread(0), queued);

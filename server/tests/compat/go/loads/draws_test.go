@@ -13,6 +13,7 @@ import (
 
 	"go.etcd.io/etcd/api/v3/mvccpb"
 	clientv3 "go.etcd.io/etcd/client/v3"
+	"go.uber.org/zap"
 	"google.golang.org/grpc/metadata"
 )
 
@@ -22,7 +23,7 @@ type clients []*clientv3.Client
 type load func(context.Context, clients) (string, error)
 
 var draws = []func(*rand.Rand, setting) (string, load){
-	largePuts, compares, lists, resumingWatches, liveWatch, keptValues, nesting, conditionalPuts,
+	largePuts, compares, lists, resumingWatches, liveWatch, keptValues, nesting, conditionalPuts, burst,
 }
 
 func key(number int) string { return fmt.Sprintf("k/%038d", number) }
@@ -83,6 +84,42 @@ func largePuts(random *rand.Rand, s setting) (string, load) {
 	value := strings.Repeat("v", valueBytes)
 	return fmt.Sprintf("%d puts of %d bytes", count, valueBytes), func(ctx context.Context, all clients) (string, error) {
 		_, err := all.each(count, func(client *clientv3.Client, i int) (any, error) { return client.Put(ctx, key(i), value) })
+		if err != nil {
+			return "", err
+		}
+		return all.contents(ctx)
+	}
+}
+
+// burst sends more than the budget over many idle connections at once. Some of them also keep a lease alive.
+func burst(random *rand.Rand, _ setting) (string, load) {
+	const count, leases = 3000, 4
+	connections, valueBytes := pick(random, 50, 200, 500), pick(random, 40_000, 100_000)
+	value := strings.Repeat("v", valueBytes)
+	return fmt.Sprintf("%d puts of %d bytes over %d connections", count, valueBytes, connections), func(ctx context.Context, given clients) (string, error) {
+		all := make(clients, connections)
+		_, err := given.each(connections, func(client *clientv3.Client, i int) (_ any, err error) {
+			if all[i], err = clientv3.New(clientv3.Config{Endpoints: client.Endpoints(), Logger: zap.NewNop()}); err != nil {
+				return nil, err
+			}
+			context.AfterFunc(ctx, func() { _ = all[i].Close() })
+			return all[i].Get(ctx, "ready")
+		})
+		if err == nil {
+			_, err = all.each(leases, func(client *clientv3.Client, i int) (any, error) {
+				lease, err := client.Grant(ctx, 30)
+				if err != nil {
+					return nil, err
+				}
+				if _, err := client.KeepAlive(ctx, lease.ID); err != nil {
+					return nil, err
+				}
+				return client.Put(ctx, key(count+i), "", clientv3.WithLease(lease.ID))
+			})
+		}
+		if err == nil {
+			_, err = all.each(count, func(client *clientv3.Client, i int) (any, error) { return client.Put(ctx, key(i), value) })
+		}
 		if err != nil {
 			return "", err
 		}

@@ -1,7 +1,6 @@
 // Package loads runs random concurrent loads against a control server and against detcd, with the same flags and links.
 //
-// detcd must always stay within its memory budget. If the control completes a load within the same memory, detcd must
-// complete it too. Whenever both complete, their results must be equal.
+// detcd must complete every load within its memory budget. If the control completes it too, their results must be equal.
 package loads
 
 import (
@@ -24,7 +23,7 @@ var (
 	detcd   = flag.String("detcd", "detcd", "binary under test")
 	control = flag.String("control", "etcd", "etcd, or an earlier release of detcd")
 	seed    = flag.Uint64("seed", 1, "seed of the first case")
-	cases   = flag.Uint64("cases", 8, "number of cases; consecutive seeds take the loads in turn")
+	cases   = flag.Uint64("cases", 9, "number of cases; consecutive seeds take the loads in turn")
 	port    = flag.Int("port", 15600, "first of six free loopback ports")
 )
 
@@ -138,9 +137,9 @@ func TestLoads(t *testing.T) {
 			switch {
 			case got.peakBytes > s.BudgetBytes:
 				t.Error("detcd exceeded its budget")
-			case expected.err == nil && expected.peakBytes <= s.BudgetBytes && got.err != nil:
-				t.Error("only the control completed the load")
-			case expected.err == nil && got.err == nil && got.result != expected.result:
+			case got.err != nil:
+				t.Error("detcd did not complete the load")
+			case expected.err == nil && got.result != expected.result:
 				t.Errorf("detcd: %s\ncontrol: %s", got.result, expected.result)
 			}
 			if t.Failed() {

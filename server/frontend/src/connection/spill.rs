@@ -1,0 +1,196 @@
+//! Moves the beginnings of waiting requests to disk when flow control cannot hold them back.
+//!
+//! A burst over many connections is in the sockets before any client has seen a smaller window. It cannot stay there, because
+//! the rest of each admitted request is behind it, and so are the connection's keepalives.
+
+mod block_file;
+
+use block_file::{BLOCK_BYTES, BlockFile};
+use bytes::BytesMut;
+use detcd_codec::frame::PREFIX_BYTES;
+use futures_util::FutureExt;
+use std::path::PathBuf;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{OnceLock, mpsc};
+use std::task::{Context, Poll, ready};
+use std::{io, thread};
+use tokio::sync::oneshot;
+use tonic::Status;
+
+type Job = Box<dyn FnOnce(&mut BlockFile) + Send>;
+
+/// One member's temporary file. A thread of its own does the I/O, so that a slow disk delays only the connections that need it.
+#[derive(Debug)]
+pub struct Spill {
+    dir: PathBuf,
+    size_bytes_max: u64,
+    /// The thread starts at the first use, and ends with the last sender.
+    jobs: OnceLock<mpsc::Sender<Job>>,
+    next_id: AtomicU64,
+}
+
+impl Spill {
+    /// For a member with this data directory and memory budget.
+    pub fn new(dir: PathBuf, budget_bytes: u64) -> Spill {
+        let size_bytes_max = budget_bytes.saturating_mul(8);
+        Spill { dir, size_bytes_max, jobs: OnceLock::new(), next_id: AtomicU64::new(0) }
+    }
+
+    pub(super) fn begin(&self) -> Spilled {
+        let jobs = self.jobs.get_or_init(|| {
+            let (jobs, queue) = mpsc::channel::<Job>();
+            let mut file = BlockFile::new(self.dir.clone(), self.size_bytes_max);
+            let run = move || queue.into_iter().for_each(|job| job(&mut file));
+            if let Err(error) = thread::Builder::new().name("spill".to_owned()).spawn(run) {
+                tracing::warn!(%error, "cannot start the thread that moves waiting requests to disk");
+            }
+            jobs
+        });
+        Spilled { jobs: jobs.clone(), id: self.next_id.fetch_add(1, Ordering::Relaxed), state: State::Idle }
+    }
+}
+
+/// The part of one message that is on disk. It belongs between the gRPC prefix and the rest of the call's buffer.
+#[derive(Debug)]
+pub(super) struct Spilled {
+    jobs: mpsc::Sender<Job>,
+    id: u64,
+    state: State,
+}
+
+#[derive(Debug)]
+enum State {
+    Idle,
+    /// The bytes stay in the buffer until they are written.
+    Writing {
+        size_bytes: usize,
+        is_written: oneshot::Receiver<bool>,
+    },
+    /// The rest of the message stays in memory.
+    Failed,
+    Reading(oneshot::Receiver<io::Result<Vec<u8>>>),
+}
+
+impl Spilled {
+    /// A call keeps up to this much in memory.
+    pub(super) const KEPT_BYTES_MAX: usize = PREFIX_BYTES + BLOCK_BYTES;
+
+    pub(super) fn is_writing(&self) -> bool {
+        matches!(self.state, State::Writing { .. })
+    }
+
+    pub(super) fn has_failed(&self) -> bool {
+        matches!(self.state, State::Failed)
+    }
+
+    fn run<T: Send + 'static>(
+        &self,
+        job: impl FnOnce(&mut BlockFile, u64) -> T + Send + 'static,
+    ) -> oneshot::Receiver<T> {
+        let ((done, result), id) = (oneshot::channel(), self.id);
+        // Without the thread, the receiver gets an error.
+        _ = self.jobs.send(Box::new(move |file| _ = done.send(job(file, id))));
+        result
+    }
+
+    fn poll_written(&mut self, cx: &mut Context<'_>, buffer: &mut BytesMut) -> Poll<()> {
+        if let State::Writing { size_bytes, is_written } = &mut self.state {
+            self.state = if ready!(is_written.poll_unpin(cx)) == Ok(true) {
+                *buffer = joined([&buffer[..PREFIX_BYTES], &buffer[PREFIX_BYTES + *size_bytes..]]);
+                State::Idle
+            } else {
+                State::Failed
+            };
+        }
+        Poll::Ready(())
+    }
+
+    /// Moves what follows the prefix out of the buffer. Call it again whenever the task is woken.
+    pub(super) fn store(&mut self, cx: &mut Context<'_>, buffer: &mut BytesMut) {
+        while self.poll_written(cx, buffer).is_ready()
+            && !self.has_failed()
+            && buffer.len() > Spilled::KEPT_BYTES_MAX
+        {
+            let data = buffer[PREFIX_BYTES..].to_vec();
+            self.state = State::Writing {
+                size_bytes: data.len(),
+                is_written: self.run(move |file, id| file.append(id, &data)),
+            };
+        }
+    }
+
+    /// Puts everything back into the buffer. Drop this once it is ready.
+    pub(super) fn poll_restored(
+        &mut self,
+        cx: &mut Context<'_>,
+        buffer: &mut BytesMut,
+    ) -> Poll<Result<(), Status>> {
+        ready!(self.poll_written(cx, buffer));
+        loop {
+            let State::Reading(data) = &mut self.state else {
+                self.state = State::Reading(self.run(|file, id| file.read(id)));
+                continue;
+            };
+            let data = ready!(data.poll_unpin(cx)).map_err(io::Error::other).flatten().map_err(|error| {
+                Status::unavailable(format!(
+                    "grpc: cannot read the waiting request from disk: {error}; send it again"
+                ))
+            })?;
+            *buffer = joined([&buffer[..PREFIX_BYTES], &data, &buffer[PREFIX_BYTES..]]);
+            return Poll::Ready(Ok(()));
+        }
+    }
+}
+
+impl Drop for Spilled {
+    fn drop(&mut self) {
+        drop(self.run(BlockFile::remove));
+    }
+}
+
+fn joined<const N: usize>(parts: [&[u8]; N]) -> BytesMut {
+    bytes::Bytes::from(parts.concat()).into()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use detcd_engine::random::Random;
+    use std::future::poll_fn;
+    use std::task::Waker;
+
+    /// Small budgets fill the file, and every tenth seed has no directory.
+    #[tokio::test]
+    async fn interleaved_messages_come_back_whole_even_if_writes_fail() {
+        let dir = tempfile::tempdir().unwrap();
+        for seed in 0..40 {
+            let replay = format!("seed {seed}; replay: cargo test -p detcd-frontend interleaved_messages");
+            let mut random = Random::new(seed);
+            let path = dir.path().join(if seed % 10 == 0 { "missing" } else { "" });
+            let spill = Spill::new(path, 1024 << random.below(8));
+            let begin = || (spill.begin(), BytesMut::zeroed(PREFIX_BYTES), vec![0; PREFIX_BYTES]);
+            let mut calls = [(); 4].map(|()| begin());
+            for _ in 0..60 {
+                let call = &mut calls[random.below(4) as usize];
+                let (spilled, buffer, expected) = call;
+                match random.below(8) {
+                    0 => *call = begin(),
+                    1 => {
+                        poll_fn(|cx| spilled.poll_restored(cx, buffer)).await.expect(&replay);
+                        assert!(buffer == expected, "{replay}");
+                        *call = begin();
+                    }
+                    2 | 3 => poll_fn(|cx| spilled.poll_written(cx, buffer)).await,
+                    _ => {
+                        let data = Vec::from_iter((0..random.below(12_000)).map(|_| random.below(256) as u8));
+                        buffer.extend_from_slice(&data);
+                        expected.extend(data);
+                        spilled.store(&mut Context::from_waker(Waker::noop()), buffer);
+                        let is_small = buffer.len() <= Spilled::KEPT_BYTES_MAX;
+                        assert!(is_small || spilled.is_writing() || spilled.has_failed(), "{replay}");
+                    }
+                }
+            }
+        }
+    }
+}
