@@ -20,6 +20,8 @@ use tokio::task::JoinHandle;
 use tracing::info;
 
 const FLAG: &str = "take-over-client-urls";
+const REMEDY: &str = "If `detcd migrate` has aborted the switch or switched back, start this member once without \
+     --take-over-client-urls. Otherwise stop etcd on all hosts, because it lacks detcd's writes";
 const MARKER: &str = "member/addresses-released";
 /// Between two attempts to bind, while clients wait.
 const RETRY_INTERVAL: Duration = Duration::from_millis(10);
@@ -52,10 +54,7 @@ impl TakenAddresses {
         let mut taken = TakenAddresses { urls, data_dir, bound: None, serving: None };
         if !is_shadow {
             taken.bind().await.map_err(|error| {
-                format!(
-                    "{error}; this member may have been switched to, so it runs only with these addresses. If etcd \
-                     serves the clients, start this member once without --{FLAG}. If detcd does, stop etcd on this host"
-                )
+                format!("{error}; this member may have been switched to, so it runs only with these addresses. {REMEDY}")
             })?;
         }
         Ok(taken)
@@ -88,8 +87,7 @@ impl TakenAddresses {
                 Err(error) if may_lack_them => Addresses::Unavailable(error),
                 Err(error) => {
                     return format!(
-                        "{error}; this cluster is not a shadow, so its members need these addresses. If etcd serves \
-                         the clients, start this member once without --{FLAG}. If detcd does, stop etcd on this host"
+                        "{error}; this cluster is not a shadow, so its members need these addresses. {REMEDY}"
                     );
                 }
             };

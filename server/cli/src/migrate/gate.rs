@@ -105,7 +105,7 @@ impl Claim {
         alarm.alarm() == AlarmType::Corrupt && self.gate.supersedes_fence(self.cluster, alarm.member_id)
     }
 
-    async fn superseded_fences(self, fenced: &Cluster) -> Result<Vec<AlarmMember>, Error> {
+    pub(super) async fn superseded_fences(self, fenced: &Cluster) -> Result<Vec<AlarmMember>, Error> {
         Ok(fenced.alarms().await?.into_iter().filter(|alarm| self.supersedes(alarm)).collect())
     }
 

@@ -34,7 +34,7 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::runtime::Builder;
 use tokio::sync::{mpsc, watch};
-use tokio::time::{Instant, sleep, sleep_until};
+use tokio::time::{Instant, sleep, sleep_until, timeout};
 use trial::Trial;
 use verify::Verifier;
 
@@ -43,6 +43,7 @@ const FIRST_ATTEMPTS_MAX: u32 = 10;
 const FIRST_DIALS_MAX: u32 = 3;
 /// Between two connection attempts with `--wait`. The shortest lease lasts two seconds.
 const WAIT_INTERVAL: Duration = Duration::from_millis(200);
+const REFENCE_TIMEOUT: Duration = Duration::from_secs(10);
 
 const INTERRUPTED: &str = "interrupted before the clusters were equal; run it again to continue";
 
@@ -97,17 +98,22 @@ fn execute(
             trial,
             claim,
             has_passed_preflight,
+            lifts_fence: false,
         };
         if matches!(mode, Mode::DryRun | Mode::Verify) {
             return run.with_retries().await;
         }
         let renewal = background.spawn(renewal::run(Arc::clone(&run.target), grants));
-        tokio::select! {
+        let result = tokio::select! {
             biased;
             () = second_signal(finish, run.progress.clone()) => Err(INTERRUPTED.to_owned()),
             result = run.with_retries() => result,
             failure = renewal => Err(failure.expect("the renewal task does not panic")),
+        };
+        if mode == Mode::Follow && run.lifts_fence {
+            run.restore_fence().await;
         }
+        result
     })
 }
 
@@ -134,6 +140,8 @@ struct Run {
     trial: Trial,
     claim: Option<Claim>,
     has_passed_preflight: bool,
+    /// The target still had the fence of a forward switch.
+    lifts_fence: bool,
 }
 
 impl Run {
@@ -167,6 +175,23 @@ impl Run {
         }
     }
 
+    /// A target that no longer follows must not take writes if it is started by mistake. The fence also preserves its leases.
+    async fn restore_fence(&self) {
+        let Some(claim) = self.claim else { return };
+        let fence = async {
+            if gate::require(&self.source.connect().await?, None).await?.gate == claim.gate {
+                claim.fence(&self.target.connect().await?).await?;
+                self.progress.say("the target is fenced again, until the next replay or cutover");
+            }
+            Ok::<_, Error>(())
+        };
+        if !matches!(timeout(REFENCE_TIMEOUT, fence).await, Ok(Ok(()))) {
+            self.progress.say(
+                "warning: cannot fence the target again; keep its clients away while the source serves them",
+            );
+        }
+    }
+
     async fn is_superseded(&self) -> bool {
         let Some(claim) = self.claim else { return false };
         let gated = if claim.direction == Direction::Forward { &*self.target } else { &self.source };
@@ -192,7 +217,7 @@ impl Run {
                 sleep(error::RETRY_DELAY).await;
             }
         }
-        Ok(text)
+        Ok(format!("{text}; if that ends without a switch, start this replay again"))
     }
 
     /// Runs from connecting to the end, or to the first error.
@@ -221,6 +246,9 @@ impl Run {
         }
         if self.claim.is_none() && !self.has_passed_preflight {
             self.claim = Claim::take(&source, &target).await?;
+        }
+        if let Some(claim) = self.claim.filter(|claim| claim.direction == Direction::Back) {
+            self.lifts_fence |= !claim.superseded_fences(&target).await?.is_empty();
         }
         let granted = self.granted.clone();
         let mut follower = Follower::start((source, target), self.claim, granted, &mut self.progress).await?;

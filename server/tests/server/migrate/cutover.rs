@@ -8,6 +8,7 @@ use detcd::pb::{self, lease_client::LeaseClient};
 use detcd_engine::gate::{Gate, Phase};
 use detcd_engine::ids::ClusterId;
 use detcd_testkit::{Cluster, Process, detcd, eventually, free_port, output, put};
+use rustix::process::{Pid, Signal, kill_process};
 use std::path::PathBuf;
 use std::process::Command;
 use std::time::Duration;
@@ -165,9 +166,16 @@ async fn clients_keep_their_address_and_their_writes_there_and_back() {
     host.old().ready().await;
     assert_ends(migrate(host.old(), host.shadow(), &["--once"]), false, "exchange --from and --to").await;
 
-    // The replay outlives a switch that fails, because etcd's leases would expire.
     let follower = migrate(host.shadow(), host.old(), &[]).spawn().unwrap();
     eventually("the replay", || async { (count(host.old(), "fourth").await == 3).then_some(()) }).await;
+    kill_process(Pid::from_child(&follower), Signal::INT).unwrap();
+    assert!(ended(follower).await.status.success());
+    assert_eq!(host.old().kv().put(put("a", "b")).await.unwrap_err().code(), Code::DataLoss);
+    host.write("later").await;
+
+    // The replay outlives a switch that fails, because etcd's leases would expire.
+    let follower = migrate(host.shadow(), host.old(), &[]).spawn().unwrap();
+    eventually("the replay", || async { (count(host.old(), "fourth").await == 4).then_some(()) }).await;
     let refused =
         migrate(host.shadow(), host.old(), &["--cutover", "--yes", "--start-command=true", "--max-lag=1ns"]);
     assert_ends(refused, false, "does not keep up").await;
@@ -181,7 +189,7 @@ async fn clients_keep_their_address_and_their_writes_there_and_back() {
     assert!(succeeded && host.write("fifth").await == old_id, "{log}");
     assert_eq!(
         (count(host.old(), "b").await, hash(host.old(), revision).await),
-        (6, hash(host.shadow(), revision).await)
+        (7, hash(host.shadow(), revision).await)
     );
     host.shadow().kv().put(put("a", "b")).await.unwrap_err();
 
@@ -200,6 +208,7 @@ async fn a_switch_is_rolled_back_if_the_old_cluster_does_not_stop() {
     {
         let (succeeded, log) = done(host.cutover(&[command, "--step-timeout=5s"])).await;
         assert!(!succeeded && log.contains(cause) && log.contains("rolled back"), "{log}");
+        assert!(log.contains("THE REPLAY HAS STOPPED"), "{log}");
         assert_eq!(host.write("later").await, old_id);
         host.shadow().kv().put(put("a", "b")).await.unwrap_err();
     }
@@ -238,7 +247,7 @@ async fn a_switch_that_is_not_confirmed_or_not_safe_pauses_no_client() {
     assert_ends(host.cutover(&[]), false, "needs --stop-command").await;
     assert_ends(host.cutover(&["--stop-command=true", "--max-lag=1ns"]), false, "does not keep up").await;
     ctl(host.old(), "role add new");
-    assert_ends(host.cutover(&["--stop-command=true"]), false, "has paused no client").await;
+    assert_ends(host.cutover(&["--stop-command=true"]), false, "has paused no client\n").await;
     host.write("later").await;
 }
 

@@ -6,7 +6,7 @@ mod steps;
 
 use super::gate::{self, Report};
 use crate::remote::cluster::Endpoints;
-use crate::remote::error::Error;
+use crate::remote::error::{Error, START_OVER};
 use crate::remote::progress::Progress;
 use crate::signals::asked_to_stop;
 use detcd_engine::cutover::{Cutover, Direction, Outcome, Step, Verdict};
@@ -55,7 +55,8 @@ pub(super) async fn run(
         let step = cutover.step();
         if let Step::Done(verdict) = step {
             let pause = paused_at.map(|at: Instant| at.elapsed());
-            return conclusion(verdict, (direction, cutover.gate()), options.aborts, pause, &errors);
+            let gates = [report.gate, cutover.gate()];
+            return conclusion(verdict, direction, gates, options.aborts, pause, &errors);
         }
         if matches!(step, Step::Fence | Step::Close) {
             paused_at = Some(Instant::now());
@@ -67,6 +68,7 @@ pub(super) async fn run(
             Err(error) => {
                 progress.say(&format!("error: {error}"));
                 errors.push(error.to_string());
+                errors.extend(matches!(error, Error::Gap(_)).then(|| START_OVER.to_owned()));
                 if step == Step::Stop {
                     progress.say("warning: a stop that is still under way on another host can take the source down again");
                 }
@@ -157,7 +159,8 @@ fn description(step: Step) -> &'static str {
 
 fn conclusion(
     verdict: Verdict,
-    (direction, gate): (Direction, Gate),
+    direction: Direction,
+    [first_gate, gate]: [Gate; 2],
     aborts: bool,
     pause: Option<Duration>,
     errors: &[String],
@@ -168,7 +171,12 @@ fn conclusion(
     } else {
         "run this again, or with --abort"
     };
-    let follow = if is_back { "; restart the replay before the source compacts" } else { "" };
+    // Any change of the gate ends the replay that ran before.
+    let follow = if gate == first_gate {
+        ""
+    } else {
+        "; THE REPLAY HAS STOPPED: start it again before the source compacts"
+    };
     let pause =
         pause.map_or(String::new(), |pause| format!(", after a pause of {:.2} s", pause.as_secs_f64()));
     let cause = errors.iter().map(|error| format!("{error}; ")).collect::<String>();
@@ -179,9 +187,9 @@ fn conclusion(
         Verdict::Switched => Ok(format!("switched: the target serves the clients{pause}")),
         Verdict::Aborted if aborts => Ok(format!("aborted: the source serves the clients{follow}")),
         Verdict::Aborted => Err(format!("{cause}rolled back: the source serves the clients{pause}{follow}")),
-        Verdict::Refused => Err(format!("{cause}this run has paused no client")),
+        Verdict::Refused => Err(format!("{cause}this run has paused no client{follow}")),
         Verdict::TooLate => Err(
-            "the switch has passed its point of no return; finish it with --cutover, and then switch back"
+            "the switch has passed its point of no return; finish it with --cutover, and then switch in the other direction"
                 .to_owned(),
         ),
         Verdict::Superseded => Err(format!(

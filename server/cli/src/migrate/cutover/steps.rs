@@ -155,7 +155,7 @@ impl<'a> Steps<'a> {
         }
     }
 
-    async fn check_members(&self, source: Members, gate: Gate) -> Result<Reviewed, Error> {
+    async fn check_members(&mut self, source: Members, gate: Gate) -> Result<Reviewed, Error> {
         let (flag, command) = match self.direction {
             Direction::Forward => ("--stop-command", &self.options.stop_command),
             Direction::Back => (START_FLAG, &self.options.start_command),
@@ -163,9 +163,12 @@ impl<'a> Steps<'a> {
         if command.is_none() {
             return Err(Error::Fatal(format!("this switch needs {flag}")));
         }
-        let target = Members::connect(self.target).await?;
+        let target = Members::connect(self.target).await.map_err(needs_all_members)?;
         let reviewed = Reviewed::check(source, target, self.claim(gate.next(gate.phase))).await?;
         preflight::warn_of_v2_keys(self.source, reviewed.source.any(), &self.progress).await?;
+        // Catching up checks this too, but only after the claim has ended the trial.
+        let mut verifier = Verifier::new(reviewed.source.any().clone(), reviewed.target.any().clone());
+        verifier.check_auth(&mut self.progress).await?;
         self.progress.say(&reviewed.plan(self.direction, self.options));
         Ok(reviewed)
     }
@@ -175,7 +178,6 @@ impl<'a> Steps<'a> {
         let reviewed = self.check_members(Members::connect(self.source).await?, gate).await?;
         let (source, target) = (reviewed.source.any(), reviewed.target.any());
         let (_, summary) = preflight::check_prefix(source, target, &mut self.progress).await?;
-        Verifier::new(source.clone(), target.clone()).check_auth(&mut self.progress).await?;
         Ok(format!("{summary}; nothing was changed"))
     }
 
@@ -191,7 +193,7 @@ impl<'a> Steps<'a> {
                     "{error}; start all its members, or pass --start-command. If an earlier run has fenced it, it stays so"
                 )));
             }
-            source => source?,
+            source => source.map_err(needs_all_members)?,
         };
         self.reviewed = Some(self.check_members(source, gate).await?);
         if !self.options.is_confirmed {
@@ -422,6 +424,15 @@ impl<'a> Steps<'a> {
             }
         };
         _ = timeout(ATTEMPT_TIMEOUT, join_all(gated.urls().iter().map(wait))).await;
+    }
+}
+
+fn needs_all_members(error: Error) -> Error {
+    match error {
+        Error::Unreachable(text) => {
+            Error::Fatal(format!("{text}; a switch needs every member, so start or replace it"))
+        }
+        error => error,
     }
 }
 
