@@ -5,6 +5,7 @@ use crate::frame::Framed;
 use crate::json;
 use crate::request_memory::{Claim, RequestMemory, SMALL_BYTES};
 use bytes::{Bytes, BytesMut};
+use futures_util::future::Either;
 use futures_util::stream;
 use http_body::{Body as _, Frame};
 use http_body_util::StreamBody;
@@ -16,7 +17,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::task::Poll;
 use std::time::Duration;
-use tokio::time::timeout;
+use tokio::time::{Instant, timeout};
 use tonic::Status;
 use tonic::body::Body;
 
@@ -40,6 +41,15 @@ impl BufferedBytes {
     /// The bytes currently held without a reservation.
     pub fn bytes(&self) -> usize {
         self.unreserved_bytes.load(Ordering::Relaxed)
+    }
+
+    fn has_room(&self, added_bytes: usize) -> bool {
+        self.memory.has_room_for(self.bytes() + added_bytes)
+    }
+
+    fn update(&self, old_bytes: usize, new_bytes: usize) {
+        self.unreserved_bytes.fetch_add(new_bytes.wrapping_sub(old_bytes), Ordering::Relaxed);
+        self.memory.note_queued(old_bytes, new_bytes);
     }
 }
 
@@ -106,39 +116,61 @@ impl Messages {
         let silence_max = if is_first { SILENCE_MAX } else { Duration::MAX };
         loop {
             if let Some(end) = self.scan.end(&self.read) {
+                self.wait_for_memory().await;
                 let text = self.take(end);
                 return self.encoded(&text).map(Some);
             }
             if is_first && self.read.len() > SMALL_BYTES && self.claim.is_none() {
-                self.reserve().await;
+                self.claim = Some(self.new_claim());
+                self.wait_for_memory().await;
             }
-            let late = |_| Status::deadline_exceeded("timed out reading the request body");
-            let Some(frame) = timeout(silence_max, self.next_frame()).await.map_err(late)? else {
+            let Some(frame) = self.next_frame(silence_max).await? else {
+                self.wait_for_memory().await;
                 let rest = self.take(self.read.len());
                 // A truncated value, or none.
                 return if rest.trim_ascii().is_empty() { Ok(None) } else { self.encoded(&rest).map(Some) };
             };
-            if let Ok(data) = frame?.into_data() {
-                self.push(&data)?;
+            if let Ok(data) = frame.into_data() {
+                self.push(&data, is_first)?;
             }
         }
     }
 
-    async fn reserve(&mut self) {
+    fn new_claim(&self) -> Claim {
         let rest_bytes = self.body.size_hint().upper().and_then(|bytes| usize::try_from(bytes).ok());
         let size_bytes = rest_bytes.unwrap_or(usize::MAX).saturating_add(self.read.len());
-        let mut claim = Claim::new(&self.held.memory.for_connection(), size_bytes.min(self.text_bytes_max()));
-        poll_fn(|cx| claim.poll_granted(cx)).await;
-        self.claim = Some(claim);
-        self.count();
+        Claim::new(&self.held.memory.for_connection(), size_bytes.min(self.text_bytes_max()))
     }
 
-    async fn next_frame(&mut self) -> Option<Result<Frame<Bytes>, Status>> {
-        poll_fn(|cx| match (Pin::new(&mut self.body).poll_frame(cx), &mut self.claim) {
-            (Poll::Pending, Some(claim)) => claim.poll_stalled(cx).map(|stalled| Some(Err(stalled))),
-            (polled, _) => polled,
-        })
-        .await
+    async fn wait_for_memory(&mut self) {
+        if let Some(claim) = &mut self.claim {
+            poll_fn(|cx| claim.poll_granted(cx)).await;
+            self.count();
+        }
+    }
+
+    /// The time that it waits for memory does not count as silence.
+    async fn next_frame(&mut self, mut silence_left: Duration) -> Result<Option<Frame<Bytes>>, Status> {
+        loop {
+            if self.claim.as_ref().is_some_and(Claim::has_yielded) && !self.held.has_room(0) {
+                self.wait_for_memory().await;
+            }
+            let began = Instant::now();
+            let frame_or_check =
+                poll_fn(|cx| match (Pin::new(&mut self.body).poll_frame(cx), &mut self.claim) {
+                    (Poll::Pending, Some(claim)) => {
+                        claim.poll_check(cx, || self.held.has_room(self.read.len())).map(Either::Right)
+                    }
+                    (polled, _) => polled.map(Either::Left),
+                });
+            match timeout(silence_left, frame_or_check).await {
+                Ok(Either::Left(frame)) => return frame.transpose(),
+                Ok(Either::Right(checked)) => checked?,
+                Err(_) => return Err(Status::deadline_exceeded("timed out reading the request body")),
+            }
+            silence_left = silence_left.saturating_sub(began.elapsed());
+            self.count();
+        }
     }
 
     fn encoded(&self, text: &[u8]) -> Result<Bytes, Status> {
@@ -175,7 +207,7 @@ impl Messages {
         self.limit_bytes.saturating_mul(2)
     }
 
-    fn push(&mut self, data: &[u8]) -> Result<(), Status> {
+    fn push(&mut self, data: &[u8], is_first: bool) -> Result<(), Status> {
         let text_bytes_max = self.text_bytes_max();
         if self.read.len() + data.len() > text_bytes_max {
             let text =
@@ -186,7 +218,8 @@ impl Messages {
         self.count();
         match &self.claim {
             Some(claim) => claim.note_arrival(),
-            None if self.held.bytes() > self.held.memory.queued_bytes_max() => {
+            // A first message is small, or is about to wait for memory.
+            None if !is_first && self.held.bytes() > self.held.memory.queued_bytes_max() => {
                 return Err(Status::resource_exhausted(
                     "too much data is buffered for incomplete requests; retry later",
                 ));
@@ -204,15 +237,15 @@ impl Messages {
     }
 
     fn count(&mut self) {
-        let bytes = if self.claim.is_some() { 0 } else { self.read.len() };
-        let before = std::mem::replace(&mut self.counted_bytes, bytes);
-        self.held.unreserved_bytes.fetch_add(bytes.wrapping_sub(before), Ordering::Relaxed);
+        let bytes =
+            if self.claim.as_ref().and_then(Claim::granted_bytes).is_some() { 0 } else { self.read.len() };
+        self.held.update(std::mem::replace(&mut self.counted_bytes, bytes), bytes);
     }
 }
 
 impl Drop for Messages {
     fn drop(&mut self) {
-        self.held.unreserved_bytes.fetch_sub(self.counted_bytes, Ordering::Relaxed);
+        self.held.update(self.counted_bytes, 0);
     }
 }
 

@@ -2,7 +2,8 @@
 //!
 //! A request reserves its whole size at once, so partly received requests cannot deadlock. Until then it is not read, and flow
 //! control stops its sender. A connection may reserve a part of the memory, and has one request at a time in the account's queue,
-//! so connections take turns.
+//! so connections take turns. A request that arrives slowly yields its reservation to those that wait, and is then counted at the
+//! size that it has reached.
 //!
 //! A small write has arrived before its size is known, so it is only counted. When there are too many, the connections that have
 //! more than their share are not read until one of their writes ends.
@@ -40,8 +41,8 @@ const QUEUED_REQUESTS: usize = 1024;
 /// The same for the send buffers of responses.
 const QUEUED_RESPONSES: usize = 4096;
 /// Silence is counted in checks, so that a pause of this process counts only once.
-const CHECK_INTERVAL: Duration = Duration::from_secs(1);
-const SILENT_CHECKS_MAX: u32 = 5;
+const CHECK_INTERVAL: Duration = Duration::from_millis(250);
+const SILENT_CHECKS_MAX: u32 = 20;
 
 /// The memory for the large requests of all clients.
 #[derive(Clone, Debug)]
@@ -91,6 +92,11 @@ impl RequestMemory {
         self.account.has_room_for_unreserved()
     }
 
+    /// Whether large requests without a reservation may hold this much. They leave an eighth of the limit to streams.
+    pub fn has_room_for(&self, queued_bytes: usize) -> bool {
+        queued_bytes <= self.queued_bytes_max / 8 * 7 && self.has_spare_memory()
+    }
+
     /// What a client may send of one HTTP/2 request before it is read.
     pub fn stream_window_bytes(&self) -> u32 {
         (self.queued_bytes_max / QUEUED_REQUESTS).clamp(64 * KIB, MIB) as u32
@@ -136,6 +142,10 @@ pub struct ConnectionMemory {
 }
 
 impl ConnectionMemory {
+    async fn reserve_shared(&self, size_bytes: usize) -> Reservation {
+        self.shared.reserve(Use::Requests, COPIES * size_bytes as u64).await
+    }
+
     /// Whether the connection must not be read until one of its small writes ends. If so, it has at least one.
     pub fn is_ahead(&self) -> bool {
         let SmallWrites { bytes_max, bytes, connections } = &*self.small_writes;
@@ -190,14 +200,18 @@ impl Drop for SmallWrite {
 pub struct Claim {
     connection: Arc<ConnectionMemory>,
     size_bytes: usize,
-    state: State,
+    /// `Some` exactly while `held` is `None`.
+    queued: Option<BoxFuture<'static, [Reservation; 2]>>,
+    held: Option<Held>,
     checked_arrivals: usize,
     silent_checks: u32,
 }
 
-enum State {
-    Queued(BoxFuture<'static, [Reservation; 2]>),
-    Granted { _permits: [Reservation; 2], check: Pin<Box<Sleep>> },
+struct Held {
+    own: Reservation,
+    /// `None` once the request has yielded it.
+    shared: Option<Reservation>,
+    check: Pin<Box<Sleep>>,
 }
 
 impl Claim {
@@ -207,27 +221,41 @@ impl Claim {
         let permits = Box::pin(async move {
             let _turn = memory.turn.lock().await;
             let own = memory.own.reserve(Use::Requests, size_bytes as u64).await;
-            [own, memory.shared.reserve(Use::Requests, COPIES * size_bytes as u64).await]
+            [own, memory.reserve_shared(size_bytes).await]
         });
         Claim {
             connection: Arc::clone(connection),
             size_bytes,
-            state: State::Queued(permits),
+            queued: Some(permits),
+            held: None,
             checked_arrivals: 0,
             silent_checks: 0,
         }
     }
 
-    /// `None` while it is queued.
+    /// `None` while it is queued or has yielded.
     pub fn granted_bytes(&self) -> Option<usize> {
-        matches!(self.state, State::Granted { .. }).then_some(self.size_bytes)
+        self.held.as_ref()?.shared.as_ref().map(|_| self.size_bytes)
+    }
+
+    /// Whether it has given its reservation to faster requests. The caller may go on reading while it has room to count the
+    /// bytes as unreserved. After that, or once the request is complete, it must call `poll_granted` again.
+    pub fn has_yielded(&self) -> bool {
+        self.held.as_ref().is_some_and(|held| held.shared.is_none())
     }
 
     /// Ready once the request may be read.
     pub fn poll_granted(&mut self, cx: &mut Context<'_>) -> Poll<()> {
-        if let State::Queued(permits) = &mut self.state {
-            let _permits = ready!(permits.as_mut().poll(cx));
-            self.state = State::Granted { _permits, check: Box::pin(sleep(CHECK_INTERVAL)) };
+        // It does not wait for the connection's turn, whose holder may be waiting for `own`.
+        if let Some(Held { own, .. }) = self.held.take_if(|held| held.shared.is_none()) {
+            let (memory, size_bytes) = (Arc::clone(&self.connection), self.size_bytes);
+            self.queued = Some(Box::pin(async move { [own, memory.reserve_shared(size_bytes).await] }));
+        }
+        if let Some(permits) = &mut self.queued {
+            let [own, shared] = ready!(permits.as_mut().poll(cx));
+            self.held = Some(Held { own, shared: Some(shared), check: Box::pin(sleep(CHECK_INTERVAL)) });
+            // Flow control has kept the client silent.
+            (self.queued, self.silent_checks) = (None, 0);
         }
         Poll::Ready(())
     }
@@ -237,27 +265,35 @@ impl Claim {
         self.connection.arrivals.fetch_add(1, Ordering::Relaxed);
     }
 
-    /// Poll while the request is incomplete. Ready if its client has gone silent and other requests need the memory.
-    pub fn poll_stalled(&mut self, cx: &mut Context<'_>) -> Poll<Status> {
-        while let State::Granted { check, .. } = &mut self.state {
-            ready!(check.as_mut().poll(cx));
-            check.as_mut().reset(Instant::now() + CHECK_INTERVAL);
-            if self.check_stalled() {
-                return Poll::Ready(Status::unavailable(
-                    "grpc: the rest of the request did not arrive while others waited for its memory; send it again",
-                ));
-            }
-        }
-        Poll::Pending
+    /// Poll while the request is incomplete. Ready after each check, at which it may have yielded, and with an error if its
+    /// client has gone silent and other requests need the memory.
+    pub fn poll_check(
+        &mut self,
+        cx: &mut Context<'_>,
+        may_yield: impl FnOnce() -> bool,
+    ) -> Poll<Result<(), Status>> {
+        let check = &mut self.held.as_mut().expect("a queued request is not read").check;
+        ready!(check.as_mut().poll(cx));
+        check.as_mut().reset(Instant::now() + CHECK_INTERVAL);
+        Poll::Ready(match self.check_stalled(may_yield()) {
+            true => Err(Status::unavailable(
+                "grpc: the rest of the request did not arrive while others waited for its memory; send it again",
+            )),
+            false => Ok(()),
+        })
     }
 
-    fn check_stalled(&mut self) -> bool {
+    fn check_stalled(&mut self, may_yield: bool) -> bool {
         let ConnectionMemory { shared, own, arrivals, .. } = &*self.connection;
         let latest = arrivals.load(Ordering::Relaxed);
         let is_silent = std::mem::replace(&mut self.checked_arrivals, latest) == latest;
         self.silent_checks = if is_silent { self.silent_checks.saturating_add(1) } else { 0 };
+        let is_needed = shared.is_contended(Use::Requests);
+        if let Some(held) = self.held.as_mut().filter(|_| is_needed && may_yield) {
+            held.shared = None;
+        }
         self.silent_checks >= SILENT_CHECKS_MAX
-            && [shared, own].iter().any(|account| account.is_contended(Use::Requests))
+            && (is_needed && !self.has_yielded() || own.is_contended(Use::Requests))
     }
 }
 

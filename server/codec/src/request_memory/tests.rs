@@ -31,6 +31,9 @@ async fn grants_stay_within_the_pool_and_some_request_can_always_finish() {
             if claims.is_empty() || random.below(5) < 3 {
                 let place = random.below(connections.len() as u64) as usize;
                 claims.push((place, Claim::new(&connections[place], SMALL_BYTES << random.below(10))));
+            } else if random.below(3) == 0 {
+                let slow = random.below(claims.len() as u64) as usize;
+                claims[slow].1.check_stalled(true);
             } else {
                 claims.remove(random.below(claims.len() as u64) as usize);
             }
@@ -71,7 +74,7 @@ async fn a_silent_request_is_ended_only_if_another_needs_its_memory() {
     let memory = RequestMemory::new(MIB);
     let mut slow = Claim::new(&memory.for_connection(), MIB);
     assert!(is_granted(&mut slow));
-    let stalls_within = |claim: &mut Claim, checks| (0..checks).any(|_| claim.check_stalled());
+    let stalls_within = |claim: &mut Claim, checks| (0..checks).any(|_| claim.check_stalled(false));
     assert!(!stalls_within(&mut slow, 60));
     let mut waiting = Claim::new(&memory.for_connection(), MIB);
     assert!(!is_granted(&mut waiting));
@@ -82,6 +85,17 @@ async fn a_silent_request_is_ended_only_if_another_needs_its_memory() {
     assert!(stalls_within(&mut slow, 1));
     drop(slow);
     assert!(is_granted(&mut waiting));
+}
+
+#[tokio::test]
+async fn a_slow_request_yields_to_one_that_waits_and_then_waits_for_it() {
+    let memory = RequestMemory::new(MIB);
+    let [mut slow, mut fast] = [(); 2].map(|()| Claim::new(&memory.for_connection(), MIB));
+    assert!(is_granted(&mut slow) && !slow.check_stalled(true) && !slow.has_yielded());
+    assert!(!is_granted(&mut fast) && !slow.check_stalled(true) && slow.has_yielded());
+    assert!(is_granted(&mut fast) && !is_granted(&mut slow));
+    drop(fast);
+    assert!(is_granted(&mut slow));
 }
 
 #[test]

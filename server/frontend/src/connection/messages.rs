@@ -199,7 +199,7 @@ impl Messages {
                 return Poll::Ready(Ok(Some(self.piece.split_to(whole_bytes))));
             } else if self.copied.len() >= whole_bytes {
                 return Poll::Ready(Ok(Some(self.copied.split_to(whole_bytes).freeze())));
-            } else if self.claim.is_some() {
+            } else if self.claim.as_ref().is_some_and(|claim| !claim.has_yielded()) {
                 self.copied.reserve(whole_bytes - self.copied.len());
             }
         }
@@ -207,7 +207,18 @@ impl Messages {
             return Poll::Ready(Ok(None));
         }
         self.release_all_but(0);
-        self.claim.as_mut().map_or(Poll::Pending, |claim| claim.poll_stalled(cx).map(Err))
+        let held_bytes = self.held_bytes();
+        if let Some(claim) = &mut self.claim {
+            let had_yielded = claim.has_yielded();
+            ready!(claim.poll_check(cx, || self.unread.has_room(held_bytes)))?;
+            if claim.has_yielded() && !had_yielded {
+                // This frees the capacity for the rest.
+                self.copied = BytesMut::from(&self.copied[..]);
+                self.count();
+            }
+            cx.waker().wake_by_ref();
+        }
+        Poll::Pending
     }
 
     fn received(&self) -> &[u8] {
@@ -235,7 +246,11 @@ impl Messages {
         {
             self.claim = Some(Box::new(Claim::new(memory, size_bytes)));
         }
+        let is_complete = self.held_bytes() >= PREFIX_BYTES + length;
         let Some(claim) = &mut self.claim else { return Poll::Ready(Ok(())) };
+        if claim.has_yielded() && !is_complete && self.unread.has_room(0) {
+            return Poll::Ready(Ok(()));
+        }
         let polled = match (claim.poll_granted(cx), &mut self.spilled) {
             (Poll::Ready(()), None) => Poll::Ready(Ok(())),
             (Poll::Ready(()), Some(spilled)) => spilled.poll_restored(cx, &mut self.copied),
@@ -250,9 +265,7 @@ impl Messages {
     }
 
     fn spill_if_needed(&mut self, cx: &mut Context<'_>) {
-        if self.spilled.is_none()
-            && self.held_bytes() > Spilled::KEPT_BYTES_MAX
-            && self.unread.is_overflowing()
+        if self.spilled.is_none() && self.held_bytes() > Spilled::KEPT_BYTES_MAX && self.unread.should_spill()
         {
             self.spilled = self.unread.spill().map(|spill| Box::new(spill.begin()));
         }

@@ -79,11 +79,17 @@ impl Unread {
         self.0.shared.as_ref()?.0.spill.as_ref()
     }
 
-    /// Whether waiting requests should move to disk. They leave an eighth of the shared limit to streams, which cannot.
-    pub(super) fn is_overflowing(&self) -> bool {
-        let is_near_limit = |all: &Unread| all.0.bytes.load(Ordering::Relaxed) > all.0.max_bytes / 8 * 7;
-        self.0.shared.as_ref().is_some_and(is_near_limit)
-            || self.0.memory.as_ref().is_some_and(|memory| !memory.has_spare_memory())
+    /// Whether waiting requests should move to disk. This comes well before the shared limit, because their buffers grow in
+    /// steps and take about twice what is counted, and because slow requests need the rest.
+    pub(super) fn should_spill(&self) -> bool {
+        self.0.shared.as_ref().is_some_and(|all| all.0.bytes.load(Ordering::Relaxed) > all.0.max_bytes / 4)
+            || !self.has_room(0)
+    }
+
+    /// Whether large requests without a reservation may keep what they hold in memory, and this much more.
+    pub(super) fn has_room(&self, added_bytes: usize) -> bool {
+        let total_bytes = self.0.shared.as_ref().map_or(0, |all| all.0.bytes.load(Ordering::Relaxed));
+        self.0.memory.as_ref().is_none_or(|memory| memory.has_room_for(total_bytes + added_bytes))
     }
 
     /// Whether this connection's socket must not be read for now. One of its calls will wake its task.

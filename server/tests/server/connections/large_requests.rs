@@ -10,6 +10,7 @@ use flate2::write::GzEncoder;
 use futures_util::future::join_all;
 use prost::Message;
 use std::io::Write;
+use tokio::io::AsyncWriteExt;
 use tokio::net::TcpStream;
 
 const MIB: usize = 1024 * 1024;
@@ -65,10 +66,11 @@ async fn clients_that_stop_sending_do_not_keep_the_memory() {
     let cluster = Cluster::alone(&[BUDGET]).await;
     let member = &cluster.members[0];
     let mut stalled = Vec::new();
-    for _ in 0..8 {
+    // Together they send more than can be kept without a reservation.
+    for _ in 0..24 {
         let mut call = Connection::to(member).await.begin(head(PUT)).await;
         // More than one stream window, so this returns only once the member reads the request.
-        call.send_in_pieces(framed_bytes(0, &vec![0; 2 * MIB]).slice(..MIB / 2), 16 * 1024).await;
+        call.send_in_pieces(framed_bytes(0, &vec![0; 2 * MIB]).slice(..2 * MIB), 16 * 1024).await;
         stalled.push(Box::pin(call.end()));
     }
     let mut connection = Connection::to(member).await;
@@ -77,4 +79,28 @@ async fn clients_that_stop_sending_do_not_keep_the_memory() {
     assert_eq!(end.code(), Some(0), "{}", end.text());
     let ended = futures_util::future::select_all(stalled).await.0.unwrap();
     assert!(ended.code() == Some(14) && ended.text().contains("did not arrive"), "{ended:?}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn slow_senders_block_nobody_and_are_served_in_the_end() {
+    let cluster = Cluster::alone(&[BUDGET]).await;
+    let (member, value) = (&cluster.members[0], vec![7; MIB]);
+    let request = framed(&put("key/grpc", value.clone()));
+    let body =
+        format!(r#"{{"key":"{}","value":"{}"}}"#, STANDARD.encode("key/json"), STANDARD.encode(&value));
+    let post = format!("POST /v3/kv/put HTTP/1.0\r\nContent-Length: {}\r\n\r\n{body}", body.len());
+    let (sent_bytes, mut slow) = (100_000, Vec::new());
+    for _ in 0..16 {
+        let mut socket = TcpStream::connect(address(&member.client_url)).await.unwrap();
+        socket.write_all(&post.as_bytes()[..sent_bytes]).await.unwrap();
+        let mut call = Connection::to(member).await.begin(head(PUT)).await;
+        call.send_in_pieces(request.slice(..sent_bytes), 16 * 1024).await;
+        slow.push((call, socket));
+    }
+    member.kv().put(put("key/fast", value)).await.unwrap();
+    for (mut call, socket) in slow {
+        call.send.send_data(request.slice(sent_bytes..), true).unwrap();
+        let (end, answer) = (call.end().await.unwrap(), say(socket, &post[sent_bytes..]).await);
+        assert!(end.code() == Some(0) && answer.status == 200, "{end:?} {answer:?}");
+    }
 }
