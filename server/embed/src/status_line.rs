@@ -15,3 +15,12 @@ pub fn message() -> ProgressBar {
 fn line(template: &str, total: u64) -> ProgressBar {
     ProgressBar::new(total).with_style(ProgressStyle::with_template(template).expect("the template is valid"))
 }
+
+/// Shows a bar while the returned function lives.
+pub fn progress(message: &'static str) -> impl Fn(u64, u64) + Sync {
+    let bar = bytes(message, 0);
+    move |done_bytes, total_bytes| {
+        bar.set_length(total_bytes);
+        bar.set_position(done_bytes);
+    }
+}

@@ -206,7 +206,7 @@ impl Repairer {
         let (member, damage) = (&self.member, &self.member.store.damage);
         let mut rounds_without_progress: u64 = 0;
         while let Ok(state) = member.state().await {
-            let (values, mut rewritable) = (state.store().values(), damage.files());
+            let values = state.store().values();
             for number in
                 damage.files().into_iter().filter(|number| values.files().all(|(file, _)| file != *number))
             {
@@ -214,13 +214,9 @@ impl Repairer {
                 tracing::info!(file = format!("{number:016x}.val"), "replaced a corrupt value file");
                 member.metrics.storage.repaired_files.inc();
                 damage.remove_file(number);
-                rewritable.remove(&number);
                 rounds_without_progress = 0;
             }
-            let mut stubs = damage.versions();
-            for location in stubs.iter().filter_map(|stub| values.locate(stub)) {
-                rewritable.remove(&location.file);
-            }
+            let (mut stubs, rewritable) = (damage.versions(), member.store.rewritable_files(values));
             drop(state);
             rounds_without_progress = if rewritable.is_empty() { 0 } else { rounds_without_progress + 1 };
             let waits = rounds_without_progress;

@@ -7,6 +7,7 @@ use crate::restore::{skip_hash_check, source_arguments};
 use crate::subcommand::{self, is_set, option, switch};
 use clap::{ArgMatches, Command, value_parser};
 use detcd_embed::recover::{Backup, Recovery};
+use detcd_embed::status_line;
 use detcd_flags::{LogFormat, LogLevel, LogOutput, LogSettings, Settings};
 use detcd_telemetry::logging;
 use std::error::Error;
@@ -81,7 +82,12 @@ fn execute(name: &str, matches: &ArgMatches, settings: Settings) -> Result<Strin
     let mut recovery = runtime.block_on(Recovery::open(settings))?;
     (recovery.is_dry_run, recovery.is_forced) = (is_set(matches, "dry-run"), is_set(matches, "force"));
     match name {
-        "check" => recovery.check(),
+        "check" => {
+            let verdict = recovery.check()?;
+            runtime
+                .block_on(recovery.check_values(&status_line::progress("checking values")))
+                .map(|()| verdict)
+        }
         "join" => {
             // The warnings say why the cluster keeps this member waiting.
             let outputs = vec![LogOutput::Stderr];

@@ -26,6 +26,7 @@ use detcd_member::config::listed;
 use detcd_member::disk::data_dir::DataDirError;
 use detcd_member::member::StartError;
 use detcd_member::member::offline::{self, Summary};
+use detcd_member::member::salvage::Salvage;
 use detcd_member::url::Url;
 use detcd_net::dial::DialPeers;
 use detcd_net::{discovery, peer_urls};
@@ -107,6 +108,27 @@ impl Recovery {
             Err(_) => return Err("the member cannot start from this directory alone; see docs/disaster-recovery.md#member-data-loss".into()),
         };
         Ok(verdict.to_owned())
+    }
+
+    /// Fails if a member that has no peer to repair from cannot read all its values from the device. `progress` receives the
+    /// bytes that were checked, and their total.
+    pub fn check_values<'a>(&'a self, progress: &'a (dyn Fn(u64, u64) + Sync)) -> Outcome<'a, ()> {
+        Box::pin(async move {
+            if !self.found.as_ref().is_ok_and(|found| found.has_data && found.is_only_voter) {
+                return Ok(());
+            }
+            let (deps, dir) =
+                (for_offline_use(&self.settings, self.dialer.tls())?.0, &self.settings.server.data_dir);
+            let Salvage { losses, repairs, .. } = Salvage::examine(&deps.disk, dir, progress).await?;
+            self.owner.take_data_dir(dir)?;
+            match losses.keys.len() as u64 + losses.old_versions + repairs.values {
+                0 => Ok(()),
+                count => Err(format!(
+                    "{count} values are unreadable, and this member has no peer; run `detcd util salvage`"
+                )
+                .into()),
+            }
+        })
     }
 
     /// Fails if the directory's cluster knows the configured peer URLs as those of another member.

@@ -1,7 +1,8 @@
 //! Notices files that were removed under a running member, and has them written again from memory.
 //!
 //! A running member never reads its manifests, its index runs or most of its WAL, so only the next start would miss them.
-//! Listing their directories is cheap, so this does not wait for a scrub. A stop also looks for files that were truncated or replaced.
+//! Listing their directories is cheap, so this does not wait for a scrub. The end of the WAL is checked with them, and a stop
+//! looks for other files that were truncated or replaced.
 //!
 //! A member without a peer also writes a checkpoint at its first start and at each stop, so that neither one manifest nor the WAL
 //! is the only copy of anything.
@@ -13,6 +14,7 @@ use crate::storage::snapshot_file::{self, SnapshotName};
 use detcd_engine::interface::StorageEvent;
 use detcd_engine::storage::Values;
 use detcd_engine::time::Time;
+use std::collections::BTreeSet;
 use std::convert::Infallible;
 use std::path::PathBuf;
 
@@ -39,9 +41,11 @@ pub struct MissingFiles {
     files: FilesAtRest,
     /// The files whose replacement was last requested, and when.
     requested: (Vec<PathBuf>, Time),
-    /// What a stop has found, among the index runs and among the other files. They count as missing until they are replaced.
+    /// What was found corrupt, among the index runs and among the other files. They count as missing until they are replaced.
     corrupt_runs: Vec<PathBuf>,
     corrupt_others: Vec<PathBuf>,
+    /// The value files that are being rewritten, or have been, from values that only memory may have.
+    rescued_values: BTreeSet<u64>,
 }
 
 impl MissingFiles {
@@ -53,6 +57,7 @@ impl MissingFiles {
             requested: Default::default(),
             corrupt_runs: Vec::new(),
             corrupt_others: Vec::new(),
+            rescued_values: BTreeSet::new(),
         }
     }
 
@@ -106,9 +111,13 @@ impl MissingFiles {
         }
     }
 
+    async fn is_alone(&self) -> bool {
+        self.member.members().await.is_some_and(|members| members.len() == 1)
+    }
+
     /// `None` if the member has a peer, or they cannot be listed.
     async fn lone_manifests(&self) -> Option<Vec<SnapshotName>> {
-        self.member.members().await.filter(|members| members.len() == 1)?;
+        self.is_alone().await.then_some(())?;
         snapshot_file::list(&*self.files.disk, &self.files.snap).await.ok()
     }
 
@@ -137,7 +146,12 @@ impl MissingFiles {
             let (check_timeout, is_whole) =
                 (self.member.clock.sleep_until(self.member.clock.now().plus_ms(STOP_CHECK_MS)), async {
                     Ok::<_, DiskError>(
-                        self.check().await? && !self.member.store.names_lost_run(&self.corrupt_runs).await?,
+                        self.check().await?
+                            && !self
+                                .member
+                                .store
+                                .names_lost_file(&self.corrupt_runs, &self.rescued_values)
+                                .await?,
                     )
                 });
             // A disk that hangs must not delay the transfer of leadership.
@@ -156,11 +170,13 @@ impl MissingFiles {
     }
 
     async fn find_corrupt(&mut self) {
-        if let Some(values) = self.values().await {
-            self.corrupt_runs = self.member.store.truncated_runs(&values).await;
-        }
+        let Some(values) = self.values().await else { return };
+        self.corrupt_runs = self.member.store.truncated_runs(&values).await;
         let corrupt = &mut self.corrupt_others;
         _ = self.files.find_damaged(&mut |file| corrupt.push(file.path)).await;
+        for (number, data_bytes) in Vec::from_iter(values.files()) {
+            self.member.store.verify_footer(number, data_bytes).await;
+        }
     }
 
     /// `None` once the member has stopped.
@@ -179,9 +195,21 @@ impl MissingFiles {
         runs.extend(
             self.member.store.run_paths(&values).into_iter().filter(|run| self.corrupt_runs.contains(run)),
         );
+        let (store, cached) = (&self.member.store, self.files.cached());
+        if self.is_alone().await {
+            let corrupt = store.damage.files();
+            self.rescued_values.retain(|number| !corrupt.contains(number));
+            self.rescued_values.extend(store.rewritable_files(&values));
+        }
         drop(values);
-        if self.files.replace_missing_meta().await? {
-            tracing::error!(file = "member/meta", "a data file is missing; wrote it from memory");
+        if let Err(error) = cached.wal_reader.check_end(&cached.wal).await
+            && error.is_corruption()
+            && !self.corrupt_others.contains(&error.path)
+        {
+            self.corrupt_others.push(error.path);
+        }
+        if cached.repair_meta().await? {
+            tracing::error!(file = "member/meta", "a data file is missing or corrupt; wrote it from memory");
             self.member.metrics().tasks.found_damaged(1);
         }
         let mut others = self.files.missing().await?;

@@ -150,10 +150,10 @@ impl FilesAtRest {
             .await
     }
 
-    /// Like `repair_meta`, but reads the file only if a listing lacks it.
-    pub(crate) async fn replace_missing_meta(&self) -> Result<bool, DiskError> {
-        let names = self.disk.list(self.member_dir()).await.context("list", self.member_dir())?;
-        Ok(!names.iter().any(|name| name == "meta") && self.repair_meta().await?)
+    /// The same files through the page cache, for checks that are too frequent for the device.
+    pub(crate) fn cached(&self) -> FilesAtRest {
+        let wal_reader = self.wal_reader.clone().on(Arc::clone(&self.disk));
+        FilesAtRest { wal_reader, device: Arc::clone(&self.disk), ..self.clone() }
     }
 
     fn member_dir(&self) -> &Path {

@@ -380,6 +380,58 @@ async fn files_that_are_removed_under_a_lone_member_are_written_again() {
 }
 
 #[tokio::test]
+async fn a_stop_saves_the_values_that_only_the_cache_has() {
+    let mut cluster = Cluster::alone(&[]).await;
+    let member = &mut cluster.members[0];
+    let dir = member.data_dir.join("member");
+    let faults = ["true", "rm values/*.val", "for file in values/*.val; do : >$file; done", ": >meta"];
+    for (number, fault) in faults.into_iter().enumerate() {
+        member.kv().put(put(format!("key/{number}"), vec![7; 2000])).await.unwrap();
+        let expected = member.kv().range(local_range("key/")).await.unwrap().into_inner().kvs;
+        shell(&dir, fault);
+        member.ask_to_stop();
+        assert!(member.ended().await.success());
+        member.start();
+        member.ready().await;
+        assert!(
+            member.kv().range(local_range("key/")).await.expect(fault).into_inner().kvs == expected,
+            "{fault}"
+        );
+    }
+    member.kill();
+    let check = || output(detcd().args(["recover", "check", "--", "--data-dir"]).arg(&member.data_dir));
+    assert!(check().status.success(), "{:?}", check());
+    shell(&dir, "rm values/*.val");
+    let failed = check();
+    assert!(
+        !failed.status.success() && String::from_utf8_lossy(&failed.stderr).contains("salvage"),
+        "{failed:?}"
+    );
+}
+
+fn shell(dir: &std::path::Path, script: &str) {
+    assert!(
+        std::process::Command::new("sh").args(["-c", script]).current_dir(dir).status().unwrap().success()
+    );
+}
+
+#[tokio::test]
+async fn a_replaced_or_truncated_wal_is_noticed_without_a_scrub() {
+    for fault in ["cp $file ../copy && mv ../copy $file", ": >$file"] {
+        let mut cluster = Cluster::alone(&["--corrupt-check-time=0s"]).await;
+        let member = &mut cluster.members[0];
+        let dir = member.data_dir.join("member/wal");
+        let segment = files(&dir, ".wal").remove(0);
+        member.kv().put(put("key/before", "")).await.unwrap();
+        shell(&dir, &format!("file={segment}; {fault}"));
+        member.kv().put(put("key/after", "")).await.unwrap();
+        eventually("a new segment", || async { (!dir.join(&segment).exists()).then_some(()) }).await;
+        restart(member).await;
+        assert_eq!(member.kv().range(local_range("key/")).await.unwrap().into_inner().count, 2, "{fault}");
+    }
+}
+
+#[tokio::test]
 async fn a_lone_member_loses_nothing_to_corrupt_footers_or_adjacent_pages_of_its_index() {
     let key = |number: usize| format!("key/{number:05}");
     let value = |number: usize| format!("{number:0500}");

@@ -76,15 +76,6 @@ async fn blocking<T: Send + 'static>(
     spawn_blocking(work).await.expect("it does not panic").map_err(Failure::error)
 }
 
-/// Shows a bar while the returned function lives.
-fn progress(message: &'static str) -> impl Fn(u64, u64) + Sync {
-    let bar = status_line::bytes(message, 0);
-    move |done_bytes, total_bytes| {
-        bar.set_length(total_bytes);
-        bar.set_position(done_bytes);
-    }
-}
-
 async fn examine(
     dir: &Path,
     archived: Option<Archived>,
@@ -97,7 +88,8 @@ async fn examine(
         backups = blocking(move || archived.read(checkpoint)).await?;
     }
     let examined =
-        Salvage::examine_with(&disk, dir, backups, on_lost_entry, &progress("checking values")).await;
+        Salvage::examine_with(&disk, dir, backups, on_lost_entry, &status_line::progress("checking values"))
+            .await;
     let salvage = examined.map_err(|error| Failure::error(error.to_string()))?;
     if let Some(Archived { location, .. }) = archived {
         let (text, fingerprint) = (location.text.clone(), salvage.fingerprint());
@@ -143,7 +135,7 @@ async fn salvage_dir(call: &Call, dir: &Path) -> Result<(), Failure> {
         ));
     }
     let is_lossless = salvage.is_lossless();
-    let committed = salvage.commit_with(&progress("writing values")).await;
+    let committed = salvage.commit_with(&status_line::progress("writing values")).await;
     let revision = committed.map_err(|error| Failure::error(error.to_string()))?;
     if is_lossless {
         return output::line(format!(

@@ -71,14 +71,29 @@ impl ValueStore {
         Ok(missing.map(|number| self.dir.path(number, Kind::Run)).collect())
     }
 
-    /// Whether the newest manifest names an index run that is not on disk, or one of these.
-    pub(crate) async fn names_lost_run(&self, corrupt: &[PathBuf]) -> Result<bool, DiskError> {
+    /// The corrupt value files in which no value is known to be lost.
+    pub(crate) fn rewritable_files(&self, values: &Values) -> BTreeSet<u64> {
+        let mut files = self.damage.files();
+        for location in self.damage.versions().iter().filter_map(|stub| values.locate(stub)) {
+            files.remove(&location.file);
+        }
+        files
+    }
+
+    /// Whether the newest manifest names an index run that is not on disk, or one of these runs or value files.
+    pub(crate) async fn names_lost_file(
+        &self,
+        corrupt: &[PathBuf],
+        value_files: &BTreeSet<u64>,
+    ) -> Result<bool, DiskError> {
         let names = self.disk.list(&self.snap_dir).await.context("list", &self.snap_dir)?;
         let Some(newest) = names.iter().rfind(|name| name.ends_with(".snap")) else { return Ok(false) };
         let (named, listed) = (self.named_by(&self.snap_dir.join(newest)).await?, self.listed().await?);
         let is_lost =
             |number: &u64| !listed.contains(number) || corrupt.contains(&self.dir.path(*number, Kind::Run));
-        Ok(named.unwrap_or_default().runs.iter().any(is_lost))
+        let named = named.unwrap_or_default();
+        Ok(named.runs.iter().any(is_lost)
+            || named.values.iter().any(|(number, _)| value_files.contains(number)))
     }
 
     /// The index runs of a view that lack their last section.

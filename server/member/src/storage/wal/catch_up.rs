@@ -173,7 +173,18 @@ impl WalReader {
     /// checkpoints can make this one obsolete.
     pub(crate) async fn check_newest_segment(&self, config: &WalConfig) -> Result<(), DiskError> {
         let spans = self.spans.of_newest_segment();
-        let segment = spans[0].segment;
+        self.check_spans(config, spans[0].segment, spans).await
+    }
+
+    /// Like `check_newest_segment`, but reads only its header and its last records, unless those are large. That shows whether the
+    /// file was truncated, or replaced by a copy that the appends do not reach.
+    pub(crate) async fn check_end(&self, config: &WalConfig) -> Result<(), DiskError> {
+        let last = *self.spans.lock().spans.back().expect("a segment has begun");
+        let is_small = last.end.end_offset() - last.start.end_offset() <= 8 * SPAN_BYTES;
+        self.check_spans(config, last.segment, Vec::from_iter(is_small.then_some(last))).await
+    }
+
+    async fn check_spans(&self, config: &WalConfig, segment: u64, spans: Vec<Span>) -> Result<(), DiskError> {
         let checked = async {
             if !begins_by(&*self.disk, config, segment, u64::MAX).await? {
                 return Err(corrupt("the header is corrupt"))
