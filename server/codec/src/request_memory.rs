@@ -26,10 +26,16 @@ const MIB: usize = 1024 * KIB;
 pub const SMALL_BYTES: usize = 16 * KIB;
 /// A request is in memory as a message and as a command. The log has its own share.
 const COPIES: u64 = 2;
+/// Large buffers also leave freed memory behind, which the allocator keeps for a while.
+const LARGE_COPIES: u64 = COPIES + 1;
+/// The buffer of a request without a reservation grows by doubling.
+const GROWTH_FACTOR: u64 = 2;
 const DEFAULT_BYTES: usize = 512 * MIB;
 const CONNECTION_BYTES_MAX: usize = 32 * MIB;
 /// The buffers and the task of an idle HTTP/2 connection.
 const IDLE_CONNECTION_BYTES: u64 = 32 * 1024;
+/// By how much its TLS and HTTP/2 buffers grow while it sends large requests.
+const BUSY_CONNECTION_BYTES: u64 = 64 * 1024;
 /// What a small write takes besides its copies: its stream, its future and its place in the member's queues.
 const CALL_BYTES: usize = 3 * KIB;
 /// Smaller writes are not counted. Tens of thousands would wait in the socket, in front of the client's window updates, and
@@ -74,12 +80,12 @@ impl RequestMemory {
 
     /// For a process that has no other use of memory. Requests may reserve `size_bytes`.
     pub fn new(size_bytes: usize) -> RequestMemory {
-        RequestMemory::within(Account::for_requests(COPIES * size_bytes as u64), 8 * size_bytes as u64)
+        RequestMemory::within(Account::for_requests(LARGE_COPIES * size_bytes as u64), 8 * size_bytes as u64)
     }
 
     /// Records a change in what requests without a reservation hold.
     pub fn note_queued(&self, old_bytes: usize, new_bytes: usize) {
-        self.account.note_unreserved(old_bytes as u64, new_bytes as u64);
+        self.account.note_unreserved(GROWTH_FACTOR * old_bytes as u64, GROWTH_FACTOR * new_bytes as u64);
     }
 
     /// What requests without a reservation may always hold together.
@@ -92,9 +98,15 @@ impl RequestMemory {
         self.account.has_room_for_unreserved()
     }
 
-    /// Whether large requests without a reservation may hold this much. They leave an eighth of the limit to streams.
+    /// What waiting requests hold in memory before further ones move to disk.
+    pub fn unspilled_bytes_max(&self) -> usize {
+        self.queued_bytes_max / 4
+    }
+
+    /// Whether slow requests may be read while requests without a reservation hold this much. They leave an eighth of the limit to streams.
     pub fn has_room_for(&self, queued_bytes: usize) -> bool {
-        queued_bytes <= self.queued_bytes_max / 8 * 7 && self.has_spare_memory()
+        queued_bytes <= self.unspilled_bytes_max()
+            || queued_bytes <= self.queued_bytes_max / 8 * 7 && self.has_spare_memory()
     }
 
     /// What a client may send of one HTTP/2 request before it is read.
@@ -114,6 +126,7 @@ impl RequestMemory {
             own: Account::for_requests(self.connection_bytes as u64),
             turn: Mutex::default(),
             arrivals: AtomicUsize::new(0),
+            claims: AtomicUsize::new(0),
             small_writes: Arc::clone(&self.small_writes),
             small_bytes: AtomicUsize::new(0),
         })
@@ -136,6 +149,7 @@ pub struct ConnectionMemory {
     turn: Mutex<()>,
     /// Counts the pieces of large requests. On a slow link, one request can get nothing for long while others arrive.
     arrivals: AtomicUsize,
+    claims: AtomicUsize,
     small_writes: Arc<SmallWrites>,
     /// This connection's part of `small_writes`.
     small_bytes: AtomicUsize,
@@ -143,7 +157,7 @@ pub struct ConnectionMemory {
 
 impl ConnectionMemory {
     async fn reserve_shared(&self, size_bytes: usize) -> Reservation {
-        self.shared.reserve(Use::Requests, COPIES * size_bytes as u64).await
+        self.shared.reserve(Use::Requests, LARGE_COPIES * size_bytes as u64).await
     }
 
     /// Whether the connection must not be read until one of its small writes ends. If so, it has at least one.
@@ -217,6 +231,9 @@ struct Held {
 impl Claim {
     /// It enters the queue when it is first polled.
     pub fn new(connection: &Arc<ConnectionMemory>, size_bytes: usize) -> Claim {
+        if connection.claims.fetch_add(1, Ordering::Relaxed) == 0 {
+            connection.shared.note_unreserved(0, BUSY_CONNECTION_BYTES);
+        }
         let memory = Arc::clone(connection);
         let permits = Box::pin(async move {
             let _turn = memory.turn.lock().await;
@@ -294,6 +311,14 @@ impl Claim {
         }
         self.silent_checks >= SILENT_CHECKS_MAX
             && (is_needed && !self.has_yielded() || own.is_contended(Use::Requests))
+    }
+}
+
+impl Drop for Claim {
+    fn drop(&mut self) {
+        if self.connection.claims.fetch_sub(1, Ordering::Relaxed) == 1 {
+            self.connection.shared.note_unreserved(BUSY_CONNECTION_BYTES, 0);
+        }
     }
 }
 

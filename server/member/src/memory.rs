@@ -61,9 +61,13 @@ impl State {
     fn try_take(&mut self, purpose: Use, size_bytes: u64, unreserved_bytes: u64) -> bool {
         let own_bytes = self.used_bytes[purpose as usize];
         let total_bytes = self.used_bytes.iter().sum::<u64>() + unreserved_bytes;
-        let fits = own_bytes + size_bytes <= purpose.part_bytes(self.capacity_bytes)
-            && total_bytes + size_bytes <= self.capacity_bytes;
-        let is_granted = fits || own_bytes == 0 && purpose != Use::Responses;
+        let part_bytes = purpose.part_bytes(self.capacity_bytes);
+        let fits = own_bytes + size_bytes <= part_bytes && total_bytes + size_bytes <= self.capacity_bytes;
+        // Connections and waiting requests can fill the account, and would otherwise be served one at a time.
+        let drains_backlog = purpose == Use::Requests
+            && own_bytes + size_bytes <= part_bytes / 4
+            && total_bytes - unreserved_bytes + size_bytes <= self.capacity_bytes;
+        let is_granted = fits || drains_backlog || own_bytes == 0 && purpose != Use::Responses;
         self.used_bytes[purpose as usize] += if is_granted { size_bytes } else { 0 };
         is_granted
     }

@@ -79,17 +79,18 @@ impl Unread {
         self.0.shared.as_ref()?.0.spill.as_ref()
     }
 
-    /// Whether waiting requests should move to disk. This comes well before the shared limit, because their buffers grow in
-    /// steps and take about twice what is counted, and because slow requests need the rest.
-    pub(super) fn should_spill(&self) -> bool {
-        self.0.shared.as_ref().is_some_and(|all| all.0.bytes.load(Ordering::Relaxed) > all.0.max_bytes / 4)
-            || !self.has_room(0)
+    fn shared_bytes(&self) -> usize {
+        self.0.shared.as_ref().map_or(0, |all| all.0.bytes.load(Ordering::Relaxed))
     }
 
-    /// Whether large requests without a reservation may keep what they hold in memory, and this much more.
+    /// Whether waiting requests should move to disk.
+    pub(super) fn should_spill(&self) -> bool {
+        self.0.memory.as_ref().is_some_and(|memory| self.shared_bytes() > memory.unspilled_bytes_max())
+    }
+
+    /// Whether slow requests may be read without a reservation, if they hold this much more.
     pub(super) fn has_room(&self, added_bytes: usize) -> bool {
-        let total_bytes = self.0.shared.as_ref().map_or(0, |all| all.0.bytes.load(Ordering::Relaxed));
-        self.0.memory.as_ref().is_none_or(|memory| memory.has_room_for(total_bytes + added_bytes))
+        self.0.memory.as_ref().is_none_or(|memory| memory.has_room_for(self.shared_bytes() + added_bytes))
     }
 
     /// Whether this connection's socket must not be read for now. One of its calls will wake its task.

@@ -74,3 +74,11 @@ fn reservations_fit_or_run_alone_and_the_oldest_of_each_use_is_granted() {
         assert_eq!(account.free_bytes(), CAPACITY_BYTES, "{replay}");
     }
 }
+
+#[test]
+fn unreserved_memory_leaves_requests_a_quarter_of_their_part() {
+    let account = Account::new(8000);
+    account.note_unreserved(0, 9000);
+    let mut asked = [(); 4].map(|()| ask(&account, Use::Requests, 250));
+    assert_eq!(asked.each_mut().map(is_granted), [true, true, true, false]);
+}

@@ -14,7 +14,7 @@ use tokio::io::AsyncWriteExt;
 use tokio::net::TcpStream;
 
 const MIB: usize = 1024 * 1024;
-/// 16 MiB for large requests.
+/// About 7 MiB of large requests fit at once.
 const BUDGET: &str = "--memory-budget-bytes=134217728";
 
 async fn count(member: &Process) -> i64 {
