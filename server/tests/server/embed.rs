@@ -171,7 +171,8 @@ async fn a_removed_member_stops_and_cannot_restart() {
 async fn a_fatal_error_is_returned_instead_of_ending_the_process() {
     let mut cluster = Cluster::builder().flag("--snapshot-count=1").start().await.unwrap();
     let member = &cluster.members()[0];
-    std::fs::remove_dir_all(member.data_dir()).unwrap();
+    // The first checkpoint may add a file meanwhile.
+    eventually("the removal", || async { std::fs::remove_dir_all(member.data_dir()).ok() }).await;
     eventually("a snapshot to fail", || async {
         drop(KvClient::new(channel(member.client_url())).put(put("k", vec![0; 1 << 20])).await);
         (!member.is_running()).then_some(())
