@@ -219,6 +219,8 @@ pub struct Claim {
     held: Option<Held>,
     checked_arrivals: usize,
     silent_checks: u32,
+    /// The arrivals when it last yielded. Without new ones it does not yield again, or silent requests could circle for ever.
+    yielded_at: Option<usize>,
 }
 
 struct Held {
@@ -247,6 +249,7 @@ impl Claim {
             held: None,
             checked_arrivals: 0,
             silent_checks: 0,
+            yielded_at: None,
         }
     }
 
@@ -271,8 +274,7 @@ impl Claim {
         if let Some(permits) = &mut self.queued {
             let [own, shared] = ready!(permits.as_mut().poll(cx));
             self.held = Some(Held { own, shared: Some(shared), check: Box::pin(sleep(CHECK_INTERVAL)) });
-            // Flow control has kept the client silent.
-            (self.queued, self.silent_checks) = (None, 0);
+            self.queued = None;
         }
         Poll::Ready(())
     }
@@ -306,8 +308,10 @@ impl Claim {
         let is_silent = std::mem::replace(&mut self.checked_arrivals, latest) == latest;
         self.silent_checks = if is_silent { self.silent_checks.saturating_add(1) } else { 0 };
         let is_needed = shared.is_contended(Use::Requests);
-        if let Some(held) = self.held.as_mut().filter(|_| is_needed && may_yield) {
-            held.shared = None;
+        if let Some(held) =
+            self.held.as_mut().filter(|_| is_needed && may_yield && self.yielded_at != Some(latest))
+        {
+            (held.shared, self.yielded_at) = (None, Some(latest));
         }
         self.silent_checks >= SILENT_CHECKS_MAX
             && (is_needed && !self.has_yielded() || own.is_contended(Use::Requests))

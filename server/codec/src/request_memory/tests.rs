@@ -95,7 +95,9 @@ async fn a_slow_request_yields_to_one_that_waits_and_then_waits_for_it() {
     assert!(!is_granted(&mut fast) && !slow.check_stalled(true) && slow.has_yielded());
     assert!(is_granted(&mut fast) && !is_granted(&mut slow));
     drop(fast);
-    assert!(is_granted(&mut slow));
+    let mut next = Claim::new(&memory.for_connection(), MIB);
+    assert!(is_granted(&mut slow) && !is_granted(&mut next));
+    assert!((0..SILENT_CHECKS_MAX).any(|_| slow.check_stalled(true)), "a silent request yields only once");
 }
 
 #[test]

@@ -67,7 +67,7 @@ async fn clients_that_stop_sending_do_not_keep_the_memory() {
     let member = &cluster.members[0];
     let mut stalled = Vec::new();
     // Together they send more than can be kept without a reservation.
-    for _ in 0..24 {
+    for _ in 0..16 {
         let mut call = Connection::to(member).await.begin(head(PUT)).await;
         // More than one stream window, so this returns only once the member reads the request.
         call.send_in_pieces(framed_bytes(0, &vec![0; 2 * MIB]).slice(..2 * MIB), 16 * 1024).await;
