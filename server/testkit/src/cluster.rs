@@ -48,11 +48,17 @@ impl Cluster {
         process(self.dir.path(), name, (peer, client), &all.collect::<Vec<_>>().join(","), &flags)
     }
 
-    /// One member that serves.
+    /// One member that serves. It has written its first checkpoint, which would race with tests that look at its files.
     pub async fn alone(flags: &[&str]) -> Cluster {
         let mut cluster = Cluster::of(1, flags);
         cluster.start_all();
         cluster.members[0].ready().await;
+        let snap = cluster.members[0].data_dir.join("member/snap");
+        eventually("the first checkpoint", || async {
+            let paths = snap.read_dir().ok()?.flatten().map(|entry| entry.path());
+            paths.filter(|path| path.extension().is_some_and(|found| found == "snap")).nth(1)
+        })
+        .await;
         cluster
     }
 

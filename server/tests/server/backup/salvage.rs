@@ -7,7 +7,7 @@ use super::Archive;
 use crate::on_call::{ctl, ctl_json, run};
 use detcd::pb;
 use detcd_engine::random::Random;
-use detcd_testkit::{Cluster, detcd, eventually, local_range, put};
+use detcd_testkit::{Cluster, detcd, local_range, put};
 use std::collections::BTreeMap;
 use std::fs;
 use std::os::unix::fs::FileExt;
@@ -309,8 +309,6 @@ async fn writes_after_an_archive_that_begins_behind_the_checkpoint_are_kept() {
 /// A member that is too young for a regular checkpoint, and an archive of the first 40 of its 60 keys.
 async fn young_scene(is_killed: bool) -> (Scene, Keys) {
     let (mut cluster, mut archive) = (Cluster::alone(&[]).await, Archive::local());
-    let snap = cluster.members[0].data_dir.join("member/snap");
-    eventually("a second manifest", || async { (files_of(&snap, "snap").len() == 2).then_some(()) }).await;
     archive.start(&cluster, &[]);
     for number in 1..=60 {
         cluster.members[0]
