@@ -218,8 +218,9 @@ impl Messages {
         self.count();
         match &self.claim {
             Some(claim) => claim.note_arrival(),
-            // A first message is small, or is about to wait for memory.
-            None if !is_first && self.held.bytes() > self.held.memory.queued_bytes_max() => {
+            // A large first message is about to wait for memory, and a burst of those must not end a keepalive stream.
+            None if is_first || self.read.len() <= SMALL_BYTES => {}
+            None if self.held.bytes() > self.held.memory.queued_bytes_max() => {
                 return Err(Status::resource_exhausted(
                     "too much data is buffered for incomplete requests; retry later",
                 ));
