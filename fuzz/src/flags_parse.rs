@@ -19,16 +19,17 @@ pub fn command_line(input: &[u8]) {
     let words = arguments.split(BETWEEN).filter(|word| !word.is_empty()).map(str::to_owned);
     let variables = environment.split(BETWEEN).filter_map(|line| line.split_once('='));
     let variables = variables.map(|(name, value)| (name.to_owned(), value.to_owned()));
-    let words: Vec<String> = words.collect();
+    let mut words: Vec<String> = words.collect();
     let outcome = flags::parse(words.clone(), variables.clone(), |_| Ok(Vec::new()));
     let is_refused = outcome.is_err();
     hold(outcome);
-    // Whoever asks whether it is right is told the same, and nothing is run.
-    let asked = std::iter::once("--check-config".to_owned()).chain(words);
-    let checked = flags::parse(asked, variables, |_| Ok(Vec::new()));
+    // `--check-config` must give the same verdict. It follows a subcommand, which is valid only as the first word.
+    let has_subcommand = words.first().is_some_and(|word| word == "help" || word == "version");
+    words.insert(usize::from(has_subcommand), "--check-config".to_owned());
+    let checked = flags::parse(words, variables, |_| Ok(Vec::new()));
     if !text.contains("check-config") {
         assert!(!matches!(checked, Ok(Invocation::Run(_))), "a check would run a member");
-        assert_eq!(checked.is_err(), is_refused, "a check says something else than a start");
+        assert_eq!(checked.is_err(), is_refused, "a check and a start disagree");
     }
 }
 
