@@ -4,8 +4,10 @@
 //! Each [`Use`] has its own queue and may take only a part of the capacity, so that none starves another. A use that holds
 //! nothing may always take one reservation of any size. A request can therefore hold one use while it waits for another.
 
+mod queue;
+
 use detcd_engine::probe;
-use std::collections::BTreeMap;
+use queue::{Queue, Ticket};
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard};
 use tokio::sync::oneshot;
@@ -51,9 +53,7 @@ pub struct Account {
 struct State {
     capacity_bytes: u64,
     used_bytes: [u64; Use::ALL.len()],
-    /// By ticket.
-    queues: [BTreeMap<u64, (u64, oneshot::Sender<()>)>; Use::ALL.len()],
-    next_ticket: u64,
+    queues: [Queue; Use::ALL.len()],
     read_waits: u64,
 }
 
@@ -74,10 +74,10 @@ impl State {
 
     fn grant_waiting(&mut self, unreserved_bytes: u64) {
         for purpose in Use::ALL {
-            while let Some((&ticket, &(size_bytes, _))) = self.queues[purpose as usize].first_key_value()
+            while let Some((ticket, size_bytes)) = self.queues[purpose as usize].first()
                 && self.try_take(purpose, size_bytes, unreserved_bytes)
             {
-                let (_, grant) = self.queues[purpose as usize].remove(&ticket).expect("it is the first");
+                let grant = self.queues[purpose as usize].remove(ticket).expect("it is the first");
                 // If the receiver is gone, its reservation is about to return the bytes.
                 _ = grant.send(());
             }
@@ -116,10 +116,9 @@ impl Account {
             }
             probe!("read_waited_for_memory", purpose != Use::Requests);
             state.read_waits += u64::from(purpose != Use::Requests);
-            let ((grant, granted), ticket) = (oneshot::channel(), state.next_ticket);
-            state.next_ticket += 1;
-            state.queues[purpose as usize].insert(ticket, (size_bytes, grant));
-            reservation.ticket = Some(ticket);
+            let (grant, granted) = oneshot::channel();
+            let may_overtake = purpose == Use::Requests;
+            reservation.ticket = Some(state.queues[purpose as usize].push(size_bytes, may_overtake, grant));
             granted
         };
         granted.await.expect("only a grant or this reservation removes its ticket");
@@ -193,7 +192,7 @@ pub struct Reservation {
     purpose: Use,
     size_bytes: u64,
     /// `None` if it never waited.
-    ticket: Option<u64>,
+    ticket: Option<Ticket>,
 }
 
 impl Reservation {
@@ -202,7 +201,7 @@ impl Reservation {
         let returned_bytes = self.size_bytes.saturating_sub(size_bytes);
         self.size_bytes -= returned_bytes;
         let mut state = self.account.state();
-        if self.ticket.take().and_then(|ticket| state.queues[self.purpose as usize].remove(&ticket)).is_none()
+        if self.ticket.take().and_then(|ticket| state.queues[self.purpose as usize].remove(ticket)).is_none()
         {
             state.used_bytes[self.purpose as usize] -= returned_bytes;
         }

@@ -45,7 +45,7 @@ fn unreserved_memory_and_a_lower_capacity_make_reservations_wait() {
 }
 
 #[test]
-fn reservations_fit_or_run_alone_and_the_oldest_of_each_use_is_granted() {
+fn reservations_fit_or_run_alone_and_every_use_makes_progress() {
     const CAPACITY_BYTES: u64 = 8000;
     for seed in 0..300 {
         let replay = format!("seed {seed}; replay: cargo test -p detcd-member reservations_fit");
@@ -66,8 +66,9 @@ fn reservations_fit_or_run_alone_and_the_oldest_of_each_use_is_granted() {
                 let used_bytes = granted.iter().sum();
                 assert_eq!(account.used_bytes(purpose), used_bytes, "{replay}");
                 assert!(granted.len() == 1 || used_bytes <= purpose.part_bytes(CAPACITY_BYTES), "{replay}");
-                assert!(states.is_sorted_by_key(|state| !state.0), "overtaken with {replay}");
-                assert!(states.first().is_none_or(|state| state.0), "deadlock with {replay}");
+                let is_in_order = states.is_sorted_by_key(|state| !state.0);
+                assert!(is_in_order || purpose == Use::Requests, "overtaken with {replay}");
+                assert_eq!(granted.is_empty(), states.is_empty(), "deadlock with {replay}");
             }
         }
         drop(all);
@@ -81,4 +82,41 @@ fn unreserved_memory_leaves_requests_a_quarter_of_their_part() {
     account.note_unreserved(0, 9000);
     let mut asked = [(); 4].map(|()| ask(&account, Use::Requests, 250));
     assert_eq!(asked.each_mut().map(is_granted), [true, true, true, false]);
+}
+
+/// The sizes that are granted before a request of `size_bytes`. Each of 100 other connections always has one of `other_bytes` waiting.
+fn granted_before(size_bytes: u64, other_bytes: impl Fn(usize) -> u64) -> Vec<u64> {
+    // Without capacity, one request runs at a time.
+    let account = Account::new(0);
+    let enqueue = |size_bytes| {
+        let mut asked = ask(&account, Use::Requests, size_bytes);
+        is_granted(&mut asked);
+        (size_bytes, asked)
+    };
+    let mut others = Vec::from_iter((0..100).map(|index| enqueue(other_bytes(index))));
+    let ((_, mut own), mut before) = (enqueue(size_bytes), Vec::new());
+    while !is_granted(&mut own) {
+        let running = others.iter_mut().position(|(_, asked)| is_granted(asked)).unwrap();
+        others.push(enqueue(other_bytes(100 + before.len())));
+        before.push(others.remove(running).0);
+        assert!(before.len() < 10_000, "the request starves");
+    }
+    before
+}
+
+#[test]
+fn a_small_request_overtakes_a_burst_of_large_ones() {
+    assert_eq!(granted_before(50, |_| 1400).len(), 5);
+}
+
+#[test]
+fn a_request_that_is_no_smaller_than_the_others_keeps_its_place() {
+    assert_eq!(granted_before(1400, |_| 1400).len(), 100);
+    assert!(granted_before(1400, |_| 50).len() <= 101);
+}
+
+#[test]
+fn later_requests_at_most_double_the_wait_of_a_large_one() {
+    let before = granted_before(1400, |index| if index < 100 { 1400 } else { 50 });
+    assert!(before.iter().sum::<u64>() <= 2 * 100 * 1400, "{before:?}");
 }
