@@ -99,3 +99,22 @@ async fn what_is_held_is_given_back() {
     drop(other);
     assert_eq!(held.bytes(), 0);
 }
+
+#[tokio::test]
+async fn small_stream_messages_are_read_while_other_bodies_fill_the_buffer() {
+    use futures_util::{FutureExt, StreamExt};
+    let input = Described::of_all().method("etcdserverpb.Lease/LeaseKeepAlive").input();
+    let memory = detcd_codec::request_memory::RequestMemory::new(0);
+    let (held, mut incomplete) = (BufferedBytes::within(memory.clone()), Vec::new());
+    while held.bytes() <= memory.queued_bytes_max() {
+        let start = Ok::<_, Infallible>(Frame::data(Bytes::from(vec![b' '; 10_000])));
+        let body = Body::new(StreamBody::new(stream::iter([start]).chain(stream::pending())));
+        let mut messages = Messages::new(body, input.clone(), 1 << 20, &held);
+        assert!(messages.first(false).now_or_never().is_none());
+        incomplete.push(messages);
+    }
+    let mut renewals = Messages::new(body(&["{\"ID\":1}"; 3]), input, 1_000, &held);
+    let first = renewals.first(true).await.unwrap().unwrap();
+    let all = renewals.framed_after(Some(first.clone())).collect().await.unwrap();
+    assert_eq!(all.to_bytes(), first.repeat(3));
+}
