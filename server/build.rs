@@ -1,4 +1,4 @@
-//! Sets `DETCD_COMMIT` for the binary, from the variable of that name or from the checkout.
+//! Sets `DETCD_COMMIT` for the binary, from the variable of that name or from the checkout, and links `src/allocator.c` into it.
 
 use std::path::Path;
 use std::process::Command;
@@ -20,7 +20,20 @@ fn checked_out() -> Option<String> {
     git(&["rev-parse", "--short=8", "HEAD"])
 }
 
+#[cfg(feature = "process")]
+fn link_allocator_defaults() {
+    const SOURCE: &str = "src/allocator.c";
+    println!("cargo::rerun-if-changed={SOURCE}");
+    let headers = std::env::var_os("DEP_MIMALLOC_INCLUDE_DIR").expect("libmimalloc-sys exports its headers");
+    // The linker would drop it from an archive, because nothing refers to a constructor.
+    for object in cc::Build::new().include(headers).file(SOURCE).compile_intermediates() {
+        println!("cargo::rustc-link-arg-bins={}", object.display());
+    }
+}
+
 fn main() {
+    #[cfg(feature = "process")]
+    link_allocator_defaults();
     println!("cargo::rerun-if-env-changed=DETCD_COMMIT");
     let commit = std::env::var("DETCD_COMMIT").ok().or_else(checked_out).unwrap_or_default();
     println!("cargo::rustc-env=DETCD_COMMIT={commit}");
