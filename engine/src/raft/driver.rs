@@ -31,6 +31,7 @@ mod output;
 mod pinned;
 mod queries;
 mod recover;
+mod send_window;
 mod witness;
 
 #[doc(hidden)]
@@ -45,6 +46,7 @@ use self::catch_up::CatchUp;
 use self::failover::Failover;
 use self::output::InFlight;
 use self::pinned::Pinned;
+use self::send_window::SendWindow;
 use self::witness::Witnesses;
 use super::log::LogStore;
 use super::validate::{StepRefused, check_here, check_shape, check_snapshot};
@@ -55,7 +57,7 @@ use crate::time::Time;
 use bytes::Bytes;
 use raft::eraftpb::{Entry, Message, MessageType};
 use raft::{RawNode, SnapshotStatus};
-use std::collections::{BTreeSet, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 /// In election timeouts: the longest wait for slow votes, which bounds the delay after a disk has hung. It doubles
 /// with each further term that finds no leader, up to `VOTE_DOUBLINGS_MAX` times.
@@ -93,6 +95,7 @@ pub struct Driver {
     election_ticks: usize,
     log_bytes_max: usize,
     catch_up: CatchUp,
+    send_windows: BTreeMap<MemberId, SendWindow>,
     failover: Option<Failover>,
     /// This member lets the others campaign first.
     is_reluctant: bool,

@@ -4,6 +4,7 @@
 //! one queue. The state is the list of applied commands.
 
 mod script;
+mod send_window;
 
 use super::driver::{Driver, Output, PersistRequest, ReadTicket, Role};
 use super::{EntryKind, HardState, LogEntry, LogRecord, RaftMessage, RaftMessageKind, SnapshotMeta};

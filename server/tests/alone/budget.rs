@@ -4,7 +4,7 @@ use detcd::pb;
 use detcd::pb::request_op::Request;
 use detcd_testkit::load::large::{all, fill};
 use detcd_testkit::raw::{Connection, PUT, RANGE, framed, head};
-use detcd_testkit::{Cluster, Process, put};
+use detcd_testkit::{Cluster, Process, eventually, local_range, put};
 use futures_util::future::{join_all, try_join_all};
 use futures_util::stream;
 use rustix::process::Signal;
@@ -14,6 +14,16 @@ const BUDGET_BYTES: u64 = 96 << 20;
 
 async fn cluster() -> Cluster {
     Cluster::alone(&[&format!("--memory-budget-bytes={BUDGET_BYTES}"), "--unsafe-no-fsync"]).await
+}
+
+/// Also returns the indexes of the leader and of a follower.
+async fn three_members(budget_bytes: u64) -> (Cluster, [usize; 2]) {
+    let budget = format!("--memory-budget-bytes={budget_bytes}");
+    let mut cluster = Cluster::of(3, &[&budget, "--max-request-bytes=10485760", "--election-timeout=3000"]);
+    cluster.start_all();
+    join_all(cluster.members.iter().map(Process::ready)).await;
+    let leader = cluster.leader().await;
+    (cluster, [leader, (leader + 1) % 3])
 }
 
 async fn within_budget<T>(member: &Process, load: impl Future<Output = T>) -> T {
@@ -148,4 +158,47 @@ async fn a_burst_over_many_connections_is_stored() {
             "key {number}"
         );
     }
+}
+
+/// The sizes differ, so the allocator cannot reuse every freed buffer and must return them to the system.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[cfg_attr(not(target_os = "linux"), ignore = "reads memory use from /proc")]
+async fn a_series_of_large_writes_leaves_no_freed_memory_behind() {
+    let (_machine, budget_bytes) = (crate::MACHINE.write().await, 128 << 20);
+    let (cluster, [leader, follower]) = three_members(budget_bytes).await;
+    let [leader, follower] = [leader, follower].map(|index| &cluster.members[index]);
+    let mut connection = Connection::to(follower).await;
+    let writes = async {
+        for number in 0..12 {
+            let request = framed(&put(number.to_string(), vec![7; (7 << 20) + number * 100_000]));
+            let end = connection.call(head(PUT), request).await;
+            assert_eq!(end.code(), Some(0), "{}", end.text());
+        }
+    };
+    within(budget_bytes, leader, within(budget_bytes, follower, writes)).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[cfg_attr(not(target_os = "linux"), ignore = "reads memory use from /proc")]
+async fn entries_for_a_frozen_follower_do_not_pile_up_on_the_leader() {
+    const WRITES: i64 = 130;
+    let _machine = crate::MACHINE.write().await;
+    let (cluster, [leader, follower]) = three_members(BUDGET_BYTES).await;
+    let [leader, follower] = [leader, follower].map(|index| &cluster.members[index]);
+    let count = async || {
+        let request = pb::RangeRequest { count_only: true, ..local_range("key/") };
+        Some(follower.kv().range(request).await.ok()?.into_inner().count)
+    };
+    follower.kv().put(put("other", "")).await.unwrap();
+    follower.signal(Signal::STOP);
+    let writes = async {
+        let mut kv = leader.kv();
+        for number in 0..WRITES {
+            kv.put(put(format!("key/{number}"), vec![7; 1_000_000])).await.unwrap();
+        }
+        follower.signal(Signal::CONT);
+        eventually("the follower to catch up", || async { count().await.filter(|count| *count == WRITES) })
+            .await;
+    };
+    within_budget(leader, writes).await;
 }

@@ -26,11 +26,15 @@ impl Driver {
         self.in_flight.iter().rev().take_while(|write| write.last_index > committed).count()
     }
 
+    pub(super) fn backlog_bytes_max(&self) -> usize {
+        let backlog_bytes = self.log_bytes_max.saturating_mul(4).clamp(BACKLOG_BYTES_MIN, BACKLOG_BYTES_MAX);
+        tunable!(BacklogBytes, backlog_bytes).max(self.log_bytes_max)
+    }
+
     /// Whether too many entries wait for this member's disk or for apply.
     pub(crate) fn is_backlogged(&self) -> bool {
         let log = self.raw.store();
-        let backlog_bytes = self.log_bytes_max.saturating_mul(4).clamp(BACKLOG_BYTES_MIN, BACKLOG_BYTES_MAX);
-        log.bytes() > tunable!(BacklogBytes, backlog_bytes).max(self.log_bytes_max)
+        log.bytes() > self.backlog_bytes_max()
             && log.first() > self.raw.raft.raft_log.applied
             // Otherwise only more entries can shrink the backlog.
             && (self.applied < self.committed() || !self.in_flight.is_empty())
@@ -52,9 +56,12 @@ impl Driver {
             // The next append is rejected, which stops the leader until a heartbeat response is not busy.
             message.entries.clear();
         }
-        let term = self.term();
-        let is_busy =
-            message.kind == RaftMessageKind::HeartbeatResponse && message.reject && message.term == term;
+        let answers_heartbeat =
+            message.kind == RaftMessageKind::HeartbeatResponse && message.term == self.term();
+        let is_busy = answers_heartbeat && message.reject;
+        if answers_heartbeat && !is_busy {
+            self.probe_full_window(from);
+        }
         // raft-rs sends nothing to a follower in the state `Snapshot`.
         let saved = self.raw.raft.mut_prs().get_mut(from.0).filter(|_| is_busy).map(|progress| {
             (std::mem::replace(&mut progress.state, ProgressState::Snapshot), progress.paused)

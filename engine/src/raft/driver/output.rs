@@ -66,11 +66,13 @@ impl Driver {
         let mut write = PersistRequest::default();
         let mut has_log = false;
         let mut last_ready = self.in_flight.back().map_or(0, |write| write.ready);
+        self.update_send_windows();
         while self.raw.has_ready() {
             let ready = self.raw.ready();
             last_ready = ready.number();
             has_log |= !ready.entries().is_empty() || !ready.snapshot().is_empty();
             self.take_ready(ready, &mut output, &mut write);
+            self.update_send_windows();
         }
         self.hold_changes(&mut output, &mut write);
         if std::mem::take(&mut self.is_commit_due) && self.waiting_hard_state.is_some() {
@@ -126,6 +128,7 @@ impl Driver {
             {
                 continue;
             }
+            self.note_sent(message.0, &message.1);
             if message.1.kind == RaftMessageKind::Heartbeat {
                 message.1.commit_term = self.raw.raft.raft_log.term(message.1.commit).unwrap_or(0);
             }

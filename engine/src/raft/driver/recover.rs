@@ -13,7 +13,7 @@ use crate::random::Random;
 use crate::time::Time;
 use raft::RawNode;
 use raft::eraftpb::Entry;
-use std::collections::{BTreeSet, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 impl Driver {
     /// Raft as the data directory left it, and the state as the snapshot has it.
@@ -48,6 +48,7 @@ impl Driver {
             election_ticks: config.election_ticks(),
             log_bytes_max: config.log_bytes_max,
             catch_up: CatchUp::default(),
+            send_windows: BTreeMap::new(),
             failover: None,
             is_reluctant: false,
             is_congested: false,
