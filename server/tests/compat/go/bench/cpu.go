@@ -46,7 +46,7 @@ func (w cpuWorkload) hasFloor() bool {
 
 // cpuSamples has one server's results per operation, for each round.
 type cpuSamples struct {
-	micros, switches []float64
+	micros, switches, p50Ms, p99Ms []float64
 	// systemCalls is from a round of its own, because counting them takes CPU time.
 	systemCalls string
 }
@@ -56,7 +56,7 @@ func (w cpuWorkload) command(c *cluster) *exec.Cmd {
 	if strings.HasPrefix(w.arguments, "watch") {
 		total /= watchers
 	}
-	arguments := append(strings.Fields(fmt.Sprintf(w.arguments, total)), "--endpoints="+strings.Join(c.endpoints, ","))
+	arguments := append(strings.Fields(fmt.Sprintf(w.arguments, total)), "--precise", "--endpoints="+strings.Join(c.endpoints, ","))
 	return exec.Command(*loadPath, append(arguments, c.loadFlags...)...)
 }
 
@@ -75,6 +75,12 @@ func (w cpuWorkload) countSystemCalls(c *cluster) string {
 	return fmt.Sprintf("%.2f", must(strconv.ParseFloat(string(count[1]), 64))/float64(w.operations))
 }
 
+// latencyMs reads the generator's last report, which is a watcher's if there are watchers.
+func latencyMs(output []byte, percentile int) float64 {
+	matches := regexp.MustCompile(fmt.Sprintf(` %d%% in (\S+) secs`, percentile)).FindAllSubmatch(output, -1)
+	return 1000 * must(strconv.ParseFloat(string(matches[len(matches)-1][1]), 64))
+}
+
 func (w cpuWorkload) run(name string, c *cluster, samples *cpuSamples) {
 	var output []byte
 	switchesBefore := c.contextSwitches()
@@ -87,6 +93,7 @@ func (w cpuWorkload) run(name string, c *cluster, samples *cpuSamples) {
 	})
 	samples.micros = append(samples.micros, micros)
 	samples.switches = append(samples.switches, (c.contextSwitches()-switchesBefore)/float64(w.operations))
+	samples.p50Ms, samples.p99Ms = append(samples.p50Ms, latencyMs(output, 50)), append(samples.p99Ms, latencyMs(output, 99))
 	rate := regexp.MustCompile(`Requests/sec:\s*(\d+)`).FindSubmatch(output)[1]
 	progress("%s, %s: %.1f µs, %s requests/s", w.name, name, micros, rate)
 }
@@ -118,11 +125,24 @@ func (w cpuWorkload) measure(servers []server) []cpuSamples {
 	return samples
 }
 
+// latencyRow has detcd's median over the rounds, and its ratio to each other server.
+func latencyRow(name string, samples []cpuSamples, pick func(cpuSamples) []float64) string {
+	row := fmt.Sprintf("%s | %.2f", name, quantile(pick(samples[0]), 0.5))
+	for _, theirs := range samples[1:] {
+		if theirs.micros == nil {
+			row += " | -"
+		} else {
+			row += " | " + pairedRatio(pick(samples[0]), pick(theirs)).String()
+		}
+	}
+	return row
+}
+
 func compareCPU(servers []server, filter *regexp.Regexp) {
 	if *floorPath != "" {
 		servers = append(slices.Clone(servers), server{name: "floor", path: *floorPath})
 	}
-	var rows, countRows []string
+	var rows, countRows, latencyRows []string
 	var bars []bar
 	for _, w := range cpuWorkloads {
 		if !filter.MatchString(w.name) {
@@ -145,6 +165,8 @@ func compareCPU(servers []server, filter *regexp.Regexp) {
 			}
 		}
 		rows, countRows = append(rows, row), append(countRows, countRow)
+		latencyRows = append(latencyRows, latencyRow(w.name+", p50", samples, func(s cpuSamples) []float64 { return s.p50Ms }),
+			latencyRow(w.name+", p99", samples, func(s cpuSamples) []float64 { return s.p99Ms }))
 	}
 	header, countHeader := []string{"CPU time per operation", "detcd, µs"}, []string{"Context switches / system calls per operation", "detcd"}
 	for _, s := range servers[1:] {
@@ -152,6 +174,7 @@ func compareCPU(servers []server, filter *regexp.Regexp) {
 	}
 	printTable(header, rows)
 	printTable(countHeader, countRows)
+	printTable(append([]string{"Latency", "detcd, ms"}, header[2:]...), latencyRows)
 	if *chartPath != "" && len(bars) > 0 {
 		writeChart(*chartPath, bars)
 	}
