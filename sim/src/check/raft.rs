@@ -5,6 +5,7 @@
 //! member restarts after a crash: it must know its term, and have the entry.
 
 mod forgetting;
+mod same_request;
 mod transport;
 
 pub(crate) use forgetting::{Directory, LogEnd};
@@ -19,6 +20,7 @@ use detcd_engine::membership::{InitialCluster, Member, MembershipChange};
 use detcd_engine::peer_message::{PeerBody, PeerMessage};
 use detcd_engine::raft::{LogEntry, LogRecord, RaftMessage, RaftMessageKind};
 use forgetting::Forgetting;
+use same_request::is_same_request;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex};
 use twox_hash::XxHash3_128;
@@ -187,7 +189,9 @@ impl Inner {
                 Command::MembershipRefused(_) => continue,
                 _ => {}
             }
-            if id.number > 0 && *self.commands.entry(id).or_insert_with(|| command.clone()) != command {
+            if id.number > 0
+                && !is_same_request(self.commands.entry(id).or_insert_with(|| command.clone()), &command)
+            {
                 return Err(Promise::Once.broken(format!("ID {id:?} was used for two commands")));
             }
         }
