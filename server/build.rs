@@ -24,7 +24,10 @@ fn checked_out() -> Option<String> {
 fn link_allocator_defaults() {
     const SOURCE: &str = "src/allocator.c";
     println!("cargo::rerun-if-changed={SOURCE}");
-    let headers = std::env::var_os("DEP_MIMALLOC_INCLUDE_DIR").expect("libmimalloc-sys exports its headers");
+    // It is missing if mimalloc's build script is overridden, as in a type check for another platform.
+    let Some(headers) = std::env::var_os("DEP_MIMALLOC_INCLUDE_DIR") else {
+        return println!("cargo::warning=mimalloc.h was not found, so mimalloc keeps its default options");
+    };
     // The linker would drop it from an archive, because nothing refers to a constructor.
     for object in cc::Build::new().include(headers).file(SOURCE).compile_intermediates() {
         println!("cargo::rustc-link-arg-bins={}", object.display());
