@@ -3,6 +3,7 @@
 use detcd::pb;
 use detcd_testkit::load::large::fill;
 use detcd_testkit::{Cluster, Process, eventually, put};
+use rustix::process::Signal;
 
 /// More than the 16 MiB of log that a leader keeps in memory.
 const LARGE_PUTS: usize = 22;
@@ -153,4 +154,16 @@ async fn a_member_without_memory_for_two_indexes_restarts_and_fetches_the_state(
     cluster.agreed().await;
     let log = cluster.members[late].log();
     assert_eq!(log.matches("does not fit in the memory budget").count(), 1, "{log}");
+
+    // It falls behind again in the same process, by more than the leader keeps in flight.
+    cluster.members[leader].kv().put(put("between", "")).await.unwrap();
+    cluster.agreed().await;
+    cluster.members[late].signal(Signal::STOP);
+    write_much(&cluster, leader).await;
+    cluster.members[late].signal(Signal::CONT);
+    eventually("the second fetch", || async {
+        (cluster.members[late].log().matches("replaced the data files").count() == 2).then_some(())
+    })
+    .await;
+    cluster.agreed().await;
 }

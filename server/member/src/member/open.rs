@@ -47,7 +47,7 @@ pub(super) struct Recovery {
     pub(super) checkpoints_wanted: u8,
     pub(super) peers: Peers,
     pub(super) has_conflict: bool,
-    /// As in `ReceiverConfig`.
+    /// When the pause of `Restarts` ends. `None` if the host cannot restart the member.
     pub(super) restarts_from: Option<Time>,
 }
 

@@ -13,6 +13,7 @@ use crate::handle::{Flags, MemberHandle, Origin};
 use crate::logging::Logs;
 use crate::main_loop::{Inboxes, MainLoop, Outlets};
 use crate::peer::snapshot::receiver::{Receiver, ReceiverConfig};
+use crate::peer::snapshot::restarts::Restarts;
 use crate::peer::{Addresses, PeerInbox, WAITING_BYTES_MAX, WAITING_PIECES_BYTES_MAX};
 use crate::published::Publisher;
 use crate::repair::Repairer;
@@ -154,7 +155,7 @@ fn start(recovery: Recovery, mut setup: Setup, deps: Deps, seed: u64) -> Member 
         dir: data_dir.snap(),
         store: Arc::clone(&store),
         bytes_max: snapshot_bytes_max(quota_bytes),
-        restarts_from,
+        restarts: restarts_from.map(|from| Restarts::new(from, handle.status.clone())),
         queries: queries.clone(),
         failed: failures.clone(),
         metrics: Arc::clone(&metrics.peers),

@@ -5,6 +5,7 @@
 //! A transfer starts by asking which values the receiver has from interrupted transfers, and omits those.
 
 pub(crate) mod receiver;
+pub(crate) mod restarts;
 
 use super::Transport;
 use super::pb::{SnapshotAck, SnapshotChunk};

@@ -34,7 +34,7 @@ pub(super) fn inbox(me: u64, members: &[Member]) -> (PeerInbox, Arrived) {
         dir: PathBuf::new(),
         store: ValueStore::unused_by_test(),
         bytes_max: 0,
-        restarts_from: None,
+        restarts: None,
         queries: asked,
         failed: mpsc::unbounded_channel().0,
         metrics: Arc::clone(&metrics.peers),

@@ -18,6 +18,7 @@
 //!
 //! A snapshot builds a second index. If the two do not fit in memory, the member restarts and fetches the state without its own.
 
+use super::restarts::Restarts;
 use crate::clock::Clock;
 use crate::disk::{Disk, DiskError};
 use crate::failure::{MemberError, NoRoomForIndex};
@@ -66,8 +67,8 @@ pub(crate) struct ReceiverConfig {
     pub(crate) store: Arc<ValueStore>,
     /// The largest snapshot that is taken.
     pub(crate) bytes_max: u64,
-    /// From when on the member may restart to make room for a snapshot. `None` if nothing would start it again.
-    pub(crate) restarts_from: Option<Time>,
+    /// `None` if nothing would start the member again.
+    pub(crate) restarts: Option<Restarts>,
     /// To the main loop.
     pub(crate) queries: mpsc::Sender<Query>,
     /// Told when the disk fails: the member ends, as for a log that cannot be written.
@@ -324,8 +325,8 @@ impl Receiver {
 
     /// Requests a restart if the new index needs the memory of the old one.
     async fn check_memory(&mut self) -> Result<(), Untaken> {
-        let ReceiverConfig { disk, dir, clock, restarts_from, .. } = &self.config;
-        let may_restart = restarts_from.is_some_and(|from| clock.now() >= from);
+        let ReceiverConfig { disk, dir, clock, restarts, .. } = &self.config;
+        let may_restart = restarts.as_ref().is_some_and(|restarts| restarts.are_allowed(clock.now()));
         if !may_restart || !self.current.as_ref().is_some_and(|incoming| incoming.import.lacks_memory()) {
             return Ok(());
         }

@@ -83,7 +83,7 @@ fn receiver(dir: &Path, clock: Arc<dyn Clock>, queries: mpsc::Sender<Query>, met
         dir: dir.to_owned(),
         store: ValueStore::unused_by_test(),
         bytes_max: u64::MAX,
-        restarts_from: None,
+        restarts: None,
         queries,
         failed: mpsc::unbounded_channel().0,
         metrics: Arc::clone(&metrics.peers),
