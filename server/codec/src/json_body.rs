@@ -120,7 +120,7 @@ impl Messages {
                 let text = self.take(end);
                 return self.encoded(&text).map(Some);
             }
-            if is_first && self.read.len() > SMALL_BYTES && self.claim.is_none() {
+            if is_first && self.claim.is_none() && self.is_large() {
                 self.claim = Some(self.new_claim());
                 self.wait_for_memory().await;
             }
@@ -136,15 +136,28 @@ impl Messages {
         }
     }
 
+    /// Whether a message has begun that needs a reservation.
+    fn is_large(&self) -> bool {
+        let size_bytes = self.body.size_hint().lower().saturating_add(self.read.len() as u64);
+        !self.read.is_empty() && size_bytes > SMALL_BYTES as u64
+    }
+
     fn new_claim(&self) -> Claim {
         let rest_bytes = self.body.size_hint().upper().and_then(|bytes| usize::try_from(bytes).ok());
         let size_bytes = rest_bytes.unwrap_or(usize::MAX).saturating_add(self.read.len());
         Claim::new(&self.held.memory.for_connection(), size_bytes.min(self.text_bytes_max()))
     }
 
+    fn has_yielded(&self) -> bool {
+        self.claim.as_ref().is_some_and(Claim::has_yielded)
+    }
+
     async fn wait_for_memory(&mut self) {
         if let Some(claim) = &mut self.claim {
             poll_fn(|cx| claim.poll_granted(cx)).await;
+            // Growing by doubling would leave freed buffers of every size with the allocator.
+            let rest_bytes = self.body.size_hint().lower().min(self.text_bytes_max() as u64);
+            self.read.reserve(rest_bytes as usize);
             self.count();
         }
     }
@@ -152,10 +165,10 @@ impl Messages {
     /// The time that it waits for memory does not count as silence.
     async fn next_frame(&mut self, mut silence_left: Duration) -> Result<Option<Frame<Bytes>>, Status> {
         loop {
-            if self.claim.as_ref().is_some_and(Claim::has_yielded) && !self.held.has_room(0) {
+            if self.has_yielded() && !self.held.has_room(0) {
                 self.wait_for_memory().await;
             }
-            let began = Instant::now();
+            let (began, had_yielded) = (Instant::now(), self.has_yielded());
             let frame_or_check =
                 poll_fn(|cx| match (Pin::new(&mut self.body).poll_frame(cx), &mut self.claim) {
                     (Poll::Pending, Some(claim)) => {
@@ -167,6 +180,10 @@ impl Messages {
                 Ok(Either::Left(frame)) => return frame.transpose(),
                 Ok(Either::Right(checked)) => checked?,
                 Err(_) => return Err(Status::deadline_exceeded("timed out reading the request body")),
+            }
+            if self.has_yielded() && !had_yielded {
+                // This frees the capacity for the rest.
+                self.read = BytesMut::from(&self.read[..]);
             }
             silence_left = silence_left.saturating_sub(began.elapsed());
             self.count();

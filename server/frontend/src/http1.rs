@@ -1,6 +1,7 @@
 //! Serves an HTTP/1.1 connection with hyper: sequential requests, the last of which may upgrade it to a WebSocket.
 
 mod shared_body;
+mod short_reads;
 
 use crate::acceptor::linger::Linger;
 use crate::http::Site;
@@ -13,6 +14,7 @@ use hyper::server::conn::http1;
 use hyper::service::service_fn;
 use hyper_util::rt::{TokioIo, TokioTimer};
 use shared_body::SharedBody;
+use short_reads::ShortReads;
 use std::convert::Infallible;
 use std::future::Future;
 use std::net::SocketAddr;
@@ -66,7 +68,8 @@ pub(crate) async fn serve(
         .max_buf_size(HEAD_BYTES_MAX)
         .max_headers(HEADERS_MAX);
     let mut stop = pin!(stop);
-    let mut connection = pin!(settings.serve_connection(TokioIo::new(stream), answer).with_upgrades());
+    let mut connection =
+        pin!(settings.serve_connection(TokioIo::new(ShortReads(stream)), answer).with_upgrades());
     tokio::select! {
         biased;
         // An error is the client's own: it is gone, or did not speak HTTP, and was told.
