@@ -85,7 +85,21 @@ pub enum FrameError {
 
 /// One message as bytes. `cluster` is the sender's.
 pub fn encode(message: &PeerMessage, cluster: ClusterId) -> Vec<u8> {
-    let mut out = Vec::with_capacity(128 + body_bytes(&message.body));
+    let mut out = Vec::with_capacity(size_hint(message));
+    append(&mut out, message, cluster);
+    out
+}
+
+/// The capacity to reserve for a message's frame.
+#[doc(hidden)]
+pub fn size_hint(message: &PeerMessage) -> usize {
+    128 + body_bytes(&message.body)
+}
+
+/// Like `encode`, at the end of a buffer.
+#[doc(hidden)]
+pub fn append(out: &mut Vec<u8>, message: &PeerMessage, cluster: ClusterId) {
+    let start = out.len();
     out.put_u32_field(MAGIC);
     out.put_u32_field(VERSION);
     out.put_u64_field(cluster.0);
@@ -94,10 +108,9 @@ pub fn encode(message: &PeerMessage, cluster: ClusterId) -> Vec<u8> {
     out.put_u64_field(message.to.0);
     out.put_bool_field(message.to_incarnation.is_some());
     out.put_u64_field(message.to_incarnation.unwrap_or_default().0);
-    put_body(&mut out, &message.body);
-    let checksum = crc32c::crc32c(&out);
+    put_body(out, &message.body);
+    let checksum = crc32c::crc32c(&out[start..]);
     out.put_u32_field(checksum);
-    out
 }
 
 /// One message from bytes, if it is whole, of this cluster and for `me`.

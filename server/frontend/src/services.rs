@@ -206,8 +206,8 @@ pub struct Services {
 enum Others {
     /// Services of tonic's.
     Here(Routes),
-    /// The same, for the peer port.
-    Peers(Routes),
+    /// The same, for the peer port. A member that has started also has the service that receives the log.
+    Peers(Routes, Option<Box<PeerService>>),
     /// The cluster that this process is a proxy of.
     Cluster(Forward),
 }
@@ -304,22 +304,23 @@ impl Services {
         routes.add_service(FallbackSnapshotsServer::new(service.clone()));
         routes.add_service(ProbeServer::new(service.clone()));
         routes.add_service(RepairServer::new(service.clone()).max_decoding_message_size(usize::MAX));
-        routes.add_service(PeerServer::new(service).max_decoding_message_size(usize::MAX));
-        Services::of_peer_routes(routes.routes())
+        routes.add_service(PeerServer::new(service.clone()).max_decoding_message_size(usize::MAX));
+        Services::of_peer_routes(routes.routes(), Some(Box::new(service)))
     }
 
     /// For other members, while this one repairs its files.
     pub(crate) fn of_starting_peer(service: StartingService) -> Services {
         Services::of_peer_routes(
             Routes::new(ProbeServer::new(service.clone())).add_service(RepairServer::new(service)),
+            None,
         )
     }
 
-    fn of_peer_routes(routes: Routes) -> Services {
+    fn of_peer_routes(routes: Routes, service: Option<Box<PeerService>>) -> Services {
         Services {
             methods: PEER_METHODS,
             direct: None,
-            others: Others::Peers(routes.prepare()),
+            others: Others::Peers(routes.prepare(), service),
             message_bytes_max: FRAME_BYTES_MAX,
             // etcd's members do not talk in gRPC: nobody asks for these.
             metrics: counted_methods(
@@ -394,7 +395,7 @@ impl Services {
                     call.metered(pin!(tower::Service::call(&mut routes.clone(), request))).await;
                 response
             }
-            Others::Peers(routes) => {
+            Others::Peers(routes, _) => {
                 let Ok(response) =
                     tower::Service::call(&mut routes.clone(), with_bounded_lists(request)).await;
                 response

@@ -9,6 +9,8 @@ use futures_util::future::{join_all, try_join_all};
 use futures_util::stream;
 use rustix::process::Signal;
 use std::time::Duration;
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::net::TcpStream;
 
 const BUDGET_BYTES: u64 = 96 << 20;
 
@@ -201,4 +203,39 @@ async fn entries_for_a_frozen_follower_do_not_pile_up_on_the_leader() {
             .await;
     };
     within_budget(leader, writes).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[cfg_attr(not(target_os = "linux"), ignore = "reads memory use from /proc")]
+async fn peer_streams_keep_no_buffer_of_a_large_write() {
+    const VALUE_BYTES: usize = 10_000_000;
+    let _machine = crate::MACHINE.write().await;
+    let (cluster, [_, follower]) = three_members(128 << 20).await;
+    let used_bytes = || cluster.members.iter().map(Process::anonymous_bytes).sum::<u64>();
+    let (idle_bytes, mut kv) = (used_bytes(), cluster.members[follower].kv());
+    kv.put(put("large", vec![7; VALUE_BYTES])).await.unwrap();
+    // Each member may cache the value.
+    eventually("the members to free their buffers", || async {
+        kv.clone().put(put("small", "")).await.unwrap();
+        (used_bytes() < idle_bytes + 5 * VALUE_BYTES as u64).then_some(())
+    })
+    .await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[cfg_attr(not(target_os = "linux"), ignore = "reads memory use from /proc")]
+async fn gateway_requests_wait_in_their_sockets() {
+    let (_machine, cluster) = (crate::MACHINE.write().await, cluster().await);
+    let member = &cluster.members[0];
+    let body = format!(r#"{{"key":"a2V5","value":"{}"}}"#, "A".repeat(200_000));
+    let request = format!("POST /v3/kv/put HTTP/1.0\r\nContent-Length: {}\r\n\r\n{body}", body.len());
+    let address = member.client_url.trim_start_matches("http://");
+    let streams = try_join_all((0..900).map(|_| TcpStream::connect(address))).await.unwrap();
+    let post = async |mut stream: TcpStream| {
+        let mut response = String::new();
+        stream.write_all(request.as_bytes()).await.unwrap();
+        stream.read_to_string(&mut response).await.unwrap();
+        assert!(response.starts_with("HTTP/1.0 200"), "{response}");
+    };
+    within_budget(member, join_all(streams.into_iter().map(post))).await;
 }

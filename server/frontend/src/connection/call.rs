@@ -55,10 +55,15 @@ pub(super) fn serve(
         Ok(found) => found,
         Err(refusal) => return Box::pin(async move { answer::refuse(&mut respond, &refusal) }),
     };
-    let rules =
-        Rules { encoding, message_bytes_max: services.message_bytes_max(), is_unary: method.is_unary() };
-    let messages = Messages::new(frames, rules, unread);
     let (handler, deadline) = (services.handler(&head.path), Deadline::new(head.timeout));
+    let is_peer_log = handler == Some(Handler::Stream(StreamHandler::PeerLog));
+    let rules = Rules {
+        encoding,
+        message_bytes_max: services.message_bytes_max(),
+        is_unary: method.is_unary(),
+        is_peer_log,
+    };
+    let messages = Messages::new(frames, rules, unread);
     let routed = Routed { services, call, encoding };
     match handler {
         Some(Handler::Unary(handler)) => {

@@ -26,6 +26,8 @@ pub(super) struct Rules {
     pub(super) message_bytes_max: usize,
     /// One message is awaited, and only one: a call without any is refused.
     pub(super) is_unary: bool,
+    /// There are few such streams, and they never stop reading. So each message is read at once, with at most one copy.
+    pub(super) is_peer_log: bool,
 }
 
 /// See the module.
@@ -85,7 +87,7 @@ impl Messages {
     /// Takes what came. The task of `cx` is woken when there is more.
     fn receive(&mut self, cx: &mut Context<'_>) {
         let mut anything = false;
-        while !self.has_ended && self.failure.is_none() {
+        while !self.has_ended && self.failure.is_none() && !(self.rules.is_peer_log && self.has_message()) {
             match self.frames.poll_data(cx) {
                 Poll::Pending => break,
                 Poll::Ready(Some(Ok(data))) => self.take_in(data),
@@ -117,9 +119,7 @@ impl Messages {
             Poll::Ready(Err(refusal)) => Err(refusal),
             Poll::Pending => {
                 // A piece from HTTP/2 would keep the whole buffer of its read alive.
-                if !self.piece.is_empty() {
-                    self.copied.extend_from_slice(&std::mem::take(&mut self.piece));
-                }
+                self.copy_piece();
                 self.reader = Some(cx.waker().clone());
                 return Poll::Pending;
             }
@@ -168,10 +168,10 @@ impl Messages {
     fn take_in(&mut self, data: Bytes) {
         self.unreleased_bytes += data.len();
         // A request that comes in one piece is read at once, and needs no copy. Those of a stream may lie for long.
-        if self.rules.is_unary && self.held_bytes() == 0 {
+        if (self.rules.is_unary || self.rules.is_peer_log) && self.held_bytes() == 0 {
             self.piece = data;
         } else {
-            self.copied.extend_from_slice(&std::mem::take(&mut self.piece));
+            self.copy_piece();
             self.copied.extend_from_slice(&data);
         }
         if let Some(claim) = &self.claim {
@@ -179,6 +179,21 @@ impl Messages {
         }
         self.count();
         self.failure = self.unread.rejection(self.counted).filter(|_| !self.can_wait_on_disk());
+    }
+
+    fn copy_piece(&mut self) {
+        // The first message of a stream is the one that identifies its sender.
+        if self.rules.is_peer_log
+            && self.has_handed_over
+            && let Ok(Some(length)) = self.next_length()
+        {
+            self.copied.reserve((PREFIX_BYTES + length).saturating_sub(self.copied.len()));
+        }
+        self.copied.extend_from_slice(&std::mem::take(&mut self.piece));
+    }
+
+    fn has_message(&self) -> bool {
+        matches!(self.next_length(), Ok(Some(length)) if self.held_bytes() >= PREFIX_BYTES + length)
     }
 
     fn can_wait_on_disk(&self) -> bool {
@@ -198,7 +213,12 @@ impl Messages {
             if self.piece.len() >= whole_bytes {
                 return Poll::Ready(Ok(Some(self.piece.split_to(whole_bytes))));
             } else if self.copied.len() >= whole_bytes {
-                return Poll::Ready(Ok(Some(self.copied.split_to(whole_bytes).freeze())));
+                let message = self.copied.split_to(whole_bytes).freeze();
+                // Otherwise a stream would keep the buffer of its largest message for ever.
+                if whole_bytes > SMALL_BYTES.max(self.copied.len()) {
+                    self.copied = BytesMut::from(&self.copied[..]);
+                }
+                return Poll::Ready(Ok(Some(message)));
             } else if self.claim.as_ref().is_some_and(|claim| !claim.has_yielded()) {
                 self.copied.reserve(whole_bytes - self.copied.len());
             }

@@ -1,9 +1,11 @@
 //! The methods that are served without tonic: the most frequent ones, and those whose responses can be too large to
-//! hold in memory. `LeaseKeepAlive` is among them because many clients open a stream for each renewal.
+//! hold in memory. `LeaseKeepAlive` is among them because many clients open a stream for each renewal, and the
+//! peers' log stream because tonic would copy every entry.
 
-use super::{Services, decoded};
+use super::{Others, Services, decoded};
 use bytes::Bytes;
 use detcd_codec::frame::Framed;
+use detcd_member::peer::grpc::check_field_count;
 use detcd_telemetry::metrics::Call;
 use futures_util::future::BoxFuture;
 use futures_util::stream::{self, BoxStream};
@@ -12,7 +14,9 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::task::{Poll, ready};
 use tonic::metadata::MetadataMap;
-use tonic::{Code, Status};
+use tonic::{Code, Extensions, Request, Status};
+
+const PEER_LOG_PATH: &str = "/detcd.peer.Peer/Messages";
 
 /// The messages of a streamed response. An error is the last.
 pub(crate) type Responses = BoxStream<'static, Result<Framed, Status>>;
@@ -42,11 +46,15 @@ impl UnaryHandler {
 pub(crate) enum StreamHandler {
     KeepAlive,
     Watch,
+    PeerLog,
 }
 
 impl Services {
     /// The direct handler of a path that `find` accepts. A proxy has none.
     pub(crate) fn handler(&self, path: &str) -> Option<Handler> {
+        if matches!(self.others, Others::Peers(_, Some(_))) && path == PEER_LOG_PATH {
+            return Some(Handler::Stream(StreamHandler::PeerLog));
+        }
         self.direct.as_ref()?;
         Some(match path.strip_prefix('/').unwrap_or(path).strip_prefix("etcdserverpb.")? {
             "KV/Range" => Handler::Unary(UnaryHandler::Range),
@@ -96,9 +104,11 @@ impl Services {
         call: Arc<Call>,
     ) -> Result<Responses, Status> {
         let (service, counted) =
-            (self.direct.as_ref().expect("only a member has handlers"), Arc::clone(&call));
+            (|| self.direct.as_ref().expect("only a member has handlers"), Arc::clone(&call));
         let requests = requests.inspect(move |message| {
-            if let Ok(message) = message {
+            if let Ok(message) = message
+                && handler != StreamHandler::PeerLog
+            {
                 counted.received(message.len());
                 counted.keep_request(|| message.clone());
             }
@@ -106,7 +116,7 @@ impl Services {
         Ok(match handler {
             StreamHandler::KeepAlive => {
                 let responses =
-                    Arc::clone(service).keep_alives(metadata, requests.map(|message| decoded(message?)))?;
+                    Arc::clone(service()).keep_alives(metadata, requests.map(|message| decoded(message?)))?;
                 count(responses.map(|response| Framed::whole(&response?)), call)
             }
             StreamHandler::Watch => {
@@ -114,8 +124,20 @@ impl Services {
                     call.remote().map(|remote| SocketAddr::new(remote.ip().to_canonical(), remote.port()));
                 let address = address.map(|address| address.to_string()).unwrap_or_default();
                 let requests = requests.map(|message| decoded(message?)).boxed();
-                let responses = service.watch_answers(metadata, address, requests).await?;
+                let responses = service().watch_answers(metadata, address, requests).await?;
                 count(responses.map(|response| Framed::of(response?)), call)
+            }
+            StreamHandler::PeerLog => {
+                let Others::Peers(_, Some(peers)) = &self.others else {
+                    unreachable!("only the peer port has this handler")
+                };
+                let frames = requests.map(|message| {
+                    let message = message?;
+                    check_field_count(PEER_LOG_PATH, &message)?;
+                    decoded(message)
+                });
+                let request = Request::from_parts(metadata.clone(), Extensions::new(), frames.boxed());
+                count(stream::iter([Framed::whole(&peers.receive_log(request).await?)]), call)
             }
         })
     }

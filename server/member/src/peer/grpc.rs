@@ -1,9 +1,11 @@
 //! The gRPC peer transport. Each peer gets three connections: for the log, for control messages and for snapshot chunks.
 
 mod control;
+mod encoded_body;
 mod fallback;
 mod fallback_snapshots;
 mod field_count;
+mod frame_writer;
 mod link;
 mod parts;
 mod probe;
@@ -29,6 +31,7 @@ use detcd_engine::frame::FrameError;
 use detcd_engine::ids::{Incarnation, MemberId};
 use detcd_engine::membership::Member;
 use detcd_engine::peer_message::PeerMessage;
+use futures_util::stream::{BoxStream, StreamExt, TryStreamExt};
 use link::{Link, cause};
 use parts::Parts;
 use probe::Prober;
@@ -49,8 +52,6 @@ use tonic::{Request, Response, Status, Streaming};
 
 /// Messages to one member that wait to be written; more are dropped.
 const QUEUE_MESSAGES: usize = 4096;
-/// Frames handed to the connection and not yet taken by it.
-const FRAMES_IN_FLIGHT: usize = 64;
 /// Messages to one that is no member.
 const STRANGER_QUEUE_MESSAGES: usize = 64;
 /// The timeout of one connection attempt by [`DialPlain`]. The server derives its own from `--election-timeout`.
@@ -374,7 +375,23 @@ impl PeerService {
         PeerService { inbox, streams, control_streams }
     }
 
-    async fn receive(&self, request: Request<Streaming<Frame>>, mut place: Place) -> Result<Done, Status> {
+    /// Serves `Peer/Messages` for a server that decodes the messages itself.
+    ///
+    /// # Errors
+    /// The stream fails, has an invalid frame, or is superseded.
+    #[doc(hidden)]
+    pub async fn receive_log(
+        &self,
+        request: Request<BoxStream<'_, Result<Frame, Status>>>,
+    ) -> Result<Done, Status> {
+        self.receive(request, self.streams.enter()).await
+    }
+
+    async fn receive(
+        &self,
+        request: Request<BoxStream<'_, Result<Frame, Status>>>,
+        mut place: Place,
+    ) -> Result<Done, Status> {
         let (certificate, mut frames) = (Certificate::of(&request), request.into_inner());
         let mut parts = Parts::default();
         loop {
@@ -383,7 +400,7 @@ impl PeerService {
                 biased;
                 () = self.inbox.closed() => None,
                 () = place.ended() => return Err(Status::resource_exhausted(STREAM_SUPERSEDED)),
-                frame = frames.message() => match frame {
+                frame = frames.try_next() => match frame {
                     Ok(frame) => frame,
                     Err(status) => {
                         if let Some(from) = place.from() {
@@ -407,7 +424,7 @@ impl PeerService {
 #[tonic::async_trait]
 impl Peer for PeerService {
     async fn messages(&self, request: Request<Streaming<Frame>>) -> Result<Response<Done>, Status> {
-        self.receive(request, self.streams.enter()).await.map(Response::new)
+        self.receive_log(request.map(StreamExt::boxed)).await.map(Response::new)
     }
 
     async fn snapshot(&self, request: Request<SnapshotChunk>) -> Result<Response<SnapshotAck>, Status> {

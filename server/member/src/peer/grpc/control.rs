@@ -3,23 +3,21 @@
 //! It is an optimization: while it is not open, these messages travel with the log. Raft tolerates the reordering.
 //! The connection also carries the pings, whose round-trip time would otherwise include the wait behind log entries.
 
+use super::frame_writer::FrameWriter;
 use super::probe::Prober;
-use super::{FRAMES_IN_FLIGHT, PeerService, QUEUE_MESSAGES, RETRY_MS, parts};
+use super::{PeerService, QUEUE_MESSAGES, RETRY_MS};
 use crate::peer::PeerInbox;
 use crate::peer::pb::control_client::ControlClient;
 use crate::peer::pb::control_server::Control;
 use crate::peer::pb::{Done, Frame};
-use detcd_engine::frame;
 use detcd_engine::peer_message::{PeerBody, PeerMessage};
 use detcd_engine::raft::RaftMessageKind;
 use futures_util::stream::{self, BoxStream, StreamExt};
 use std::future::pending;
 use std::io::{self, ErrorKind};
-use std::mem::take;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use tokio::sync::mpsc;
-use tokio_stream::wrappers::ReceiverStream;
 use tonic::transport::Channel;
 use tonic::{Code, Request, Response, Status, Streaming};
 
@@ -110,24 +108,14 @@ impl Lane {
         inbox: &PeerInbox,
         sent: impl Fn(usize),
     ) -> Result<(), Status> {
-        let (frames, taken) = mpsc::channel(FRAMES_IN_FLIGHT);
+        let (writer, channel, requests) = FrameWriter::new(channel, inbox);
         let mut client = ControlClient::new(channel);
-        let mut responses = client.open(Request::new(ReceiverStream::new(taken))).await?.into_inner();
+        let mut responses = client.open(requests).await?.into_inner();
         self.is_open.store(true, Ordering::Relaxed);
-        let forward = async {
-            let mut urls = inbox.addresses.own();
-            while let Some(message) = self.messages.recv().await {
-                let frame = frame::encode(&message, inbox.cluster());
-                sent(frame.len());
-                if parts::send(&frames, frame, take(&mut urls)).await.is_err() {
-                    return;
-                }
-            }
-        };
         tokio::select! {
             biased;
             ended = responses.message() => ended.map(drop),
-            () = forward => Ok(()),
+            () = writer.send_all(&mut self.messages, sent) => Ok(()),
         }
     }
 }
@@ -138,7 +126,7 @@ impl Control for PeerService {
 
     async fn open(&self, request: Request<Streaming<Frame>>) -> Result<Response<Self::OpenStream>, Status> {
         let (service, place) = (self.clone(), self.control_streams.enter());
-        let receive = async move { service.receive(request, place).await };
+        let receive = async move { service.receive(request.map(StreamExt::boxed), place).await };
         Ok(Response::new(stream::once(receive).boxed()))
     }
 }

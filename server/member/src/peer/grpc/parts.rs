@@ -10,8 +10,6 @@ use super::FRAME_BYTES_MAX;
 use crate::peer::pb::Frame;
 use bytes::{Buf, Bytes, BytesMut};
 use prost::Message;
-use tokio::sync::mpsc::Sender;
-use tokio::sync::mpsc::error::SendError;
 use tonic::Status;
 
 /// "dtpp", detcd peer part.
@@ -22,18 +20,6 @@ const PART_BYTES: usize = 4 * 1024 * 1024;
 /// The messages for one frame. The first has the sender's URLs.
 pub(super) fn split(frame: Vec<u8>, urls: Vec<String>) -> impl Iterator<Item = Frame> {
     split_above(Frame { frame: frame.into(), urls }, FRAME_BYTES_MAX, PART_BYTES)
-}
-
-/// Fails if the stream has ended.
-pub(super) async fn send(
-    stream: &Sender<Frame>,
-    frame: Vec<u8>,
-    urls: Vec<String>,
-) -> Result<(), SendError<Frame>> {
-    for message in split(frame, urls) {
-        stream.send(message).await?;
-    }
-    Ok(())
 }
 
 fn split_above(mut rest: Frame, bytes_max: usize, part_bytes: usize) -> impl Iterator<Item = Frame> {

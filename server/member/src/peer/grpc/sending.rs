@@ -1,23 +1,22 @@
 //! The sending side of frame streams. The first message of a stream carries the sender's own address.
 
 use super::control::Lane;
+use super::fallback;
+use super::frame_writer::FrameWriter;
 use super::link::{Link, cause};
 use super::probe::Prober;
-use super::{FRAMES_IN_FLIGHT, fallback, parts};
 use crate::clock::Clock;
 use crate::metrics::PeerMetrics;
 use crate::peer::pb::peer_client::PeerClient;
 use crate::peer::race::first_success;
-use detcd_engine::frame;
 use detcd_engine::peer_message::PeerMessage;
 use std::error::Error;
 use std::mem::take;
 use std::pin::pin;
 use std::sync::Arc;
 use tokio::sync::mpsc;
-use tokio_stream::wrappers::ReceiverStream;
+use tonic::Status;
 use tonic::transport::Channel;
-use tonic::{Request, Status};
 
 /// How long a removed member has to read its last frames.
 const LAST_FRAMES_MS: u64 = 1000;
@@ -132,24 +131,13 @@ impl PeerStream {
         let Prober { inbox, peer, dialer } = &self.prober;
         self.link.set_bulk(dialer.dial_lazily(url).ok_or_else(|| format!("invalid peer URL {url}")));
         let receiving = fallback::receive(channel.clone(), inbox, &self.link);
+        let (writer, channel, requests) = FrameWriter::new(channel, inbox);
         let mut client = PeerClient::new(channel);
-        let (frames, taken) = mpsc::channel(FRAMES_IN_FLIGHT);
-        let mut call = pin!(client.messages(Request::new(ReceiverStream::new(taken))));
+        let mut call = pin!(client.messages(requests));
         let (messages, metrics, label) = (&mut self.messages, &self.metrics, &self.label);
         let control = self.control.run(&self.prober, url, |bytes| metrics.sent(label, bytes));
         metrics.connected(inbox.me, *peer);
-        let forward = async move {
-            let mut urls = inbox.addresses.own();
-            while let Some(message) = messages.recv().await {
-                let frame = frame::encode(&message, inbox.cluster());
-                let bytes = frame.len();
-                if parts::send(&frames, frame, take(&mut urls)).await.is_err() {
-                    metrics.not_sent(label);
-                    return;
-                }
-                metrics.sent(label, bytes);
-            }
-        };
+        let forward = writer.send_all(messages, |bytes| metrics.sent(label, bytes));
         let ended = tokio::select! {
             biased;
             ended = &mut call => Ended::of(ended.map(drop)),
@@ -180,22 +168,12 @@ pub(super) async fn tell_stranger(
     let inbox = &prober.inbox;
     let telling = async {
         let Some(channel) = prober.connect_any(&urls).await else { return };
-        let (frames, taken) = mpsc::channel(1);
+        let (writer, channel, requests) = FrameWriter::new(channel, inbox);
         let mut client = PeerClient::new(channel);
-        let call = client.messages(Request::new(ReceiverStream::new(taken)));
-        let forward = async {
-            let mut urls = inbox.addresses.own();
-            while let Some(message) = messages.recv().await {
-                let frame = frame::encode(&message, inbox.cluster());
-                if parts::send(&frames, frame, take(&mut urls)).await.is_err() {
-                    return;
-                }
-            }
-        };
         tokio::select! {
             biased;
-            _ = call => {}
-            () = forward => {}
+            _ = client.messages(requests) => {}
+            () = writer.send_all(&mut messages, drop) => {}
         }
     };
     tokio::select! {

@@ -1,0 +1,154 @@
+//! Writes the request body of a frame stream.
+//!
+//! tonic's encoder would copy each frame, into a buffer that keeps the size of the largest one while the stream is open.
+//! So frames are encoded in place, as `Frame` messages that any gRPC server can decode.
+
+use super::encoded_body::{self, CallChannel};
+use super::{FRAME_BYTES_MAX, parts};
+use crate::peer::PeerInbox;
+use crate::peer::pb::Frame;
+use bytes::{BufMut, Bytes};
+use detcd_engine::frame;
+use detcd_engine::ids::ClusterId;
+use detcd_engine::peer_message::PeerMessage;
+use futures_util::Stream;
+use prost::Message;
+use std::mem::take;
+use tokio::sync::mpsc;
+use tokio_stream::wrappers::ReceiverStream;
+use tonic::transport::Channel;
+
+/// Encoded batches that wait for the connection. Until a message is encoded, it shares its entries with the log.
+const QUEUED_BATCHES: usize = 2;
+/// A batch takes waiting messages until it has this size.
+const BATCH_BYTES: usize = 32 * 1024;
+/// gRPC's compression flag and message length.
+const PREFIX_BYTES: usize = 5;
+/// The protobuf key of `Frame::frame`.
+const FRAME_KEY: u8 = 0x0a;
+/// A frame's length is known only after it is encoded, so its varint is padded to a fixed size.
+const LENGTH_BYTES: usize = 4;
+const HEADER_BYTES: usize = PREFIX_BYTES + 1 + LENGTH_BYTES;
+const _: () = assert!(FRAME_BYTES_MAX < 1 << (7 * LENGTH_BYTES));
+
+/// Dropping it ends the request body.
+pub(super) struct FrameWriter {
+    batches: mpsc::Sender<Bytes>,
+    cluster: ClusterId,
+    /// This member's, until the first frame has carried them.
+    urls: Vec<String>,
+}
+
+impl FrameWriter {
+    /// Also returns the channel and the argument of the call that carries the frames.
+    pub(super) fn new(
+        channel: Channel,
+        inbox: &PeerInbox,
+    ) -> (FrameWriter, CallChannel, impl Stream<Item = Frame> + use<>) {
+        let (batches, queue) = mpsc::channel(QUEUED_BATCHES);
+        let (channel, requests) = encoded_body::prepare(channel, ReceiverStream::new(queue));
+        (FrameWriter { batches, cluster: inbox.cluster(), urls: inbox.addresses.own() }, channel, requests)
+    }
+
+    /// Sends until the queue or the call ends. `sent` gets the size of each frame.
+    pub(super) async fn send_all(mut self, queue: &mut mpsc::Receiver<PeerMessage>, sent: impl Fn(usize)) {
+        let mut messages = Vec::new();
+        while let Ok(slot) = self.batches.reserve().await
+            && let Some(first) = queue.recv().await
+        {
+            let (mut size_bytes, mut next) = (0, Some(first));
+            while let Some(message) = next {
+                size_bytes += HEADER_BYTES + frame::size_hint(&message);
+                messages.push(message);
+                next = if size_bytes < BATCH_BYTES { queue.try_recv().ok() } else { None };
+            }
+            let mut batch = Vec::with_capacity(size_bytes);
+            for message in messages.drain(..) {
+                let encode = |out: &mut Vec<u8>| frame::append(out, &message, self.cluster);
+                sent(append(&mut batch, take(&mut self.urls), encode));
+            }
+            slot.send(batch.into());
+        }
+    }
+}
+
+/// Appends the gRPC messages for the frame that `encode` writes, and returns the frame's size.
+fn append(batch: &mut Vec<u8>, urls: Vec<String>, encode: impl FnOnce(&mut Vec<u8>)) -> usize {
+    let (start, frame_start) = (batch.len(), batch.len() + HEADER_BYTES);
+    batch.resize(frame_start, 0);
+    encode(batch);
+    let (frame_bytes, message_bytes) = (batch.len() - frame_start, batch.len() - start - PREFIX_BYTES);
+    if urls.is_empty() && message_bytes <= FRAME_BYTES_MAX {
+        let mut header = &mut batch[start..frame_start];
+        put_prefix(&mut header, message_bytes);
+        header.put_u8(FRAME_KEY);
+        for (index, byte) in header.iter_mut().enumerate() {
+            let continues = if index + 1 < LENGTH_BYTES { 0x80 } else { 0 };
+            *byte = (frame_bytes >> (7 * index)) as u8 & 0x7f | continues;
+        }
+    } else {
+        let frame = batch.split_off(frame_start);
+        batch.truncate(start);
+        parts::split(frame, urls).for_each(|message| put_message(batch, &message));
+    }
+    frame_bytes
+}
+
+fn put_message(batch: &mut Vec<u8>, message: &Frame) {
+    batch.reserve_exact(PREFIX_BYTES + message.encoded_len());
+    put_prefix(batch, message.encoded_len());
+    message.encode(batch).expect("a vector grows");
+}
+
+fn put_prefix(out: &mut impl BufMut, message_bytes: usize) {
+    out.put_u8(0);
+    out.put_u32(u32::try_from(message_bytes).expect("larger frames are split"));
+}
+
+#[cfg(any(test, madsim_tonic))]
+pub(super) fn decode_batch(mut batch: Bytes) -> impl Iterator<Item = Frame> {
+    use bytes::Buf;
+    std::iter::from_fn(move || {
+        let (flag, length) = (batch.try_get_u8().ok()?, batch.get_u32() as usize);
+        assert!(flag == 0 && length <= FRAME_BYTES_MAX, "a prefix has flag {flag} and length {length}");
+        Some(Frame::decode(batch.split_to(length)).expect("`append` writes valid messages"))
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use proptest::prelude::*;
+
+    fn assert_round_trip(shapes: &[(usize, bool)]) {
+        let frames = Vec::from_iter(shapes.iter().map(|&(length, has_urls)| Frame {
+            frame: vec![length as u8; length].into(),
+            urls: Vec::from_iter(has_urls.then(|| "http://m:1".to_owned())),
+        }));
+        let mut batch = Vec::new();
+        for Frame { frame, urls } in &frames {
+            assert_eq!(append(&mut batch, urls.clone(), |out| out.extend_from_slice(frame)), frame.len());
+        }
+        let (mut parts, mut decoded) = (parts::Parts::default(), Vec::new());
+        for message in decode_batch(batch.into()) {
+            decoded.extend(parts.push(message, |_, _| Ok(())).expect("the parts fit"));
+        }
+        assert!(decoded == frames, "{shapes:?}");
+    }
+
+    proptest! {
+        #[test]
+        fn prost_decodes_every_batch(
+            shapes in prop::collection::vec((prop_oneof![1..300_usize, 16_380..16_390_usize], any::<bool>()), 1..6),
+        ) {
+            assert_round_trip(&shapes);
+        }
+    }
+
+    #[test]
+    fn frames_around_the_message_limit_arrive_whole() {
+        for length in [FRAME_BYTES_MAX - 5, FRAME_BYTES_MAX - 4] {
+            assert_round_trip(&[(1, false), (length, false)]);
+        }
+    }
+}
