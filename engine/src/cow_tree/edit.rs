@@ -1,6 +1,7 @@
 //! Writes: shared nodes of the path are copied going down, sums and sizes are corrected going up.
 
 use super::node::{Inner, Node, inner_max, insert_at, leaf_max};
+use super::search::find;
 use super::{CowTree, Item, Summary};
 use std::sync::Arc;
 
@@ -104,7 +105,7 @@ fn insert_into_leaf<T: Item>(items: &mut Vec<T>, item: T, last: bool) -> Inserte
     // The history and the write buffer only append.
     let found = match last && items.last().is_none_or(|other| other.compare(item.key()).is_lt()) {
         true => Err(items.len()),
-        false => items.binary_search_by(|other| other.compare(item.key())),
+        false => find(items, item.key()),
     };
     let at = match found {
         Ok(at) => return Inserted::Replaced(std::mem::replace(&mut items[at], item)),
@@ -171,7 +172,7 @@ fn modify_in<T: Item, R>(
 ) -> Option<(R, T::Summary, T::Summary)> {
     match Arc::make_mut(node) {
         Node::Leaf(items) => {
-            let at = items.binary_search_by(|item| item.compare(key)).ok()?;
+            let at = find(items, key).ok()?;
             let before = items[at].summary();
             let result = change(&mut items[at]);
             assert!(items[at].compare(key).is_eq(), "a change in place must keep the key");
@@ -236,8 +237,7 @@ fn modify_each_in<T: Item>(
 fn remove_from<T: Item>(node: &mut Arc<Node<T>>, key: T::Key<'_>) -> (T, T::Summary) {
     match Arc::make_mut(node) {
         Node::Leaf(items) => {
-            let at =
-                items.binary_search_by(|item| item.compare(key)).expect("the key was found a moment ago");
+            let at = find(items, key).expect("the key was found a moment ago");
             let removed = items.remove(at);
             let summary = removed.summary();
             (removed, summary)

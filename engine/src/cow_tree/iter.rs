@@ -2,6 +2,7 @@
 
 use super::Item;
 use super::node::{Inner, Node};
+use super::search::count_low;
 use std::cmp::Ordering;
 
 /// Items in key order.
@@ -31,7 +32,7 @@ impl<'a, T: Item> Iter<'a, T> {
                     node = &inner.children[at];
                 }
                 Node::Leaf(items) => {
-                    let first = items.partition_point(|item| item.compare(key) == Ordering::Less);
+                    let first = count_low(items, key, Ordering::is_lt);
                     iter.leaf = items[first..].iter();
                     return iter;
                 }

@@ -25,6 +25,7 @@ mod iter;
 mod node;
 #[cfg(test)]
 pub(crate) mod random;
+mod search;
 #[cfg(test)]
 mod tests;
 
@@ -44,6 +45,11 @@ pub(crate) trait Item: Clone {
     type Separator: Clone;
     /// What items add up to.
     type Summary: Summary;
+
+    /// For a key that is behind a pointer: returns anything that it reads there. See `search`.
+    const TOUCH: Option<fn(&Self) -> usize> = None;
+    /// The same for a separator.
+    const TOUCH_SEPARATOR: Option<fn(&Self::Separator) -> usize> = None;
 
     /// This item's key.
     fn key(&self) -> Self::Key<'_>;
@@ -109,7 +115,7 @@ impl<T: Item> CowTree<T> {
             match node {
                 Node::Inner(inner) => node = &inner.children[inner.child_of(key)],
                 Node::Leaf(items) => {
-                    return items.binary_search_by(|item| item.compare(key)).ok().map(|at| &items[at]);
+                    return search::find(items, key).ok().map(|at| &items[at]);
                 }
             }
         }
@@ -149,7 +155,7 @@ impl<T: Item> CowTree<T> {
                     node = &inner.children[at];
                 }
                 Node::Leaf(items) => {
-                    let below = items.partition_point(|item| is_low(item.compare(key)));
+                    let below = search::count_low(items, key, is_low);
                     return match below {
                         0 => left.map(Node::last),
                         _ => Some(&items[below - 1]),

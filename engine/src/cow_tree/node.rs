@@ -1,7 +1,7 @@
 //! The two kinds of node, and what can be said of one without its parent.
 
+use super::search::partition_point;
 use super::{Item, Summary};
-use std::cmp::Ordering;
 use std::sync::Arc;
 
 /// Most items of a leaf.
@@ -37,7 +37,9 @@ pub(super) struct Inner<T: Item> {
 impl<T: Item> Inner<T> {
     /// The position of the only child that may hold `key`.
     pub(super) fn child_of(&self, key: T::Key<'_>) -> usize {
-        self.separators.partition_point(|separator| T::compare_separator(separator, key) != Ordering::Greater)
+        partition_point(&self.separators, T::TOUCH_SEPARATOR, |separator| {
+            T::compare_separator(separator, key).is_le()
+        })
     }
 }
 

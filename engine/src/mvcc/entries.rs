@@ -108,7 +108,7 @@ pub(super) fn decode<'a>(key: &'a [u8], mut body: &'a [u8]) -> Option<Version<'a
 }
 
 /// The position of a body's version, and whether it is a tombstone.
-#[inline]
+#[inline(always)]
 pub(super) fn decode_head(mut body: &[u8]) -> Option<(Position, bool)> {
     let from = &mut body;
     Some(((varint(from)?.cast_signed(), u32::try_from(varint(from)?).ok()?), varint(from)? == 0))
@@ -164,7 +164,7 @@ impl<B: AsRef<[u8]>> EntryCursor<B> {
     }
 
     /// `None` if the next entry is missing or invalid.
-    #[inline]
+    #[inline(always)]
     pub(super) fn advance(&mut self) -> Option<()> {
         let bytes = self.bytes.as_ref();
         let mut from = &bytes[self.body.end..];

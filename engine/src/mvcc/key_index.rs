@@ -55,6 +55,10 @@ impl Item for Versions {
     /// Live keys.
     type Summary = u64;
 
+    const TOUCH: Option<fn(&Versions) -> usize> =
+        Some(|versions| versions.key().last().map_or(0, |byte| usize::from(*byte)));
+    const TOUCH_SEPARATOR: Option<fn(&Arc<[u8]>) -> usize> = Some(|separator| separator[0].into());
+
     fn key(&self) -> &[u8] {
         self.newest.key()
     }

@@ -70,6 +70,9 @@ impl Item for Block {
     type Separator = Arc<[u8]>;
     type Summary = PackedSize;
 
+    const TOUCH: Option<fn(&Block) -> usize> = Some(|block| block.0.slice[0].into());
+    const TOUCH_SEPARATOR: Option<fn(&Arc<[u8]>) -> usize> = Some(|separator| separator[0].into());
+
     fn key(&self) -> &[u8] {
         first_key(&self.0.slice).expect(CORRUPT)
     }

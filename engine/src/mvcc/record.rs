@@ -12,6 +12,7 @@
 
 use super::varint::{self, put_varint};
 use crate::ids::LeaseId;
+use bytes::BufMut;
 use std::fmt;
 use triomphe::ThinArc;
 use twox_hash::XxHash3_128;
@@ -122,21 +123,25 @@ impl RecordRef {
         let RecordHeader { create_revision, mod_revision, sub, version, lease } = header;
         let key_length = u32::try_from(key.len()).ok().filter(|length| *length < TOMBSTONE);
         let key_length = key_length.expect("a key is below 2 GiB") | if version == 0 { TOMBSTONE } else { 0 };
-        let mut bytes = Vec::with_capacity(key.len() + value.len() + TAIL_BYTES_MAX);
-        bytes.extend_from_slice(key);
-        bytes.extend_from_slice(value);
+        let mut tail = Vec::with_capacity(TAIL_BYTES_MAX);
         for number in [version, mod_revision.wrapping_sub(create_revision), lease.0] {
-            put_varint(&mut bytes, number.cast_unsigned());
+            put_varint(&mut tail, number.cast_unsigned());
         }
         if let Some(External { address, value_bytes, digest }) = external {
-            put_varint(&mut bytes, address);
-            put_varint(&mut bytes, value_bytes.into());
-            bytes.extend_from_slice(&digest.to_bytes());
+            put_varint(&mut tail, address);
+            put_varint(&mut tail, value_bytes.into());
+            tail.extend_from_slice(&digest.to_bytes());
         }
-        let tail_bytes =
-            u8::try_from(bytes.len() + 1 - key.len() - value.len()).expect("at most TAIL_BYTES_MAX");
-        bytes.push(tail_bytes | if external.is_some() { STUB } else { 0 });
-        RecordRef(ThinArc::from_header_and_slice(Stored { mod_revision, sub, key_length }, &bytes))
+        let tail_bytes = u8::try_from(tail.len() + 1).expect("at most TAIL_BYTES_MAX");
+        tail.push(tail_bytes | if external.is_some() { STUB } else { 0 });
+        // Filled in place, so that a large value needs no temporary copy.
+        let zeros = (0..key.len() + value.len() + tail.len()).map(|_| 0);
+        let mut record = ThinArc::from_header_and_iter(Stored { mod_revision, sub, key_length }, zeros);
+        record.with_arc_mut(|record| {
+            let mut rest = triomphe::Arc::get_mut(record).expect("it is not shared yet").slice_mut();
+            [key, value, &tail].into_iter().for_each(|part| rest.put_slice(part));
+        });
+        RecordRef(record)
     }
 
     /// The end of a generation of `key`.
