@@ -28,9 +28,10 @@ impl Framed {
     /// It is larger than any that is sent.
     pub fn whole(message: &impl Message) -> Result<Framed, Status> {
         let length = message.encoded_len();
-        let mut framed = prefix(length, length)?;
-        message.encode(&mut framed).expect("the buffer grows");
-        Ok(Framed { first: framed.freeze(), rest: None })
+        // A vector's writes are inlined, whereas `BytesMut` calls `memcpy` for each byte of a varint.
+        let mut framed = Vec::from(prefix(length, length)?);
+        message.encode_raw(&mut framed);
+        Ok(Framed { first: framed.into(), rest: None })
     }
 
     /// How long the message is, without its prefix.

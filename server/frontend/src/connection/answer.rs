@@ -28,8 +28,8 @@ const GZIP: HeaderValue = HeaderValue::from_static("gzip");
 /// A message up to this is given to HTTP/2 whole; what is larger waits here for the client to have room.
 const WHOLE_BYTES_MAX: usize = 16 * 1024;
 
-/// The ready messages of a stream are sent together, up to this size.
-const BATCH_BYTES: usize = 32 * 1024;
+/// The ready messages of a stream share a DATA frame until it has this size. Beyond it, the copy costs more than a frame.
+const BATCH_BYTES: usize = 4 * 1024;
 
 /// A message that comes in pieces is put together up to this, to be compressed: no key is looked at for it any more.
 const COMPRESSED_BYTES_MAX: usize = RangeAnswer::FOUND_BYTES_MAX;

@@ -1,9 +1,9 @@
 //! Serves an HTTP/2 connection: routes its streams to services and sends the responses.
 //!
 //! ```text
-//!    stream ── paced ── h2 ─┬─ call: head ── messages ── service ── answer
-//!                           ├─ call ...
-//!                           └─ call ...
+//!    stream ── corked ── paced ── h2 ─┬─ call: head ── messages ── service ── answer
+//!                                     ├─ call ...
+//!                                     └─ call ...
 //! ```
 //!
 //! A connection is one task, and its calls are futures within it. Each iteration reads a bounded number of bytes,
@@ -12,7 +12,9 @@
 //! bounds a connection's resources.
 
 mod answer;
+mod bdp_acks;
 mod call;
+mod corked;
 mod gzip;
 mod head;
 mod http2_debug;
@@ -34,6 +36,7 @@ pub use unread::Unread;
 use crate::http::Site;
 use crate::services::Services;
 use bytes::Bytes;
+use corked::Corked;
 use detcd_telemetry::audit_log;
 use futures_util::future::Either;
 use futures_util::stream::FuturesUnordered;
@@ -77,8 +80,14 @@ pub async fn serve(
     unread: Unread,
     stop: impl Future<Output = ()>,
 ) {
-    // The turns of `paced` are what is fair here: tokio's own budget would leave calls unpolled within one.
-    tokio::task::unconstrained(drive(socket, answers, limits, unread, stop)).await;
+    let socket = Corked::new(socket, unread.send_buffer_bytes());
+    let mut driven = pin!(drive(&socket, answers, limits, unread, stop));
+    let turns = poll_fn(|cx| match (driven.as_mut().poll(cx), socket.poll_uncork(cx)) {
+        (_, Poll::Ready(Err(_))) => Poll::Ready(()),
+        (polled, _) => polled,
+    });
+    // `paced` provides fairness. tokio's budget would leave calls unpolled within a turn.
+    tokio::task::unconstrained(turns).await;
 }
 
 async fn drive(

@@ -36,3 +36,20 @@ async fn a_client_that_is_frozen_does_not_keep_a_member_from_ending() {
     member.ask_to_stop();
     assert!(member.ended().await.success(), "{}", member.log());
 }
+
+#[tokio::test]
+async fn every_bdp_ping_is_acknowledged_without_other_traffic() {
+    let cluster = Cluster::alone(&[]).await;
+    let mut client = TcpStream::connect(address(&cluster.members[0].client_url)).await.unwrap();
+    client.write_all(PREFACE).await.unwrap();
+    let ping = |flags| [0, 0, 8, 6, flags, 0, 0, 0, 0, 2, 4, 16, 16, 9, 14, 7, 7];
+    let began = std::time::Instant::now();
+    for _ in 0..3 {
+        client.write_all(&ping(0)).await.unwrap();
+        let mut frames = Vec::new();
+        while !frames.ends_with(&ping(1)) {
+            frames.push(timeout(PATIENCE, client.read_u8()).await.expect("an acknowledgement").unwrap());
+        }
+    }
+    assert!(began.elapsed().as_secs() >= 1, "they are not paced");
+}
