@@ -12,6 +12,7 @@ use crate::connection::{self, Pings, Spill, Unread};
 use detcd_member::admission;
 use detcd_member::clock::{Clock, RealClock};
 use detcd_member::line_limit::LineLimit;
+use detcd_member::wake_relay::WakeRelay;
 use detcd_net::listen::{Acceptor, Listener, stopped};
 use detcd_net::resources;
 use detcd_net::stream::Socket;
@@ -210,7 +211,9 @@ async fn serve_connections(
     all_unread: Unread,
     stop: watch::Receiver<bool>,
 ) {
-    let mut serving = JoinSet::new();
+    let (mut serving, relay) = (JoinSet::new(), Arc::new(WakeRelay::default()));
+    // It ends with the worker's runtime.
+    tokio::spawn(Arc::clone(&relay).run());
     loop {
         tokio::select! {
             biased;
@@ -219,7 +222,9 @@ async fn serve_connections(
             connection = connections.recv() => {
                 let Some((dealt, slot)) = connection else { break };
                 match dealt.serve(all_unread.share(UNREAD_BYTES_MAX), stop.clone()) {
-                    Ok(served) => drop(serving.spawn(served.map(|()| drop(slot)))),
+                    Ok(served) => {
+                        serving.spawn(Arc::clone(&relay).attach(Box::pin(served)).map(|()| drop(slot)));
+                    }
                     Err(error) => warn!(%error, "failed to register a connection with its worker"),
                 }
             }

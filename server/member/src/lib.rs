@@ -39,6 +39,8 @@ mod storage;
 #[doc(hidden)]
 pub mod take_over;
 pub mod url;
+#[doc(hidden)]
+pub mod wake_relay;
 pub mod wire;
 
 pub use repair::scrub;

@@ -12,6 +12,7 @@ use crate::handle::QueuedResponse;
 use crate::query::Fate;
 use crate::reads::{LargeEvents, MaybeLoaded, event_count};
 use crate::replies::Answer;
+use crate::wake_relay;
 use detcd_engine::cluster::start::Defect;
 use detcd_engine::effects::{CompactionStep, Effects, SnapshotVerdict};
 use detcd_engine::engine::Status;
@@ -124,9 +125,12 @@ impl MainLoop {
             self.outlets.addresses.set_members(&members);
             self.outlets.transport.set_members(&members);
         }
-        replies.into_iter().for_each(|(id, reply)| self.reply(id, reply));
-        reads.into_iter().for_each(|read| self.replies.answer(read.id, Answer::Read(Box::new(read))));
-        self.send_to_watchers(watch);
+        // Two batches, so that replies do not wait for thousands of watchers.
+        wake_relay::batch(|| {
+            replies.into_iter().for_each(|(id, reply)| self.reply(id, reply));
+            reads.into_iter().for_each(|read| self.replies.answer(read.id, Answer::Read(Box::new(read))));
+        });
+        wake_relay::batch(|| self.send_to_watchers(watch));
         if let Some(checkpoint) = checkpoint {
             self.outlets.background.write_checkpoint(checkpoint, cleanup);
         }
