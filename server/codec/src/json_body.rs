@@ -44,13 +44,20 @@ impl BufferedBytes {
     }
 
     fn has_room(&self, added_bytes: usize) -> bool {
-        self.memory.has_room_for(self.bytes() + added_bytes)
+        self.memory.has_room_for_text(self.bytes() + added_bytes)
     }
 
-    fn update(&self, old_bytes: usize, new_bytes: usize) {
-        self.unreserved_bytes.fetch_add(new_bytes.wrapping_sub(old_bytes), Ordering::Relaxed);
-        self.memory.note_queued(old_bytes, new_bytes);
+    fn update(&self, old: Counted, new: Counted) {
+        self.unreserved_bytes.fetch_add(new.bytes.wrapping_sub(old.bytes), Ordering::Relaxed);
+        self.memory.note_text(old.capacity_bytes, new.capacity_bytes);
     }
+}
+
+/// One body's part of [`BufferedBytes`].
+#[derive(Clone, Copy, Debug, Default)]
+struct Counted {
+    bytes: usize,
+    capacity_bytes: usize,
 }
 
 /// Reads messages off a body.
@@ -64,8 +71,7 @@ pub struct Messages {
     /// What of `read` was looked at.
     scan: Scan,
     held: BufferedBytes,
-    /// This body's part of `held`.
-    counted_bytes: usize,
+    counted: Counted,
     /// For the first message.
     claim: Option<Claim>,
 }
@@ -92,7 +98,7 @@ impl Messages {
         held: &BufferedBytes,
     ) -> Messages {
         let (read, scan, held) = (BytesMut::new(), Scan::default(), held.clone());
-        Messages { body, described, limit_bytes, read, scan, held, counted_bytes: 0, claim: None }
+        Messages { body, described, limit_bytes, read, scan, held, counted: Counted::default(), claim: None }
     }
 
     /// The first message, framed. No body at all is an empty message, but for a stream, which ends with it.
@@ -255,15 +261,17 @@ impl Messages {
     }
 
     fn count(&mut self) {
-        let bytes =
-            if self.claim.as_ref().and_then(Claim::granted_bytes).is_some() { 0 } else { self.read.len() };
-        self.held.update(std::mem::replace(&mut self.counted_bytes, bytes), bytes);
+        let counted = match self.claim.as_ref().and_then(Claim::granted_bytes) {
+            Some(_) => Counted::default(),
+            None => Counted { bytes: self.read.len(), capacity_bytes: self.read.capacity() },
+        };
+        self.held.update(std::mem::replace(&mut self.counted, counted), counted);
     }
 }
 
 impl Drop for Messages {
     fn drop(&mut self) {
-        self.held.update(self.counted_bytes, 0);
+        self.held.update(self.counted, Counted::default());
     }
 }
 

@@ -88,6 +88,16 @@ impl RequestMemory {
         self.account.note_unreserved(GROWTH_FACTOR * old_bytes as u64, GROWTH_FACTOR * new_bytes as u64);
     }
 
+    /// Records a change in the capacity of the gateway's buffers that have no reservation.
+    pub fn note_text(&self, old_bytes: usize, new_bytes: usize) {
+        self.account.note_unreserved(old_bytes as u64, new_bytes as u64);
+    }
+
+    /// Whether the gateway may add to such buffers of this size.
+    pub fn has_room_for_text(&self, held_bytes: usize) -> bool {
+        held_bytes <= self.unspilled_bytes_max() || self.has_spare_memory()
+    }
+
     /// What requests without a reservation may always hold together.
     pub fn queued_bytes_max(&self) -> usize {
         self.queued_bytes_max

@@ -6,11 +6,13 @@ use detcd_testkit::load::large::{all, fill};
 use detcd_testkit::raw::{Connection, PUT, RANGE, framed, head};
 use detcd_testkit::{Cluster, Process, eventually, local_range, put};
 use futures_util::future::{join_all, try_join_all};
-use futures_util::stream;
+use futures_util::{SinkExt, StreamExt, stream};
 use rustix::process::Signal;
 use std::time::Duration;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
+use tokio_tungstenite::WebSocketStream;
+use tokio_tungstenite::tungstenite::protocol::{Message, Role};
 
 const BUDGET_BYTES: u64 = 96 << 20;
 
@@ -238,4 +240,36 @@ async fn gateway_requests_wait_in_their_sockets() {
         assert!(response.starts_with("HTTP/1.0 200"), "{response}");
     };
     within_budget(member, join_all(streams.into_iter().map(post))).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[cfg_attr(not(target_os = "linux"), ignore = "reads memory use from /proc")]
+async fn large_messages_over_web_sockets_are_not_held_whole() {
+    let (_machine, cluster) = (crate::MACHINE.write().await, cluster().await);
+    let (member, value) = (&cluster.members[0], "A".repeat(1_000_000));
+    let call = async |method: &str, request: Message| {
+        let mut stream = TcpStream::connect(member.client_url.trim_start_matches("http://")).await.unwrap();
+        let upgrade = format!(
+            "GET /v3/kv/{method} HTTP/1.1\r\nHost: localhost\r\nConnection: Upgrade\r\nUpgrade: websocket\r\n\
+             Sec-WebSocket-Version: 13\r\nSec-WebSocket-Key: AAAAAAAAAAAAAAAAAAAAAA==\r\n\r\n"
+        );
+        stream.write_all(upgrade.as_bytes()).await.unwrap();
+        let mut head = Vec::new();
+        while !head.ends_with(b"\r\n\r\n") {
+            head.push(stream.read_u8().await.unwrap());
+        }
+        let mut socket = WebSocketStream::from_raw_socket(stream, Role::Client, None).await;
+        socket.send(request).await.unwrap();
+        socket.next().await.unwrap().unwrap().into_text().unwrap()
+    };
+    let put = Message::text(format!(r#"{{"key":"a2V5","value":"{value}"}}"#));
+    let get = Message::text(r#"{"key":"a2V5"}"#);
+    for (method, request, end) in
+        [("put", put, "\"}}".to_owned()), ("range", get, value + r#""}],"count":"1"}"#)]
+    {
+        for response in within_budget(member, join_all((0..80).map(|_| call(method, request.clone())))).await
+        {
+            assert!(response.ends_with(&end), "{method}: {:.200}", response.as_str());
+        }
+    }
 }

@@ -141,7 +141,7 @@ impl Answer {
                 compressed(whole.freeze(), self.encoding)
             }
             Some(rest) => {
-                self.pieces = Some(rest.into_slices());
+                self.pieces = Some(rest.into_pieces());
                 first
             }
         }

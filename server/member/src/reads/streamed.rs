@@ -69,8 +69,6 @@ pub struct StreamedResponse {
     source: Option<Box<(Source, OpenStream)>>,
     /// For all records if they are loaded, and otherwise for a large value in the last piece.
     held: Option<Held>,
-    /// The transport accepts pieces that end within a value.
-    may_slice: bool,
     sliced: Option<Box<Sliced>>,
 }
 
@@ -81,14 +79,7 @@ impl StreamedResponse {
     pub const FOUND_BYTES_MAX: usize = SMALL_BYTES_MAX;
 
     fn new(layout: Layout) -> StreamedResponse {
-        StreamedResponse {
-            layout,
-            encoded_bytes: 0,
-            source: None,
-            held: None,
-            may_slice: false,
-            sliced: None,
-        }
+        StreamedResponse { layout, encoded_bytes: 0, source: None, held: None, sliced: None }
     }
 
     /// A Range response whose keys have been found.
@@ -226,8 +217,8 @@ impl StreamedResponse {
         Ok(self)
     }
 
-    /// The remaining pieces, each loaded and encoded when it is polled. A piece ends between two fields, perhaps of a nested
-    /// message, and is empty if no scanned key matched. The stream ends after an error.
+    /// The remaining pieces, each loaded and encoded when it is polled. A piece may end within a value,
+    /// and is empty if no scanned key matched. The stream ends after an error.
     #[doc(hidden)]
     pub fn into_pieces(self) -> BoxStream<'static, Result<Bytes, Status>> {
         let next = async |mut response: StreamedResponse| {
@@ -239,12 +230,6 @@ impl StreamedResponse {
             }
             None => stream::try_unfold(self, next).boxed(),
         }
-    }
-
-    /// Like `into_pieces`, but a piece may end anywhere, which bounds the memory of large values.
-    #[doc(hidden)]
-    pub fn into_slices(self) -> BoxStream<'static, Result<Bytes, Status>> {
-        StreamedResponse { may_slice: true, ..self }.into_pieces()
     }
 
     async fn load_piece(&mut self) -> Result<Option<Bytes>, ReadError> {
@@ -263,14 +248,13 @@ impl StreamedResponse {
                 let records = field.records.found.as_mut_slice();
                 if records[0].value_bytes() > window_bytes {
                     let (record, mut piece) = (records[0].clone(), BytesMut::new());
-                    // The gateway may stop polling while it waits, which would block the others.
-                    let _loading = if self.may_slice { source.reserve_for_load(&record).await } else { None };
+                    let _loading = source.reserve_for_load(&record).await;
                     source.load(&mut records[..1], purpose).await?;
                     // Exactly one record.
                     field.encode(&mut piece, 1, usize::MAX, &mut false);
                     self.encoded_bytes += piece.len();
                     self.held = source.try_hold(piece.len());
-                    if self.held.is_some() || !self.may_slice {
+                    if self.held.is_some() {
                         return Ok(Some(piece.freeze()));
                     }
                     let (head, sliced) = Sliced::split(&piece, record);
@@ -297,13 +281,14 @@ impl StreamedResponse {
     async fn read_ahead(&self) -> Result<(), ReadError> {
         let mut ahead = self.clone();
         while !ahead.is_loaded() && ahead.load_piece().await?.is_some() {
+            // The value has been read once.
+            ahead.sliced = None;
             yield_now().await;
         }
         Ok(())
     }
 
     async fn into_bytes(mut self) -> Result<Bytes, ReadError> {
-        self.may_slice = true;
         let mut message = BytesMut::with_capacity(self.layout.length);
         while let Some(piece) = self.load_piece().await? {
             message.put(piece);

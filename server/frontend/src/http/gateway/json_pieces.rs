@@ -1,5 +1,7 @@
 //! Converts a response to JSON piece by piece, so that its size is not limited by memory.
 
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD;
 use bytes::{Buf, Bytes};
 use detcd_codec::frame::{Framed, PREFIX_BYTES};
 use detcd_codec::json;
@@ -7,8 +9,16 @@ use futures_util::stream::{self, BoxStream};
 use futures_util::{StreamExt, TryStreamExt};
 use prost::DecodeError;
 use prost::encoding::{WireType, decode_key, decode_varint};
-use prost_reflect::{DynamicMessage, FieldDescriptor, MessageDescriptor};
+use prost_reflect::{DynamicMessage, FieldDescriptor, Kind, MessageDescriptor};
 use tonic::Status;
+
+/// How much of a message is converted at once. Its text waits in memory for the client.
+const PART_BYTES: usize = 24 * 1024;
+/// A field's key, and its length or number.
+const HEAD_BYTES_MAX: usize = 15;
+
+/// The parts of one line.
+pub(super) type Chunks = BoxStream<'static, Result<Bytes, Status>>;
 
 /// The JSON of one message.
 pub(super) enum Text {
@@ -18,38 +28,37 @@ pub(super) enum Text {
 
 impl Text {
     pub(super) fn of(framed: Framed, output: MessageDescriptor) -> Result<Text, Status> {
-        let mut encoder = Encoder { levels: vec![Level::new(output.clone(), framed.message_bytes())] };
+        let mut encoder = Encoder::new(output.clone(), framed.message_bytes());
         let first = framed.first.slice(PREFIX_BYTES..);
         let Some(rest) = framed.rest else {
             return Ok(Text::Whole(json::text(&DynamicMessage::decode(output, first).map_err(undecodable)?)));
         };
-        let pieces = stream::iter([Ok(first)]).chain(rest.into_pieces()).and_then(async |piece| {
+        let pieces = stream::iter([Ok(first)]).chain(rest.into_pieces()).and_then(async |mut piece| {
             // Other clients share this thread.
             tokio::task::yield_now().await;
-            Ok(piece)
+            let next_part = move || {
+                (!piece.is_empty()).then(|| Ok::<_, Status>(piece.split_to(piece.len().min(PART_BYTES))))
+            };
+            Ok(stream::iter(std::iter::from_fn(next_part)))
         });
-        Ok(Text::Pieces(pieces.map(move |piece| encoder.push(piece?).map_err(undecodable)).boxed()))
-    }
-
-    pub(super) async fn into_whole(self) -> Result<Text, Status> {
-        match self {
-            Text::Pieces(pieces) => pieces.try_collect().await.map(Text::Whole),
-            whole @ Text::Whole(_) => Ok(whole),
-        }
+        Ok(Text::Pieces(
+            pieces.try_flatten().map(move |piece| encoder.push(piece?).map_err(undecodable)).boxed(),
+        ))
     }
 
     /// One line of a streamed response.
-    pub(super) fn into_line(self) -> BoxStream<'static, Result<String, Status>> {
-        let text = |text: String| stream::iter([Ok(text)]);
+    pub(super) fn into_line(self) -> Chunks {
+        let text = |text: String| stream::iter([Ok(Bytes::from(text))]);
         match self {
             Text::Whole(mut message) => {
                 // In place, because the message may be large.
                 message.insert_str(0, "{\"result\":");
                 text(message + "}\n").boxed()
             }
-            Text::Pieces(pieces) => {
-                text("{\"result\":".into()).chain(pieces).chain(text("}\n".into())).boxed()
-            }
+            Text::Pieces(pieces) => text("{\"result\":".into())
+                .chain(pieces.map_ok(Bytes::from))
+                .chain(text("}\n".into()))
+                .boxed(),
         }
     }
 }
@@ -58,11 +67,15 @@ fn undecodable(error: DecodeError) -> Status {
     Status::internal(error.to_string())
 }
 
-/// Produces the same text as `json::text` of the whole message. Each piece must end between two fields of the message or
-/// of one that is nested in it. The fields must be in order, and be varints or length-delimited.
+/// Produces the same text as `json::text` of the whole message. A piece may end anywhere.
+/// The fields must be in order, and be varints or length-delimited.
 struct Encoder {
     /// The messages that have begun and not ended, outermost first.
     levels: Vec<Level>,
+    /// What is left of the `bytes` field that has begun.
+    open_bytes: usize,
+    /// The end of the last piece, which cannot be converted without the next.
+    carried: Vec<u8>,
 }
 
 struct Level {
@@ -99,23 +112,60 @@ impl Level {
 }
 
 impl Encoder {
+    fn new(message: MessageDescriptor, size_bytes: usize) -> Encoder {
+        Encoder { levels: vec![Level::new(message, size_bytes)], open_bytes: 0, carried: Vec::new() }
+    }
+
     fn push(&mut self, mut piece: Bytes) -> Result<String, DecodeError> {
+        if !self.carried.is_empty() {
+            piece = [&self.carried[..], &piece].concat().into();
+        }
         let mut text = String::new();
         while !piece.is_empty() {
-            let mut rest = &piece[..];
-            let ((number, wire_type), varint) = (decode_key(&mut rest)?, decode_varint(&mut rest)?);
-            let body_bytes = if wire_type == WireType::LengthDelimited { varint as usize } else { 0 };
-            let (head_bytes, is_whole) = (piece.len() - rest.len(), body_bytes <= rest.len());
-            let level = self.levels.last_mut().expect("no piece follows the message");
-            let field = level.message.get_field(number).expect("the server sends only fields that it knows");
-            level.begin(&field, &mut text);
-            level.bytes_left -= head_bytes + body_bytes;
-            if !is_whole {
-                piece.advance(head_bytes);
-                let nested = field.kind().as_message().expect("only messages are split").clone();
-                self.levels.push(Level::new(nested, body_bytes));
-                continue;
+            let size_bytes = piece.len();
+            match self.open_bytes {
+                0 => self.convert_field(&mut piece, &mut text)?,
+                _ => self.convert_bytes(&mut piece, &mut text),
             }
+            while let Some(ended) = self.levels.pop_if(|level| level.bytes_left + self.open_bytes == 0) {
+                text.extend([ended.end_of_list(), "}"]);
+            }
+            if piece.len() == size_bytes {
+                break;
+            }
+        }
+        self.carried = piece.to_vec();
+        Ok(text)
+    }
+
+    fn convert_bytes(&mut self, piece: &mut Bytes, text: &mut String) {
+        // Base64 pads a group of fewer than three bytes.
+        let size_bytes = if piece.len() >= self.open_bytes { self.open_bytes } else { piece.len() / 3 * 3 };
+        STANDARD.encode_string(piece.split_to(size_bytes), text);
+        self.open_bytes -= size_bytes;
+        if self.open_bytes == 0 {
+            text.push('"');
+        }
+    }
+
+    /// Takes the next field, its start, or nothing if too little of it has come.
+    fn convert_field(&mut self, piece: &mut Bytes, text: &mut String) -> Result<(), DecodeError> {
+        let mut rest = &piece[..];
+        let ((number, wire_type), varint) =
+            match decode_key(&mut rest).and_then(|key| Ok((key, decode_varint(&mut rest)?))) {
+                Err(_) if piece.len() < HEAD_BYTES_MAX => return Ok(()),
+                head => head?,
+            };
+        let body_bytes = if wire_type == WireType::LengthDelimited { varint as usize } else { 0 };
+        let (head_bytes, is_whole) = (piece.len() - rest.len(), body_bytes <= rest.len());
+        let level = self.levels.last_mut().expect("no piece follows the message");
+        let field = level.message.get_field(number).expect("the server sends only fields that it knows");
+        if !is_whole && !matches!(field.kind(), Kind::Message(_) | Kind::Bytes) {
+            return Ok(());
+        }
+        level.begin(&field, text);
+        level.bytes_left -= head_bytes + body_bytes;
+        if is_whole {
             // This is `{"name":VALUE}`, or `{"name":[VALUE]}`.
             let alone = json::text(&DynamicMessage::decode(
                 level.message.clone(),
@@ -123,11 +173,16 @@ impl Encoder {
             )?);
             let brackets = 1 + usize::from(field.is_list());
             text.push_str(&alone[field.name().len() + 3 + brackets..alone.len() - brackets]);
-            while let Some(ended) = self.levels.pop_if(|level| level.bytes_left == 0) {
-                text.extend([ended.end_of_list(), "}"]);
-            }
+            return Ok(());
         }
-        Ok(text)
+        piece.advance(head_bytes);
+        if let Kind::Message(nested) = field.kind() {
+            self.levels.push(Level::new(nested, body_bytes));
+        } else {
+            text.push('"');
+            self.open_bytes = body_bytes;
+        }
+        Ok(())
     }
 }
 
@@ -140,27 +195,11 @@ mod tests {
     use detcd_member::wire::KeyValue;
     use prost::Message;
 
-    /// The offsets at which a piece may end.
-    fn boundaries(message: &MessageDescriptor, mut bytes: &[u8], end: usize, found: &mut Vec<usize>) {
-        while !bytes.is_empty() {
-            found.push(end - bytes.len());
-            let ((number, wire_type), varint) =
-                (decode_key(&mut bytes).unwrap(), decode_varint(&mut bytes).unwrap());
-            if wire_type == WireType::LengthDelimited {
-                let body;
-                (body, bytes) = bytes.split_at(varint as usize);
-                if let Some(nested) = message.get_field(number).unwrap().kind().as_message() {
-                    boundaries(nested, body, end - bytes.len(), found);
-                }
-            }
-        }
-    }
-
     #[test]
     fn the_text_is_that_of_the_whole_message_however_it_is_split() {
         let output = Described::of_all().method("etcdserverpb.KV/Txn").output();
         let header = Some(ResponseHeader { revision: 7, ..Default::default() });
-        let kvs = || ["a", "b"].map(|key| KeyValue::of_pair(key, "{v}")).to_vec();
+        let kvs = || ["a", "b"].map(|key| KeyValue::of_pair(key, "{value}")).to_vec();
         let txn = |header, ops: Vec<Response>| TxnResponse {
             header,
             succeeded: !ops.is_empty(),
@@ -173,13 +212,11 @@ mod tests {
         let message =
             Bytes::from(txn(header, vec![range, nested(Vec::new()), nested(vec![delete])]).encode_to_vec());
         let expected = json::text(&DynamicMessage::decode(output.clone(), message.clone()).unwrap());
-        let mut ends = Vec::new();
-        boundaries(&output, &message, message.len(), &mut ends);
+        let ends = Vec::from_iter(0..message.len());
         let pairs =
             ends.iter().enumerate().flat_map(|(at, one)| ends[at..].iter().map(|two| vec![*one, *two]));
         for splits in pairs.chain([ends.clone()]) {
-            let (mut encoder, mut text) =
-                (Encoder { levels: vec![Level::new(output.clone(), message.len())] }, String::new());
+            let (mut encoder, mut text) = (Encoder::new(output.clone(), message.len()), String::new());
             let mut start = 0;
             for end in splits.iter().copied().chain([message.len()]) {
                 text += &encoder.push(message.slice(start..end)).unwrap();

@@ -10,10 +10,12 @@
 mod bindings;
 mod framing;
 mod json_pieces;
+mod short_frames;
 mod status;
 mod web_socket;
+mod whole_lines;
 
-use crate::services::{Handler, Services, UnaryHandler};
+use crate::services::{Handler, Responses, Services, UnaryHandler};
 use bindings::Binding;
 use bytes::Bytes;
 use detcd_codec::frame::PREFIX_BYTES;
@@ -32,7 +34,7 @@ use http_body_util::{BodyExt, Full, StreamBody};
 use hyper::upgrade::Upgraded;
 use json::Described;
 use json_body::{BufferedBytes, Messages};
-use json_pieces::Text;
+use json_pieces::{Chunks, Text};
 use prost_reflect::MessageDescriptor;
 use std::future::Future;
 use std::net::SocketAddr;
@@ -41,6 +43,7 @@ use tokio::time::{Instant, timeout_at};
 use tonic::body::Body;
 use tonic::metadata::MetadataMap;
 use tonic::{Code, Status};
+use whole_lines::WholeLines;
 
 const JSON: HeaderValue = HeaderValue::from_static("application/json");
 const METADATA_CONTENT_TYPE: (HeaderName, HeaderValue) =
@@ -58,18 +61,25 @@ pub struct Gateway {
     /// Read with the first request: a member that is never asked in JSON does without.
     described: OnceLock<Described>,
     held: BufferedBytes,
+    whole_lines: Arc<WholeLines>,
 }
 
 impl Gateway {
     pub fn new(services: Arc<Services>) -> Gateway {
-        Gateway { services, described: OnceLock::new(), held: BufferedBytes::default() }
+        Gateway {
+            services,
+            described: OnceLock::new(),
+            held: BufferedBytes::default(),
+            whole_lines: Arc::default(),
+        }
     }
 
-    /// Large requests wait for this memory.
+    /// Large requests and watch responses wait for this memory.
     #[doc(hidden)]
     #[must_use]
     pub fn with_memory(self, memory: RequestMemory) -> Gateway {
-        Gateway { held: BufferedBytes::within(memory), ..self }
+        let whole_lines = Arc::new(WholeLines::within(memory.clone()));
+        Gateway { held: BufferedBytes::within(memory), whole_lines, ..self }
     }
 
     /// Answers a request below `/v3/`. A status of 101 says that the call goes on in `serve`.
@@ -130,17 +140,10 @@ impl Gateway {
                 let opened =
                     self.services.answer_stream(handler, &metadata, requests, Arc::clone(&call)).await;
                 let responses = match opened.inspect_err(|status| call.ended(status.code())) {
-                    Ok(responses) => responses.map(move |framed| Text::of(framed?, output.clone())),
+                    Ok(responses) => responses,
                     Err(status) => return Ok(status::stream_response(&status)),
                 };
-                // Clients such as etcd3gw parse each HTTP chunk as one response. Other transports have no chunks.
-                let responses = match request.version {
-                    Version::HTTP_11 if !web_socket::is_wanted(&request.headers) => {
-                        responses.and_then(Text::into_whole).boxed()
-                    }
-                    _ => responses.boxed(),
-                };
-                return Ok(lines(responses, deadline).await);
+                return Ok(lines(self.to_lines(request, responses, output), deadline).await);
             }
             None if method.is_client_streaming() => messages.framed_after(first),
             None => {
@@ -153,7 +156,10 @@ impl Gateway {
             Unframe::new(self.services.route(grpc_request(binding, metadata, body), call).await, output);
         if method.is_server_streaming() {
             let next = async |mut answers: Unframe| {
-                Ok(answers.next().await?.map(|message| (Text::Whole(json::text(&message)), answers)))
+                Ok(answers
+                    .next()
+                    .await?
+                    .map(|message| (Text::Whole(json::text(&message)).into_line(), answers)))
             };
             return Ok(lines(stream::try_unfold(answers, next).boxed(), deadline).await);
         }
@@ -161,6 +167,29 @@ impl Gateway {
             answers.next().await?.ok_or_else(|| Status::internal("unary call returned no response"))?;
         answers.end().await?;
         Ok(json_response(Full::new(Bytes::from(json::text(&answer)))))
+    }
+
+    fn to_lines(
+        &self,
+        request: &Parts,
+        responses: Responses,
+        output: MessageDescriptor,
+    ) -> BoxStream<'static, Result<Chunks, Status>> {
+        let has_chunks = request.version == Version::HTTP_11 && !web_socket::is_wanted(&request.headers);
+        let whole_lines = Arc::clone(&self.whole_lines);
+        let lines = responses.and_then(move |framed| {
+            let (whole_lines, size_bytes) = (Arc::clone(&whole_lines), framed.message_bytes());
+            let text = Text::of(framed, output.clone());
+            async move {
+                match text? {
+                    text @ Text::Pieces(_) if has_chunks => {
+                        whole_lines.join(text.into_line(), size_bytes).await
+                    }
+                    text => Ok(text.into_line()),
+                }
+            }
+        });
+        lines.boxed()
     }
 
     /// `request` has its gRPC prefix. The values of a large response are read twice, so that a corrupt one gives an error
@@ -190,7 +219,7 @@ impl Gateway {
         call.ended(Code::Ok);
         Ok(match Text::of(framed, output)? {
             Text::Whole(text) => json_response(Full::new(Bytes::from(text))),
-            Text::Pieces(pieces) => streamed_response(pieces),
+            Text::Pieces(pieces) => streamed_response(pieces.map_ok(Bytes::from)),
         })
     }
 }
@@ -198,7 +227,7 @@ impl Gateway {
 /// The response of a stream, with one line for each message. An error before the first message is the HTTP status too;
 /// a later one is only the last line.
 async fn lines(
-    mut messages: BoxStream<'static, Result<Text, Status>>,
+    mut messages: BoxStream<'static, Result<Chunks, Status>>,
     deadline: Option<Instant>,
 ) -> Response<Body> {
     let first = match within(deadline, messages.try_next()).await {
@@ -214,15 +243,15 @@ async fn lines(
     let later = stream::unfold(Some(messages), move |messages| async move {
         let mut messages = messages?;
         match within(deadline, messages.try_next()).await {
-            Ok(message) => Some((message?.into_line(), Some(messages))),
-            Err(status) => Some((stream::iter([Ok(status::line(&status))]).boxed(), None)),
+            Ok(message) => Some((message?, Some(messages))),
+            Err(status) => Some((stream::iter([Ok(status::line(&status).into())]).boxed(), None)),
         }
     });
-    streamed_response(first.into_line().chain(later.flatten()))
+    streamed_response(first.chain(later.flatten()))
 }
 
-fn streamed_response(texts: impl Stream<Item = Result<String, Status>> + Send + 'static) -> Response<Body> {
-    json_response(StreamBody::new(texts.map_ok(|text| Frame::data(Bytes::from(text)))))
+fn streamed_response(texts: impl Stream<Item = Result<Bytes, Status>> + Send + 'static) -> Response<Body> {
+    json_response(StreamBody::new(texts.map_ok(Frame::data)))
 }
 
 /// When the client stops waiting, if it says so.

@@ -2,11 +2,12 @@
 //! form the request body, and each response line is sent as one message. As in etcd, every gateway path accepts a
 //! WebSocket upgrade by GET.
 
+use super::short_frames::{self, PART_BYTES};
 use super::{Gateway, status};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
-use futures_util::{SinkExt, StreamExt, stream};
+use futures_util::{FutureExt, SinkExt, StreamExt, stream};
 use http::header::{
     AUTHORIZATION, CONNECTION, COOKIE, SEC_WEBSOCKET_ACCEPT, SEC_WEBSOCKET_KEY, SEC_WEBSOCKET_PROTOCOL,
     SEC_WEBSOCKET_VERSION, UPGRADE,
@@ -19,6 +20,8 @@ use hyper::upgrade::Upgraded;
 use hyper_util::rt::TokioIo;
 use sha1::{Digest, Sha1};
 use std::convert::Infallible;
+use std::future::pending;
+use tokio::io::BufReader;
 use tokio::sync::mpsc;
 use tokio_tungstenite::WebSocketStream;
 use tokio_tungstenite::tungstenite::protocol::frame;
@@ -87,10 +90,17 @@ fn authorization(headers: &HeaderMap) -> Option<HeaderValue> {
 
 /// The call, until it has ended or the client has left.
 pub(super) async fn serve(gateway: &Gateway, mut request: Parts, socket: Upgraded) {
-    // Text is longer than what it says: the gateway counts exactly.
-    let bytes_max = Some(gateway.services.message_bytes_max().saturating_mul(2));
-    let config = WebSocketConfig::default().max_message_size(bytes_max).max_frame_size(bytes_max);
-    let socket = WebSocketStream::from_raw_socket(TokioIo::new(socket), Role::Server, Some(config)).await;
+    let (from_client, to_client) = tokio::io::split(TokioIo::new(socket));
+    let (short_frames, pipe) = tokio::io::duplex(PART_BYTES);
+    // Its end closes the pipe, and so ends `reading`.
+    let copying = short_frames::copy(BufReader::new(from_client), pipe).then(|_| pending());
+    let config = WebSocketConfig::default().read_buffer_size(PART_BYTES);
+    let socket = WebSocketStream::from_raw_socket(
+        tokio::io::join(short_frames, to_client),
+        Role::Server,
+        Some(config),
+    )
+    .await;
     let (mut answers, mut messages) = socket.split();
     let (pieces, read) = mpsc::channel::<Bytes>(1);
     // Read on to the end, whether or not the call wants more: only so it is seen that the client leaves.
@@ -150,5 +160,6 @@ pub(super) async fn serve(gateway: &Gateway, mut request: Parts, socket: Upgrade
         biased;
         () = calling => {}
         () = reading => {}
+        () = copying => {}
     }
 }
