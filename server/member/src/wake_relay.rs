@@ -26,10 +26,11 @@ pub struct WakeRelay {
 impl WakeRelay {
     /// Must be polled for as long as any attached future.
     pub async fn run(self: Arc<Self>) -> Infallible {
+        let mut due = Vec::new();
         loop {
             self.is_due.notified().await;
-            let wakers = std::mem::take(&mut *self.wakers());
-            wakers.into_iter().for_each(Waker::wake);
+            std::mem::swap(&mut due, &mut self.wakers());
+            due.drain(..).for_each(Waker::wake);
         }
     }
 

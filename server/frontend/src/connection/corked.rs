@@ -4,11 +4,17 @@
 //! its trailers follow, and one for every 16 KiB of a large one. Copying the frames costs much less.
 
 use super::bdp_acks::{BDP_ACK, BdpAcks};
+use std::cell::Cell;
 use std::io::{self, IoSlice};
 use std::pin::Pin;
 use std::sync::{Mutex, MutexGuard};
 use std::task::{Context, Poll, ready};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
+
+thread_local! {
+    /// The connections of a thread take turns with one buffer.
+    static SPARE_BUFFER: Cell<Vec<u8>> = const { Cell::new(Vec::new()) };
+}
 
 /// A socket that h2 uses by reference. Flushing it sends nothing, so the owner must call `poll_uncork` whenever it has polled h2.
 pub(super) struct Corked<S>(Mutex<Inner<S>>);
@@ -48,7 +54,9 @@ impl<S: AsyncWrite + Unpin> Corked<S> {
         while !inner.buffer.is_empty() {
             ready!(inner.poll_send(cx, &[]))?;
         }
-        inner.buffer = Vec::new();
+        if inner.buffer.capacity() > 0 {
+            SPARE_BUFFER.set(std::mem::take(&mut inner.buffer));
+        }
         if inner.needs_flush {
             ready!(Pin::new(&mut inner.socket).poll_flush(cx))?;
             inner.needs_flush = false;
@@ -58,6 +66,14 @@ impl<S: AsyncWrite + Unpin> Corked<S> {
 }
 
 impl<S: AsyncWrite + Unpin> Inner<S> {
+    fn push(&mut self, bytes: &[u8]) {
+        if self.buffer.capacity() == 0 {
+            self.buffer = SPARE_BUFFER.take();
+            self.buffer.reserve_exact(self.buffer_bytes_max + BDP_ACK.len());
+        }
+        self.buffer.extend_from_slice(bytes);
+    }
+
     /// Writes the buffer and then `pieces` in one call. Returns how much of `pieces` was written.
     fn poll_send(&mut self, cx: &mut Context<'_>, pieces: &[IoSlice<'_>]) -> Poll<io::Result<usize>> {
         let unsent = &self.buffer[self.sent_bytes..];
@@ -101,8 +117,6 @@ impl<S: AsyncWrite + Unpin> AsyncWrite for &Corked<S> {
         cx: &mut Context<'_>,
         pieces: &[IoSlice<'_>],
     ) -> Poll<io::Result<usize>> {
-        /// Most turns write less than this, which the allocator provides fastest.
-        const SMALL_BYTES: usize = 1024;
         let (inner, size_bytes) = (&mut *self.lock(), pieces.iter().map(|piece| piece.len()).sum::<usize>());
         if pieces.first().is_some_and(|start| inner.acks.holds_back(start, size_bytes)) {
             return Poll::Ready(Ok(BDP_ACK.len()));
@@ -112,10 +126,7 @@ impl<S: AsyncWrite + Unpin> AsyncWrite for &Corked<S> {
                 return Poll::Ready(Ok(written_bytes));
             }
         }
-        let is_small = inner.buffer.len() + size_bytes <= SMALL_BYTES;
-        let capacity_bytes = if is_small { SMALL_BYTES } else { inner.buffer_bytes_max };
-        inner.buffer.reserve_exact(capacity_bytes - inner.buffer.len());
-        pieces.iter().for_each(|piece| inner.buffer.extend_from_slice(piece));
+        pieces.iter().for_each(|piece| inner.push(piece));
         Poll::Ready(Ok(size_bytes))
     }
 
@@ -126,7 +137,7 @@ impl<S: AsyncWrite + Unpin> AsyncWrite for &Corked<S> {
     fn poll_flush(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
         let inner = &mut *self.lock();
         if inner.acks.releases(cx) {
-            inner.buffer.extend_from_slice(&BDP_ACK);
+            inner.push(&BDP_ACK);
         }
         Poll::Ready(Ok(()))
     }
