@@ -6,8 +6,6 @@ use prost::Message;
 use std::path::PathBuf;
 
 fn main() -> Result<(), Box<dyn std::error::Error>> {
-    // sim/server-sim sets it.
-    println!("cargo::rustc-check-cfg=cfg(madsim_tonic)");
     let mut files = detcd_proto::compile()?;
     let out_dir = PathBuf::from(std::env::var("OUT_DIR")?);
     let mut described = files.clone();

@@ -5,7 +5,6 @@ use std::path::PathBuf;
 
 fn main() -> Result<(), Box<dyn std::error::Error>> {
     println!("cargo:rerun-if-changed=build.rs");
-    println!("cargo:rustc-cfg=madsim_tonic");
     let out_dir = PathBuf::from(std::env::var("OUT_DIR")?);
     let mut files = detcd_proto::compile()?;
     let described = out_dir.join("etcdserverpb.descriptors");

@@ -1,13 +1,15 @@
 //! Opens connections to peers, using each URL's scheme and this member's peer TLS settings.
 
+use crate::encoded_call;
 use crate::stream::Socket;
 use crate::tcp::{self, Deadline};
 use crate::tls::{Tls, is_of_witness, readable, reason};
+use bytes::Bytes;
 use detcd_member::clock::BoxFuture;
 use detcd_member::pb::AuthenticateRequest;
 use detcd_member::pb::auth_client::AuthClient;
 use detcd_member::peer::WITNESS_NAME;
-use detcd_member::peer::grpc::{Dial, dial_error};
+use detcd_member::peer::grpc::{Dial, FrameCall, FrameResponses, dial_error};
 use detcd_member::url::{Place, Url};
 use http::Uri;
 use http::uri::Authority;
@@ -21,12 +23,11 @@ use std::time::Duration;
 use tokio::net::UnixStream;
 use tokio_rustls::TlsConnector;
 use tokio_rustls::client::TlsStream;
+use tokio_stream::wrappers::ReceiverStream;
 use tokio_util::either::Either;
+use tonic::Status;
+use tonic::metadata::{Ascii, MetadataValue};
 use tonic::transport::{Channel, Endpoint};
-use tonic::{
-    Status,
-    metadata::{Ascii, MetadataValue},
-};
 use tower::{Service, service_fn};
 use tracing::{info, warn};
 
@@ -108,6 +109,15 @@ impl Dial for DialPeers {
     fn dial(&self, url: &str) -> BoxFuture<'static, Option<Channel>> {
         let dialing = self.open(url);
         Box::pin(async move { dialing.await.ok() })
+    }
+
+    fn send_frames(
+        &self,
+        channel: Channel,
+        call: FrameCall,
+        batches: ReceiverStream<Bytes>,
+    ) -> BoxFuture<'static, Result<FrameResponses, Status>> {
+        Box::pin(encoded_call::send_frames(channel, call, batches))
     }
 
     fn try_dial(&self, url: &str) -> BoxFuture<'static, Result<Channel, String>> {

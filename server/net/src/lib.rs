@@ -6,6 +6,7 @@ pub mod client;
 pub mod dial;
 pub mod discovery;
 pub mod dns;
+mod encoded_call;
 pub mod fetch;
 pub mod listen;
 pub mod members;

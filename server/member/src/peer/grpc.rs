@@ -1,7 +1,6 @@
 //! The gRPC peer transport. Each peer gets three connections: for the log, for control messages and for snapshot chunks.
 
 mod control;
-mod encoded_body;
 mod fallback;
 mod fallback_snapshots;
 mod field_count;
@@ -14,7 +13,11 @@ mod repeated_acks;
 mod sending;
 
 #[doc(hidden)]
-pub use {field_count::check_field_count, repair::StartingService};
+pub use {
+    field_count::check_field_count,
+    frame_writer::{FrameCall, FrameResponses},
+    repair::StartingService,
+};
 
 use super::addresses::STRANGERS_MAX;
 use super::pb::fetch_request::Wanted;
@@ -26,6 +29,7 @@ use super::{Donor, Fetched, Inspection, PeerInbox, Transport};
 use crate::clock::{BoxFuture, Clock};
 use crate::metrics::PeerMetrics;
 use crate::peer::certificates::Certificate;
+use bytes::Bytes;
 use control::Router;
 use detcd_engine::frame::FrameError;
 use detcd_engine::ids::{Incarnation, MemberId};
@@ -47,6 +51,7 @@ use std::time::Duration;
 use tokio::runtime::Handle;
 use tokio::sync::mpsc;
 use tokio::task::JoinHandle;
+use tokio_stream::wrappers::ReceiverStream;
 use tonic::transport::{Channel, Endpoint};
 use tonic::{Request, Response, Status, Streaming};
 
@@ -96,6 +101,17 @@ pub trait Dial: Send + Sync + fmt::Debug {
     #[doc(hidden)]
     fn response_timeout(&self) -> Duration {
         2 * CONNECT_TIMEOUT
+    }
+    /// Makes the call of a frame stream. Each batch has whole `Frame` messages with their gRPC prefixes. The server's dialer
+    /// sends them as they are, which the simulator's tonic cannot.
+    #[doc(hidden)]
+    fn send_frames(
+        &self,
+        channel: Channel,
+        call: FrameCall,
+        batches: ReceiverStream<Bytes>,
+    ) -> BoxFuture<'static, Result<FrameResponses, Status>> {
+        Box::pin(frame_writer::send_decoded(channel, call, batches))
     }
 }
 

@@ -3,11 +3,9 @@
 //! It is an optimization: while it is not open, these messages travel with the log. Raft tolerates the reordering.
 //! The connection also carries the pings, whose round-trip time would otherwise include the wait behind log entries.
 
-use super::frame_writer::FrameWriter;
+use super::frame_writer::{FrameCall, FrameWriter};
 use super::probe::Prober;
 use super::{PeerService, QUEUE_MESSAGES, RETRY_MS};
-use crate::peer::PeerInbox;
-use crate::peer::pb::control_client::ControlClient;
 use crate::peer::pb::control_server::Control;
 use crate::peer::pb::{Done, Frame};
 use detcd_engine::peer_message::{PeerBody, PeerMessage};
@@ -75,7 +73,7 @@ impl Lane {
             went_silent = match connected {
                 Ok(channel) => {
                     let send = async {
-                        let ended = self.send(channel.clone(), inbox, &sent).await;
+                        let ended = self.send(channel.clone(), prober, &sent).await;
                         if ended.is_err_and(|status| status.code() == Code::Unimplemented) {
                             // An older release. Upgrading it closes the connection.
                             pending::<()>().await;
@@ -102,15 +100,10 @@ impl Lane {
         while self.messages.try_recv().is_ok() {}
     }
 
-    async fn send(
-        &mut self,
-        channel: Channel,
-        inbox: &PeerInbox,
-        sent: impl Fn(usize),
-    ) -> Result<(), Status> {
-        let (writer, channel, requests) = FrameWriter::new(channel, inbox);
-        let mut client = ControlClient::new(channel);
-        let mut responses = client.open(requests).await?.into_inner();
+    async fn send(&mut self, channel: Channel, prober: &Prober, sent: impl Fn(usize)) -> Result<(), Status> {
+        let (writer, batches) = FrameWriter::new(&prober.inbox);
+        let opened = prober.dialer.send_frames(channel, FrameCall::Control, batches).await?;
+        let Some(mut responses) = opened else { return Ok(()) };
         self.is_open.store(true, Ordering::Relaxed);
         tokio::select! {
             biased;

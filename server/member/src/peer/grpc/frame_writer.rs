@@ -3,20 +3,22 @@
 //! tonic's encoder would copy each frame, into a buffer that keeps the size of the largest one while the stream is open.
 //! So frames are encoded in place, as `Frame` messages that any gRPC server can decode.
 
-use super::encoded_body::{self, CallChannel};
 use super::{FRAME_BYTES_MAX, parts};
 use crate::peer::PeerInbox;
-use crate::peer::pb::Frame;
-use bytes::{BufMut, Bytes};
+use crate::peer::pb::control_client::ControlClient;
+use crate::peer::pb::peer_client::PeerClient;
+use crate::peer::pb::{Done, Frame};
+use bytes::{Buf, BufMut, Bytes};
 use detcd_engine::frame;
 use detcd_engine::ids::ClusterId;
 use detcd_engine::peer_message::PeerMessage;
-use futures_util::Stream;
+use futures_util::{StreamExt, stream};
 use prost::Message;
 use std::mem::take;
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::transport::Channel;
+use tonic::{Request, Status, Streaming};
 
 /// Encoded batches that wait for the connection. Until a message is encoded, it shares its entries with the log.
 const QUEUED_BATCHES: usize = 2;
@@ -31,6 +33,18 @@ const LENGTH_BYTES: usize = 4;
 const HEADER_BYTES: usize = PREFIX_BYTES + 1 + LENGTH_BYTES;
 const _: () = assert!(FRAME_BYTES_MAX < 1 << (7 * LENGTH_BYTES));
 
+/// The calls that carry frames.
+#[derive(Clone, Copy, Debug)]
+pub enum FrameCall {
+    /// `Peer/Messages`, which returns when it has ended.
+    Log,
+    /// `Control/Open`, which returns when the peer has accepted it.
+    Control,
+}
+
+/// `None` if the call has ended.
+pub type FrameResponses = Option<Streaming<Done>>;
+
 /// Dropping it ends the request body.
 pub(super) struct FrameWriter {
     batches: mpsc::Sender<Bytes>,
@@ -40,14 +54,10 @@ pub(super) struct FrameWriter {
 }
 
 impl FrameWriter {
-    /// Also returns the channel and the argument of the call that carries the frames.
-    pub(super) fn new(
-        channel: Channel,
-        inbox: &PeerInbox,
-    ) -> (FrameWriter, CallChannel, impl Stream<Item = Frame> + use<>) {
+    /// Also returns the batches for `Dial::send_frames`.
+    pub(super) fn new(inbox: &PeerInbox) -> (FrameWriter, ReceiverStream<Bytes>) {
         let (batches, queue) = mpsc::channel(QUEUED_BATCHES);
-        let (channel, requests) = encoded_body::prepare(channel, ReceiverStream::new(queue));
-        (FrameWriter { batches, cluster: inbox.cluster(), urls: inbox.addresses.own() }, channel, requests)
+        (FrameWriter { batches, cluster: inbox.cluster(), urls: inbox.addresses.own() }, queue.into())
     }
 
     /// Sends until the queue or the call ends. `sent` gets the size of each frame.
@@ -105,9 +115,20 @@ fn put_prefix(out: &mut impl BufMut, message_bytes: usize) {
     out.put_u32(u32::try_from(message_bytes).expect("larger frames are split"));
 }
 
-#[cfg(any(test, madsim_tonic))]
-pub(super) fn decode_batch(mut batch: Bytes) -> impl Iterator<Item = Frame> {
-    use bytes::Buf;
+/// The default of `Dial::send_frames`.
+pub(super) async fn send_decoded(
+    channel: Channel,
+    call: FrameCall,
+    batches: ReceiverStream<Bytes>,
+) -> Result<FrameResponses, Status> {
+    let request = Request::new(batches.map(decode_batch).flat_map(stream::iter));
+    match call {
+        FrameCall::Log => PeerClient::new(channel).messages(request).await.map(|_| None),
+        FrameCall::Control => Ok(Some(ControlClient::new(channel).open(request).await?.into_inner())),
+    }
+}
+
+fn decode_batch(mut batch: Bytes) -> impl Iterator<Item = Frame> {
     std::iter::from_fn(move || {
         let (flag, length) = (batch.try_get_u8().ok()?, batch.get_u32() as usize);
         assert!(flag == 0 && length <= FRAME_BYTES_MAX, "a prefix has flag {flag} and length {length}");

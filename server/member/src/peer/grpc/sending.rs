@@ -2,17 +2,15 @@
 
 use super::control::Lane;
 use super::fallback;
-use super::frame_writer::FrameWriter;
+use super::frame_writer::{FrameCall, FrameWriter};
 use super::link::{Link, cause};
 use super::probe::Prober;
 use crate::clock::Clock;
 use crate::metrics::PeerMetrics;
-use crate::peer::pb::peer_client::PeerClient;
 use crate::peer::race::first_success;
 use detcd_engine::peer_message::PeerMessage;
 use std::error::Error;
 use std::mem::take;
-use std::pin::pin;
 use std::sync::Arc;
 use tokio::sync::mpsc;
 use tonic::Status;
@@ -131,9 +129,8 @@ impl PeerStream {
         let Prober { inbox, peer, dialer } = &self.prober;
         self.link.set_bulk(dialer.dial_lazily(url).ok_or_else(|| format!("invalid peer URL {url}")));
         let receiving = fallback::receive(channel.clone(), inbox, &self.link);
-        let (writer, channel, requests) = FrameWriter::new(channel, inbox);
-        let mut client = PeerClient::new(channel);
-        let mut call = pin!(client.messages(requests));
+        let (writer, batches) = FrameWriter::new(inbox);
+        let mut call = dialer.send_frames(channel, FrameCall::Log, batches);
         let (messages, metrics, label) = (&mut self.messages, &self.metrics, &self.label);
         let control = self.control.run(&self.prober, url, |bytes| metrics.sent(label, bytes));
         metrics.connected(inbox.me, *peer);
@@ -168,11 +165,10 @@ pub(super) async fn tell_stranger(
     let inbox = &prober.inbox;
     let telling = async {
         let Some(channel) = prober.connect_any(&urls).await else { return };
-        let (writer, channel, requests) = FrameWriter::new(channel, inbox);
-        let mut client = PeerClient::new(channel);
+        let (writer, batches) = FrameWriter::new(inbox);
         tokio::select! {
             biased;
-            _ = client.messages(requests) => {}
+            _ = prober.dialer.send_frames(channel, FrameCall::Log, batches) => {}
             () = writer.send_all(&mut messages, drop) => {}
         }
     };
