@@ -20,6 +20,7 @@ use crate::compaction_hashes::CompactionHashes;
 use crate::memory::Account;
 use crate::metrics::{Kind, Metrics};
 use crate::observation::diagnostics::Diagnostics;
+use crate::peer::Addresses;
 use crate::published::Published;
 use crate::query::{Query, ask};
 use crate::readers::{Readers, run_on};
@@ -61,6 +62,7 @@ pub struct MemberHandle {
     pub(crate) events: mpsc::UnboundedSender<Event>,
     pub(crate) queries: mpsc::Sender<Query>,
     pub(crate) status: watch::Receiver<Status>,
+    pub(crate) addresses: Arc<Addresses>,
     pub(crate) flags: Arc<Flags>,
     pub(crate) published: Arc<Published>,
     /// The ID of the next watch stream.
@@ -394,6 +396,14 @@ impl MemberHandle {
         began: Stopwatch,
     ) -> Answer {
         let permit = match write_bytes(&request) {
+            // The first test keeps ordinary writes off the lock.
+            Some(bytes)
+                if bytes > 1 << 20
+                    && let Some(member) = self.addresses.too_old_for(bytes) =>
+            {
+                tracing::warn!(remote_peer_id = %member, bytes, "rejected a write that another member's release cannot receive; upgrade that member");
+                return Answer::Done(Err(RequestError::RequestTooLarge));
+            }
             Some(bytes) => match self.admission.admit(&caller, bytes).await {
                 Ok(permit) => Some(permit),
                 Err(error) => return Answer::Done(Err(error)),

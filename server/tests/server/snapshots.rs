@@ -150,15 +150,16 @@ async fn a_member_without_memory_for_two_indexes_restarts_and_fetches_the_state(
         cluster.members[leader].kv().put(put(format!("small {number}"), vec![7; 30_000])).await.unwrap();
     }
     cluster.members[late].start();
-    cluster.members[late].has_logged("replaced the data files with another member's state").await;
+    cluster.members[late].has_logged("fetching the state from another member").await;
+    cluster.members[leader].kv().put(put("during the fetch", "")).await.unwrap();
     cluster.agreed().await;
     let log = cluster.members[late].log();
     assert_eq!(log.matches("does not fit in the memory budget").count(), 1, "{log}");
+    assert!(log.contains("replaced the data files") && !log.contains("applied snapshot"), "{log}");
 
     // It falls behind again in the same process, by more than the leader keeps in flight.
-    cluster.members[leader].kv().put(put("between", "")).await.unwrap();
-    cluster.agreed().await;
     cluster.members[late].signal(Signal::STOP);
+    write_much(&cluster, leader).await;
     write_much(&cluster, leader).await;
     cluster.members[late].signal(Signal::CONT);
     eventually("the second fetch", || async {

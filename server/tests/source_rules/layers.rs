@@ -99,10 +99,11 @@ const SERVER: &[Layer] = &[
     ("reads", "clock pb metrics cost readers disk memory storage encoded_events wire"),
     ("replies", "reads"),
     ("published", ""),
+    ("wake_relay", ""),
     ("take_over", ""),
     (
         "handle",
-        "clock metrics readers compaction_hashes memory storage query diagnostics replies published take_over encoded_events audit admission callers reads",
+        "clock metrics readers compaction_hashes memory storage query diagnostics peer replies published take_over encoded_events audit admission callers reads",
     ),
     ("timekeeper", "clock timeline disk storage callers handle"),
     ("doctor", "clock pb storage diagnostics callers handle"),
@@ -116,7 +117,7 @@ const SERVER: &[Layer] = &[
     ("logging", "clock line_limit metrics disk peer"),
     (
         "main_loop",
-        "clock metrics readers compaction_hashes failure memory storage query peer background replies published encoded_events callers reads handle logging",
+        "clock metrics readers compaction_hashes failure memory storage query peer background replies published wake_relay encoded_events callers reads handle logging",
     ),
     (
         "member",

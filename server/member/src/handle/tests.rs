@@ -29,6 +29,7 @@ fn member(status: Status) -> (MemberHandle, MainLoop) {
     let (told, status) = watch::channel(status);
     let (clock, readers) = (Hasty::default(), Arc::new(OnTheSpot));
     let handle = MemberHandle {
+        addresses: Arc::new(Addresses::new(MemberId(1), &[Member::new(MemberId(2), Vec::new(), false)])),
         diagnostics: Arc::default(),
         cluster: ClusterId(0xc),
         me: MemberId(1),
@@ -187,4 +188,23 @@ async fn what_a_stream_takes_makes_room_and_its_end_is_told() {
     drop(stream);
     assert!(matches!(main_loop.watches.try_recv(), Ok((_, WatchCall::Close { .. }))));
     assert!(responses.is_closed());
+}
+
+#[tokio::test]
+async fn a_write_that_a_member_cannot_receive_is_rejected_until_it_is_upgraded() {
+    let (member, _main_loop) = member(Status::default());
+    let put = |size_bytes| {
+        let put = crate::pb::PutRequest {
+            key: "k".into(),
+            value: vec![0; size_bytes].into(),
+            ..Default::default()
+        };
+        member
+            .request(Request::Put(crate::wire::kv::put_request(put).expect("it is valid")), false)
+            .now_or_never()
+    };
+    member.addresses.set_frame_limit(MemberId(2), Some(2_000_000));
+    assert_eq!([put(1_998_000), put(1_999_960)], [None, Some(Err(RequestError::RequestTooLarge))]);
+    member.addresses.set_frame_limit(MemberId(2), None);
+    assert_eq!(put(1_999_960), None);
 }

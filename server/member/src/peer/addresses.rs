@@ -18,6 +18,8 @@ use tokio::sync::{Notify, mpsc, oneshot};
 pub(super) const STRANGERS_MAX: usize = 8;
 /// All peer URLs of such a one together.
 const URLS_BYTES_MAX: usize = 4096;
+/// For the headers of a frame, its entry and its command.
+const WRITE_HEADERS_BYTES: u64 = 1024;
 
 /// Shared by all that deal with other members.
 #[derive(Debug)]
@@ -34,6 +36,8 @@ struct Known {
     strangers: VecDeque<(MemberId, Vec<String>)>,
     incoming: BTreeMap<MemberId, Incoming>,
     identities: Identities,
+    /// The largest frame of each member that ran an earlier release when it last responded.
+    frame_limits: BTreeMap<MemberId, usize>,
 }
 
 /// The state of a member's connection to this one.
@@ -74,9 +78,29 @@ impl Addresses {
         let mut left = std::mem::replace(&mut known.others, others);
         left.retain(|id, _| !known.others.contains_key(id));
         left.into_iter().for_each(|(id, urls)| known.note_stranger(id, urls));
-        let Known { others, strangers, incoming, .. } = &mut *known;
+        let Known { others, strangers, incoming, frame_limits, .. } = &mut *known;
+        frame_limits.retain(|id, _| others.contains_key(id));
         incoming.retain(|id, _| others.contains_key(id));
         strangers.retain(|(id, _)| !others.contains_key(id));
+    }
+
+    pub(crate) fn set_frame_limit(&self, id: MemberId, limit_bytes: Option<usize>) {
+        let mut known = self.lock();
+        // A witness gets no values.
+        match limit_bytes.filter(|_| known.others.contains_key(&id) && !id.is_witness()) {
+            Some(limit_bytes) => known.frame_limits.insert(id, limit_bytes),
+            None => known.frame_limits.remove(&id),
+        };
+    }
+
+    /// A member that could never receive a write of this size, and so would stop following the log.
+    pub(crate) fn too_old_for(&self, write_bytes: u64) -> Option<MemberId> {
+        let frame_bytes = write_bytes + WRITE_HEADERS_BYTES;
+        self.lock()
+            .frame_limits
+            .iter()
+            .find(|(_, limit_bytes)| frame_bytes > **limit_bytes as u64)
+            .map(|(id, _)| *id)
     }
 
     pub(super) fn check_certificate(

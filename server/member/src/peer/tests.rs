@@ -35,6 +35,7 @@ pub(super) fn inbox(me: u64, members: &[Member]) -> (PeerInbox, Arrived) {
         store: ValueStore::unused_by_test(),
         bytes_max: 0,
         restarts: None,
+        events: mpsc::unbounded_channel().0,
         queries: asked,
         failed: mpsc::unbounded_channel().0,
         metrics: Arc::clone(&metrics.peers),

@@ -2,7 +2,7 @@
 //! It involves neither the main loop nor the disk.
 
 use super::link::cause;
-use super::{Dial, PeerService};
+use super::{Dial, FRAME_BYTES_MAX, PeerService};
 use crate::clock::Stopwatch;
 use crate::peer::PeerInbox;
 use crate::peer::pb::probe_client::ProbeClient;
@@ -41,7 +41,7 @@ impl Probe for PeerService {
             return Err(Status::unavailable("the member is stopping"));
         } else {
             inbox.addresses.pinged_by(from);
-            return Ok(Response::new(PingResponse { padding: request.padding }));
+            return Ok(Response::new(PingResponse { padding: request.padding, joins_parts: true }));
         };
         inbox.log_refusal(&mismatch);
         Err(Status::failed_precondition(mismatch.to_string()))
@@ -128,7 +128,11 @@ impl Prober {
             response = client.ping(Request::new(request)) => match response {
                 // An older release rejects the call, which is a round trip too.
                 Err(status) if status.code() != Code::Unimplemented => Err(io::Error::other(cause(&status))),
-                _ => Ok(()),
+                response => {
+                    let joins_parts = response.is_ok_and(|response| response.get_ref().joins_parts);
+                    inbox.addresses.set_frame_limit(self.peer, (!joins_parts).then_some(FRAME_BYTES_MAX));
+                    Ok(())
+                }
             },
             () = inbox.clock.sleep_until(deadline) => Err(io::Error::new(
                 ErrorKind::TimedOut,

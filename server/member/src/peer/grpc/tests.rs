@@ -373,3 +373,17 @@ async fn control_messages_arrive_while_the_log_is_stalled() {
     transport.send(PeerMessage { body, ..message(1, 2, 0) });
     reaches(&transport, &mut arrived).await;
 }
+
+#[tokio::test]
+async fn a_ping_shows_whether_a_peer_joins_parts() {
+    let incoming = TcpIncoming::bind("127.0.0.1:0".parse().expect("an address")).expect("a port");
+    let old_url = format!("http://{}", incoming.local_addr().expect("it is bound"));
+    let without_pings = PeerServer::new(PeerService::new(inbox(2, &[]).0));
+    tokio::spawn(Server::builder().add_service(without_pings).serve_with_incoming(incoming));
+    let ((new_url, _arrived), (inbox, _own)) = (served(2), inbox(1, &[member(2, &[DEAD])]));
+    let prober = Prober { peer: MemberId(2), inbox, dialer: Arc::new(DialPlain) };
+    for (url, expected) in [(old_url, Some(MemberId(2))), (new_url, None)] {
+        prober.connect(&url).await.expect("it responds");
+        assert_eq!(prober.inbox.addresses.too_old_for(FRAME_BYTES_MAX as u64), expected);
+    }
+}

@@ -31,8 +31,10 @@ use crate::storage::snapshot_file::{SnapshotName, SnapshotWriter};
 use crate::storage::value_store::{Import, StateError, ValueStore};
 use detcd_engine::cluster::start::Defect;
 use detcd_engine::ids::MemberId;
+use detcd_engine::input::Input;
+use detcd_engine::interface::Event;
 use detcd_engine::peer_message::{PeerBody, PeerMessage};
-use detcd_engine::raft::SnapshotMeta;
+use detcd_engine::raft::{RaftMessage, RaftMessageKind, SnapshotMeta};
 use detcd_engine::snapshot::{Checkpoint, ReceivedSnapshot};
 use detcd_engine::time::Time;
 use detcd_engine::{probe, tunable};
@@ -71,6 +73,7 @@ pub(crate) struct ReceiverConfig {
     pub(crate) restarts: Option<Restarts>,
     /// To the main loop.
     pub(crate) queries: mpsc::Sender<Query>,
+    pub(crate) events: mpsc::UnboundedSender<Event>,
     /// Told when the disk fails: the member ends, as for a log that cannot be written.
     pub(crate) failed: mpsc::UnboundedSender<MemberError>,
     pub(crate) metrics: Arc<PeerMetrics>,
@@ -241,6 +244,10 @@ impl Receiver {
         // I18
         if !arrives {
             self.may_come(&message).await?;
+            if self.config.restarts.as_mut().is_some_and(|restarts| restarts.declines_snapshot(now)) {
+                self.report_commit_index(&message, term, &meta);
+                return Err("this member has just fetched the state, and asks for the log instead".into());
+            }
             self.give_up().await?;
             self.begin(from, term, meta).await?;
         }
@@ -270,6 +277,23 @@ impl Receiver {
             self.hand_over(message, offset).await?;
         }
         Ok(offset)
+    }
+
+    /// Gives the engine two empty appends that the leader could have sent. The first lets it detect another history (I29).
+    /// Raft responds to the second with the commit index, from which the leader continues.
+    fn report_commit_index(&self, announcement: &PeerMessage, term: u64, meta: &SnapshotMeta) {
+        probe!("snapshot_declined_after_fetch");
+        for (index, log_term) in [(meta.index, meta.term), (0, 0)] {
+            let append = RaftMessage {
+                kind: RaftMessageKind::Append,
+                term,
+                index,
+                log_term,
+                ..RaftMessage::default()
+            };
+            let message = PeerMessage { body: PeerBody::Raft(append), ..*announcement };
+            drop(self.config.events.send(Input::Peer(message).into()));
+        }
     }
 
     /// The engine knows who leads, and from which of its data directories.

@@ -84,6 +84,7 @@ fn receiver(dir: &Path, clock: Arc<dyn Clock>, queries: mpsc::Sender<Query>, met
         store: ValueStore::unused_by_test(),
         bytes_max: u64::MAX,
         restarts: None,
+        events: mpsc::unbounded_channel().0,
         queries,
         failed: mpsc::unbounded_channel().0,
         metrics: Arc::clone(&metrics.peers),
