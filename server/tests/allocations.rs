@@ -17,8 +17,8 @@ static ALLOCATOR: &StatsAlloc<System> = &INSTRUMENTED_SYSTEM;
 const OPERATIONS: [&str; 5] = ["put", "get", "keepalive", "put of 8 KiB", "watched put of 8 KiB"];
 /// By the number of members: the allocations and the allocated KiB of each operation, with about 10% to spare.
 const CEILINGS: [(usize, [[usize; 2]; 5]); 2] = [
-    (1, [[64, 15], [36, 11], [54, 15], [64, 50], [110, 150]]),
-    (3, [[196, 48], [103, 27], [108, 27], [202, 167], [245, 267]]),
+    (1, [[64, 15], [36, 11], [54, 15], [64, 41], [110, 142]]),
+    (3, [[196, 48], [103, 27], [108, 27], [194, 141], [238, 243]]),
 ];
 
 /// The least of several rounds, because timers add to some of them.

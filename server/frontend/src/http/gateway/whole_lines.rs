@@ -87,7 +87,7 @@ impl Line {
             (std::mem::replace(&mut self.counted_bytes, size_bytes), self.all.usage());
         *usage =
             Usage { held_bytes: usage.held_bytes - old_bytes + size_bytes, changed_at: Some(Instant::now()) };
-        // Twice, because the allocator keeps the buffers of the lines that were just written.
+        // Twice, as a margin for the freed buffers that the allocator keeps.
         self.all.memory.note_text(2 * old_bytes, 2 * size_bytes);
     }
 }
