@@ -1,5 +1,6 @@
 //! What callers do beside a main loop that is this test.
 
+use super::authentication::{TOKEN_LOOK_MS_MAX, TOKEN_WAIT_MS};
 use super::*;
 use crate::clock::tests::{Hasty, in_time};
 use crate::encoded_events::EncodedEvents;
