@@ -28,6 +28,8 @@ const SILENCE_MAX: Duration = Duration::from_secs(60);
 #[derive(Clone, Debug, Default)]
 pub struct BufferedBytes {
     unreserved_bytes: Arc<AtomicUsize>,
+    /// The part of `unreserved_bytes` in the later messages of streams.
+    stream_bytes: Arc<AtomicUsize>,
     memory: RequestMemory,
 }
 
@@ -35,7 +37,7 @@ impl BufferedBytes {
     /// Large messages reserve their size from `memory`.
     #[doc(hidden)]
     pub fn within(memory: RequestMemory) -> BufferedBytes {
-        BufferedBytes { unreserved_bytes: Arc::default(), memory }
+        BufferedBytes { unreserved_bytes: Arc::default(), stream_bytes: Arc::default(), memory }
     }
 
     /// The bytes currently held without a reservation.
@@ -47,7 +49,16 @@ impl BufferedBytes {
         self.memory.has_room_for_text(self.bytes() + added_bytes)
     }
 
+    /// Streams cannot wait for memory, so they keep a share that paused uploads cannot take.
+    fn has_room_for_streams(&self) -> bool {
+        let bytes_max = self.memory.queued_bytes_max();
+        self.bytes() <= bytes_max
+            || self.stream_bytes.load(Ordering::Relaxed) <= bytes_max / 8
+            || self.memory.has_spare_memory()
+    }
+
     fn update(&self, old: Counted, new: Counted) {
+        self.stream_bytes.fetch_add(new.stream_bytes.wrapping_sub(old.stream_bytes), Ordering::Relaxed);
         self.unreserved_bytes.fetch_add(new.bytes.wrapping_sub(old.bytes), Ordering::Relaxed);
         self.memory.note_text(old.capacity_bytes, new.capacity_bytes);
     }
@@ -58,6 +69,7 @@ impl BufferedBytes {
 struct Counted {
     bytes: usize,
     capacity_bytes: usize,
+    stream_bytes: usize,
 }
 
 /// Reads messages off a body.
@@ -72,6 +84,7 @@ pub struct Messages {
     scan: Scan,
     held: BufferedBytes,
     counted: Counted,
+    is_first: bool,
     /// For the first message.
     claim: Option<Claim>,
 }
@@ -98,12 +111,22 @@ impl Messages {
         held: &BufferedBytes,
     ) -> Messages {
         let (read, scan, held) = (BytesMut::new(), Scan::default(), held.clone());
-        Messages { body, described, limit_bytes, read, scan, held, counted: Counted::default(), claim: None }
+        Messages {
+            body,
+            described,
+            limit_bytes,
+            read,
+            scan,
+            held,
+            counted: Counted::default(),
+            is_first: true,
+            claim: None,
+        }
     }
 
     /// The first message, framed. No body at all is an empty message, but for a stream, which ends with it.
     pub async fn first(&mut self, is_stream: bool) -> Result<Option<Bytes>, Status> {
-        match self.next(true).await? {
+        match self.next().await? {
             Some(message) => Ok(Some(message)),
             None if is_stream => Ok(None),
             None => framed(&DynamicMessage::new(self.described.clone())).map(Some),
@@ -118,15 +141,15 @@ impl Messages {
 
     /// The next message, framed; `None` at the end. Later messages of a stream do not wait for memory, because its call can
     /// stop reading for ever and would then block the queue.
-    async fn next(&mut self, is_first: bool) -> Result<Option<Bytes>, Status> {
-        let silence_max = if is_first { SILENCE_MAX } else { Duration::MAX };
+    async fn next(&mut self) -> Result<Option<Bytes>, Status> {
+        let silence_max = if self.is_first { SILENCE_MAX } else { Duration::MAX };
         loop {
             if let Some(end) = self.scan.end(&self.read) {
                 self.wait_for_memory().await;
                 let text = self.take(end);
                 return self.encoded(&text).map(Some);
             }
-            if is_first && self.claim.is_none() && self.is_large() {
+            if self.is_first && self.claim.is_none() && self.is_large() {
                 self.claim = Some(self.new_claim());
                 self.wait_for_memory().await;
             }
@@ -137,7 +160,7 @@ impl Messages {
                 return if rest.trim_ascii().is_empty() { Ok(None) } else { self.encoded(&rest).map(Some) };
             };
             if let Ok(data) = frame.into_data() {
-                self.push(&data, is_first)?;
+                self.push(&data)?;
             }
         }
     }
@@ -208,13 +231,13 @@ impl Messages {
 
     /// As a body of gRPC: this message, then all others.
     pub fn framed_after(mut self, first: Option<Bytes>) -> Body {
-        self.claim = None;
+        (self.is_first, self.claim) = (false, None);
         self.count();
         let messages = stream::unfold((first, Some(self)), async |(ready, messages)| {
             let mut messages = messages?;
             let (next, rest) = match ready {
                 Some(message) => (Ok(message), Some(messages)),
-                None => match messages.next(false).await {
+                None => match messages.next().await {
                     Ok(Some(message)) => (Ok(message), Some(messages)),
                     Ok(None) => return None,
                     Err(status) => (Err(status), None),
@@ -230,7 +253,7 @@ impl Messages {
         self.limit_bytes.saturating_mul(2)
     }
 
-    fn push(&mut self, data: &[u8], is_first: bool) -> Result<(), Status> {
+    fn push(&mut self, data: &[u8]) -> Result<(), Status> {
         let text_bytes_max = self.text_bytes_max();
         if self.read.len() + data.len() > text_bytes_max {
             let text =
@@ -242,8 +265,8 @@ impl Messages {
         match &self.claim {
             Some(claim) => claim.note_arrival(),
             // A large first message is about to wait for memory, and a burst of those must not end a keepalive stream.
-            None if is_first || self.read.len() <= SMALL_BYTES => {}
-            None if self.held.bytes() > self.held.memory.queued_bytes_max() => {
+            None if self.is_first || self.read.len() <= SMALL_BYTES => {}
+            None if !self.held.has_room_for_streams() => {
                 return Err(Status::resource_exhausted(
                     "too much data is buffered for incomplete requests; retry later",
                 ));
@@ -263,7 +286,11 @@ impl Messages {
     fn count(&mut self) {
         let counted = match self.claim.as_ref().and_then(Claim::granted_bytes) {
             Some(_) => Counted::default(),
-            None => Counted { bytes: self.read.len(), capacity_bytes: self.read.capacity() },
+            None => Counted {
+                bytes: self.read.len(),
+                capacity_bytes: self.read.capacity(),
+                stream_bytes: if self.is_first { 0 } else { self.read.len() },
+            },
         };
         self.held.update(std::mem::replace(&mut self.counted, counted), counted);
     }

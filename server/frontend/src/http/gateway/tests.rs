@@ -2,6 +2,9 @@ use super::bindings::BINDINGS;
 use super::*;
 use detcd_codec::json::{self, Described};
 use detcd_codec::json_body::{BufferedBytes, Messages};
+use detcd_codec::request_memory::RequestMemory;
+use futures_util::future::select_all;
+use futures_util::{FutureExt, StreamExt};
 use http_body_util::BodyExt;
 use std::convert::Infallible;
 
@@ -100,21 +103,51 @@ async fn what_is_held_is_given_back() {
     assert_eq!(held.bytes(), 0);
 }
 
-#[tokio::test]
-async fn small_stream_messages_are_read_while_other_bodies_fill_the_buffer() {
-    use futures_util::{FutureExt, StreamExt};
+/// A body of unknown length that sends these chunks and then nothing more.
+fn paused_body(chunks: &[&str]) -> Body {
+    Body::new(StreamBody::new(http_body_util::BodyStream::new(body(chunks)).chain(stream::pending())))
+}
+
+fn renewals(body: Body, held: &BufferedBytes) -> Messages {
     let input = Described::of_all().method("etcdserverpb.Lease/LeaseKeepAlive").input();
-    let memory = detcd_codec::request_memory::RequestMemory::new(0);
+    Messages::new(body, input, 100_000, held)
+}
+
+#[tokio::test]
+async fn streams_keep_a_bounded_share_while_other_bodies_fill_the_memory() {
+    let memory = RequestMemory::new(0);
     let (held, mut incomplete) = (BufferedBytes::within(memory.clone()), Vec::new());
     while held.bytes() <= memory.queued_bytes_max() {
-        let start = Ok::<_, Infallible>(Frame::data(Bytes::from(vec![b' '; 10_000])));
-        let body = Body::new(StreamBody::new(stream::iter([start]).chain(stream::pending())));
-        let mut messages = Messages::new(body, input.clone(), 1 << 20, &held);
+        let mut messages = renewals(paused_body(&[&" ".repeat(10_000)]), &held);
         assert!(messages.first(false).now_or_never().is_none());
         incomplete.push(messages);
     }
-    let mut renewals = Messages::new(body(&["{\"ID\":1}"; 3]), input, 1_000, &held);
-    let first = renewals.first(true).await.unwrap().unwrap();
-    let all = renewals.framed_after(Some(first.clone())).collect().await.unwrap();
-    assert_eq!(all.to_bytes(), first.repeat(3));
+    let open = |body| Box::pin(renewals(body, &held).framed_after(None).collect());
+    let (small, padding) = ("{\"ID\":1}", " ".repeat(100_000));
+    for _ in 0..3 {
+        assert_eq!(open(body(&[&padding, small])).await.unwrap().to_bytes()[5..], [8, 1]);
+    }
+    let mut paused = [(); 2].map(|()| open(paused_body(&[&padding])));
+    assert!(paused.iter_mut().all(|stream| stream.now_or_never().is_none()));
+    assert_eq!(open(body(&[&padding, small])).await.unwrap_err().code(), tonic::Code::ResourceExhausted);
+    assert_eq!(open(body(&[small])).await.unwrap().to_bytes()[5..], [8, 1]);
+}
+
+#[tokio::test]
+async fn paused_uploads_and_streams_block_nothing_while_memory_is_free() {
+    let memory = RequestMemory::within(detcd_member::memory::Account::for_requests(6 << 20), 8 << 20);
+    let (held, padding) = (BufferedBytes::within(memory.clone()), " ".repeat(150_000));
+    let upload = async |body| renewals(body, &held).first(false).await;
+    let stream = |body| renewals(body, &held).framed_after(None).collect();
+    let others = async {
+        upload(body(&[&padding, "{}"])).await.unwrap();
+        assert!(held.bytes() > memory.queued_bytes_max());
+        stream(body(&[&padding, "{}"])).await.unwrap();
+    };
+    tokio::select! {
+        biased;
+        (ended, ..) = select_all((0..4).map(|_| Box::pin(stream(paused_body(&[&padding]))))) => panic!("{ended:?}"),
+        (ended, ..) = select_all((0..30).map(|_| Box::pin(upload(paused_body(&[&padding]))))) => panic!("{ended:?}"),
+        () = others => {}
+    }
 }
