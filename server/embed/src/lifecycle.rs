@@ -5,6 +5,7 @@ use crate::serve::{self, Encryption, Listeners, Started};
 use crate::{bootstrap, dependencies, notices, start_line, startup};
 use detcd_flags::{CONFIG_FILE_BYTES_MAX, Settings};
 use detcd_member::disk::Disk;
+use detcd_member::disk::data_dir::DataDir;
 use detcd_member::handle::MemberHandle;
 use detcd_member::member::{Member, MemberError};
 use detcd_member::metrics::Metrics;
@@ -121,9 +122,7 @@ impl Launch {
             dialer,
             stop: async move {
                 _ = stop.send(());
-                if supervisor.await.is_err() {
-                    tracing::error!("the member did not stop cleanly");
-                }
+                supervisor.await.inspect_err(|_| tracing::error!("the member did not stop cleanly")).ok()?
             },
         };
         Box::pin(serve::serve(&settings, listeners, encryption, started, host)).await
@@ -157,6 +156,7 @@ async fn wait_until_ready(handle: MemberHandle) {
 }
 
 /// Stops the member on request. Removal is a clean stop, as in etcd, so that a service manager does not restart the member.
+/// Returns the data directory if it is still open.
 fn supervise(
     mut member: Member,
     fault: BoxFuture<'static, MemberError>,
@@ -164,7 +164,7 @@ fn supervise(
     mut stop_requested: oneshot::Receiver<()>,
     removed: oneshot::Sender<()>,
     failed: oneshot::Sender<MemberError>,
-) -> BoxFuture<'static, ()> {
+) -> BoxFuture<'static, Option<DataDir>> {
     Box::pin(async move {
         let timekeeper = Timekeeper::load(&member.handle(), member.files_at_rest()).await;
         let mut missing_files = scrub::MissingFiles::new(member.handle(), member.files_at_rest());
@@ -180,7 +180,7 @@ fn supervise(
             // This marks the directory, which the next start sets aside.
             member.stop().await;
             _ = failed.send(MemberError::Removed);
-            return;
+            return None;
         }
         match failure {
             None => {
@@ -204,7 +204,7 @@ fn supervise(
                 std::future::pending::<()>().await;
             }
         }
-        member.stop().await;
+        Some(member.stop_tasks().await)
     })
 }
 

@@ -19,6 +19,7 @@ use detcd_frontend::services::Services;
 use detcd_frontend::standby::Standby;
 use detcd_frontend::workers::{self, Dealer, Workers};
 use detcd_member::config::ServerConfig;
+use detcd_member::disk::data_dir::DataDir;
 use detcd_member::grpc::{self, ServiceConfig};
 use detcd_member::handle::MemberHandle;
 use detcd_member::peer::grpc::PeerService;
@@ -94,7 +95,7 @@ pub(crate) struct Started<Ready, Stop> {
     pub ready: Ready,
     /// Told when the member was removed from its cluster: it then stops as if on request.
     pub removed: oneshot::Receiver<()>,
-    /// When polled, transfers leadership and stops the member; resolves when that is done.
+    /// When polled, transfers leadership and stops the member; resolves to its directory, which is still open.
     pub stop: Stop,
 }
 
@@ -147,7 +148,7 @@ pub(crate) async fn serve<Ready, Stop>(
 ) -> Result<(), Box<dyn Error>>
 where
     Ready: Future<Output = ()>,
-    Stop: Future<Output = ()>,
+    Stop: Future<Output = Option<DataDir>>,
 {
     let Started { handle, peer_service, dialer, ready, removed, stop } = member;
     let ((stop_clients, stopping), (stop_peers, peers_stopping)) =
@@ -208,9 +209,7 @@ where
     // Clients do not retry a write that fails, so they are sent away while the member can still respond.
     stop_clients.send_replace(true);
     _ = tokio::time::timeout(FINISH_TIMEOUT, requests_finished(&ports.services)).await;
-    stop_member(&settings.server, stop).await?;
-    stop_peers.send_replace(true);
-    drain(clients, peers).await?;
+    shut_down(&settings.server, stop, drain(clients, stop_peers, peers)).await?;
     if let Some(exporter) = exporter {
         exporter.end().await;
     }
@@ -218,16 +217,35 @@ where
     Ok(())
 }
 
-async fn stop_member(config: &ServerConfig, stop: impl Future<Output = ()>) -> Result<(), String> {
+/// The directory closes last, because a large response reads its values as it is sent.
+async fn shut_down(
+    config: &ServerConfig,
+    stop: impl Future<Output = Option<DataDir>>,
+    drain: impl Future<Output = Result<(), Box<dyn Error>>>,
+) -> Result<(), Box<dyn Error>> {
+    let data_dir = within_disk_timeout(config, stop).await?;
+    drain.await?;
+    if let Some(data_dir) = data_dir {
+        within_disk_timeout(config, data_dir.release()).await?;
+    }
+    Ok(())
+}
+
+async fn within_disk_timeout<T>(config: &ServerConfig, work: impl Future<Output = T>) -> Result<T, String> {
     let limit = Duration::from_millis(config.engine().election_timeout_ms) + DISK_TIMEOUT;
-    tokio::time::timeout(limit, stop).await.map_err(|_| {
+    tokio::time::timeout(limit, work).await.map_err(|_| {
         let dir = config.data_dir.display();
         format!("writes to {dir} did not complete within {limit:?} of the shutdown; check the disk")
     })
 }
 
 /// Waits for the connections to close, but not for a frozen client.
-async fn drain(clients: JoinHandle<bool>, peers: JoinHandle<()>) -> Result<(), Box<dyn Error>> {
+async fn drain(
+    clients: JoinHandle<bool>,
+    stop_peers: watch::Sender<bool>,
+    peers: JoinHandle<()>,
+) -> Result<(), Box<dyn Error>> {
+    stop_peers.send_replace(true);
     let drained = async {
         if !clients.await? {
             return Err("a client worker thread panicked".into());

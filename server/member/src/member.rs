@@ -168,7 +168,13 @@ impl Member {
     ///
     /// A leader first transfers leadership, for at most one election timeout. Then the main loop stops, the transport
     /// closes, the WAL and other pending disk operations finish, and the data directory is unlocked.
-    pub async fn stop(mut self) {
+    pub async fn stop(self) {
+        self.stop_tasks().await.release().await;
+    }
+
+    /// Like `stop`, but leaves the directory open, so that responses in flight can still read their values.
+    #[doc(hidden)]
+    pub async fn stop_tasks(mut self) -> DataDir {
         let too_late = self.clock.sleep_until(self.clock.now().plus_ms(self.election_timeout_ms));
         self.handle.report(Input::TransferLeadership);
         tokio::select! {
@@ -190,7 +196,7 @@ impl Member {
             // The peers will report the removal again at the next start.
             tracing::warn!(%error, "failed to record this member's removal in the data directory");
         }
-        self.data_dir.release().await;
+        self.data_dir
     }
 }
 

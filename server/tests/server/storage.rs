@@ -89,6 +89,29 @@ async fn http(member: &Process, request: &str, status: &str) -> TcpStream {
     stream
 }
 
+#[tokio::test]
+async fn responses_in_flight_can_read_their_values_during_shutdown() {
+    let mut cluster = filled(100).await;
+    let member = &mut cluster.members[0];
+    restart(member).await;
+    // Its client reads only one window ahead.
+    let mut client =
+        pb::maintenance_client::MaintenanceClient::connect(member.client_url.clone()).await.unwrap();
+    let mut snapshot = client.snapshot(pb::SnapshotRequest {}).await.unwrap().into_inner();
+    let first = snapshot.message().await.unwrap().unwrap();
+    let mut events = watch(member, 0, false).await;
+    member.ask_to_stop();
+    // The watch ends with the main loop, which the WAL outlives by a sync.
+    while let Ok(Some(_)) = events.message().await {}
+    tokio::time::sleep(std::time::Duration::from_millis(200)).await;
+    let mut received_bytes = first.blob.len();
+    while let Some(part) = snapshot.message().await.unwrap() {
+        received_bytes += part.blob.len();
+    }
+    assert!(received_bytes > 100 * VALUE_BYTES, "{received_bytes}");
+    assert!(member.ended().await.success());
+}
+
 /// One request may hold 16 MiB in memory, and the values are 18 MiB.
 #[tokio::test]
 async fn the_gateway_serves_a_range_that_exceeds_the_request_limit() {
