@@ -7,6 +7,7 @@ use super::corruption::{KEYS, key, value};
 use crate::check::Promise;
 use crate::cluster::SalvagePlan;
 use crate::disk::Flaw;
+use crate::swarm::SizeGroup;
 use crate::workload::client::put;
 use bytes::Bytes;
 use detcd_engine::key_range::KeyRange;
@@ -71,7 +72,11 @@ impl Run {
             // A member still has it in a write buffer.
             Ok(_) => return self.must_read(place, LOST).await.map(|()| true),
             Err(RequestError::Corrupt) => false,
-            Err(RequestError::Timeout | RequestError::TimeoutLeaderFailed) if salvages => true,
+            // Its entry blocks apply, unless the leader has tried to evaluate the compare before proposing it.
+            Err(RequestError::Timeout | RequestError::TimeoutLeaderFailed) if salvages => {
+                !self.swarm.small_sizes.contains(&SizeGroup::Compares)
+                    || member.status().last_index > member.status().applied
+            }
             Err(error) => {
                 return Err(Promise::Answers.broken(format!("a lost value gave the error: {error}")));
             }
