@@ -17,6 +17,7 @@ mod loss;
 mod priority;
 mod readiness;
 mod restoration;
+mod second_index;
 mod settle;
 mod tolerance;
 mod two_histories;
@@ -271,7 +272,7 @@ impl Run {
             0 => self.live_member_stays().await,
             1 => self.priority_does_not_flap(&mut stream).await,
             2 | 3 => self.follower_reads_are_current().await,
-            _ => Ok(()),
+            _ => self.member_catches_up_with_one_index(&mut stream).await,
         }
     }
 

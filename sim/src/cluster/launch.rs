@@ -157,11 +157,14 @@ impl Cluster {
         response.ok().and_then(Result::ok).unwrap_or(Peer::Unreachable)
     }
 
+    pub(super) fn memory_budget_bytes(&self) -> Option<u64> {
+        self.0.sizes.get().map(|sizes| sizes.memory_budget_bytes).or(self.0.memory_budget_bytes)
+    }
+
     fn options(&self, place: usize) -> Options {
         let mut options = Options::default();
         options.catch_up_entries = self.0.limits_catch_up.then(|| self.0.knobs[place].catch_up_entries());
-        options.memory_budget_bytes =
-            self.0.sizes.get().map(|sizes| sizes.memory_budget_bytes).or(self.0.memory_budget_bytes);
+        options.memory_budget_bytes = self.memory_budget_bytes();
         options.is_on_standby = self.0.is_on_standby.load(Ordering::Relaxed);
         options.may_restart = true;
         options.leader_priority = self.slot(place).priority;
@@ -219,8 +222,10 @@ impl Cluster {
         let directory = Seen { volume, incarnation, is_damaged, opened_at: process.frames };
         let transport = CheckedTransport::new(process.transport.clone(), agreement.raft().clone());
         let observer = MemberObserver::new(id, place, name, agreement, trace).in_directory(directory);
+        let is_planned_restart = self.memory_budget_bytes().is_some()
+            && machine.names(&Path::new(DATA_DIR).join("member")).iter().any(|name| name == "refetch");
         Deps {
-            transport: Arc::new(transport.with_disk(machine)),
+            transport: Arc::new(transport.with_disk(machine).with_planned_restart(is_planned_restart)),
             observer: (!slot.is_survivor).then(|| Arc::new(observer) as _),
             ..deps
         }

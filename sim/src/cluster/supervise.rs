@@ -129,8 +129,7 @@ impl Cluster {
                 Promise::StaysUp,
             ),
             End::Failed(error) if error.planned_restart().is_some() => {
-                let has_budget = self.0.memory_budget_bytes.is_some() || self.0.sizes.get().is_some();
-                allow(has_budget, Verdict::Restart, Promise::StaysUp)
+                allow(self.memory_budget_bytes().is_some(), Verdict::Restart, Promise::StaysUp)
             }
             End::Failed(MemberError::Disk(error)) => {
                 // It lagged, and its peers have compacted a value that is corrupt here.

@@ -209,3 +209,18 @@ fn a_member_that_returns_before_its_removal_cancels_its_replacement() {
         },
     );
 }
+
+#[test]
+fn a_member_without_memory_for_two_indexes_catches_up_despite_crashes() {
+    for variant in 0..8 {
+        check(
+            || require_probe("restart_for_second_index"),
+            with_short_log,
+            async move |run, _, _| {
+                let mut stream = run.swarm.seed.stream(&format!("second index/{variant}"));
+                run.member_catches_up_with_one_index(&mut stream).await?;
+                run.write_marked_values().await
+            },
+        );
+    }
+}

@@ -38,14 +38,7 @@ impl Run {
         if !stream.happens(RUNS_PER_MILLION) || !self.is_intact() {
             return Ok(false);
         }
-        for tunable in [Tunable::WriteBufferBytes, Tunable::StorageChunkBytes, Tunable::SmallFilesMax] {
-            retune(tunable, None);
-        }
-        self.cluster.set_sizes(SIZES);
-        (0..size).for_each(|place| self.restart(place));
-        self.make_steady().await?;
-        // What the earlier phases left would have its own proportions.
-        self.apply_remedy(0).await?;
+        self.restart_with_small_sizes().await?;
         let is_disk_limited = stream.happens(700_000);
         if is_disk_limited {
             let free_bytes = stream.pick(&FREE_BYTES);
@@ -81,6 +74,18 @@ impl Run {
             (0..size).for_each(|place| self.restart(place));
         }
         Ok(true)
+    }
+
+    /// Also deletes all keys.
+    pub(super) async fn restart_with_small_sizes(&self) -> Result<(), String> {
+        for tunable in [Tunable::WriteBufferBytes, Tunable::StorageChunkBytes, Tunable::SmallFilesMax] {
+            retune(tunable, None);
+        }
+        self.cluster.set_sizes(SIZES);
+        (0..self.cluster.size()).for_each(|place| self.restart(place));
+        self.make_steady().await?;
+        // What the earlier phases left would have its own proportions.
+        self.apply_remedy(0).await
     }
 
     /// Writes large values, or else large keys, until there is no space.

@@ -226,6 +226,8 @@ impl Run {
                 && knobs.election_timeout() == self.swarm.knobs.election_timeout()
         };
         !is_damaged
+            // Shrinking can also reset a small quota and leave its small memory budget.
+            && !(self.swarm.load.frees_space && self.swarm.memory_budget_bytes().is_some())
             && !self.swarm.has_value_rot()
             && (0..size).all(|place| is_usual(self.swarm.knobs_of(place)))
     }

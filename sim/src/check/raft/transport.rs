@@ -18,18 +18,24 @@ pub struct CheckedTransport<T> {
     inner: T,
     raft: Raft,
     disk: Option<Machine>,
+    is_planned_restart: bool,
 }
 
 impl<T> CheckedTransport<T> {
     /// Checks what is sent over it.
     pub fn new(inner: T, raft: Raft) -> CheckedTransport<T> {
-        CheckedTransport { inner, raft, disk: None }
+        CheckedTransport { inner, raft, disk: None, is_planned_restart: false }
     }
 
     /// Also checks that the member repairs only faults of this disk or its memory.
     /// Otherwise repairs would hide bugs of its storage.
     pub(crate) fn with_disk(self, disk: Machine) -> CheckedTransport<T> {
         CheckedTransport { disk: Some(disk), ..self }
+    }
+
+    /// After a planned restart, the member may fetch a peer's state without a fault, but no values or entries.
+    pub(crate) fn with_planned_restart(self, is_planned_restart: bool) -> CheckedTransport<T> {
+        CheckedTransport { is_planned_restart, ..self }
     }
 }
 
@@ -59,6 +65,8 @@ impl<T: Transport> Transport for CheckedTransport<T> {
         let is_explained = self.disk.as_ref().is_none_or(|disk| disk.is_damaged() || disk.has_failed())
             || self.raft.waiver().is_some()
             || memory::is_damaged(request.from)
+            || self.is_planned_restart
+                && matches!(request.wanted, Some(Wanted::Status(_) | Wanted::State(_)))
             || matches!(request.wanted, Some(Wanted::ApplicantNonce(_)));
         let promise = if matches!(request.wanted, Some(Wanted::Values(_))) {
             Promise::StaysUp
