@@ -11,7 +11,7 @@ use super::version::Version;
 use super::view::View;
 use crate::key_range::KeyRange;
 use bytes::Bytes;
-use std::vec::IntoIter;
+use std::collections::VecDeque;
 
 /// Enough to predict the size of a pass within a few percent.
 const SAMPLES_PER_PASS: usize = 1024;
@@ -61,7 +61,7 @@ enum Stage<T> {
     /// The same pass over the packed keys.
     GatherPacked(Lowest<Position, T>, Vec<u8>),
     /// The result of a pass, and the start of the next one, if any.
-    HandOut(IntoIter<(Position, T)>, Option<Position>),
+    HandOut(VecDeque<(Position, T)>, Option<Position>),
     /// The changes from this position on.
     History(Position),
     Done,
@@ -150,15 +150,15 @@ impl<T> InOrder<T> {
         self.stage = match std::mem::replace(&mut self.stage, Stage::Done) {
             Stage::Start => {
                 self.pass_ends = self.plan_passes();
-                self.begin_pass((0, 0))
+                self.begin_pass((0, 0), Vec::new())
             }
             Stage::GatherRecent(lowest, key) => self.gather_recent(lowest, &key, looks_max),
             Stage::GatherPacked(lowest, key) => self.gather_packed(lowest, &key, looks_max),
             Stage::HandOut(mut gathered, then) => {
-                found.extend(gathered.by_ref().take(looks_max));
+                found.extend(gathered.drain(..looks_max.min(gathered.len())));
                 match then {
-                    _ if gathered.len() > 0 => Stage::HandOut(gathered, then),
-                    Some(from) => self.begin_pass(from),
+                    _ if !gathered.is_empty() => Stage::HandOut(gathered, then),
+                    Some(from) => self.begin_pass(from, gathered.into()),
                     None => Stage::History(self.wanted.history),
                 }
             }
@@ -199,9 +199,9 @@ impl<T> InOrder<T> {
         ends
     }
 
-    fn begin_pass(&self, from: Position) -> Stage<T> {
+    fn begin_pass(&self, from: Position, buffer: Vec<(Position, T)>) -> Stage<T> {
         let until = self.pass_ends.iter().copied().find(|end| *end > from);
-        Stage::GatherRecent(Lowest::new(from, until, self.gathered_max), Vec::new())
+        Stage::GatherRecent(Lowest::new(from, until, self.gathered_max).reusing(buffer), Vec::new())
     }
 
     /// The version of a recent key that does not come from the history.
@@ -241,7 +241,7 @@ impl<T> InOrder<T> {
             looks_max -= 1;
         }
         let (items, rest) = lowest.finish();
-        Stage::HandOut(items.into_iter(), rest)
+        Stage::HandOut(items.into(), rest)
     }
 
     fn changes(&self, from: Position, looks_max: usize) -> Vec<(Position, T)> {

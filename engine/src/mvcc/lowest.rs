@@ -32,6 +32,12 @@ impl<O: Copy + Ord, T> Lowest<O, T> {
         Lowest { from, until, kept: Vec::new(), kept_max }
     }
 
+    /// Uses the previous pass's buffer. A new one would cost a page fault for every hundred items.
+    pub(super) fn reusing(self, buffer: Vec<(O, T)>) -> Lowest<O, T> {
+        assert!(buffer.is_empty() && self.kept.is_empty(), "a buffer was reused before its items were taken");
+        Lowest { kept: buffer, ..self }
+    }
+
     pub(super) fn wants(&self, order: O) -> bool {
         order >= self.from && self.until.is_none_or(|until| order < until)
     }
