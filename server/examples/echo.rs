@@ -1,4 +1,4 @@
-//! The floor of the CPU benchmarks: a gRPC server on bare `h2` that answers every Put and Range with a constant.
+//! The floor of the CPU benchmarks: a gRPC server on bare `h2` that answers every Put, Range, LeaseGrant and LeaseKeepAlive with a constant.
 //!
 //! It has detcd's client threads and allocator, so its cost is that of the transport alone. Usage: `echo [ADDRESS]`; the default
 //! is 127.0.0.1:2379. It prints "ready" once it listens.
@@ -17,11 +17,14 @@ use tokio::runtime::{Builder, Handle};
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
+const KEEP_ALIVE_PATH: &str = "/etcdserverpb.Lease/LeaseKeepAlive";
 const STATUS: HeaderName = HeaderName::from_static("grpc-status");
-/// Field 1 of both responses, with 1 as the cluster ID, member ID, revision and term.
+/// Field 1 of every response, with 1 as the cluster ID, member ID, revision and term.
 const HEADER: &[u8] = b"\x0a\x08\x08\x01\x10\x01\x18\x01\x20\x01";
 
 static PUT: LazyLock<Vec<u8>> = LazyLock::new(|| framed(HEADER));
+/// Lease 1, with a TTL of 100 seconds.
+static LEASE: LazyLock<Vec<u8>> = LazyLock::new(|| framed(&[HEADER, b"\x10\x01\x18\x64"].concat()));
 /// A key of 32 bytes with a value of 256, and a count of 1.
 static RANGE: LazyLock<Vec<u8>> = LazyLock::new(|| {
     framed(
@@ -37,8 +40,10 @@ async fn answer(request: Request<RecvStream>, mut respond: SendResponse<Bytes>) 
     let message: Option<&'static [u8]> = match request.uri().path() {
         "/etcdserverpb.KV/Put" => Some(&PUT),
         "/etcdserverpb.KV/Range" => Some(&RANGE),
+        "/etcdserverpb.Lease/LeaseGrant" | KEEP_ALIVE_PATH => Some(&LEASE),
         _ => None,
     };
+    let is_stream = request.uri().path() == KEEP_ALIVE_PATH;
     let mut head = Response::new(());
     head.headers_mut().insert(http::header::CONTENT_TYPE, HeaderValue::from_static("application/grpc"));
     let Some(message) = message else {
@@ -48,9 +53,14 @@ async fn answer(request: Request<RecvStream>, mut respond: SendResponse<Bytes>) 
     let mut body = request.into_body();
     while let Some(data) = body.data().await {
         body.flow_control().release_capacity(data?.len())?;
+        // The generator sends one renewal per stream, and waits for its response before it closes the stream.
+        if is_stream {
+            break;
+        }
     }
     let mut stream = respond.send_response(head, false)?;
     stream.send_data(Bytes::from_static(message), false)?;
+    while is_stream && body.data().await.transpose()?.is_some() {}
     stream.send_trailers(HeaderMap::from_iter([(STATUS, HeaderValue::from_static("0"))]))
 }
 

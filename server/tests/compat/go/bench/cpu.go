@@ -41,7 +41,8 @@ var cpuWorkloads = []cpuWorkload{
 
 // hasFloor reports whether server/examples/echo.rs serves the workload.
 func (w cpuWorkload) hasFloor() bool {
-	return !*usesTLS && (strings.HasPrefix(w.arguments, "put") || strings.HasPrefix(w.arguments, "range"))
+	command, _, _ := strings.Cut(w.arguments, " ")
+	return !*usesTLS && slices.Contains([]string{"put", "range", "lease-keepalive"}, command)
 }
 
 // cpuSamples has one server's results per operation, for each round.

@@ -40,8 +40,10 @@ func compareLarge(servers []server, filter *regexp.Regexp) {
 		}
 		header, rows := []string{w.name}, []string{}
 		results := map[server][][]figure{}
-		for range w.rounds {
-			for _, s := range servers {
+		for round := range w.rounds {
+			// The order rotates, so that no server always runs first.
+			for n := range servers {
+				s := servers[(n+round)%len(servers)]
 				progress("%s, %s", w.name, s.name)
 				results[s] = append(results[s], w.measure(s))
 			}
