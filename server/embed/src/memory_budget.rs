@@ -10,7 +10,7 @@ use detcd_net::resources::available_memory_bytes;
 use std::time::Duration;
 use tracing::{info, warn};
 
-/// A large write is in memory about six times at once: as a request, a command, an entry, frames and a WAL record. The rest is a margin.
+/// A large write is in memory about four times at once while it is replicated. The rest is a margin.
 const COPIES_OF_A_WRITE: u64 = 8;
 const CHECK_INTERVAL: Duration = Duration::from_secs(2);
 
