@@ -240,7 +240,7 @@ impl Coordinator {
 
     pub(crate) fn on_report(&mut self, now: Time, raft: &Driver, from: MemberId, report: Report) {
         let peer = self.peers.entry(from);
-        peer.protocol = report.protocol;
+        (peer.protocol, peer.reported_at) = (report.protocol, now);
         if report.probed_at == UNASKED {
             if raft.is_leader() {
                 let is_full = report.is_full;
@@ -326,7 +326,7 @@ impl Coordinator {
 
     pub(crate) fn all_support_witness(&self, raft: &Driver) -> bool {
         match raft.is_leader() {
-            true => self.peers.iter().all(|(_, peer)| peer.protocol >= Protocol::WITNESS),
+            true => self.peers.all_support(Protocol::WITNESS),
             false => self.leader_probe.all_support_witness,
         }
     }
@@ -356,7 +356,21 @@ impl Coordinator {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::membership::Member;
     use crate::memory_member::config;
+
+    #[test]
+    fn a_reported_protocol_expires_while_its_member_ignores_probes() {
+        let (Coordinator { mut peers, timing, .. }, id) = (Coordinator::new(&config(1), 0), MemberId(2));
+        peers.set_members(&[(id, Member::new(id, Vec::new(), false))].into());
+        assert!(!peers.all_support(Protocol::WITNESS));
+        let (peer, reported_at) = (peers.entry(id), Time::from_ms(60_000));
+        (peer.protocol, peer.reported_at) = (Protocol::WITNESS, reported_at);
+        for (age_ms, expected) in [(timing.patience_ms, true), (timing.patience_ms + 1, false)] {
+            peers.heard(reported_at.plus_ms(age_ms), id);
+            assert_eq!(peers.all_support(Protocol::WITNESS), expected, "after {age_ms} ms");
+        }
+    }
 
     #[test]
     fn failed_snapshots_are_retried_at_growing_intervals() {

@@ -18,6 +18,8 @@ pub(super) struct Peer {
     role: Option<Role>,
     heard_at: Option<Time>,
     pub(super) protocol: Protocol,
+    /// When it last reported `protocol`.
+    pub(super) reported_at: Time,
     pub(super) link: Link,
     /// Only a leader keeps it.
     pub(super) report: Option<Report>,
@@ -128,6 +130,14 @@ impl Peers {
     /// Whether this run of the member is known to be of release 0.1.1 or later. Its protocol could date from before a downgrade.
     pub(crate) fn has_reported_boot(&self, member: MemberId, boot: u32) -> bool {
         self.get(member).and_then(|peer| peer.report.as_ref()).is_some_and(|report| report.boot == Some(boot))
+    }
+
+    /// A member that still responds to Raft, but no longer to probes, may have been rolled back to an earlier release.
+    pub(super) fn all_support(&self, protocol: Protocol) -> bool {
+        self.iter().all(|(_, peer)| {
+            let expires_at = peer.reported_at.plus_ms(self.timing.patience_ms);
+            peer.protocol >= protocol && peer.heard_at.is_none_or(|heard_at| heard_at <= expires_at)
+        })
     }
 
     pub(crate) fn has_witness(&self) -> bool {

@@ -132,6 +132,11 @@ func TestRollingUpgrade(t *testing.T) {
 		watches = append(watches, connect(t, clientURL(i%size)).Watch(ctx, "end", clientv3.WithRev(1)))
 	}
 	roll(*to, false)
+	// A leader that outlasts the rollback of member 0 must forget what that member supported.
+	first := connect(t, clientURL(0))
+	if status := must(first.Status(ctx, clientURL(0))); *from != *to && status.Leader == status.Header.MemberId {
+		must(first.MoveLeader(ctx, must(first.Status(ctx, clientURL(1))).Header.MemberId))
+	}
 	roll(*from, *convert)
 	done.Store(true)
 	writers.Wait()
