@@ -232,14 +232,7 @@ impl State {
                 }
                 Ok(Outcome::OfAMember)
             }
-            Command::AlarmActivate(alarm) if let Some(wanted) = Gate::of_alarm(*alarm) => {
-                self.change_gate(wanted, effect);
-                Ok(Outcome::Alarm(vec![self.gate.to_alarm()]))
-            }
-            Command::AlarmActivate(alarm) => {
-                self.alarms.insert(*alarm);
-                Ok(Outcome::Alarm(vec![*alarm]))
-            }
+            Command::AlarmActivate(alarm) => Ok(Outcome::Alarm(vec![self.activate_alarm(*alarm, effect)])),
             Command::AlarmDeactivate(alarm) => {
                 let was_raised = self.alarms.remove(alarm);
                 Ok(Outcome::Alarm(if was_raised { vec![*alarm] } else { Vec::new() }))
@@ -309,6 +302,16 @@ impl State {
             (Phase::Shadow, _) => caller.is_replay() || !command.changes_data(),
             (Phase::Closed, _) => !command.changes_data() && !matches!(command, Command::Auth(_)),
         }
+    }
+
+    /// Returns the alarm that is now active.
+    fn activate_alarm(&mut self, alarm: Alarm, effect: &mut Effect) -> Alarm {
+        if let Some(wanted) = Gate::of_alarm(alarm) {
+            self.change_gate(wanted, effect);
+            return self.gate.to_alarm();
+        }
+        self.alarms.insert(alarm);
+        alarm
     }
 
     /// The holders of leases are moving between clusters, so a new phase gives each lease its full TTL.

@@ -332,15 +332,15 @@ impl MemberHandle {
         require_leader: bool,
         began: Stopwatch,
     ) -> Answer {
-        let permit = match write_bytes(&request) {
-            // The first test keeps ordinary writes off the lock.
-            Some(bytes)
-                if bytes > 1 << 20
-                    && let Some(member) = self.addresses.too_old_for(bytes) =>
-            {
-                tracing::warn!(remote_peer_id = %member, bytes, "rejected a write that another member's release cannot receive; upgrade that member");
-                return Answer::Done(Err(RequestError::RequestTooLarge));
-            }
+        let size_bytes = write_bytes(&request);
+        // The filter keeps ordinary writes off the lock.
+        if let Some(bytes) = size_bytes.filter(|bytes| *bytes > 1 << 20)
+            && let Some(member) = self.addresses.too_old_for(bytes)
+        {
+            tracing::warn!(remote_peer_id = %member, bytes, "rejected a write that another member's release cannot receive; upgrade that member");
+            return Answer::Done(Err(RequestError::RequestTooLarge));
+        }
+        let permit = match size_bytes {
             Some(bytes) => match self.admission.admit(&caller, bytes).await {
                 Ok(permit) => Some(permit),
                 Err(error) => return Answer::Done(Err(error)),
