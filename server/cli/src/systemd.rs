@@ -21,16 +21,18 @@ pub(crate) fn stopping() {
     say(&[NotifyState::Stopping, NotifyState::Status("stopping")]);
 }
 
-/// Says that the member answers, twice as often as is asked for, for as long as it does. One whose main loop stands still
-/// is then ended and started again.
+/// Feeds the watchdog twice per period while the main loop responds. systemd restarts a member whose main loop is stuck.
 pub(crate) async fn keep_alive(member: MemberHandle) {
     let interval = sd_notify::watchdog_enabled().map(|interval| interval / 2);
     let Some(interval) = interval.filter(|interval| !interval.is_zero()) else { return };
+    // A send blocks while the socket's queue is full, which must not stop this runtime.
+    let (feed, fed) = std::sync::mpsc::sync_channel(1);
+    std::thread::spawn(move || fed.iter().for_each(|()| say(&[NotifyState::Watchdog])));
     let mut ticks = tokio::time::interval(interval);
     loop {
         ticks.tick().await;
         if matches!(timeout(interval, probe::read(&member, true)).await, Ok(Ok(()))) {
-            say(&[NotifyState::Watchdog]);
+            _ = feed.try_send(());
         }
     }
 }

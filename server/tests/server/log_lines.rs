@@ -4,6 +4,7 @@ use detcd::pb;
 use detcd::pb::downgrade_request::DowngradeAction;
 use detcd::pb::maintenance_client::MaintenanceClient;
 use detcd_testkit::{Cluster, Process, eventually, put};
+use std::time::Duration;
 
 /// The lines of this message, once there is one.
 async fn lines(member: &Process, message: &str) -> Vec<String> {
@@ -124,6 +125,14 @@ async fn systemd_is_told_when_the_member_serves_lives_and_stops() {
     assert!(member.status().await.is_some(), "it serves when it says so");
     heard("WATCHDOG=1").await;
     heard("WATCHDOG=1").await;
+    // The member must keep serving while nothing reads the socket.
+    let filler = std::os::unix::net::UnixDatagram::unbound().unwrap();
+    filler.set_nonblocking(true).unwrap();
+    while filler.send_to(b"FILLER=1", &path).is_ok() {}
+    tokio::time::sleep(Duration::from_millis(300)).await;
+    let mut kv = member.kv();
+    let stored = tokio::time::timeout(Duration::from_secs(30), kv.put(put("key", "value"))).await;
+    stored.expect("a full socket has blocked the member").unwrap();
     member.ask_to_stop();
     heard("STOPPING=1").await;
     assert!(member.ended().await.success());
