@@ -29,6 +29,12 @@ fn snapshots(member: &Process) -> Vec<(String, u64)> {
     found
 }
 
+/// A single member writes one in the background at its first start.
+async fn first_checkpoint(member: &Process) {
+    let dir = member.data_dir.join("member/snap");
+    eventually("the first checkpoint", || async { (files(&dir, ".snap").len() == 2).then_some(()) }).await;
+}
+
 async fn value_of(member: &Process, key: &str) -> Option<String> {
     let range = pb::RangeRequest { key: key.to_owned().into(), ..Default::default() };
     let found = member.kv().range(range).await.unwrap().into_inner();
@@ -94,6 +100,9 @@ async fn of_an_earlier_cluster(cluster: &mut Cluster) -> (SnapshotMeta, Vec<u8>)
     cluster.start_all();
     for member in &cluster.members {
         member.ready().await;
+    }
+    if let [member] = &cluster.members[..] {
+        first_checkpoint(member).await;
     }
     (meta, bytes)
 }
@@ -174,6 +183,7 @@ async fn snapshots_of_an_earlier_cluster_do_not_make_a_quorum_of_its_own() {
 #[tokio::test]
 async fn what_a_stranger_announces_takes_no_room_and_is_logged_once_a_second() {
     let cluster = Cluster::alone(&[]).await;
+    first_checkpoint(&cluster.members[0]).await;
     let member = &cluster.members[0];
     let (me, before) = (member.inspect().await.unwrap(), snapshots(member));
     let since = Instant::now();
