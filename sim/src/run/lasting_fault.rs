@@ -225,9 +225,10 @@ impl Run {
             knobs.quota_bytes >= QUOTA_BYTES_MIN
                 && knobs.election_timeout() == self.swarm.knobs.election_timeout()
         };
+        // Shrinking can also reset a small quota and leave its small memory budget.
+        let has_small_budget = self.swarm.load.frees_space && self.swarm.memory_budget_bytes().is_some();
         !is_damaged
-            // Shrinking can also reset a small quota and leave its small memory budget.
-            && !(self.swarm.load.frees_space && self.swarm.memory_budget_bytes().is_some())
+            && !has_small_budget
             && !self.swarm.has_value_rot()
             && (0..size).all(|place| is_usual(self.swarm.knobs_of(place)))
     }
