@@ -1,119 +1,155 @@
-//! The plan: which faults a run has, and when. It is drawn before the run, so that it can be run again with fewer
-//! faults.
-//!
-//! A plan is plain data. Every fault has its own duration, so any of them can be left out without a change to the
-//! others. Each is drawn from a stream of its own (its class and its ordinal in the class), so that one more class, or
-//! one fault less in another class, does not change it.
-//!
-//! Faults are drawn independently of each other and of the cluster's features, so they can add up to more than it survives.
-//! `run::tolerance` then waives progress, and only that.
+//! The faults of a run.
 
-mod class;
-mod draw;
-mod fault;
-mod liveness;
-
-pub use class::{FaultClass, Rates};
-pub use fault::{Clog, Fault, Loss, Outage, PlannedFault};
-pub use liveness::Liveness;
-
+use crate::disk::{Damage, DamagedFile, OperationKind};
+use crate::network::{FrameKind, Link};
 use crate::random::Seed;
-use draw::Targets;
-use serde::{Deserialize, Serialize};
+use sim_core::plan as full;
+use std::collections::BTreeMap;
 
-/// Faults begin until then; after that the cluster is healed and must recover.
-const FAULTS_MS: [u64; 4] = [5000, 20_000, 20_000, 30_000];
+pub use full::{Clog, Liveness};
 
-/// As above, of a cluster that is founded from a backup.
-const RESTORATION_MS: u64 = 2000;
+serde_as_full!(Fault, FaultClass, Rates, PlannedFault, Plan);
 
-/// The faults of a run, in order of time.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(deny_unknown_fields)]
+subset! {
+    #[derive(Clone, Debug, PartialEq, Eq)]
+    enum Fault {
+        Kill { member: usize, down_ms: u64 },
+        KillAtOperation { member: usize, operations: u64, down_ms: u64 },
+        KillAll { down_ms: u64 },
+        Abort { member: usize, down_ms: u64 },
+        Storm { member: usize, operations: Vec<u64> },
+        StopInOrder { member: usize },
+        Pause { member: usize, for_ms: u64 },
+        Cut { links: Vec<Link>, for_ms: u64 },
+        CutOffLeader { late_ms: Vec<u64>, for_ms: u64 },
+        RepeatAnswers { each_ms: u64, for_ms: u64 },
+        Swizzle { clogs: Vec<Clog> },
+        Lose { links: Vec<Link>, kind: FrameKind, per_million: u32, for_ms: u64 },
+        SlowSyncs { member: usize, sync_ms: u64, for_ms: u64 },
+        SlowSnapshots { member: usize, each_ms: u64, for_ms: u64 },
+        FailDisk { member: usize, operation: OperationKind, after: u64 },
+        FullDisk { member: usize, for_ms: u64 },
+        Rot { member: usize, file: DamagedFile, damage: Damage, at_per_million: u32, kills: bool },
+        Wipe { member: usize, stranger_after_ms: Option<u64> },
+        SendSnapshot { member: usize, from: usize, overhears: bool, pieces: usize, sent_per_million: u32, down_ms: Option<u64> },
+        LeaveSnapshot { member: usize, ahead: u64, down_ms: u64 },
+        ClockStall { member: usize, for_ms: u64 },
+        ClockRate { member: usize, micros_per_second: u32 },
+        ClockJump { member: usize, by_ms: u64 },
+        Replace { member: usize, as_learner: bool, lingers_ms: u64 },
+        Upgrade { goes_back: bool },
+        MoveLeader { member: usize },
+        MoveMember { member: usize },
+        DamageMemory { member: usize, at_per_million: u32 },
+        BackUp { member: usize },
+    }
+}
+delegate! { Fault:
+    fn name(&self) -> &'static str;
+    fn members(&self) -> Vec<usize>;
+}
+
+impl Fault {
+    /// Whether the member may be unable to start or to serve afterwards.
+    pub fn is_final(&self) -> bool {
+        matches!(self, Fault::Rot { .. } | Fault::Wipe { .. } | Fault::DamageMemory { .. })
+    }
+}
+
+subset! {
+    #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+    enum FaultClass {
+        Kills, KillsAtOperation, KillsOfAll, Aborts, Storms, Stops, Pauses, Cuts, CutOffLeaders, RepeatedAnswers, Swizzles,
+        Losses, SlowSyncs, SlowSnapshots, DiskErrors, FullDisks, Rot, Wipes, SentSnapshots, LeftSnapshots, ClockRates, ClockJumps,
+        ClockStalls, Replacements, MovedLeaders, MovedMembers, Upgrades, Backups, DamagedMemory,
+    }
+}
+
+impl FaultClass {
+    pub fn all() -> impl Iterator<Item = FaultClass> {
+        full::FaultClass::all().filter_map(FaultClass::narrow)
+    }
+
+    pub fn name(self) -> &'static str {
+        full::FaultClass::from(&self).name()
+    }
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Rates(pub BTreeMap<FaultClass, u64>);
+
+impl From<&Rates> for full::Rates {
+    fn from(rates: &Rates) -> Self {
+        Self(rates.0.iter().map(|(class, count)| (class.into(), *count)).collect())
+    }
+}
+
+impl Rates {
+    pub(crate) fn narrow(full: full::Rates) -> Rates {
+        Rates(
+            full.0
+                .into_iter()
+                .filter_map(|(class, count)| Some((FaultClass::narrow(class)?, count)))
+                .collect(),
+        )
+    }
+
+    pub fn draw(seed: Seed) -> Rates {
+        Rates::narrow(full::Rates::draw(seed))
+    }
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct PlannedFault {
+    pub at_ms: u64,
+    pub fault: Fault,
+}
+
+impl From<&PlannedFault> for full::PlannedFault {
+    fn from(PlannedFault { at_ms, fault }: &PlannedFault) -> Self {
+        Self { at_ms: *at_ms, fault: fault.into() }
+    }
+}
+
+impl PlannedFault {
+    fn narrow(full: full::PlannedFault) -> Option<PlannedFault> {
+        Some(PlannedFault { at_ms: full.at_ms, fault: Fault::narrow(full.fault)? })
+    }
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Plan {
-    /// Each with when it happens.
     pub faults: Vec<PlannedFault>,
-    /// When the cluster is healed, from the start.
     pub ends_ms: u64,
-    /// What is not healed then, but only once every client was served without it.
-    #[serde(rename = "aftermath")]
     pub liveness: Liveness,
 }
 
-impl Plan {
-    /// A plan for so many members.
-    pub fn draw(seed: Seed, members: usize, rates: &Rates) -> Plan {
-        let mut places: Vec<usize> = (0..members).collect();
-        seed.stream("plan/fragile").shuffle(&mut places);
-        places.truncate((members - 1) / 2);
-        let ends_ms = seed.stream("plan/ends").pick(&FAULTS_MS);
-        let targets = Targets { members, fragile: places };
-        let mut faults = Vec::new();
-        for (class, count) in &rates.0 {
-            faults.extend((0..*count).filter_map(|ordinal| targets.planned(*class, seed, ordinal, ends_ms)));
+impl From<&Plan> for full::Plan {
+    fn from(Plan { faults, ends_ms, liveness }: &Plan) -> Self {
+        Self {
+            faults: faults.iter().map(Into::into).collect(),
+            ends_ms: *ends_ms,
+            liveness: liveness.clone(),
         }
-        // Stable: of two at one time, the class that is named first.
-        faults.sort_by_key(|planned| planned.at_ms);
-        Plan { faults, ends_ms, liveness: Liveness::draw(seed, &targets) }
-    }
-
-    /// For a cluster that is founded from a backup: machines fail as they begin, and a little later.
-    pub fn of_restoration(seed: Seed, members: usize) -> Plan {
-        const LATER: [FaultClass; 5] = [
-            FaultClass::Kills,
-            FaultClass::Aborts,
-            FaultClass::KillsOfAll,
-            FaultClass::Cuts,
-            FaultClass::SlowSyncs,
-        ];
-        let mut stream = seed.stream("plan/restoration");
-        let mut faults = Vec::new();
-        for member in 0..members {
-            if stream.happens(500_000) {
-                let (operations, down_ms) = (stream.within(0..60), stream.within(1..300));
-                let fault = Fault::KillAtOperation { member, operations, down_ms };
-                faults.push(PlannedFault { at_ms: 0, fault });
-            }
-        }
-        let targets = Targets { members, fragile: Vec::new() };
-        let later = LATER.into_iter().filter(|_| stream.happens(300_000));
-        faults.extend(later.filter_map(|class| targets.planned(class, seed, 0, RESTORATION_MS)));
-        faults.sort_by_key(|planned| planned.at_ms);
-        Plan { faults, ends_ms: RESTORATION_MS, liveness: Liveness::default() }
-    }
-
-    /// The members whose memory is to be damaged.
-    pub fn damaged_memories(&self) -> impl Iterator<Item = usize> {
-        self.faults.iter().filter_map(|planned| match planned.fault {
-            Fault::DamageMemory { member, .. } => Some(member),
-            _ => None,
-        })
-    }
-
-    /// Whether it can be run with so many members.
-    ///
-    /// # Errors
-    /// The first fault, by its place, that names a member that does not exist, or replaces the only one.
-    pub fn check(&self, members: usize) -> Result<(), String> {
-        for (place, PlannedFault { fault, .. }) in self.faults.iter().enumerate() {
-            let named = fault.members();
-            if let Some(member) = named.iter().find(|member| **member >= members) {
-                return Err(format!(
-                    "plan.faults[{place}] ({}): member {member} does not exist in a cluster of {members} (members count from 0)",
-                    fault.name()
-                ));
-            }
-        }
-        self.liveness.check(members)?;
-        let replaces = self.faults.iter().any(|planned| matches!(planned.fault, Fault::Replace { .. }));
-        if replaces && members == 1 {
-            return Err(
-                "plan: cannot replace the only member: a cluster does not remove its last voter".to_owned()
-            );
-        }
-        Ok(())
     }
 }
 
-#[cfg(test)]
-mod tests;
+delegate! { Plan: fn check(&self, members: usize) -> Result<(), String>; }
+
+impl Plan {
+    pub(crate) fn narrow(full::Plan { faults, ends_ms, liveness }: full::Plan) -> Plan {
+        Plan { faults: faults.into_iter().filter_map(PlannedFault::narrow).collect(), ends_ms, liveness }
+    }
+
+    pub fn draw(seed: Seed, members: usize, rates: &Rates) -> Plan {
+        Plan::narrow(full::Plan::draw(seed, members, &rates.into()))
+    }
+
+    pub fn of_restoration(seed: Seed, members: usize) -> Plan {
+        Plan::narrow(full::Plan::of_restoration(seed, members))
+    }
+
+    pub fn damaged_memories(&self) -> impl Iterator<Item = usize> {
+        Vec::from_iter(full::Plan::from(self).damaged_memories()).into_iter()
+    }
+}

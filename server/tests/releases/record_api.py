@@ -25,7 +25,7 @@ SUPPORTING_CRATES = """detcd_cli detcd_codec detcd_embed detcd_flags detcd_front
 CONSUMERS = {
     RELEASES: MAIN_CRATES,
     RELEASES.parent / "released-crates/src": MAIN_CRATES | {name: name for name in SUPPORTING_CRATES},
-    REPOSITORY / "sim/harness-examples/tests/harness/releases": {
+    REPOSITORY / "sim/harness/examples/tests/harness/releases": {
         "detcd_harness": "detcd_harness",
         "detcd_etcd_client": "etcd_client",
     },

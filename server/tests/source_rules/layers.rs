@@ -295,7 +295,7 @@ fn circles(mut graph: BTreeMap<Vec<String>, BTreeSet<Vec<String>>>) -> Vec<Vec<S
 #[test]
 fn no_two_files_know_each_other() {
     let server = super::CRATES.map(|name| format!("server/{name}/src"));
-    for src in server.iter().map(String::as_str).chain(["engine/src", "sim/src", "proptests/src"]) {
+    for src in server.iter().map(String::as_str).chain(["engine/src", "sim/core/src", "proptests/src"]) {
         let found: Vec<PathBuf> = circles(graph(src)).iter().map(|module| module.iter().collect()).collect();
         assert!(found.is_empty(), "{src}: these are in a circle, or on the way between two: {found:?}");
     }

@@ -4,7 +4,7 @@
 use std::path::{Path, PathBuf};
 
 /// The real clock and the command line of the simulator are not part of a run.
-const NOT_RUN: [&str; 3] = ["server/member/src/clock.rs", "sim/src/main.rs", "sim/src/cli"];
+const NOT_RUN: [&str; 2] = ["server/member/src/clock.rs", "sim/core/src/cli"];
 
 /// What is looked for, and why it is not there.
 const FORBIDDEN: [(&str, &str); 8] = [
@@ -56,7 +56,7 @@ fn faults(name: &str, text: &str) -> Vec<String> {
 fn nothing_in_a_run_differs_between_runs() {
     let root = Path::new(env!("CARGO_MANIFEST_DIR")).parent().expect("sim/ is in the repository");
     let mut files = Vec::new();
-    for directory in ["engine/src", "server/member/src", "sim/src"] {
+    for directory in ["engine/src", "server/member/src", "sim/core/src"] {
         rust_files(&root.join(directory), &mut files);
     }
     let mut looked_at = 0;

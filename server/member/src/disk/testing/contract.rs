@@ -1,5 +1,5 @@
 //! The words of the trait `Disk`, held against a disk. The real disk is asked here, the simulator's by the same file in
-//! `sim/src/disk.rs`: so the simulated disk leaves open what the trait leaves open, and nothing that it promises.
+//! `sim/core/src/disk.rs`: so the simulated disk leaves open what the trait leaves open, and nothing that it promises.
 
 use crate::disk::{Disk, File};
 use std::io::ErrorKind;

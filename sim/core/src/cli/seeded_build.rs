@@ -64,7 +64,7 @@ fn patch(root: &Path, sources: &Path) -> Result<(), String> {
             return Err(format!("{}: only {PATCHED:?} can be patched", edit.written_at));
         }
     }
-    let appended = [include_str!("../../seeded-bugs/switch.rs"), ""];
+    let appended = [include_str!("../../../seeded-bugs/switch.rs"), ""];
     PATCHED
         .iter()
         .zip(appended)

@@ -1,6 +1,6 @@
 """Asks of many mistakes of one line whether a test notices each, with one build for nearly all of them.
 
-    python3 .ci/mistakes TREE OUT LIST BUILD..
+    python3 .ci/mutants TREE OUT LIST BUILD..
 
 TREE is a copy of the sources, and is written over. LIST is what `cargo mutants --list --json` says of one crate of it. BUILD is the
 `cargo test` that builds the tests which are asked. OUT gets a file for each thing that can become of a mistake (caught, hung, missed,

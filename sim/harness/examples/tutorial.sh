@@ -39,6 +39,6 @@ bash test.sh
 
 # Tested here, because the workspace is not built with --cfg tokio_unstable.
 echo "--- tokio::select! is deterministic"
-cp "$root/sim/harness-examples/tests/tutorial/select.rs" tests/
+cp "$root/sim/harness/examples/tests/tutorial/select.rs" tests/
 bash -c "$(cat test.sh) --test select"
 rm tests/select.rs

@@ -9,7 +9,7 @@ use std::fmt::{Debug, Display};
 use std::path::PathBuf;
 use std::time::Duration;
 
-include!("../../../../server/tests/releases/checks.rs");
+include!("../../../../../server/tests/releases/checks.rs");
 
 async fn release_bfecb36e() {
     include!("releases/bfecb36e.api");

@@ -58,7 +58,7 @@ fn check<P, F>(
         simulator.run(main)?;
         std::panic::catch_unwind(|| drop(probe())).map_err(|_| "the probe was not reached".to_owned())
     });
-    assert_eq!(result, Ok(()), "replay: cargo test -p detcd-sim-unit-tests directed");
+    assert_eq!(result, Ok(()), "replay: cargo test --test sim_unit_tests directed");
 }
 
 fn with_value_files(swarm: &mut Swarm) {

@@ -1,5 +1,5 @@
 //! `detcd-sim` under a second name, so that the build with seeded bugs does not overwrite the ordinary binary.
-//! `detcd-sim bugs` builds and runs it (src/cli/seeded_build.rs).
+//! `detcd-sim bugs` builds and runs it (sim/core/src/cli/seeded_build.rs).
 
 fn main() -> std::process::ExitCode {
     #[cfg(madsim)]

@@ -1,15 +1,16 @@
-//! Lists the probes in the sources, so that `many` can name those that no seed reached, and passes on the profile and this directory.
+//! Lists the probes in the sources, so that `many` can name those that no seed reached, and passes on the profile and the path of sim/.
 
 use std::collections::BTreeSet;
 use std::io;
 use std::path::Path;
 
-const SOURCES: [&str; 4] = ["../engine/src", "../server/member/src", "src", "tests/simulation/standby.rs"];
+const SOURCES: [&str; 4] =
+    ["../engine/src", "../server/member/src", "core/src", "tests/simulation/standby.rs"];
 
 fn main() -> io::Result<()> {
-    // The packages in core/ and unit-tests/ share this script.
+    // `detcd-sim` shares this script, for the unit tests.
     let package = std::env::current_dir()?;
-    let sim = package.ancestors().find(|dir| dir.join("build.rs").exists()).expect("this script is in sim/");
+    let sim = package.ancestors().find(|dir| dir.ends_with("sim")).expect("both packages are in sim/");
     println!("cargo:rustc-env=SIM_DIR={}", sim.display());
     let mut code = String::new();
     for path in SOURCES {

@@ -1,0 +1,119 @@
+//! The plan: which faults a run has, and when. It is drawn before the run, so that it can be run again with fewer
+//! faults.
+//!
+//! A plan is plain data. Every fault has its own duration, so any of them can be left out without a change to the
+//! others. Each is drawn from a stream of its own (its class and its ordinal in the class), so that one more class, or
+//! one fault less in another class, does not change it.
+//!
+//! Faults are drawn independently of each other and of the cluster's features, so they can add up to more than it survives.
+//! `run::tolerance` then waives progress, and only that.
+
+mod class;
+mod draw;
+mod fault;
+mod liveness;
+
+pub use class::{FaultClass, Rates};
+pub use fault::{Clog, Fault, Loss, Outage, PlannedFault};
+pub use liveness::Liveness;
+
+use crate::random::Seed;
+use draw::Targets;
+use serde::{Deserialize, Serialize};
+
+/// Faults begin until then; after that the cluster is healed and must recover.
+const FAULTS_MS: [u64; 4] = [5000, 20_000, 20_000, 30_000];
+
+/// As above, of a cluster that is founded from a backup.
+const RESTORATION_MS: u64 = 2000;
+
+/// The faults of a run, in order of time.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct Plan {
+    /// Each with when it happens.
+    pub faults: Vec<PlannedFault>,
+    /// When the cluster is healed, from the start.
+    pub ends_ms: u64,
+    /// What is not healed then, but only once every client was served without it.
+    #[serde(rename = "aftermath")]
+    pub liveness: Liveness,
+}
+
+impl Plan {
+    /// A plan for so many members.
+    pub fn draw(seed: Seed, members: usize, rates: &Rates) -> Plan {
+        let mut places: Vec<usize> = (0..members).collect();
+        seed.stream("plan/fragile").shuffle(&mut places);
+        places.truncate((members - 1) / 2);
+        let ends_ms = seed.stream("plan/ends").pick(&FAULTS_MS);
+        let targets = Targets { members, fragile: places };
+        let mut faults = Vec::new();
+        for (class, count) in &rates.0 {
+            faults.extend((0..*count).filter_map(|ordinal| targets.planned(*class, seed, ordinal, ends_ms)));
+        }
+        // Stable: of two at one time, the class that is named first.
+        faults.sort_by_key(|planned| planned.at_ms);
+        Plan { faults, ends_ms, liveness: Liveness::draw(seed, &targets) }
+    }
+
+    /// For a cluster that is founded from a backup: machines fail as they begin, and a little later.
+    pub fn of_restoration(seed: Seed, members: usize) -> Plan {
+        const LATER: [FaultClass; 5] = [
+            FaultClass::Kills,
+            FaultClass::Aborts,
+            FaultClass::KillsOfAll,
+            FaultClass::Cuts,
+            FaultClass::SlowSyncs,
+        ];
+        let mut stream = seed.stream("plan/restoration");
+        let mut faults = Vec::new();
+        for member in 0..members {
+            if stream.happens(500_000) {
+                let (operations, down_ms) = (stream.within(0..60), stream.within(1..300));
+                let fault = Fault::KillAtOperation { member, operations, down_ms };
+                faults.push(PlannedFault { at_ms: 0, fault });
+            }
+        }
+        let targets = Targets { members, fragile: Vec::new() };
+        let later = LATER.into_iter().filter(|_| stream.happens(300_000));
+        faults.extend(later.filter_map(|class| targets.planned(class, seed, 0, RESTORATION_MS)));
+        faults.sort_by_key(|planned| planned.at_ms);
+        Plan { faults, ends_ms: RESTORATION_MS, liveness: Liveness::default() }
+    }
+
+    /// The members whose memory is to be damaged.
+    pub fn damaged_memories(&self) -> impl Iterator<Item = usize> {
+        self.faults.iter().filter_map(|planned| match planned.fault {
+            Fault::DamageMemory { member, .. } => Some(member),
+            _ => None,
+        })
+    }
+
+    /// Whether it can be run with so many members.
+    ///
+    /// # Errors
+    /// The first fault, by its place, that names a member that does not exist, or replaces the only one.
+    pub fn check(&self, members: usize) -> Result<(), String> {
+        for (place, PlannedFault { fault, .. }) in self.faults.iter().enumerate() {
+            let named = fault.members();
+            if let Some(member) = named.iter().find(|member| **member >= members) {
+                return Err(format!(
+                    "plan.faults[{place}] ({}): member {member} does not exist in a cluster of {members} (members count from 0)",
+                    fault.name()
+                ));
+            }
+        }
+        self.liveness.check(members)?;
+        let replaces = self.faults.iter().any(|planned| matches!(planned.fault, Fault::Replace { .. }));
+        if replaces && members == 1 {
+            return Err(
+                "plan: cannot replace the only member: a cluster does not remove its last voter".to_owned()
+            );
+        }
+        Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests;
