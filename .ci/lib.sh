@@ -1,19 +1,25 @@
 # shellcheck shell=bash
-# Runs checks and reports their results, for .ci/run and .ci/nightly.
+# Runs checks and reports their results, for .ci/run and the scripts that it calls.
 #
-# A check is a command. It passes with exit status 0, is skipped with status 77, and otherwise fails and ends the run. It gives
-# the reason for a skip by appending a line to $CI_SKIP_FILE. A check that does so and exits with 0 is reported as partial.
+# A check is a command. It passes with exit status 0, is skipped with status 77, and otherwise fails its task. It gives the
+# reason for a skip by appending a line to $CI_SKIP_FILE. A check that does so and exits with 0 is reported as partial.
 # If it fails, the summary shows those lines too.
 
 work=$(mktemp -d)
-# A nested run adds to the summary of the outermost one.
-export CI_RESULTS=${CI_RESULTS:-$work/results}
-: >>"$CI_RESULTS"
-# The process IDs of the jobs that have not been joined.
-unjoined=() step=prepare
+mkdir "$work/jobs"
+: >"$work/results"
+# The process IDs of this shell's jobs that have not been joined.
+unjoined=() task=prepare summary_file=/dev/null
 
 # record KIND TEXT: takes a lock, because Bash writes each line separately and checks run concurrently.
-record() { { flock 9; printf '%-8s %s\n' "$1" "$2" >&9; } 9>>"$CI_RESULTS"; }
+record() { { flock 9; printf '%-8s %s\n' "$1" "$2" >&9; } 9>>"$work/results"; }
+
+# fail TEXT
+fail() {
+  record FAILED "$task: $1"
+  touch "$work/$task.failed"
+  echo "FAILED $task: $1"
+}
 
 # skip_part REASON
 skip_part() {
@@ -27,26 +33,36 @@ skip() {
   exit 77
 }
 
-# check LABEL COMMAND..
-check() {
-  local label=$1 began=$SECONDS status reasons
+# measure PHASE LABEL COMMAND..
+measure() {
+  local phase=$1 label=$2 status reasons times wall_secs user_secs system_secs TIMEFORMAT='%0R %0U %0S'
   local -x CI_SKIP_FILE
-  CI_SKIP_FILE=$(mktemp -p "$work")
-  printf '\n=== %s (at %d s)\n' "$label" "$SECONDS"
+  CI_SKIP_FILE=$(mktemp -p "$work") times=$(mktemp -p "$work")
+  printf '\n=== %s: %s (at %d s)\n' "$task" "$label" "$SECONDS"
   # Not `COMMAND || ..`, which would disable `set -e` inside a function.
   set +e
-  (set -e; "${@:2}")
+  { time { (set -e; "${@:3}" 2>&8 8>&-); }; } 8>&2 2>"$times"
   status=$?
   set -e
-  label="$step: $label ($((SECONDS - began)) s)" reasons=$(sed 's/^/           - /' "$CI_SKIP_FILE")
+  read -r wall_secs user_secs system_secs < <(tail -n 1 "$times")
+  record time "$phase $wall_secs $((user_secs + system_secs))"
+  label+=" ($wall_secs s, CPU $((user_secs + system_secs)) s)" reasons=$(sed 's/^/           - /' "$CI_SKIP_FILE")
   case $status:$reasons in
-    0:) record passed "$label" ;;
-    0:*) record partial "$label, without:"$'\n'"$reasons" ;;
+    0:) record passed "$task: $label" ;;
+    0:*) record partial "$task: $label, without:"$'\n'"$reasons" ;;
     # Without a reason, 77 is some program's error code, such as curl's for an unreadable CA file.
-    77:?*) record skipped "$label"$'\n'"$reasons" ;;
-    *) record FAILED "$label${reasons:+$'\n'}$reasons"; exit 1 ;;
+    77:?*) record skipped "$task: $label"$'\n'"$reasons" ;;
+    *)
+      fail "$label${reasons:+$'\n'}$reasons"
+      [ "$phase" = running ] || exit 1
+      ;;
   esac
 }
+
+# Each takes LABEL COMMAND... A task continues after a failed check, but not after a failed installation or build.
+installing() { measure installing "$@"; }
+building() { measure building "$@"; }
+check() { measure running "$@"; }
 
 # spawn COMMAND..: runs a command in the background, and holds back its output until it is joined.
 spawn() {
@@ -55,103 +71,61 @@ spawn() {
   (
     exec </dev/null >"$work/$BASHPID.log" 2>&1
     set +m
+    unjoined=()
     "$@"
   ) &
   set +m
   unjoined+=($!)
+  touch "$work/jobs/$!"
 }
 
-# join_jobs [KEEP]: waits for all jobs but the first KEEP, and prints their output. Ends the run if one has failed.
+# join_jobs: waits for this shell's jobs, and prints their output. Fails if one did.
 join_jobs() {
-  local keep=${1:-0} pid status=0
-  for pid in "${unjoined[@]:keep}"; do
+  local pid status=0
+  for pid in "${unjoined[@]}"; do
     wait "$pid" || status=1
     cat "$work/$pid.log"
+    rm "$work/jobs/$pid" "$work/$pid.log"
   done
-  unjoined=("${unjoined[@]:0:keep}")
-  [ "$status" = 0 ] || exit 1
+  unjoined=()
+  return "$status"
 }
 
 # concurrently FUNCTION: runs a function that spawns checks, and joins them.
 concurrently() {
-  local keep=${#unjoined[@]}
+  local unjoined=()
   "$1"
-  join_jobs "$keep"
-}
-
-# at_low_priority COMMAND..: for `spawn`. The job then uses only the CPU time that the foreground leaves.
-at_low_priority() {
-  renice -n 19 -p "$BASHPID" >/dev/null
-  "$@"
-}
-
-# run_step NAME
-run_step() {
-  local step=$1 began=$SECONDS
-  "step_$1"
-  record step "$1: $((SECONDS - began)) s"
-}
-
-# require_steps NAME..: rejects an unknown step before any work is done.
-require_steps() {
-  local name
-  for name; do
-    declare -F "step_$name" >/dev/null && continue
-    echo "unknown step: $name; the steps are: $(compgen -A function step_ | sed 's/^step_//' | xargs)" >&2
-    exit 2
-  done
+  join_jobs
 }
 
 print_summary() {
   local kind counts=""
   printf '\n=== Summary\n'
-  for kind in step passed partial skipped FAILED; do
+  for kind in task passed partial skipped blocked FAILED; do
     # The lines that give reasons are indented, and belong to the result above them.
-    awk -v kind="$kind" '/^[^ ]/ { shown = $1 == kind } shown' "$CI_RESULTS"
-    [ "$kind" = step ] || counts+="${counts:+, }$(grep -c "^$kind" "$CI_RESULTS") ${kind,,}"
+    awk -v kind="$kind" '/^[^ ]/ { shown = $1 == kind } shown' "$work/results"
+    [ "$kind" = task ] || counts+="${counts:+, }$(grep -c "^$kind" "$work/results") ${kind,,}"
+  done
+  echo
+  # Concurrent checks each count in full.
+  for kind in installing building running; do
+    awk -v phase="$kind" '$1 == "time" && $2 == phase { wall += $3; cpu += $4 }
+      END { printf "time     %s: %d s, CPU %d s\n", phase, wall, cpu }' "$work/results"
   done
   printf '\n%s in %d s: %s\n' "$1" "$SECONDS" "$counts"
 }
 
 finish() {
-  local status=$? pid
+  local status=$? job
   set +e
-  for pid in "${unjoined[@]}"; do
-    kill -- "-$pid" 2>/dev/null
-    wait "$pid"
-    cat "$work/$pid.log"
-  done
-  if [ "$CI_RESULTS" = "$work/results" ] && [ -s "$CI_RESULTS" ]; then
-    if [ "$status" = 0 ]; then print_summary Succeeded; else print_summary FAILED; fi
+  for job in "$work"/jobs/*; do kill -- "-${job##*/}" 2>/dev/null; done
+  wait
+  cat "$work"/*.log 2>/dev/null
+  if [ -s "$work/results" ]; then
+    if [ "$status" = 0 ]; then print_summary Succeeded; else print_summary FAILED; fi | tee "$summary_file"
+    [ "$status" = 0 ] || echo "To repeat what failed or did not finish: .ci/run --failed"
   fi
   rm -rf "$work"
 }
 trap finish EXIT
 trap 'exit 1' INT TERM
-
-# install_tool NAME VERSION: the tool runs only a few times, so an unoptimized build is faster overall.
-install_tool() {
-  CARGO_PROFILE_RELEASE_LTO=off CARGO_PROFILE_RELEASE_CODEGEN_UNITS=16 CARGO_PROFILE_RELEASE_OPT_LEVEL=0 \
-    cargo install "$1" --version "$2" --locked --force
-}
-
-# build_release COMMIT: a debug build, in releases/COMMIT of the target directory.
-build_release() {
-  local tree=${CARGO_TARGET_DIR:-target}/releases/$1
-  mkdir -p "$tree"
-  git archive "$1" | tar -x -C "$tree"
-  env -C "$tree" CARGO_TARGET_DIR=target cargo build --locked --bin detcd
-}
-
-# with_conda DIR PACKAGE.. -- COMMAND..: runs a command with programs from conda-forge, which Debian lacks and which take
-# minutes to build. Skips the check if they cannot be installed.
-with_conda() {
-  local dir=$1 packages=()
-  while shift; [ "$1" != -- ]; do packages+=("$1"); done
-  if [ ! -d "$dir" ]; then
-    command -v micromamba >/dev/null || skip "micromamba is not installed"
-    micromamba create -y -q -p "$dir" -c conda-forge --override-channels "${packages[@]}" >/dev/null ||
-      { rm -rf "$dir"; skip "cannot install ${packages[*]} from conda-forge"; }
-  fi
-  PATH="$dir/bin:$PATH" "${@:2}"
-}

@@ -5,7 +5,7 @@
 #   run.sh DRILL PROGRAMS DEB -etcd BINARY [-switches N] [-seed N]    moves the clients between that etcd and detcd instead
 #
 # DRILL is the test binary of ../go/drill. PROGRAMS has kubernetes/bin/kube-apiserver, and a virtual environment patroni/ of
-# Debian's Python. DEB is the package under test. Needs root, and the Debian packages that `.ci/install TARGET drill` installs.
+# Debian's Python. DEB is the package under test. Needs root, and the Debian packages that `.ci/install drill` installs.
 #
 # Everything runs in namespaces without a route to the outside, and all files are kept in memory.
 set -euo pipefail

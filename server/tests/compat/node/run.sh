@@ -5,7 +5,7 @@
 #
 # DRILL is the test binary of ../go/drill, whose node_*_test.go files have the steps. PROGRAMS has conda-forge's Kubernetes in
 # kubernetes/, and CoreDNS in coredns/. GO_PROGRAMS has etcd, etcdctl and etcdutl. OLD_DETCD is release c29e6e2c. Needs root, and the
-# Debian packages that `.ci/install TARGET node` installs.
+# Debian packages that `.ci/install node` installs.
 #
 # The node is a Debian that qemu emulates. The control plane runs beside it, in namespaces without a route to the outside.
 set -euo pipefail

@@ -1,3 +1,3 @@
-//! `cargo test --doc` runs the examples of the embedding guide, from a project outside detcd's workspace.
-#![cfg(doctest)]
+//! `.ci/run clients:embedding` runs the examples of the embedding guide.
+#![cfg(all(doctest, feature = "etcd-client"))]
 #![doc = include_str!("../../../../../docs/embedding.md")]
