@@ -1,6 +1,7 @@
 //! What the sources must keep to and no compiler or lint says: so that they run in a simulation, so that modules stand
 //! in layers, and so that whoever follows a comment or a link to the docs finds the page and the section.
 
+mod entropy;
 mod invariants;
 mod layers;
 mod no_simulator_in_binary;
