@@ -76,7 +76,7 @@ fn a_user_does_not_gain_by_opening_more_connections() {
             let (_, position) = tokio::join!(load, late);
             assert!(
                 position < 30,
-                "member {place}: position {position}; replay: cargo test -p detcd-sim more_connections"
+                "member {place}: position {position}; replay: cargo test --test simulation more_connections"
             );
         });
     }
