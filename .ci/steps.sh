@@ -282,6 +282,8 @@ task_lint_dependencies() {
 }
 
 task_lint_code() {
+  # Nothing would reuse the incremental state.
+  [ "${CI:-}" != true ] || export CARGO_INCREMENTAL=0
   check "clippy" with_harness clippy --features detcd-etcd-client-test/etcd-client --workspace --all-targets -- -D warnings
   check "rustdoc" env RUSTDOCFLAGS="-D warnings" cargo doc --workspace --no-deps
   check "detcd with only the feature embed" cargo check -p detcd --no-default-features --features embed
@@ -466,9 +468,9 @@ etcd_suites() {
 task_systemd() { check "the README and one host under systemd" $compat/systemd/run.sh "$detcd"; }
 
 task_node() {
-  building "release c29e6e2c" build_release c29e6e2c
+  building "release 557aa09f" build_release 557aa09f
   check "the image, kubeadm and the chart on a Kubernetes node" with_kubernetes with_conda coredns coredns -- \
-    $compat/node/run.sh "$bin/drill.test" "$programs" "$bin" "$detcd" "$target/releases/c29e6e2c/target/debug/detcd"
+    $compat/node/run.sh "$bin/drill.test" "$programs" "$bin" "$detcd" "$target/releases/557aa09f/target/debug/detcd"
 }
 
 # This step fails on errors and lost writes, not on figures.

@@ -82,7 +82,7 @@ mod tests {
     use crate::ids::LeaseId;
     use crate::mvcc::Store;
 
-    /// What a real etcd 3.7.1 answers that went through the same requests is asked by `differential` and `alike`.
+    /// What a real etcd 3.7.5 answers that went through the same requests is asked by `differential` and `alike`.
     #[test]
     fn hashes_follow_the_revision_and_the_compacted_one() {
         let mut store = Store::new();

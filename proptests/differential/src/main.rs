@@ -1,4 +1,4 @@
-//! The same random requests to detcd and to a real etcd 3.7.1, every answer compared.
+//! The same random requests to detcd and to a real etcd 3.7.5, every answer compared.
 //!
 //! ```sh
 //! cargo build --release -p detcd --bin detcd -p detcd-proptests

@@ -2,6 +2,7 @@
 //! frames that no client of gRPC sends. Over real sockets, frame by frame. Floods are in `tests/alone`.
 
 mod deadlines;
+mod empty_range_end;
 mod handshakes;
 pub(crate) mod http_requests;
 mod large_requests;

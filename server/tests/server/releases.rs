@@ -99,6 +99,14 @@ async fn three_members_of_each_release_open_and_agree() {
     opens("format-4", "three", 3).await;
 }
 
+/// etcdctl no longer prints the second one, so the comparison with it cannot check this.
+#[tokio::test]
+async fn endpoint_status_keeps_both_raft_term_fields() {
+    let cluster = Cluster::alone(&[]).await;
+    let fields = ctl(&cluster.members[0], "endpoint status -w fields");
+    assert_eq!(fields.matches("\"RaftTerm\" : ").count(), 2, "{fields}");
+}
+
 /// If this fails, a layout changed. Give it a new version and record a new fixture.
 #[tokio::test]
 async fn the_current_formats_have_the_bytes_of_1cb1e23() {

@@ -118,7 +118,7 @@ impl Generate {
 /// Lets no put keep a value or a lease where the transaction may have deleted its key before, and tells from which key
 /// on all may be deleted when it has run.
 ///
-/// Only a delete without an end may stand beside such a put (others are refused as duplicates). etcd 3.7.1 looks at
+/// Only a delete without an end may stand beside such a put (others are refused as duplicates). etcd 3.7.5 looks at
 /// the store before the transaction, finds the key, deletes it, and panics when the put asks for it: nothing would be
 /// left to compare with. `delete-without-an-end-beside-a-put-that-keeps.script` asks what may be asked around it.
 fn spare_etcd(txn: &mut pb::TxnRequest, emptied_from: Option<Bytes>) -> Option<Bytes> {

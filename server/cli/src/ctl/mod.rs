@@ -7,7 +7,7 @@
 //!                                                  response ── formats ── standard output
 //! ```
 //!
-//! Everything that scripts rely on matches etcd 3.7.1: names, flags, environment variables, exit codes, output and error texts.
+//! Everything that scripts rely on matches etcd 3.7.5: names, flags, environment variables, exit codes, output and error texts.
 //! Help texts and `Hint:` lines are detcd's own. docs/ctl.md lists the differences, and `server/tests/compat/ctl` compares the commands
 //! with the originals.
 

@@ -1,4 +1,4 @@
-//! Go's notation, and what becomes of words that are none of it. The codes and most texts are those of etcd 3.7.1.
+//! Go's notation, and what becomes of words that are none of it. The codes and most texts are those of etcd 3.7.5.
 
 use super::super::go_syntax;
 use super::*;
@@ -258,7 +258,7 @@ fn help_and_version_are_printed() {
     }
     let text = printed(&["--version"]);
     let lines: Vec<&str> = text.lines().collect();
-    assert_eq!(lines[0], "etcd Version: 3.7.1");
+    assert_eq!(lines[0], "etcd Version: 3.7.5");
     assert!(lines[1].starts_with("Git SHA: ") && lines[2].starts_with("Go Version: "));
     assert!(lines[3].starts_with("Go OS/Arch: ") && lines.len() == 5);
     assert!(run(&["--version=false"], &[]).is_ok());

@@ -9,7 +9,7 @@ use detcd_engine::request::{Alarm, AlarmKind, AlarmRequest, DowngradeRequest, Re
 
 /// The release of etcd this server behaves as. Clients parse it to learn what they may ask
 /// (docs/etcd-notes.md#version).
-pub const ETCD_VERSION: &str = "3.7.1";
+pub const ETCD_VERSION: &str = "3.7.5";
 
 /// What is asked of a downgrade.
 ///
@@ -180,7 +180,7 @@ mod tests {
         let response = status_response(None, status);
         assert_eq!(response.errors, ["etcdserver: no leader", "memberID:10 alarm:NOSPACE", "alarm:CORRUPT"]);
         assert_eq!(response.db_size_quota, i64::MAX);
-        assert_eq!((response.version.as_str(), response.storage_version.as_str()), ("3.7.1", "3.0.0"));
+        assert_eq!((response.version.as_str(), response.storage_version.as_str()), ("3.7.5", "3.0.0"));
         assert!(ETCD_VERSION.starts_with(&Release::THIS.to_string()));
     }
 
@@ -204,7 +204,7 @@ mod tests {
         };
         let expected = pb::StatusResponse {
             header: None,
-            version: "3.7.1".to_owned(),
+            version: "3.7.5".to_owned(),
             db_size: 18,
             leader: 11,
             raft_index: 14,

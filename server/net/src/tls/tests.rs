@@ -250,6 +250,25 @@ async fn a_certificate_of_our_own_is_made_once_and_encrypts() {
 }
 
 #[test]
+fn self_signed_certificate_names_every_kind_of_host() {
+    use x509_parser::extensions::GeneralName::{DNSName, IPAddress};
+    let dir = tempfile::tempdir().unwrap();
+    let urls = ["https://[::1]:2379", "https://10.0.0.1:2379", "https://m1.example:2379"];
+    let hosts = urls.map(|url| detcd_member::config::Url::parse(url).unwrap().host().unwrap().to_owned());
+    let pem = std::fs::read(self_signed(dir.path(), hosts.to_vec(), 1).unwrap().certificate).unwrap();
+    let (_, pem) = x509_parser::pem::parse_x509_pem(&pem).unwrap();
+    let certificate = pem.parse_x509().unwrap();
+    assert_eq!(
+        certificate.subject_alternative_name().unwrap().unwrap().value.general_names,
+        [
+            IPAddress(&std::net::Ipv6Addr::LOCALHOST.octets()),
+            IPAddress(&[10, 0, 0, 1]),
+            DNSName("m1.example")
+        ]
+    );
+}
+
+#[test]
 fn a_file_that_cannot_be_used_is_named() {
     let site = Site::new();
     let ca = site.server.trusted_ca.clone().unwrap();

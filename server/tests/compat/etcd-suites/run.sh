@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Runs one of etcd 3.7.1's test suites, `common` or `e2e`, with detcd in place of etcd. The suites are a dependency of ../go.
+# Runs one of etcd's test suites, `common` or `e2e`, with detcd in place of etcd. The suites are a dependency of ../go.
 #
 #   run.sh DETCD BINARIES SUITE [GO_TEST_FLAG..]
 #

@@ -18,12 +18,12 @@ mkdir -p "$work"/base/{etc,tmp}
 chmod 1777 "$work/base/tmp"
 ldd "$1" "$2" "$3/etcd" "$(command -v busybox)" | grep -o '/[^ ]*\.so[^ ]*' | sort -u | xargs cp -L --parents -t "$work/base"
 assemble base localhost/base
-"$here/../../../dist/image.sh" "$1" registry.test/detcd/etcd:3.7.1 "$4/new.tar" localhost/base
+"$here/../../../dist/image.sh" "$1" registry.test/detcd/etcd:3.7.5 "$4/new.tar" localhost/base
 "$here/../../../dist/image.sh" "$2" registry.test/detcd/etcd:old "$4/old.tar" localhost/base
 
 cp -a "$work/base" "$work/etcd"
 install -D -t "$work/etcd/usr/local/bin" "$3/etcd"
-assemble etcd "docker-archive:$4/etcd.tar:registry.test/upstream/etcd:3.7.1"
+assemble etcd "docker-archive:$4/etcd.tar:registry.test/upstream/etcd:3.7.5"
 
 # This is the pause image too.
 install -D -t "$work/base/bin" "$(command -v busybox)"

@@ -4,7 +4,7 @@
 #   run.sh DRILL PROGRAMS GO_PROGRAMS DETCD OLD_DETCD [GO_TEST_FLAG..]
 #
 # DRILL is the test binary of ../go/drill, whose node_*_test.go files have the steps. PROGRAMS has conda-forge's Kubernetes in
-# kubernetes/, and CoreDNS in coredns/. GO_PROGRAMS has etcd, etcdctl and etcdutl. OLD_DETCD is release c29e6e2c. Needs root, and the
+# kubernetes/, and CoreDNS in coredns/. GO_PROGRAMS has etcd, etcdctl and etcdutl. OLD_DETCD is release 557aa09f. Needs root, and the
 # Debian packages that `.ci/install node` installs.
 #
 # The node is a Debian that qemu emulates. The control plane runs beside it, in namespaces without a route to the outside.
@@ -33,7 +33,7 @@ mkdir -p bin payload/bin old
 ln -s "$detcd" bin/detcd
 ln -s "$here/on-node" bin
 PATH=$scratch/bin:$programs/kubernetes/bin:$programs/coredns/bin:$PATH
-git -C "$root" archive c29e6e2c server/dist/helm/detcd | tar -x -C old --strip-components=3
+git -C "$root" archive 557aa09f server/dist/helm/detcd | tar -x -C old --strip-components=3
 
 "$here/images.sh" "$detcd" "$old_detcd" "$go_programs" payload/images
 cp "$programs"/kubernetes/bin/{kubeadm,kubelet,kube-proxy} "$go_programs"/{etcdctl,etcdutl} payload/bin

@@ -78,6 +78,14 @@ async fn a_file_is_a_port_too() {
 }
 
 #[tokio::test]
+async fn calls_per_connection_are_unlimited_by_default() {
+    let cluster = Cluster::alone(&[]).await;
+    let mut connection = Connection::to(&cluster.members[0]).await;
+    connection.still_serves().await;
+    assert_eq!(connection.calls_max(), u32::MAX as usize);
+}
+
+#[tokio::test]
 async fn a_connection_has_as_many_calls_as_the_flag_says() {
     let cluster = Cluster::alone(&["--max-concurrent-streams=3"]).await;
     let mut connection = Connection::to(&cluster.members[0]).await;

@@ -86,7 +86,7 @@ async fn probes_are_answered_as_etcd_answers_them() {
         (
             "/version",
             200,
-            "{\"etcdserver\":\"3.7.1\",\"etcdcluster\":\"3.7.0\",\"storage\":\"3.7.0\"}".to_owned(),
+            "{\"etcdserver\":\"3.7.5\",\"etcdcluster\":\"3.7.0\",\"storage\":\"3.7.0\"}".to_owned(),
         ),
         ("/livez", 200, "ok\n".to_owned()),
         ("/readyz?verbose", 200, format!("{readyz}ok\n")),
@@ -192,7 +192,7 @@ async fn what_is_no_request_costs_an_answer_and_no_more() {
     assert_eq!(ask(member, &get("/health")).await.status, 200);
 }
 
-fn post(path: &str, body: &str) -> String {
+pub(crate) fn post(path: &str, body: &str) -> String {
     let length = body.len();
     format!(
         "POST {path} HTTP/1.1\r\nHost: localhost\r\nConnection: close\r\nContent-Length: {length}\r\n\r\n{body}"

@@ -257,13 +257,15 @@ async fn users(mut client: Client, endpoints: &[&str], prefix: String) -> Result
     client.user_grant_role("alice", "writer").await?;
     client.user_grant_role("root", "root").await?;
     client.auth_enable().await?;
-    let log_in = |name, password| {
-        Client::connect(endpoints, Some(ConnectOptions::new().with_user(name, password)))
-    };
+    let log_in =
+        |name, password| Client::connect(endpoints, Some(ConnectOptions::new().with_user(name, password)));
     let (mut root, mut alice) = (log_in("root", "hush").await?, log_in("alice", "wonder").await?);
     let key = format!("{prefix}k");
     alice.put(key.as_str(), "1", None).await?;
-    ok(!alice.get(key.as_str(), None).await?.kvs().is_empty(), "a user reads and writes what it was granted")?;
+    ok(
+        !alice.get(key.as_str(), None).await?.kvs().is_empty(),
+        "a user reads and writes what it was granted",
+    )?;
     let denied = "etcdserver: permission denied";
     refused(alice.get("k", None).await, denied, "a user reads nothing else")?;
     refused(alice.user_list().await, denied, "a user does not administer")?;

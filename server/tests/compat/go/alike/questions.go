@@ -11,6 +11,7 @@ import (
 	"time"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	"google.golang.org/protobuf/proto"
 )
 
 func all(etcd *server) []question {
@@ -220,6 +221,12 @@ func txns() []question {
 	return out
 }
 
+// withEmptyEnd encodes field 2, range_end, with a length of zero. The generated code would omit it.
+func withEmptyEnd(request proto.Message) proto.Message {
+	request.ProtoReflect().SetUnknown([]byte{2<<3 | 2, 0})
+	return request
+}
+
 func deletes() []question {
 	del := func(key, end string, prev bool) *pb.DeleteRangeRequest {
 		return &pb.DeleteRangeRequest{Key: []byte(key), RangeEnd: []byte(end), PrevKv: prev}
@@ -228,6 +235,8 @@ func deletes() []question {
 		ask("delete: no key", del("", "\x00", false)),
 		ask("delete: nothing", del("nothing", "", true)),
 		ask("delete: end before key", del("c", "a", true)),
+		ask("range: an explicitly empty end", withEmptyEnd(get("b", ""))),
+		ask("delete: an explicitly empty end", withEmptyEnd(del("absent", "", true))),
 		ask("delete: a range", del("t", "x", true)),
 		ask("delete: from a key on", del("x", "\x00", true)),
 		ask("delete: again", del("x", "\x00", true)),

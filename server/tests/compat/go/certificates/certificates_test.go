@@ -20,8 +20,8 @@ import (
 
 var (
 	detcd        = flag.String("detcd", "detcd", "path of detcd")
-	etcd         = flag.String("etcd", "etcd", "path of etcd 3.7.1")
-	etcdctl      = flag.String("etcdctl", "etcdctl", "path of etcdctl 3.7.1")
+	etcd         = flag.String("etcd", "etcd", "path of etcd 3.7.5")
+	etcdctl      = flag.String("etcdctl", "etcdctl", "path of etcdctl 3.7.5")
 	port         = flag.Int("port", 15100, "first of 300 free loopback ports")
 	seed         = flag.Uint64("seed", 1, "seed of the random chains")
 	randomChains = flag.Int("random-chains", 100, "number of random chains")

@@ -15,7 +15,7 @@ import (
 var (
 	repository = flag.String("repository", "", "root of the source tree")
 	newPackage = flag.String("package", "", "Debian package under test")
-	oldPackage = flag.String("old", "", "Debian package of release c29e6e2c, on which the members then start")
+	oldPackage = flag.String("old", "", "Debian package of the last release, on which the members then start")
 	full       = flag.Bool("full", false, "also run the slow steps, and repeat the disasters")
 	seed       = flag.Uint64("seed", 1, "chooses the victims, and the order of the repeated disasters")
 

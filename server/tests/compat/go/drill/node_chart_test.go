@@ -52,7 +52,7 @@ func (n *nodeTest) chart() {
 		name string
 		run  func()
 	}{
-		{"install c29e6e2c", r.install},
+		{"install the last release", r.install},
 		{"upgrade", r.upgrade},
 		{"bad upgrade and rollback", r.rollBack},
 		{"scale to 5", r.grow},
@@ -129,9 +129,9 @@ func (r *release) install() {
 }
 
 func (r *release) upgrade() {
-	r.admin.run(upgrade + "--set image.tag=3.7.1,backup.enabled=true,backup.continuous.enabled=true")
+	r.admin.run(upgrade + "--set image.tag=3.7.5,backup.enabled=true,backup.continuous.enabled=true")
 	r.expect(r.admin, "kubectl get pods "+memberPods+" -o jsonpath='{range .items[*]}{.spec.containers[0].image} {..ready}\n{end}' | uniq -c | xargs",
-		"3 "+imageRepository+":3.7.1 true")
+		"3 "+imageRepository+":3.7.5 true")
 }
 
 func (r *release) rollBack() {

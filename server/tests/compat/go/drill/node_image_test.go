@@ -13,7 +13,7 @@ import (
 func (n *nodeTest) image() {
 	const limitMiB, valuesMiB = 128, 200
 	n.addVolumes(1)
-	n.admin.run(fmt.Sprintf("helm install lone %s --wait --timeout 7m --set image.repository=%s,image.tag=3.7.1,replicaCount=1 "+
+	n.admin.run(fmt.Sprintf("helm install lone %s --wait --timeout 7m --set image.repository=%s,image.tag=3.7.5,replicaCount=1 "+
 		"--set resources.requests.memory=64Mi,resources.limits.memory=%dMi", chart, imageRepository, limitMiB))
 	n.expect(n.admin, "kubectl get pod lone-detcd-0 -o jsonpath={..ready}", "true")
 	const process = `cd /proc/$(grep -las 'name=[l]one-detcd-0' /proc/[0-9]*/cmdline | cut -d / -f 3) && `
@@ -45,7 +45,7 @@ func (n *nodeTest) image() {
 	n.admin.run("helm uninstall lone --wait")
 
 	// Without a volume, the member stays pending.
-	if _, err := n.admin.try("helm install pending " + chart + " --wait --timeout 40s --set persistence.storageClass=none,image.tag=3.7.1,image.repository=" + imageRepository); err == nil {
+	if _, err := n.admin.try("helm install pending " + chart + " --wait --timeout 40s --set persistence.storageClass=none,image.tag=3.7.5,image.repository=" + imageRepository); err == nil {
 		n.Fatal("Helm reports that an installation has succeeded, although no member runs")
 	}
 	n.admin.run("helm uninstall pending --wait")

@@ -74,7 +74,7 @@ func (k *kubeadmCluster) startEmpty(repository string) {
 // awaitPod waits until kubeadm's probes pass, without a restart.
 func (k *kubeadmCluster) awaitPod(repository string) {
 	k.becomes("kubectl get pod -n kube-system etcd-debian -o jsonpath='{.status.containerStatuses[0].image} {..ready} {..restartCount}'",
-		"registry.test/"+repository+"/etcd:3.7.1 true 0")
+		"registry.test/"+repository+"/etcd:3.7.5 true 0")
 }
 
 func (k *kubeadmCluster) startAPIServer() (stop func()) {

@@ -43,23 +43,13 @@ func (d *drill) sendMemberFiles(member *host, pattern string) {
 
 func (d *drill) initCluster() {
 	if *oldPackage != "" {
-		d.initOldCluster()
-		return
+		d.admin.run("dpkg-deb --extract /mnt/detcd_old.deb old && PATH=~/old/usr/bin:$PATH &&\n" + d.manual.block("hosts-init"))
+	} else {
+		d.paste(d.admin, "hosts-init")
 	}
-	d.paste(d.admin, "hosts-init")
 	for _, member := range d.members {
 		d.sendMemberFiles(member, "*")
 		d.paste(member, "hosts-start")
-	}
-}
-
-func (d *drill) initOldCluster() {
-	d.admin.run("dpkg-deb --extract /mnt/detcd_old.deb old && PATH=~/old/usr/bin:$PATH &&\n" + d.manual.block("hosts-init"))
-	// That release has no `detcd recover`, and does not set the standalone member aside. The short form executes the block.
-	d.manual.executed["hosts-start"] = true
-	for _, member := range d.members {
-		d.sendMemberFiles(member, "*")
-		member.run(useConfigFile + " && systemctl stop detcd && rm -r /var/lib/detcd/* && systemctl start --no-block detcd")
 	}
 }
 

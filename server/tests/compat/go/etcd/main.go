@@ -1,4 +1,4 @@
-// Command etcd is the unmodified etcd 3.7.1 server, for tests that start etcd and detcd with the same flags.
+// Command etcd is the unmodified etcd 3.7.5 server, for tests that start etcd and detcd with the same flags.
 package main
 
 import (

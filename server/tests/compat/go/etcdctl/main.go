@@ -1,4 +1,4 @@
-// etcdctl is the command line of etcd 3.7.1, built from its library package: a client that detcd must satisfy.
+// etcdctl is the command line of etcd 3.7.5, built from its library package: a client that detcd must satisfy.
 package main
 
 import (

@@ -1,4 +1,4 @@
-// etcdutl holds those offline commands of etcd 3.7.1 that read and restore snapshot files, from its library package: a
+// etcdutl holds those offline commands of etcd 3.7.5 that read and restore snapshot files, from its library package: a
 // reader that detcd's files must satisfy.
 package main
 

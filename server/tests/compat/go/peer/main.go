@@ -1,4 +1,4 @@
-// peer runs one member of a real etcd 3.7.1 through its public embed package, so that detcd's answers and speed
+// peer runs one member of a real etcd 3.7.5 through its public embed package, so that detcd's answers and speed
 // can be compared with it on the same machine.
 //
 // One member needs no flag but its data directory. Members of a larger cluster are each given the same
