@@ -71,7 +71,6 @@ spawn() {
   (
     exec </dev/null >"$work/$BASHPID.log" 2>&1
     set +m
-    unjoined=()
     "$@"
   ) &
   set +m

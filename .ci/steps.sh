@@ -1,4 +1,4 @@
-# shellcheck shell=bash
+# shellcheck shell=bash disable=SC2154  # .ci/run sets $work and $selected.
 # The steps of .ci/run and .ci/nightly.
 
 source .ci/tools.sh
@@ -108,7 +108,6 @@ clean_cache() {
 # quietly COMMAND..: omits the line that a suite prints for each passing assertion.
 quietly() { "$@" | sed '/^ok/d'; }
 
-# shellcheck disable=SC2154  # .ci/run sets it.
 task_packages() { installing "Debian packages" .ci/install "${selected[@]%:*}"; }
 
 build_go() {
