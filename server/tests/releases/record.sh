@@ -97,7 +97,7 @@ record() {
     # shellcheck disable=SC2086
     ctl $query 2>&1 || true
   done | grep -v '^{' >expected
-  if [ "$2" = 3 ] && [ "$release" = format-4 ]; then roll_back_third; fi
+  if [ "$2" = 3 ] && [[ $release == format-4 || $release == 557aa09f ]]; then roll_back_third; fi
   stop "$3"
 }
 

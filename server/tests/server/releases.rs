@@ -80,7 +80,7 @@ async fn opens(release: &str, name: &str, size: usize) {
 
 #[tokio::test]
 async fn one_member_of_each_release_opens() {
-    for release in ["b3f1ceb", "1cb1e23", "format-2", "format-3", "format-4"] {
+    for release in ["b3f1ceb", "1cb1e23", "format-2", "format-3", "format-4", "557aa09f"] {
         opens(release, "stopped", 1).await;
         opens(release, "killed", 1).await;
     }
@@ -95,8 +95,9 @@ async fn three_members_of_each_release_open_and_agree() {
     opens("1cb1e23", "three", 3).await;
     opens("format-2", "three", 3).await;
     opens("format-3", "three", 3).await;
-    // Its third member has lost entries, and must repair itself.
+    // In these, the third member has lost entries, and must repair itself.
     opens("format-4", "three", 3).await;
+    opens("557aa09f", "three", 3).await;
 }
 
 /// etcdctl no longer prints the second one, so the comparison with it cannot check this.
@@ -152,6 +153,7 @@ async fn released_flags_routes_and_metrics_exist() {
         include_str!("../releases/1cb1e23.names"),
         include_str!("../releases/bfecb36e.names"),
         include_str!("../releases/c29e6e2c.names"),
+        include_str!("../releases/557aa09f.names"),
     ];
     for line in files.into_iter().flat_map(|file| file.lines().skip(1)) {
         match line.split_once(' ').unwrap() {
