@@ -9,7 +9,9 @@ work=$(mktemp -d)
 mkdir "$work/jobs"
 : >"$work/results"
 # The process IDs of this shell's jobs that have not been joined.
-unjoined=() task=prepare summary_file=/dev/null
+unjoined=() task=prepare
+# The last run: its sizes, its summary, and one file in pending/ for each task that has not passed.
+state=$PWD/target/ci
 
 # record KIND TEXT: takes a lock, because Bash writes each line separately and checks run concurrently.
 record() { { flock 9; printf '%-8s %s\n' "$1" "$2" >&9; } 9>>"$work/results"; }
@@ -121,8 +123,8 @@ finish() {
   wait
   cat "$work"/*.log 2>/dev/null
   if [ -s "$work/results" ]; then
-    if [ "$status" = 0 ]; then print_summary Succeeded; else print_summary FAILED; fi | tee "$summary_file"
-    [ "$status" = 0 ] || echo "To repeat what failed or did not finish: .ci/run --failed"
+    if [ "$status" = 0 ]; then print_summary Succeeded; else print_summary FAILED; fi | tee "$state/summary"
+    [ "$status" = 0 ] || echo "To repeat what failed or did not finish ($(cd "$state/pending" && echo *)): .ci/run --failed"
   fi
   rm -rf "$work"
 }
