@@ -30,6 +30,7 @@ CONSUMERS = {
         "detcd_etcd_client": "etcd_client",
     },
 }
+NAMESPACES = {"function": "value", "constant": "value", "static": "value", "macro": "macro"}
 # Standard names that a consumer has in scope.
 IN_SCOPE = "Arc Box BTreeMap BTreeSet Duration Option Path PathBuf Result String Vec".split()
 # Traits that `implements!` checks.
@@ -112,12 +113,21 @@ class Api:
                 self.items.append(item)
             item["paths"].append(path)
             return
-        for child in self.children(item, content["items"]):
-            if use := child["inner"].get("use"):
-                for target in self.children(child, [use["id"]]):
-                    self.visit(target, path if use["is_glob"] else f"{path}::{use['name']}")
-            else:
-                self.visit(child, f"{path}::{child['name']}")
+        for (name, _), child in self.exports(item).items():
+            self.visit(child, f"{path}::{name}")
+
+    def exports(self, module: Json) -> dict[tuple[str, str], Json]:
+        """The items of a module or an enum, by name and namespace. An item that is named explicitly shadows a glob's."""
+        content = parts(module["inner"])[1]
+        named, globbed = {}, {}
+        for child in self.children(module, content["items"] if "items" in content else content["variants"]):
+            use = child["inner"].get("use")
+            for target in self.children(child, [use["id"]]) if use else [child]:
+                if use and use["is_glob"]:
+                    globbed.update(self.exports(target))
+                else:
+                    named[(use or child)["name"], NAMESPACES.get(parts(target["inner"])[0], "type")] = target
+        return globbed | named
 
     def path(self, path: Json) -> str:
         """Renders a type or trait, as `_` if the consumer cannot name it."""
