@@ -281,8 +281,6 @@ task_lint_dependencies() {
 }
 
 task_lint_code() {
-  # Nothing would reuse the incremental state.
-  [ "${CI:-}" != true ] || export CARGO_INCREMENTAL=0
   check "clippy" with_harness clippy --features detcd-etcd-client-test/etcd-client --workspace --all-targets -- -D warnings
   check "rustdoc" env RUSTDOCFLAGS="-D warnings" cargo doc --workspace --no-deps
   check "detcd with only the feature embed" cargo check -p detcd --no-default-features --features embed
