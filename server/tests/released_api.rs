@@ -38,6 +38,11 @@ async fn release_c29e6e2c() {
     include!("releases/c29e6e2c.api");
 }
 
+#[cfg(feature = "embed")]
+async fn release_557aa09f() {
+    include!("releases/557aa09f.api");
+}
+
 /// The generated files check no auto traits but `Send` and `Sync`.
 fn unwind_safety() {
     use detcd::metrics::TaskMetrics;

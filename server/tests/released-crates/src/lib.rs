@@ -25,3 +25,7 @@ include!("../../releases/checks.rs");
 async fn release_c29e6e2c() {
     include!("c29e6e2c.api");
 }
+
+async fn release_557aa09f() {
+    include!("557aa09f.api");
+}

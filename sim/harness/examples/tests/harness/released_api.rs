@@ -18,3 +18,7 @@ async fn release_bfecb36e() {
 async fn release_c29e6e2c() {
     include!("releases/c29e6e2c.api");
 }
+
+async fn release_557aa09f() {
+    include!("releases/557aa09f.api");
+}
