@@ -100,6 +100,22 @@ async fn three_members_of_each_release_open_and_agree() {
     opens("557aa09f", "three", 3).await;
 }
 
+/// etcd 3.5 logs requests of the v2 API at every start, after the index that its database records (`record_etcd.sh`).
+#[tokio::test]
+async fn a_directory_of_etcd_3_5_with_v2_entries_is_converted() {
+    let fixture = fixture("etcd-3.5");
+    for (name, has_v2_keys) in [("restarted", false), ("v2-keys", true)] {
+        let mut cluster = Cluster::of(1, &[]);
+        let member = &mut cluster.members[0];
+        fs::rename(fixture.path().join(name), &member.data_dir).unwrap();
+        member.start();
+        member.ready().await;
+        assert_eq!(ctl(member, "get a --from-key"), "k\nv3\n", "{name}");
+        assert_eq!(member.revision().await, 2, "{name}");
+        assert_eq!(member.log().contains("does not serve v2 keys"), has_v2_keys, "{name}");
+    }
+}
+
 /// etcdctl no longer prints the second one, so the comparison with it cannot check this.
 #[tokio::test]
 async fn endpoint_status_keeps_both_raft_term_fields() {
