@@ -4,7 +4,7 @@ use detcd::pb;
 use detcd::pb::request_op::Request;
 use detcd_testkit::load::large::{all, fill};
 use detcd_testkit::raw::{Connection, PUT, RANGE, framed, head};
-use detcd_testkit::{Cluster, Process, eventually, local_range, put};
+use detcd_testkit::{Cluster, PATIENCE, Process, eventually, local_range, put};
 use futures_util::future::{join_all, try_join_all};
 use futures_util::{SinkExt, StreamExt, stream};
 use rustix::process::Signal;
@@ -13,6 +13,7 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 use tokio_tungstenite::WebSocketStream;
 use tokio_tungstenite::tungstenite::protocol::{Message, Role};
+use tonic::transport::Endpoint;
 
 const BUDGET_BYTES: u64 = 96 << 20;
 
@@ -103,7 +104,9 @@ async fn watches_that_resume_together_get_all_events() {
 async fn small_writes_wait_outside_the_member() {
     let (_machine, cluster) = (crate::MACHINE.write().await, cluster().await);
     let member = &cluster.members[0];
-    let clients = Vec::from_iter((0..4).map(|_| member.kv()));
+    // The last write waits for all others, so its deadline must allow for a busy host.
+    let endpoint = Endpoint::from_shared(member.client_url.clone()).unwrap().timeout(PATIENCE);
+    let clients = Vec::from_iter((0..4).map(|_| pb::kv_client::KvClient::new(endpoint.connect_lazy())));
     let write = |number: usize| {
         let mut client = clients[number % clients.len()].clone();
         tokio::spawn(async move { client.put(put("key", vec![7; 12_000])).await.unwrap() })

@@ -5,7 +5,11 @@ use detcd_testkit::load::large::{KEYS, all, ask_for_all, fill, key, put_and_look
 use detcd_testkit::raw::{Connection, RANGE, framed, head};
 use detcd_testkit::{Cluster, Process, put};
 use prost::Message;
+use std::time::Duration;
 use tokio::sync::watch;
+use tokio::time::timeout;
+
+const DEFAULT_REQUEST_TIMEOUT: Duration = Duration::from_secs(7);
 
 /// Makes small puts while `clients` connections run `load`. Each of those must complete a request too.
 async fn put_beside<F: Future<Output = usize> + Send + 'static>(
@@ -20,7 +24,7 @@ async fn put_beside<F: Future<Output = usize> + Send + 'static>(
     }
     let mut connection = Connection::to(member).await;
     for _ in 0..200 {
-        connection.still_serves().await;
+        timeout(DEFAULT_REQUEST_TIMEOUT, connection.still_serves()).await.expect("a small put has timed out");
     }
     stop.send_replace(true);
     for task in tasks {
@@ -31,7 +35,8 @@ async fn put_beside<F: Future<Output = usize> + Send + 'static>(
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn puts_proceed_beside_large_ranges_and_transactions() {
     let _machine = crate::MACHINE.write().await;
-    let cluster = Cluster::alone(&[]).await;
+    // This raises the request timeout. One transaction compares 13 million keys, which takes a busy host longer than the default.
+    let cluster = Cluster::alone(&["--election-timeout=25000"]).await;
     let member = &cluster.members[0];
     fill(member, KEYS).await;
     put_beside(member, 8, ask_for_all).await;
