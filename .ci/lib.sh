@@ -9,7 +9,7 @@ work=$(mktemp -d)
 mkdir "$work/jobs"
 : >"$work/results"
 # The process IDs of this shell's jobs that have not been joined.
-unjoined=() task=prepare
+unjoined=() task=prepare outcome=""
 # The last run: its sizes, its summary, and one file in pending/ for each task that has not passed.
 state=$PWD/target/ci
 
@@ -122,11 +122,11 @@ finish() {
   for job in "$work"/jobs/*; do kill -- "-${job##*/}" 2>/dev/null; done
   wait
   cat "$work"/*.log 2>/dev/null
-  if [ -s "$work/results" ]; then
-    if [ "$status" = 0 ]; then print_summary Succeeded; else print_summary FAILED; fi | tee "$state/summary"
+  if [[ -s $work/results || -n $outcome ]]; then
+    if [ "$status" = 0 ]; then print_summary Succeeded; else print_summary "${outcome:-FAILED}"; fi | tee "$state/summary"
     [ "$status" = 0 ] || echo "To repeat what failed or did not finish ($(cd "$state/pending" && echo *)): .ci/run --failed"
   fi
   rm -rf "$work"
 }
 trap finish EXIT
-trap 'exit 1' INT TERM
+trap 'outcome=INTERRUPTED; exit 1' INT TERM
