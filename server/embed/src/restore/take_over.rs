@@ -67,7 +67,9 @@ async fn convert(from: &Path, moving: &Path, server: &ServerConfig, seed: u64) -
     let [stored] = file::buckets(lock.try_clone().map_err(at(&database))?, ["members"]).map_err(named)?;
     let cluster = InitialCluster { id, members: wal.members(&stored, &v2) };
     if !cluster.members.contains_key(&me) {
-        return Err(format!("its member {me} is not in the cluster"));
+        return Err(format!(
+            "its member {me} is not in the cluster; if etcd was not shut down cleanly, start it again and stop it with SIGTERM"
+        ));
     }
     // Each member of a running cluster is at its own index, so they would start from different states.
     if !wal.is_unused() && cluster.members.len() > 1 {
