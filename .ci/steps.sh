@@ -305,8 +305,8 @@ upgrade_from() {
 task_upgrade() {
   upgrade_from 1cb1e23
   upgrade_from bfecb36e -format=2
-  upgrade_from c29e6e2c -convert=false
-  upgrade_from 557aa09f -convert=false
+  upgrade_from c29e6e2c -format=3
+  upgrade_from 557aa09f -format=4
 }
 
 # build_package TREE BINARY NAME: the package stays in the target directory, so that a failed drill can be replayed.

@@ -5,6 +5,7 @@
 //! | Does it found, join, resume, repair or refuse? | [`start`] |
 //! | Which ID does it get if it has no data? | [`rejoin`] |
 //! | With whose state, and with which term and vote, does it return from a repair? | [`recovery`] |
+//! | Do it and its peers have one [history](crate::history), and equal states? | `integrity` |
 //! | Is it ready to serve? | `condition` |
 //! | Are the others alive, and what do they support? | `peers`, from the messages that `coordinator` exchanges |
 //! | Should another member lead, and which? | `succession` |
@@ -21,6 +22,7 @@
 
 mod condition;
 mod coordinator;
+pub(crate) mod integrity;
 mod latency;
 mod link;
 mod peers;
@@ -36,6 +38,7 @@ mod waits;
 
 pub use condition::{DiskWork, Health};
 pub(crate) use coordinator::{Action, Coordinator};
+pub use integrity::Evidence;
 pub use rejection::Rejection;
 pub(crate) use role::Role;
 pub use succession::{Handover, HandoverCause};
@@ -47,5 +50,7 @@ use crate::request::{Alarm, AlarmKind};
 /// alarm allows them, as in etcd. It is told apart by a reserved ID, because etcd's API has no further alarm type.
 pub const TWO_HISTORIES: Alarm = Alarm { kind: AlarmKind::Corrupt, member: MemberId(u64::MAX) };
 
-/// How far a recovery from quorum loss advances the index, the revision and the auth revision.
-pub(crate) const RECOVERY_JUMP: u32 = 1_000_000_000;
+/// Both alarms, for a second history that this member has.
+pub(crate) fn two_histories(member: MemberId) -> [Alarm; 2] {
+    [Alarm { kind: AlarmKind::Corrupt, member }, TWO_HISTORIES]
+}

@@ -21,9 +21,8 @@ mod auto_compaction;
 mod backlog;
 mod checkpoints;
 mod cluster;
-mod conflict;
 mod costly_compares;
-mod divergence;
+mod integrity;
 mod leadership;
 mod leases;
 mod measurements;
@@ -49,10 +48,12 @@ mod timers;
 mod value_reads;
 mod witness;
 
+use crate::cluster::integrity::Integrity;
 use crate::cluster::{Coordinator, Handover, Rejection};
 use crate::config::Config;
 use crate::effects::Effects;
 use crate::gate::Phase;
+use crate::history::EpochId;
 use crate::ids::{MemberId, RequestId};
 use crate::input::Input;
 use crate::interface::{Event, Garbage, Job, Output, Retention, Setup};
@@ -70,7 +71,6 @@ use auto_compaction::AutoCompactor;
 use backlog::Backlog;
 use checkpoints::Checkpoints;
 use costly_compares::CostlyCompares;
-use divergence::ToldHashes;
 use leadership::Leadership;
 use leases::WaitingForClear;
 use membership::Departure;
@@ -142,9 +142,7 @@ pub struct Engine {
     received: Vec<(usize, ReceivedSnapshot)>,
     /// A write through another member exceeded this member's quota, and NOSPACE is not raised yet.
     needs_quota_alarm: bool,
-    /// Why this member stays out of Raft, once it has met a second history.
-    conflict: Option<String>,
-    told_hashes: ToldHashes,
+    integrity: Integrity,
     leadership: Leadership,
     cluster: Coordinator,
     catch_up_limit: Option<CatchUpLimit>,
@@ -161,6 +159,7 @@ pub struct Engine {
     handover: Option<Handover>,
     rejection: Option<Rejection>,
     deletable_keys: Option<u64>,
+    needs_state: bool,
     pub(crate) garbage: Vec<State>,
 }
 
@@ -179,12 +178,6 @@ struct Backoff {
     quota: Time,
     /// Proposing a step of a member's replacement.
     replacement: Time,
-    /// Checking whether an unknown sender is of a second history.
-    unknown_sender: Time,
-    /// The latest term of a second history's leader, and how many of its messages were rejected.
-    other_leader: (u64, u64),
-    /// Asking for the alarm after that leader has fallen silent.
-    alarm_request: Time,
 }
 
 /// The server's interface (`crate::interface`).
@@ -205,6 +198,10 @@ impl Engine {
         witness::configure(&mut config);
         let mut random = Random::new(seed);
         let mut raft = Driver::recover(&config, &meta, log, random.next_u64(), now);
+        // With the member and its boot, because a test may give all its engines one seed.
+        let process = config.member.0 ^ u64::from(config.boot).rotate_left(32);
+        let process = u128::from(seed) << 64 | u128::from(process);
+        raft.identify_epochs((process, |process, term| EpochId::derive(process, term).to_entry()));
         let (mut checkpoints, wal_terms) = match replayed {
             Some(Replayed(checkpoints, terms)) => (checkpoints, Some(terms)),
             None => (Checkpoints::new(meta.index, &state), None),
@@ -240,8 +237,7 @@ impl Engine {
             compactions_in_flight: Vec::new(),
             received: Vec::new(),
             needs_quota_alarm: false,
-            conflict: None,
-            told_hashes: ToldHashes::default(),
+            integrity: Integrity::default(),
             leadership: Leadership::default(),
             cluster: Coordinator::new(&config, setup.leader_priority),
             catch_up_limit: setup.catch_up_commands_max.map(CatchUpLimit::new),
@@ -255,6 +251,7 @@ impl Engine {
             handover: None,
             rejection: None,
             deletable_keys: None,
+            needs_state: false,
             garbage: Vec::new(),
             random,
             config,
@@ -268,9 +265,7 @@ impl Engine {
             // The replayed entries may have changed the membership.
             engine.tell_members();
         }
-        if setup.has_conflict {
-            engine.begin_conflict("this member found that before its last restart");
-        }
+        engine.verify(|integrity, cx| integrity.resume(cx, setup.evidence));
         if setup.is_on_standby {
             engine.begin_standby();
         }
@@ -325,12 +320,9 @@ impl Engine {
             effects: std::mem::take(&mut self.effects),
             jobs: std::mem::take(&mut self.jobs),
             garbage: (!self.garbage.is_empty()).then(|| Garbage(std::mem::take(&mut self.garbage))),
-            health: self.cluster.health(
-                self.now,
-                &self.raft,
-                self.conflict.is_some(),
-                self.is_out_of_space(),
-            ),
+            health: self.cluster.health(self.now, &self.raft, self.is_isolated(), self.is_out_of_space()),
+            evidence: self.integrity.evidence(),
+            needs_state: std::mem::take(&mut self.needs_state),
             handover: self.handover.take(),
             rejection: self.rejection.take(),
             is_index_full: self.is_index_full(),

@@ -11,7 +11,7 @@ use crate::state::State;
 use crate::storage::{CleanupPlan, FilesUpdate, Limits, Missing, Provided};
 use crate::txn::Evaluation;
 
-pub use crate::cluster::{DiskWork, Handover, HandoverCause, Health, Rejection};
+pub use crate::cluster::{DiskWork, Evidence, Handover, HandoverCause, Health, Rejection};
 
 /// How an engine starts, besides its `Config`.
 #[derive(Clone, Copy, Debug, Default)]
@@ -32,8 +32,8 @@ pub struct Setup {
     /// Where this process begins to number its commands and reads: random, and below `Setup::NUMBERS_OFFSET_END`. An old disk image
     /// repeats a boot count, and must not take the outcome of a forgotten process's request for its own.
     pub numbers_offset: u64,
-    /// An earlier run has reported `Health::has_conflict`.
-    pub has_conflict: bool,
+    /// The last `Output::evidence` of the previous run.
+    pub evidence: Evidence,
 }
 
 impl Setup {
@@ -124,6 +124,10 @@ pub struct Output {
     pub garbage: Option<Garbage>,
     /// The member's own condition.
     pub health: Health,
+    /// The server must store it whenever it changes, and before it exits for `Effects::diverged`.
+    pub evidence: Evidence,
+    /// A snapshot was rejected only because its history cannot be compared. The member must restart and fetch the state.
+    pub needs_state: bool,
     /// A handover of leadership that began in this turn.
     pub handover: Option<Handover>,
     /// Why the last membership change of this turn was rejected.

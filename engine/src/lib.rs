@@ -30,6 +30,8 @@ pub mod etcd_file;
 pub mod frame;
 #[doc(hidden)]
 pub mod gate;
+#[doc(hidden)]
+pub mod history;
 pub mod ids;
 pub mod input;
 #[doc(hidden)]

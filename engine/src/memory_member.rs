@@ -16,9 +16,9 @@ use crate::engine::Engine;
 use crate::frame;
 use crate::ids::{ClusterId, CommandId, MemberId, RequestId};
 use crate::input::Input;
-use crate::interface::{Job, Setup, StorageEvent};
+use crate::interface::{Evidence, Job, Setup, StorageEvent};
 use crate::membership::{InitialCluster, Member};
-use crate::peer_message::PeerMessage;
+use crate::peer_message::{PeerBody, PeerMessage};
 use crate::raft::SnapshotMeta;
 use crate::request::{Caller, Request};
 use crate::snapshot::{Checkpoint, Reader, ReceivedSnapshot, SnapshotError, Writer};
@@ -27,6 +27,7 @@ use crate::storage::{CleanupPlan, Missing};
 use crate::survivor::{self, Unfit};
 use crate::time::Time;
 use crate::txn::Evaluation;
+use bytes::Bytes;
 use std::collections::VecDeque;
 
 /// The cluster of all members in memory.
@@ -91,6 +92,7 @@ impl MemoryMember {
     /// Starts the member from its disk. `seed` is `Engine::recover`'s.
     pub fn start(&mut self, seed: u64, now: Time) {
         let recovered = self.disk.recover(&self.config);
+        self.setup.evidence = self.disk.evidence;
         self.reached = addresses(recovered.state.members().values());
         self.engine = Some(Engine::start(self.config.clone(), recovered, None, self.setup, seed, now));
     }
@@ -102,11 +104,14 @@ impl MemoryMember {
     pub fn start_alone(&mut self, seed: u64, now: Time) -> Result<(), Unfit> {
         let mut recovered = self.disk.recover(&self.config);
         if self.disk.files.is_some() {
+            let history = recovered.state.history().encode();
             recovered.state = self.to_resident(recovered.meta.clone(), &recovered.state.view());
+            recovered.state.adopt_history(history);
         }
         if let Some(state) = survivor::alone(self.config.member, self.config.release, &recovered)? {
             self.disk.install(&meta_of(&state), &state);
         }
+        self.disk.evidence = Evidence::default();
         self.start(seed, now);
         Ok(())
     }
@@ -173,7 +178,11 @@ impl MemoryMember {
         message: PeerMessage,
         bytes: Vec<u8>,
     ) -> Result<(), SnapshotError> {
-        let (state, file) = self.disk.import(bytes)?;
+        let history = match &message.body {
+            PeerBody::Raft(announcement) => announcement.context.clone(),
+            _ => Bytes::new(),
+        };
+        let (state, file) = self.disk.import(bytes, history)?;
         self.arrived.push_back((state.applied().0, file));
         let received = ReceivedSnapshot { message, state: Box::new(state) };
         self.step(now, Input::SnapshotReceived(received));
@@ -185,6 +194,7 @@ impl MemoryMember {
     pub fn take_effects(&mut self) -> Effects {
         let output = self.running().poll();
         let mut effects = output.effects;
+        self.disk.evidence = output.evidence;
         self.rejection = output.rejection.or(self.rejection);
         for job in output.jobs {
             match job {

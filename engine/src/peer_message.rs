@@ -7,7 +7,7 @@ mod carrier;
 mod message;
 mod witness;
 
-pub(crate) use message::{Message, Probe, Protocol, Report};
+pub(crate) use message::{Claim, Message, Probe, Protocol, Report, Standing};
 
 use crate::ids::{Incarnation, MemberId, RequestId};
 use crate::raft::RaftMessage;

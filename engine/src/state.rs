@@ -14,6 +14,7 @@ use crate::codec::Encode;
 use crate::command::{put_alarm, put_urls};
 use crate::dedup_window::DedupWindow;
 use crate::gate::{Gate, Phase};
+use crate::history::{EpochId, History};
 use crate::ids::{ClusterId, CommandId, MemberId};
 use crate::lease::{LeaseView, Lessor};
 use crate::membership::{InitialCluster, Member};
@@ -21,6 +22,7 @@ use crate::mvcc::{Store, Total, View};
 use crate::release::{Release, put_release};
 use crate::replacement::Replacements;
 use crate::request::Alarm;
+use bytes::Bytes;
 use std::collections::{BTreeMap, BTreeSet};
 use twox_hash::XxHash3_128;
 
@@ -35,7 +37,7 @@ pub use values::FilesUpdate;
 pub const LEASE_TTL_SECS_MAX: i64 = 9_000_000_000;
 
 /// Where the first state of every cluster stands in the log: as if one entry of term 1 had made it.
-pub const FIRST_INDEX: u64 = 1;
+pub const FIRST_INDEX: u64 = crate::history::FIRST_INDEX;
 
 /// The replicated state of a member.
 #[derive(Clone, Debug)]
@@ -57,6 +59,8 @@ pub struct State {
     pub(crate) window: DedupWindow,
     /// Index and term of the last entry applied.
     pub(crate) applied: (u64, u64),
+    /// Of the log up to that entry. It is not in the hash.
+    pub(crate) history: History,
 }
 
 /// A cheap, unchanging copy of the state, for snapshots written while puts go on.
@@ -75,6 +79,7 @@ pub struct StateView {
     pub(crate) auth: Auth,
     pub(crate) window: DedupWindow,
     pub(crate) applied: (u64, u64),
+    pub(crate) history: History,
     pub(crate) hash: u128,
     pub(crate) store_hash: u128,
     pub(crate) kept: Total,
@@ -91,6 +96,11 @@ impl StateView {
             && self.applied != RESTORED
             && self.leases.is_empty()
             && self.auth.revision() == Auth::default().revision()
+    }
+
+    #[doc(hidden)]
+    pub fn history(&self) -> &History {
+        &self.history
     }
 
     /// The store.
@@ -150,13 +160,19 @@ impl State {
             auth: Auth::default(),
             window: DedupWindow::default(),
             applied: (FIRST_INDEX, 1),
+            history: History::ending_at((FIRST_INDEX, 1)),
         }
     }
 
     /// What a member starts from that joins a running cluster: nothing but whom it will hear from. It votes for others,
     /// but is no voter and no learner as far as it knows, until the leader's snapshot takes the place of this.
     pub fn joining(cluster: &InitialCluster) -> State {
-        State { applied: (0, 0), ..State::first(cluster) }
+        State::first(cluster).moved_to((0, 0))
+    }
+
+    /// At a position of a log of which nothing else is known.
+    pub(crate) fn moved_to(self, applied: (u64, u64)) -> State {
+        State { applied, history: History::ending_at(applied), ..self }
     }
 
     /// Moves a first state that is not a new cluster's to a position of its own. Raft takes logs that end at one position to be equal,
@@ -166,7 +182,8 @@ impl State {
     pub fn with_own_position(self) -> State {
         let new = State::first(&InitialCluster { members: self.members.clone(), id: self.cluster });
         let is_restored = self.applied == new.applied && self.hash() != new.hash();
-        if is_restored { State { applied: RESTORED, ..self } } else { self }
+        let history = History::restored_at(RESTORED, self.hash());
+        if is_restored { State { applied: RESTORED, history, ..self } } else { self }
     }
 
     /// A restored state as that of a shadow.
@@ -190,6 +207,25 @@ impl State {
     /// Index and term of the last entry applied.
     pub fn applied(&self) -> (u64, u64) {
         self.applied
+    }
+
+    #[doc(hidden)]
+    pub fn history(&self) -> &History {
+        &self.history
+    }
+
+    /// Takes the encoded history that was sent beside this state's snapshot. Releases before 0.1.2 send none.
+    #[doc(hidden)]
+    pub fn adopt_history(&mut self, bytes: Bytes) {
+        if let Some(history) = History::decode(bytes).ok().filter(|it| it.position() == self.applied) {
+            self.history = history;
+        }
+    }
+
+    /// For a manifest that releases before 0.1.2 can read.
+    #[doc(hidden)]
+    pub fn forget_history(&mut self) {
+        self.history = History::ending_at(self.applied);
     }
 
     /// The cluster it belongs to.
@@ -257,6 +293,7 @@ impl State {
             auth: self.auth.clone(),
             window: self.window.clone(),
             applied: self.applied,
+            history: self.history.clone(),
             hash: self.hash(),
             store_hash: self.mvcc.hash(),
             kept: self.mvcc.kept,
@@ -267,15 +304,16 @@ impl State {
     #[cfg(feature = "simulation")]
     #[doc(hidden)]
     pub fn forged_at(self, index: u64, term: u64) -> State {
-        State { applied: (index, term), ..self }
+        self.moved_to((index, term))
     }
 
     /// The entry at `index` begins: its commands follow.
-    pub(crate) fn begin_entry(&mut self, index: u64, term: u64) {
+    pub(crate) fn begin_entry(&mut self, index: u64, term: u64, epoch: Option<EpochId>) {
         // I11
         assert_eq!(index, self.applied.0 + 1, "entry {index} applied after entry {}", self.applied.0);
         assert!(term >= self.applied.1, "entry {index} of term {term} applied after term {}", self.applied.1);
         self.applied = (index, term);
+        self.history.push(term, epoch);
     }
 
     /// Whether this command was applied, or comes too late to be.

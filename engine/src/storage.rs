@@ -52,7 +52,7 @@ pub use crate::mvcc::{
     AddressPass, ByAddress, FileId, IndexRun, Location, Missing, Provided, Received, ValueFile, Values,
 };
 pub use crate::snapshot::reader::reindex::{Fidelity, Reindex, adopt_grants, may_have_made};
-pub use crate::snapshot::reader::{named_members, named_revisions};
+pub use crate::snapshot::reader::{named_history, named_members, named_revisions};
 pub use crate::snapshot::{FileList, named_files};
 pub use crate::state::FilesUpdate;
 pub use cleanup::{

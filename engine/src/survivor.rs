@@ -27,7 +27,7 @@ use std::collections::BTreeMap;
 
 /// What etcd advises for a snapshot that is restored: more than a cluster writes in a week, at 1,500 writes a second. A
 /// member that is further behind than that is no survivor that anybody chooses.
-pub const SKIPPED: u32 = crate::cluster::RECOVERY_JUMP;
+pub const SKIPPED: u32 = 1_000_000_000;
 
 /// Why a member cannot be all that is left of its cluster.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -202,6 +202,8 @@ fn move_on(state: &mut State, term: u64, revisions: u64) -> Option<()> {
     state.mvcc.skip_revisions(revisions)?;
     state.auth.skip_revisions(SKIPPED)?;
     state.applied = (state.applied.0.checked_add(u64::from(SKIPPED))?, term.checked_add(1)?);
+    let hash = state.hash();
+    state.history.recover_at(state.applied, hash);
     Some(())
 }
 

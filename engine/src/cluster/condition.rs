@@ -49,7 +49,7 @@ pub struct Health {
     pub has_old_leader: bool,
     /// Some values cannot be read.
     pub is_damaged: bool,
-    /// The member has met a second history. The server must record that on disk.
+    /// The member has isolated itself from a second history.
     pub has_conflict: bool,
     /// Commits depend on the witness, as the leader last said.
     pub is_degraded: bool,

@@ -59,13 +59,8 @@ pub enum Defect {
     LostEntries,
     /// I29: the cluster has a second history, which must not replace this one.
     Conflict,
-}
-
-impl Defect {
-    /// Whether a member with this defect must stay out of Raft.
-    pub fn is_quarantine(self) -> bool {
-        self != Defect::NeedsState
-    }
+    /// I36: it is a copy, and the original has run at the same time.
+    Duplicate,
 }
 
 /// What is known of another configured member.
@@ -127,6 +122,8 @@ pub enum Refusal {
     Unlisted,
     /// The cluster has removed this member, and has no successor at its peer URLs.
     Removed(MemberId),
+    /// The directory has `Defect::Duplicate`.
+    Duplicate,
     /// The directory belongs to `owner`, but the flags have the name and the peer URLs of `configured`.
     OtherMember {
         /// By the directory.
@@ -152,6 +149,7 @@ pub fn decide(flags: &Flags, directory: Directory<'_>, peers: &[Peer]) -> Option
 fn open(flags: &Flags, is_corrupt: bool, defect: Option<Defect>) -> Start {
     // An operator who chooses this member as the survivor accepts what it lacks.
     match (defect.filter(|_| !flags.is_survivor), is_corrupt) {
+        (Some(Defect::Duplicate), _) => Start::Refuse(Refusal::Duplicate),
         (Some(Defect::Conflict), _) => Start::Isolate,
         (Some(Defect::LostEntries), _) => Start::Repair(Repair::Log),
         (_, true) => Start::Repair(Repair::Files),

@@ -3,8 +3,10 @@
 use super::Engine;
 use super::backlog::{Entry, Staged};
 use super::pending::WaitsFor;
+use crate::cluster::integrity::Integrity;
 use crate::command::{Command, Proposal, decode_entry};
 use crate::effects::{CompactionStep, Read, ReadQuery};
+use crate::history::EpochId;
 use crate::ids::RequestId;
 use crate::raft::{EntryKind, LogEntry};
 use crate::request::{AuthResponse, RequestError, Response};
@@ -15,12 +17,15 @@ fn decode(entry: LogEntry) -> Entry {
     let LogEntry { term, index, kind, data } = entry;
     let size_bytes = data.len();
     if data.is_empty() {
-        // A new leader's first entry.
-        return Entry { index, term, size_bytes, proposals: Vec::new() };
+        // The first entry of a leader of an earlier release, or any entry on a witness.
+        return Entry { index, term, epoch: None, size_bytes, proposals: Vec::new() };
     }
     // Every member has the same bytes and stops at the same entry: a log of a later release, or a disk that lied.
     let proposals = decode_entry(data)
         .unwrap_or_else(|error| panic!("committed entry {index} of term {term} cannot be read: {error}"));
+    if let epoch @ Some(_) = EpochId::in_proposals(&proposals).filter(|_| kind == EntryKind::Commands) {
+        return Entry { index, term, epoch, size_bytes: 0, proposals: Vec::new() };
+    }
     // Raft must know of a change before the next one: I21.
     let is_change = |proposal: &Proposal| matches!(proposal.command, Command::Membership(..));
     let is_well_formed = match kind {
@@ -29,7 +34,7 @@ fn decode(entry: LogEntry) -> Entry {
     };
     assert!(is_well_formed, "entry {index} of term {term} is of kind {kind:?}, but does not hold that");
     probe!("entry_of_many_commands", proposals.len() >= 10);
-    Entry { index, term, size_bytes, proposals }
+    Entry { index, term, epoch: None, size_bytes, proposals }
 }
 
 impl Engine {
@@ -53,7 +58,7 @@ impl Engine {
             }
             self.note_phase();
             self.checkpoints.version_is(self.state.cluster_version());
-            self.note_own_hash();
+            self.verify(Integrity::on_applied);
             self.report_hash();
             if was_staged {
                 // Both pause during staging, and the next entry may be staged as well.
@@ -64,14 +69,14 @@ impl Engine {
         self.backlog.end_turn(&self.state);
         let (last, _) = self.state.applied();
         if last > before {
-            self.tell_own_hash();
+            self.verify(Integrity::send_hash);
             self.raft.applied(last);
             self.raft.set_snapshot(meta_of(&self.state));
         }
     }
 
     fn apply_entry(&mut self, entry: &Entry, keys_left: &mut u64) {
-        self.state.begin_entry(entry.index, entry.term);
+        self.state.begin_entry(entry.index, entry.term, entry.epoch);
         for proposal in &entry.proposals {
             let applied = self.state.apply(proposal);
             let changes = applied.as_ref().map_or(0, |applied| applied.effect.changes.len());

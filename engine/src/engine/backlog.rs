@@ -6,6 +6,7 @@
 //! entry.
 
 use crate::command::{Command, Proposal};
+use crate::history::EpochId;
 use crate::ids::LeaseId;
 use crate::mvcc::{Missing, Provided};
 use crate::request::{PutLease, Txn, TxnOp};
@@ -24,6 +25,8 @@ const GROWTH_BYTES: usize = 16 * 1024 * 1024;
 pub(super) struct Entry {
     pub(super) index: u64,
     pub(super) term: u64,
+    /// In a leader's first entry, which has no proposals.
+    pub(super) epoch: Option<EpochId>,
     pub(super) size_bytes: usize,
     pub(super) proposals: Vec<Proposal>,
 }
@@ -44,7 +47,7 @@ pub(super) struct Staged {
 impl Staged {
     fn new(state: &State, entry: &Entry) -> Staged {
         let mut state = state.clone();
-        state.begin_entry(entry.index, entry.term);
+        state.begin_entry(entry.index, entry.term, entry.epoch);
         Staged { state, applied: Vec::new(), suspended: None, is_loading: false, missing: None }
     }
 

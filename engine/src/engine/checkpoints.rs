@@ -248,7 +248,7 @@ mod tests {
         write.finish();
         let recovered = Recovered { state, meta, log: RecoveredLog::default() };
         let mut engine = Engine::recover(config(1), recovered, 1, Time::ZERO);
-        engine.state.begin_entry(2, 1);
+        engine.state.begin_entry(2, 1, None);
         engine.checkpoints.applied(log_bytes);
         engine.checkpoints.applied_commands(1);
         engine.ask_for_checkpoint();

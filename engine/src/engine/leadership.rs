@@ -97,7 +97,6 @@ impl Engine {
             match read {
                 WaitingRead::Member { from, attempt } => self.answer_read_index(from, attempt, None),
                 WaitingRead::Lease(asker, ..) => self.tell_about_lease(asker, Err(RequestError::NotLeader)),
-                WaitingRead::UnknownSender(_) => {}
                 WaitingRead::Query(..)
                 | WaitingRead::Leases(_)
                 | WaitingRead::Members(_)

@@ -33,6 +33,8 @@ pub(super) struct Departure {
     /// The requests that wait for that, with the remaining members.
     unanswered: Vec<(RequestId, Vec<Member>)>,
     is_told: bool,
+    /// Neither its own log nor its leader has reported the removal.
+    is_unconfirmed: bool,
 }
 
 /// What a leader does with a change that it is asked to propose.
@@ -232,6 +234,15 @@ impl Engine {
             // The voters may still need this member's vote.
             return;
         }
+        // I35. A leader stops sending to a member that it has removed, which then asks again.
+        if self.departure.since.is_none() && self.raft.leader_heard() != Some(from) {
+            if self.may_have_own_history() {
+                return;
+            }
+            // The members that a recovery has left behind must not form a quorum while they wait to exit.
+            self.raft.quarantine();
+            self.departure.is_unconfirmed = true;
+        }
         self.departure.since.get_or_insert(self.now);
         self.departure.others_know = true;
         for (id, members) in std::mem::take(&mut self.departure.unanswered) {
@@ -249,10 +260,19 @@ impl Engine {
         }
     }
 
+    /// Whether a removal may have been committed only in another history.
+    fn may_have_own_history(&self) -> bool {
+        self.state.members().contains_key(&self.config.member)
+            && (self.raft.leader_heard().is_some() || self.integrity.is_disputed())
+    }
+
     /// A removed member exits once another voter knows of the removal, and its clients have had time to get their responses.
     pub(super) fn depart(&mut self) {
         let Some(since) = self.departure.since.filter(|_| !self.departure.is_told) else { return };
-        if self.departure.others_know && since.plus_ms(self.config.election_timeout_ms) <= self.now {
+        // The sender's history may arrive after its report of the removal.
+        if self.departure.is_unconfirmed && self.integrity.is_disputed() {
+            self.departure = Departure::default();
+        } else if self.departure.others_know && since.plus_ms(self.config.election_timeout_ms) <= self.now {
             self.departure.is_told = true;
             probe!("member_left");
             self.effects.is_removed = true;

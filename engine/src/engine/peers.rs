@@ -20,6 +20,9 @@ const NEXT_STEP_OF_REPLACED: &str =
 impl Engine {
     pub(super) fn on_peer(&mut self, message: PeerMessage) {
         let from = message.from;
+        if let Some((claim, is_reply)) = message.body.as_claim() {
+            return self.verify(|integrity, cx| integrity.on_claim(cx, &message, &claim, is_reply));
+        }
         // A member that is behind does not know all members yet.
         if message.body.is_health()
             && !self.state.members().contains_key(&from)
@@ -28,7 +31,9 @@ impl Engine {
             return;
         }
         if let Err(reason) = self.check_sender(&message) {
-            if let Some(reason) = self.examine_rejected(&message) {
+            if matches!(message.body, PeerBody::Raft(_))
+                && let Some(reason) = self.verify(|integrity, cx| integrity.on_rejected(cx, &message))
+            {
                 return self.refuse(from, reason);
             }
             // After a restart, a hash precedes the pre-vote, which may show that the sender must stay.
@@ -40,6 +45,7 @@ impl Engine {
             return self.refuse(from, reason);
         }
         self.cluster.peers.heard(self.now, from);
+        let envelope = PeerMessage { body: PeerBody::HearsNoLeader, ..message };
         let Some(message) = Message::decode(message.body, self.config.member) else { return };
         match message {
             Message::Probe(probe) => {
@@ -58,7 +64,7 @@ impl Engine {
                     self.refuse(from, reason);
                 }
             }
-            Plain(PeerBody::Raft(message)) => self.on_raft(from, message),
+            Plain(PeerBody::Raft(message)) => self.on_raft(&envelope, message),
             Plain(PeerBody::Forward(commands)) => self.on_forward(from, commands),
             Plain(PeerBody::CancelForward { boot, numbers }) => {
                 for number in numbers {
@@ -78,13 +84,17 @@ impl Engine {
             Plain(PeerBody::LeaseResponse { id, response }) => self.on_lease_response(id, response),
             Plain(PeerBody::Removed) => self.on_removed(from),
             Plain(PeerBody::HearsNoLeader) => {}
-            Plain(PeerBody::StateHash { index, hash }) => self.on_state_hash(from, index, hash),
+            Plain(PeerBody::StateHash { index, hash }) => {
+                self.verify(|integrity, cx| integrity.on_hash(cx, from, index, hash))
+            }
         }
     }
 
-    fn on_raft(&mut self, from: MemberId, mut message: RaftMessage) {
+    fn on_raft(&mut self, envelope: &PeerMessage, mut message: RaftMessage) {
+        let from = envelope.from;
         // First, because a second history may also be of a later release.
-        if let Err(reason) = self.check_history(from, &message) {
+        if let Err(reason) = self.verify(|integrity, cx| integrity.check_raft(cx, from, &message)) {
+            self.verify(|integrity, cx| integrity.on_rejected(cx, envelope));
             return self.refuse(from, reason);
         }
         if let Err(too_new) = check_entries(&message.entries, self.config.release) {
@@ -104,11 +114,13 @@ impl Engine {
                 // I28. The leader may fail right after this message, and no other member has the proof.
                 StepRefused::LogLost { from: leader, commit: acknowledged, last_index } => {
                     self.raft.quarantine();
+                    // The entries may also be missing because the leader has another history.
+                    self.verify(|integrity, cx| integrity.on_rejected(cx, envelope));
                     self.effects.log_lost = Some(LogLost { leader, acknowledged, last_index });
                 }
                 // The follower may be of a release that does not notice a second history.
                 StepRefused::AckBeyondLog { .. } if self.leadership.committed_in_term => {
-                    self.raise_alarm_for(from)
+                    self.verify(|integrity, cx| integrity.raise_alarm(cx, from));
                 }
                 _ => {}
             }
@@ -233,7 +245,8 @@ impl Engine {
         self.raft.admits_snapshot(announcement.from, message).map_err(|refused| refused.to_string())
     }
 
-    pub(super) fn on_snapshot_received(&mut self, received: ReceivedSnapshot) {
+    pub(super) fn on_snapshot_received(&mut self, mut received: ReceivedSnapshot) {
+        received.adopt_history();
         let from = received.message.from;
         let place = self.effects.received.len();
         match self.try_install(&received) {
@@ -263,10 +276,10 @@ impl Engine {
             ));
         }
         let from = received.message.from;
-        if meta.index > self.state.applied().0 {
-            self.compare_snapshot(from, &received.state);
-        }
-        self.check_history(from, announcement)?;
+        self.verify(|integrity, cx| {
+            integrity.check_snapshot(cx, from, &received.state)?;
+            integrity.check_raft(cx, from, announcement)
+        })?;
         self.check_readable_state(&received.state).map_err(|too_new| too_new.to_string())?;
         self.raft.install(from, announcement.clone()).map_err(|refused| refused.to_string())
     }

@@ -3,7 +3,7 @@
 use crate::effects::ReadQuery;
 use crate::peer_message::LeaseRequest;
 use crate::release::Release;
-use crate::request::{AlarmKind, AuthRead, AuthRequest, AuthResponse, Caller, RequestError, Response};
+use crate::request::{Alarm, AlarmKind, AuthRead, AuthRequest, AuthResponse, Caller, RequestError, Response};
 use crate::state::State;
 
 type Answer = Result<Response, RequestError>;
@@ -13,10 +13,15 @@ pub(super) fn member_list(state: &State, caller: &Caller) -> Answer {
     Ok(Response::MemberList(state.members().values().cloned().collect()))
 }
 
-pub(super) fn alarm_list(state: &State, caller: &Caller, kind: Option<AlarmKind>) -> Answer {
+pub(super) fn alarm_list(
+    state: &State,
+    mut alarms: Vec<Alarm>,
+    caller: &Caller,
+    kind: Option<AlarmKind>,
+) -> Answer {
     state.authorize_somebody(caller)?;
-    let alarms = state.alarms.iter().filter(|alarm| kind.is_none_or(|kind| alarm.kind == kind));
-    Ok(Response::Alarm(alarms.copied().collect()))
+    alarms.retain(|alarm| kind.is_none_or(|kind| alarm.kind == kind));
+    Ok(Response::Alarm(alarms))
 }
 
 pub(super) fn validate_downgrade(state: &State, caller: &Caller, to: Release) -> Answer {

@@ -1,6 +1,7 @@
 //! What becomes of raft's output: messages, writes, snapshots, what is committed and which reads are confirmed.
 
 use super::Engine;
+use crate::cluster::integrity::Integrity;
 use crate::effects::{Installed, Persist, SnapshotVerdict};
 use crate::ids::MemberId;
 use crate::peer_message::PeerBody;
@@ -11,7 +12,11 @@ use crate::state::TokenChange;
 impl Engine {
     /// Runs raft's output: what it sends, what it writes, what it has committed.
     pub(super) fn take_raft_output(&mut self) {
-        let output = self.raft.take_output();
+        let mut output = self.raft.take_output();
+        let waiting = output.persist.iter_mut().flat_map(|persist| &mut persist.then_send);
+        for (to, message) in output.send.iter_mut().chain(waiting).chain(&mut output.snapshots_to_send) {
+            self.integrity_context().stamp(*to, message);
+        }
         for (to, message) in output.send {
             self.send(to, PeerBody::Raft(message));
         }
@@ -72,13 +77,16 @@ impl Engine {
             // What became of their users in the entries that are passed over is not known.
             self.effects.tokens.push(TokenChange::AllVoid);
         }
+        // I34
+        let fork = self.state.history().compare(received.state.history()).fork_index();
+        assert_eq!(fork, None, "snapshot {meta:?} would replace another history");
         self.garbage.extend(self.backlog.clear());
         self.replace_state(*received.state);
         self.tell_members();
         self.checkpoints.installed(meta.index, &self.state, self.config.release);
         self.watches.restored(&self.state.mvcc);
         self.answer_skipped();
-        self.forget_hashes(meta.index);
+        self.verify(Integrity::on_installed);
         #[cfg(feature = "simulation")]
         crate::simulation::memory::renew(self.config.member.0);
         self.report_hash();

@@ -50,8 +50,6 @@ pub(super) enum WaitingRead {
     Auth(RequestId, AuthRead),
     /// A question about a lease, on the leader: by a client of its own or by another member for one of its.
     Lease(Asker, Caller, LeaseRequest),
-    /// The leader's check whether this sender of a message was ever a member.
-    UnknownSender(MemberId),
     /// Another member's question, on the leader.
     Member {
         /// Who asks.
@@ -171,7 +169,7 @@ impl WaitingRead {
 
 fn is_for_leader(read: &WaitingRead) -> bool {
     match read {
-        WaitingRead::Lease(..) | WaitingRead::Member { .. } | WaitingRead::UnknownSender(_) => true,
+        WaitingRead::Lease(..) | WaitingRead::Member { .. } => true,
         WaitingRead::Query(..)
         | WaitingRead::Leases(_)
         | WaitingRead::Members(_)
@@ -278,7 +276,7 @@ impl Engine {
                     "the leader has committed up to entry {index}, and this member up to {}",
                     round.applied
                 );
-                return self.begin_conflict(&evidence);
+                return self.verify(|integrity, _| integrity.isolate(&evidence));
             }
             self.confirm(index, round.reads);
         }
@@ -358,7 +356,7 @@ impl Engine {
                 self.answer_reader(id, |engine, caller| queries::member_list(&engine.state, caller));
             }
             WaitingRead::Alarms(id, kind) => {
-                self.answer_reader(id, |engine, caller| queries::alarm_list(&engine.state, caller, kind));
+                self.answer_reader(id, |engine, caller| engine.alarm_list(caller, kind));
             }
             WaitingRead::Downgrade(id, to) => {
                 self.answer_reader(id, |engine, caller| {
@@ -369,7 +367,6 @@ impl Engine {
                 self.answer_reader(id, |engine, caller| queries::read_auth(&engine.state, caller, &read));
             }
             WaitingRead::Lease(asker, caller, request) => self.answer_about_lease(asker, &caller, request),
-            WaitingRead::UnknownSender(from) => self.check_unknown_sender(from),
             WaitingRead::Member { .. } => {
                 unreachable!("another member's question is answered when it is confirmed")
             }

@@ -24,6 +24,10 @@ impl Engine {
             self.config.member,
             self.config.boot
         );
+        // Its log may never get the alarm, so an isolated member reports it by itself.
+        if let (true, Request::Alarm(AlarmRequest::List(kind))) = (self.is_isolated(), &request) {
+            return self.push_reply(id, self.alarm_list(&caller, *kind));
+        }
         if let Err(refusal) = self.admit_caller(require_leader) {
             return self.push_reply(id, Err(refusal));
         }

@@ -9,6 +9,7 @@ use super::checkpoints::Checkpoints;
 use super::releases::check_entries;
 use crate::codec::DecodeError;
 use crate::command::decode_entry;
+use crate::history::EpochId;
 use crate::ids::MemberId;
 use crate::raft::{LogEntry, LogRecord, RecoveredLog, SnapshotMeta, Terms};
 use crate::release::{Release, TooNew};
@@ -146,11 +147,10 @@ impl StateReplay {
 /// client, watcher or token outlives a restart.
 #[doc(hidden)]
 pub fn apply_offline(state: &mut State, entry: &LogEntry) -> Result<u64, DecodeError> {
-    state.begin_entry(entry.index, entry.term);
-    if entry.data.is_empty() {
-        return Ok(0);
-    }
-    let proposals = decode_entry(entry.data.clone())?;
+    let decoded = if entry.data.is_empty() { Ok(Vec::new()) } else { decode_entry(entry.data.clone()) };
+    let epoch = decoded.as_deref().ok().and_then(EpochId::in_proposals);
+    state.begin_entry(entry.index, entry.term, epoch);
+    let proposals = if epoch.is_some() { Vec::new() } else { decoded? };
     for proposal in &proposals {
         state.apply(proposal);
     }

@@ -57,6 +57,7 @@ impl Engine {
         let leader = self.raft.leader();
         Status {
             is_ready: leader.is_some()
+                && !self.integrity.evidence().has_diverged
                 && me.is_some_and(|me| me.incarnation == Some(self.config.incarnation)),
             is_leader: self.raft.is_leader(),
             leader,
@@ -70,7 +71,7 @@ impl Engine {
             forgotten_bytes: self.state.mvcc.forgotten_bytes(),
             live_bytes: self.state.mvcc.live_bytes(),
             quota_bytes: self.config.quota_bytes,
-            alarms: self.state.alarms.iter().copied().collect(),
+            alarms: self.alarms(),
             is_learner: me.is_some_and(|me| me.is_learner),
             cluster_version: self.state.cluster_version(),
             storage_version: self.storage_version(),

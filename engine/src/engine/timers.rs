@@ -3,6 +3,7 @@
 use super::Engine;
 use super::pending::{PendingRequest, WaitsFor};
 use crate::cluster::Coordinator;
+use crate::cluster::integrity::Integrity;
 use crate::command::Command;
 use crate::membership::MemberAttributes;
 use crate::request::RequestError;
@@ -43,12 +44,14 @@ impl Engine {
         self.lower_version();
         self.continue_replacements();
         self.ask_whether_removed();
-        self.repeat_alarm_request();
-        self.note_quiet();
-        self.tell_own_hash();
+        self.verify(Integrity::tick);
+        if self.integrity.is_quiet(self.now, &self.config) && self.state.applied().0 == self.raft.committed()
+        {
+            self.record_commit();
+        }
         let has_leader = self.cluster.has_leader(self.now, &self.raft);
         self.watches.leader_seen(self.now, has_leader, self.config.election_timeout_ms);
-        if self.conflict.is_some() {
+        if self.is_isolated() {
             self.watches.end_streams();
         }
         let compact_to = self.auto_compaction.due(self.now, self.state.mvcc.revision());

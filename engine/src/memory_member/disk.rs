@@ -5,6 +5,7 @@ use super::{read_snapshot, write_snapshot};
 use crate::config::Config;
 use crate::engine::Recovered;
 use crate::ids::MemberId;
+use crate::interface::Evidence;
 use crate::raft::{HardState, LogRecord, SnapshotMeta};
 use crate::snapshot::SnapshotError;
 use crate::state::State;
@@ -24,6 +25,7 @@ pub struct MemoryDisk {
     snapshots: BTreeMap<u64, Vec<u8>>,
     /// `None` for a resident store.
     pub(super) files: Option<MemoryFiles>,
+    pub(super) evidence: Evidence,
 }
 
 impl MemoryDisk {
@@ -44,7 +46,8 @@ impl MemoryDisk {
             segment_bytes: 0,
         };
         let (log, chain) = encode_header(&header);
-        let mut disk = MemoryDisk { log, chain, tail: header.tail, snapshots: BTreeMap::new(), files };
+        let (snapshots, evidence) = Default::default();
+        let mut disk = MemoryDisk { log, chain, tail: header.tail, snapshots, files, evidence };
         disk.install(meta, state);
         disk
     }
@@ -53,7 +56,7 @@ impl MemoryDisk {
     pub(super) fn install(&mut self, meta: &SnapshotMeta, state: &State) {
         let mut file = write_snapshot(meta.clone(), state.view());
         if self.files.is_some() {
-            file = self.import(file).expect("a valid snapshot").1;
+            file = self.import(file, state.history().encode()).expect("a valid snapshot").1;
         }
         self.keep_snapshot(meta.index, file);
         let hard_state = HardState { term: meta.term, vote: MemberId(0), commit: meta.index };
@@ -61,9 +64,14 @@ impl MemoryDisk {
     }
 
     /// Decodes a snapshot. Returns its state, and the file to keep if the state is installed.
-    pub(super) fn import(&mut self, snapshot: Vec<u8>) -> Result<(State, Vec<u8>), SnapshotError> {
+    pub(super) fn import(
+        &mut self,
+        snapshot: Vec<u8>,
+        history: Bytes,
+    ) -> Result<(State, Vec<u8>), SnapshotError> {
         let Some(files) = &mut self.files else { return Ok((read_snapshot(&snapshot)?.1, snapshot)) };
-        let (meta, state) = files.import(&snapshot)?;
+        let (meta, mut state) = files.import(&snapshot)?;
+        state.adopt_history(history);
         let manifest = write_manifest(meta, state.view());
         Ok((state, manifest))
     }

@@ -5,7 +5,8 @@
 //! A roster travels as a `Forward`, because no commands are ever forwarded to a witness.
 
 use super::PeerBody;
-use super::message::{Message, Probe, Protocol, Report};
+use super::message::{Claim, Message, Probe, Protocol, Report, Standing};
+use crate::history::History;
 use crate::ids::{LeaseId, MemberId};
 use crate::time::Time;
 
@@ -17,6 +18,7 @@ const REPORT: u64 = 2;
 const STANDBY_HOLDING: u64 = 3;
 const STANDBY_ENDED: u64 = 4;
 const READ_INDEX_IN_TERM: u64 = 5;
+const CLAIM: u64 = 6;
 
 impl From<Message> for PeerBody {
     fn from(message: Message) -> PeerBody {
@@ -107,6 +109,26 @@ fn from_numbers(numbers: &[u64]) -> Option<Message> {
     })
 }
 
+/// A claim is no `Message`, because it is also accepted from a sender whose other messages are rejected.
+impl PeerBody {
+    pub(crate) fn claim(claim: &Claim, is_reply: bool) -> PeerBody {
+        let head = [CLAIM, is_reply.into(), claim.has_quorum.into(), claim.other as u64];
+        PeerBody::health(head.into_iter().chain(claim.history.to_numbers()).collect())
+    }
+
+    /// With whether it is a reply.
+    pub(crate) fn as_claim(&self) -> Option<(Claim, bool)> {
+        let PeerBody::CancelForward { boot: RESERVED_BOOT, numbers } = self else { return None };
+        let [CLAIM, is_reply, has_quorum, other, ref history @ ..] = numbers[..] else { return None };
+        let standings = [Standing::Member, Standing::OtherDirectory, Standing::Removed, Standing::NeverAdded];
+        let other = standings.into_iter().find(|standing| *standing as u64 == other)?;
+        Some((
+            Claim { history: History::from_numbers(history)?, has_quorum: has_quorum != 0, other },
+            is_reply != 0,
+        ))
+    }
+}
+
 /// For the transport, the simulator and the fuzzers, which see only frames.
 #[doc(hidden)]
 impl PeerBody {
@@ -117,6 +139,10 @@ impl PeerBody {
 
     pub fn is_health(&self) -> bool {
         matches!(self, PeerBody::CancelForward { boot: RESERVED_BOOT, .. })
+    }
+
+    pub fn is_claim(&self) -> bool {
+        matches!(self, PeerBody::CancelForward { boot: RESERVED_BOOT, numbers } if numbers.first() == Some(&CLAIM))
     }
 
     /// Its attempt and term.

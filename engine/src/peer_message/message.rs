@@ -1,6 +1,7 @@
 //! The engine's view of a message. `PeerBody` is released and cannot grow, so newer kinds are defined here.
 
 use super::PeerBody;
+use crate::history::History;
 use crate::ids::{LeaseId, MemberId};
 use crate::time::Time;
 use bytes::Bytes;
@@ -75,4 +76,26 @@ pub(crate) struct Report {
     pub(crate) unreachable: Vec<MemberId>,
     /// Its boot count, from release 0.1.1 on.
     pub(crate) boot: Option<u32>,
+}
+
+/// What one member tells another about itself.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct Claim {
+    /// Committed.
+    pub(crate) history: History,
+    /// It hears a leader, which has committed an entry of its term.
+    pub(crate) has_quorum: bool,
+    /// What this history records of the other member.
+    pub(crate) other: Standing,
+}
+
+/// What a history records of a member.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Standing {
+    /// It is a member, with this data directory or with none yet.
+    Member = 0,
+    /// It is a member, with another data directory.
+    OtherDirectory = 1,
+    Removed = 2,
+    NeverAdded = 3,
 }

@@ -44,6 +44,7 @@ pub use witness::witness_limit;
 
 use self::catch_up::CatchUp;
 use self::failover::Failover;
+use self::history::FirstEntries;
 use self::output::InFlight;
 use self::pinned::Pinned;
 use self::send_window::SendWindow;
@@ -101,6 +102,10 @@ pub struct Driver {
     is_reluctant: bool,
     is_congested: bool,
     is_quarantined: bool,
+    /// Without it, a leader's first entry is empty.
+    first_entries: Option<FirstEntries>,
+    /// The last term whose first entry has got its ID here.
+    identified_term: u64,
     /// A pre-vote can raise the commit index without the term. A leader from before its sender's term may lack those entries.
     commit_term_min: u64,
     /// How much longer the election timer waits for slow votes.
@@ -465,6 +470,7 @@ impl Driver {
     /// Reads asked under another role or term are lost: raft-rs drops them in silence, and an answer that still came
     /// would confirm a leader that has been deposed.
     fn note_role(&mut self) {
+        self.identify_new_epoch();
         let under = (self.term(), self.role());
         if under != self.reads_under {
             self.reads_under = under;

@@ -45,11 +45,11 @@ pub struct RaftMessage {
     pub reject_hint: u64,
     /// The snapshot that a `Snapshot` message announces; its state travels apart, in chunks.
     pub snapshot: Option<SnapshotMeta>,
-    /// Of heartbeats that confirm a read, of votes in a leadership transfer.
+    /// Of heartbeats that confirm a read, of votes in a leadership transfer. An engine sends a snapshot's history here.
     pub context: Bytes,
     /// raft-rs: a follower asks for a snapshot at least this new.
     pub request_snapshot: u64,
-    /// raft-rs: the sender's election priority.
+    /// raft-rs: the sender's election priority, which detcd does not use. An engine sends the ID of a term here.
     pub priority: i64,
 }
 

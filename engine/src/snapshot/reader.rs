@@ -9,6 +9,7 @@ use crate::codec::{DecodeError, Decoder};
 use crate::command::{decode_alarm, decode_urls};
 use crate::dedup_window::DedupWindow;
 use crate::gate::Gate;
+use crate::history::History;
 use crate::ids::{ClusterId, Incarnation, LeaseId, MemberId};
 use crate::lease::{Lease, Lessor};
 use crate::membership::Member;
@@ -85,6 +86,7 @@ struct Header {
     auth_enabled: bool,
     auth_revision: u64,
     window: DedupWindow,
+    history: History,
 }
 
 #[derive(Debug)]
@@ -206,6 +208,7 @@ impl Reader {
             auth: self.auth.finish(header.auth_enabled, header.auth_revision),
             window: header.window,
             applied: (header.meta.index, header.meta.term),
+            history: header.history,
         };
         if header.meta != meta_of(&state) {
             return Err(fail(format!("membership does not match the snapshot header {:?}", header.meta)));
@@ -221,7 +224,8 @@ impl Reader {
     fn take_section(&mut self, kind: u8, payload: Bytes) -> Result<(), String> {
         let payload =
             if kind == section::HEADER { (self.layout.convert_header)(payload) } else { Ok(payload) };
-        let payload = Decoder::new(payload.map_err(|error| error.to_string())?);
+        let bytes = payload.map_err(|error| error.to_string())?;
+        let payload = Decoder::new(bytes.clone());
         if self.header.is_none() != (kind == section::HEADER) {
             return Err(format!(
                 "unexpected section of kind {kind}: the header must come first, and only once"
@@ -234,10 +238,21 @@ impl Reader {
             section::RECORDS => self.read_records(payload),
             section::STUBS => self.read_stubs(payload),
             section::FILES => FileList::decode(payload).map(|files| self.files = Some(files)),
+            section::HISTORY if self.files.is_some() => self.read_history(bytes),
             section::END => read_end(payload).map(|end| self.end = Some(end)),
             other => return Err(format!("unknown section kind {other}")),
         };
         read.map_err(|error| error.to_string())
+    }
+
+    fn read_history(&mut self, bytes: Bytes) -> Result<(), DecodeError> {
+        let (history, header) =
+            (History::decode(bytes.clone())?, self.header.as_mut().expect("it comes first"));
+        if history.position() != (header.meta.index, header.meta.term) {
+            return Err(Decoder::new(bytes).error("history", "it does not end at the manifest's entry"));
+        }
+        header.history = history;
+        Ok(())
     }
 
     fn read_stubs(&mut self, mut from: Decoder) -> Result<(), DecodeError> {
@@ -294,6 +309,13 @@ pub fn named_members(prefix: &[u8]) -> Vec<Member> {
     reader.header.map(|header| header.members.into_values().collect()).unwrap_or_default()
 }
 
+/// The history in a `.snap` file, from its first bytes. `None` unless its header is intact.
+pub fn named_history(prefix: &[u8]) -> Option<History> {
+    let mut reader = Reader::paged(true);
+    _ = reader.push(prefix);
+    reader.header.map(|header| header.history)
+}
+
 /// The revision and the compacted revision of a `.snap` file, from its first bytes.
 pub fn named_revisions(prefix: &[u8]) -> Option<(i64, i64)> {
     let mut reader = Reader::paged(true);
@@ -321,6 +343,7 @@ fn read_header(mut from: Decoder) -> Result<Header, DecodeError> {
         auth_enabled: from.bool("auth enabled")?,
         auth_revision: read_auth_revision(&mut from)?,
         window: DedupWindow::decode(&mut from)?,
+        history: History::ending_at((index, term)),
     };
     if crate::release::simulated::is_next_format(header.version.format()) {
         from.u64("revision")?;

@@ -31,7 +31,7 @@ fn empty() -> State {
 fn apply(state: &mut State, commands: impl IntoIterator<Item = Command>) {
     for command in commands {
         let index = state.applied().0 + 1;
-        state.begin_entry(index, 2);
+        state.begin_entry(index, 2, None);
         let id = CommandId { member: MemberId(1), boot: 1, number: index };
         let applied = state.apply(&Proposal { id, caller: Caller::Anonymous, command });
         applied.expect("a new request").outcome.expect("nothing to refuse");

@@ -1,6 +1,6 @@
 //! A snapshot on its way: from the state to the disk, from one member to another.
 
-use crate::peer_message::PeerMessage;
+use crate::peer_message::{PeerBody, PeerMessage};
 use crate::raft::SnapshotMeta;
 use crate::state::{State, StateView};
 
@@ -31,6 +31,16 @@ pub struct ReceivedSnapshot {
     pub message: PeerMessage,
     /// The state, decoded; its file is durable under the shell's hand.
     pub state: Box<State>,
+}
+
+impl ReceivedSnapshot {
+    /// Gives the state the history in the announcement. Call it before the state's manifest is written.
+    #[doc(hidden)]
+    pub fn adopt_history(&mut self) {
+        if let PeerBody::Raft(announcement) = &self.message.body {
+            self.state.adopt_history(announcement.context.clone());
+        }
+    }
 }
 
 /// Compares the announcements and the state hashes.

@@ -149,6 +149,9 @@ impl Writer {
                 if self.is_manifest {
                     let files = FileList::encode(self.state.mvcc.values());
                     put_section(&mut out, &mut self.crc, section::FILES, &files);
+                    if !self.state.history.is_only_position() {
+                        put_section(&mut out, &mut self.crc, section::HISTORY, &self.state.history.encode());
+                    }
                 }
                 Some(out)
             }

@@ -9,14 +9,8 @@ impl StateView {
     #[must_use]
     pub fn for_witness(self) -> StateView {
         let StateView { cluster, members, removed, version, downgrade, applied, .. } = self;
-        State {
-            removed,
-            version,
-            downgrade,
-            applied,
-            ..State::first(&InitialCluster { members, id: cluster })
-        }
-        .view()
+        let first = State::first(&InitialCluster { members, id: cluster });
+        State { removed, version, downgrade, ..first }.moved_to(applied).view()
     }
 }
 

@@ -18,7 +18,7 @@ pub fn missing_for_entry(state: &State, entry: &LogEntry) -> Option<Missing> {
     }
     // What a command needs depends on the commands before it.
     let mut trial = state.clone();
-    trial.begin_entry(entry.index, entry.term);
+    trial.begin_entry(entry.index, entry.term, None);
     (0..proposals.len()).find_map(|at| {
         let missing = trial.missing_values(&proposals[at..]);
         if missing.is_none() {

@@ -20,7 +20,8 @@ use super::segment::{RECORD_MARKER, checksum_from_closing, record};
 use super::{
     Chain, ExpectedSegment, HEADER_BYTES, LogTail, MAGIC, SegmentHeader, VERSION, decode_header, read_header,
 };
-use crate::raft::{HardState, LogEntry, LogRecord};
+use crate::history::{EpochId, History};
+use crate::raft::{HardState, LogEntry, LogRecord, Terms};
 use bytes::Bytes;
 use std::collections::BTreeMap;
 
@@ -39,6 +40,11 @@ pub struct Fragments {
     /// Each is `None` while a corrupt record may have changed it.
     hard_state: Option<HardState>,
     last: Option<LogPosition>,
+    /// The terms of the entries since the last gap, which no unknown record can have replaced.
+    terms: Option<Terms>,
+    /// The ID of each term whose first entry is intact.
+    epoch_ids: BTreeMap<u64, EpochId>,
+    committed: Option<LogPosition>,
     /// Where the last intact record of the latest segment ends.
     pub end_offset: u64,
 }
@@ -80,6 +86,7 @@ impl Fragments {
         let LogTail { hard_state, last_index, last_term } = header.tail;
         (self.hard_state, self.last) = (Some(hard_state), Some((last_index, last_term)));
         self.linker.continue_at((last_index, last_term));
+        self.terms.get_or_insert(Terms::after(last_index, last_term));
         self.push_records(bytes, chain, header.segment_bytes);
     }
 
@@ -104,7 +111,7 @@ impl Fragments {
 
     /// Records are missing here. I24: they may have held a vote, or replaced entries.
     pub fn skip_gap(&mut self) {
-        (self.hard_state, self.last, self.linker) = (None, None, Linker::default());
+        (self.hard_state, self.last, self.terms, self.linker) = (None, None, None, Linker::default());
     }
 
     fn push(&mut self, record: LogRecord) {
@@ -115,7 +122,39 @@ impl Fragments {
             LogRecord::Installed { hard_state, meta } => (Some(*hard_state), Some((meta.index, meta.term))),
         };
         (self.hard_state, self.last) = (hard_state.or(self.hard_state), last.or(self.last));
+        self.note_commit(&record, hard_state);
         self.linker.link(record).into_iter().for_each(|linked| self.add(linked));
+    }
+
+    fn note_commit(&mut self, record: &LogRecord, hard_state: Option<HardState>) {
+        match record {
+            LogRecord::Installed { meta, .. } => self.terms = Some(Terms::after(meta.index, meta.term)),
+            LogRecord::Append { entries, .. } => entries.iter().for_each(|entry| self.note_entry(entry)),
+        }
+        let known = hard_state.zip(self.terms.as_ref());
+        let committed = known.and_then(|(state, terms)| Some((state.commit, terms.at(state.commit)?)));
+        self.committed = self.committed.max(committed.filter(|(_, term)| *term > 0));
+    }
+
+    fn note_entry(&mut self, entry: &LogEntry) {
+        let Some(previous) = entry.index.checked_sub(1) else { return };
+        // Term 0 is unknown.
+        let mut terms = self
+            .terms
+            .take()
+            .filter(|terms| terms.at(previous).is_some())
+            .unwrap_or(Terms::after(previous, 0));
+        if terms.at(previous) != Some(entry.term) {
+            self.epoch_ids.extend(EpochId::in_entry(entry).map(|id| (entry.term, id)));
+        }
+        terms.push(entry.index, entry.term);
+        self.terms = Some(terms);
+    }
+
+    /// The history of the newest entry that the intact records show to be committed. `manifests` may know its ID.
+    pub fn committed(&self, manifests: &[History]) -> Option<History> {
+        let (index, term) = self.committed?;
+        Some(History::ending_in((index, term), self.epoch_ids.get(&term).copied()).identified_by(manifests))
     }
 
     /// Adds an entry of any member's WAL. It is only used if it belongs to this member's log.

@@ -14,14 +14,16 @@ use std::sync::Arc;
 const ABOUT: &str = "\
 Convert the data directory of a stopped member to an earlier format, so that an earlier release can start from it.
 
-Format 2 rewrites only the index.
+Formats 4 (release 0.1.1) and 3 rewrite only the manifests, and format 2 the index.
 Format 1 needs free space for two copies of the data, and releases that read it hold all data in memory. An interrupted
 conversion can be repeated. Starting this release converts the directory to the current format again.";
 
 fn command() -> Command {
     Command::new("detcd convert").about(ABOUT).args([
         option("data-dir", "DIR", "Data directory to convert").required(true),
-        option("to-format", "N", "Directory format to write").required(true).value_parser(["1", "2"]),
+        option("to-format", "N", "Directory format to write")
+            .required(true)
+            .value_parser(["1", "2", "3", "4"]),
     ])
 }
 
@@ -47,7 +49,8 @@ fn convert(dir: &Path, format: &str) -> Result<String, String> {
     };
     let converted = match format {
         "1" => runtime.block_on(downgrade::to_format_1(&disk, dir, &progress)),
-        _ => runtime.block_on(downgrade::to_format_2(&disk, dir, &progress)),
+        "2" => runtime.block_on(downgrade::to_format_2(&disk, dir, &progress)),
+        _ => runtime.block_on(downgrade::to_format_3_or_4(&disk, dir, format == "4")),
     };
     Owner::of([dir.join("member")]).take_data_dir(dir)?;
     converted.map_err(|error| error.to_string())?;

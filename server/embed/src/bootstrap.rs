@@ -208,7 +208,9 @@ impl<'a> Survey<'a> {
                 let mismatch = self.mismatch.lock().unwrap_or_else(PoisonError::into_inner).take();
                 mismatch.map_or_else(|| NO_PEER_RESPONDS.into(), Into::into)
             }
-            Refusal::OtherMember { .. } => unreachable!("the directory has not been replayed"),
+            Refusal::OtherMember { .. } | Refusal::Duplicate => {
+                unreachable!("the directory has not been opened")
+            }
         }
     }
 }

@@ -6,10 +6,11 @@ use crate::clock::{Clock, Stopwatch};
 use crate::disk::{Disk, DiskError};
 use crate::failure::MemberError;
 use crate::metrics::Metrics;
+use crate::peer::duplicate::Identity;
 use crate::peer::{Transport, snapshot};
 use crate::readers::{Readers, run_on};
 use crate::storage::checkpoint::{CHECKPOINT, clean_up, frees_space, is_cleanup_due, write_manifest};
-use crate::storage::data_dir;
+use crate::storage::markers::Marker;
 use crate::storage::pending_reads::PendingReads;
 use crate::storage::snapshot_file::{self, SnapshotWriter};
 use crate::storage::value_store::{Caching, Unreadable, ValueStore, Verdict, WriteError};
@@ -50,6 +51,8 @@ pub(crate) struct Background {
     pub(crate) failed: mpsc::UnboundedSender<MemberError>,
     pub(crate) metrics: Metrics,
     pub(crate) tasks: Vec<JoinHandle<()>>,
+    /// Closed when the last task of `record` has ended.
+    pub(crate) recording: Option<oneshot::Receiver<()>>,
     /// Of the snapshot that is on its way to each member: dropped where another takes its place.
     pub(crate) sending: BTreeMap<MemberId, oneshot::Sender<()>>,
 }
@@ -181,7 +184,7 @@ impl Background {
             match error {
                 Some(error) if verdict == Some(Verdict::CompactedByPeer) => {
                     probe!("state_requested_for_compacted_value");
-                    data_dir::record_defect(&*disk, &member_dir, Defect::NeedsState).await?;
+                    Marker::Defect(Defect::NeedsState).create(&*disk, &member_dir).await?;
                     let cause =
                         io::Error::other(format!("{}; the next start fetches their state", error.cause));
                     return Err(DiskError { cause, ..error }.into());
@@ -235,22 +238,33 @@ impl Background {
         });
     }
 
-    /// I28: makes a defect durable, and only then ends the member with `failure`.
-    pub(crate) fn record(&mut self, defect: Defect, failure: Option<MemberError>) {
+    /// I28, I33: creates or removes each marker after those of earlier calls, and only then ends the member with `failure`.
+    pub(crate) fn record(&mut self, markers: Vec<(Marker, bool)>, failure: Option<MemberError>) {
         let (disk, member_dir, failed) =
             (Arc::clone(&self.disk), self.snap_dir.with_file_name(""), self.failed.clone());
         let (store, clock) = (Arc::clone(&self.store), Arc::clone(&self.clock));
+        let (running, ended) = oneshot::channel::<()>();
+        let previous = self.recording.replace(ended);
         self.spawn_fallible(async move {
-            let mut released = None;
-            // Only this process knows of the defect, so a full disk must not end it.
-            while let Err(error) = data_dir::record_defect(&*disk, &member_dir, defect).await {
-                if !error.is_no_room() {
-                    return Err(error.into());
-                } else if released.is_none() {
-                    released = Some(store.reserve.release().await?);
-                } else {
-                    tracing::error!(%error, "cannot record that this member must not vote; free some space, and do not restart it");
-                    clock.sleep_until(clock.now().plus_ms(RECORD_RETRY_MS)).await;
+            let (_running, mut released) = (running, None);
+            if let Some(previous) = previous {
+                _ = previous.await;
+            }
+            for (marker, exists) in markers {
+                if !exists {
+                    marker.remove(&*disk, &member_dir).await?;
+                    continue;
+                }
+                // Only this process knows of it, so a full disk must not end the process.
+                while let Err(error) = marker.create(&*disk, &member_dir).await {
+                    if !error.is_no_room() {
+                        return Err(error.into());
+                    } else if released.is_none() {
+                        released = Some(store.reserve.release().await?);
+                    } else {
+                        tracing::error!(%error, "cannot record what this member has found; free some space, and do not restart it");
+                        clock.sleep_until(clock.now().plus_ms(RECORD_RETRY_MS)).await;
+                    }
                 }
             }
             failure.into_iter().for_each(|failure| drop(failed.send(failure)));
@@ -258,11 +272,23 @@ impl Background {
         });
     }
 
-    /// Keeps earlier releases out of the directory. On a full disk, the next start tries again.
+    /// I36. It does not wait for space, because the member must not go on voting.
+    pub(crate) fn exit_if_duplicate(&mut self, identity: Arc<Identity>) {
+        let (disk, member_dir) = (Arc::clone(&self.disk), self.snap_dir.with_file_name(""));
+        self.spawn_fallible(async move {
+            identity.found_duplicate().await;
+            if let Err(error) = Marker::Defect(Defect::Duplicate).create(&*disk, &member_dir).await {
+                tracing::error!(%error, "failed to mark this data directory as a copy; do not start it again");
+            }
+            Err(crate::failure::duplicate(&member_dir).into())
+        });
+    }
+
+    /// Keeps a conversion from handing a gate to an earlier release. On a full disk, the next start tries again.
     pub(crate) fn record_gate(&mut self) {
         let (disk, member_dir) = (Arc::clone(&self.disk), self.snap_dir.with_file_name(""));
         self.spawn_fallible(async move {
-            match data_dir::record_gate(&*disk, &member_dir).await {
+            match Marker::Gate.create(&*disk, &member_dir).await {
                 Err(error) if !error.is_no_room() => Err(error.into()),
                 _ => Ok(()),
             }

@@ -75,6 +75,7 @@ impl Working {
             failed: mpsc::unbounded_channel().0,
             metrics: metrics.clone(),
             tasks: Vec::new(),
+            recording: None,
             sending: BTreeMap::new(),
         };
         Working { background, machine, members, metrics, log: jobs, inputs: told }

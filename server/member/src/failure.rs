@@ -50,6 +50,20 @@ impl MemberError {
     }
 }
 
+/// I36.
+pub(crate) fn duplicate(dir: &Path) -> DiskError {
+    let cause = "it is a copy, and has run while its original did, at the member's registered peer URLs; delete the copy, or to move \
+                 the member, stop the original and copy it again (see docs/disaster-recovery.md#volumes-and-disk-images)";
+    DiskError { operation: "run a member from", path: dir.to_owned(), cause: io::Error::other(cause) }
+}
+
+/// I34: a repair sets the data aside, which a running member cannot.
+pub(crate) fn unknown_history(dir: &Path) -> MemberError {
+    let cause = "the leader's history does not reach back to this member's; the next start copies this member's data, and fetches the state";
+    DiskError { operation: "install a snapshot in", path: dir.to_owned(), cause: io::Error::other(cause) }
+        .into()
+}
+
 /// It travels in `MemberError::Disk`, because that released enum cannot gain a variant.
 #[derive(Debug, thiserror::Error)]
 #[error("the leader's snapshot does not fit in the memory budget beside this member's own keys")]

@@ -43,6 +43,7 @@ use detcd_engine::engine::{Engine, Status};
 use detcd_engine::gate::Gate;
 use detcd_engine::ids::StreamId;
 use detcd_engine::input::Input;
+use detcd_engine::interface::Evidence;
 use detcd_engine::interface::{Event, Output, StorageEvent, Survey};
 use detcd_engine::storage::{full_index_bytes, index_bytes, used_index_bytes};
 use detcd_engine::time::Time;
@@ -104,6 +105,8 @@ pub(crate) struct MainLoop {
     dispatched_revision: i64,
     /// The gate after the previous turn.
     dispatched_gate: Option<Gate>,
+    /// As it is stored, or is being stored.
+    evidence: Evidence,
     wake_at: Time,
     survey_at: Time,
     /// The most that the index has taken since the last survey.
@@ -120,6 +123,7 @@ impl MainLoop {
     ) -> MainLoop {
         let (streams, offered, now) = (BTreeMap::new(), Vec::new(), clock.now());
         MainLoop {
+            evidence: engine.evidence(),
             engine,
             clock,
             inboxes,

@@ -7,6 +7,7 @@ mod initialize;
 pub mod offline;
 mod open;
 mod options;
+mod own_history;
 mod refetch;
 #[doc(hidden)]
 pub mod salvage;

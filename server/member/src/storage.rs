@@ -8,7 +8,9 @@ pub(crate) mod checkpoint;
 pub mod data_dir;
 #[doc(hidden)]
 pub mod downgrade;
+pub(crate) mod markers;
 pub(crate) mod pending_reads;
+pub(crate) mod set_aside;
 pub mod snapshot_file;
 pub(crate) mod upgrade;
 pub(crate) mod value_store;

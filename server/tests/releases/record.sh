@@ -72,7 +72,7 @@ roll_back_third() {
   kill -STOP "${pids[1]}"
   "${command[@]}" &
   pids[2]=$!
-  timeout 10 sh -c 'until grep -qx "format 4" m3/member/meta; do sleep 0.1; done'
+  timeout 10 sh -c 'until [ -e m3/member/lost-entries ] && grep -qx "format [45]" m3/member/meta; do sleep 0.1; done'
 }
 
 # record NAME SIZE SIGNAL
@@ -97,7 +97,7 @@ record() {
     # shellcheck disable=SC2086
     ctl $query 2>&1 || true
   done | grep -v '^{' >expected
-  if [ "$2" = 3 ] && [[ $release == format-4 || $release == 557aa09f ]]; then roll_back_third; fi
+  if [ "$2" = 3 ] && [[ $release == format-[45] || $release == 557aa09f ]]; then roll_back_third; fi
   stop "$3"
 }
 

@@ -15,6 +15,7 @@ mod disk;
 mod doctor;
 mod embed;
 mod half_broken;
+mod histories;
 mod hosts;
 mod idle_memory;
 mod init;

@@ -2,6 +2,7 @@
 //! That etcd's own tools read and write the same files is shown by `etcdutl/run.sh`.
 
 use crate::connections::http_requests::{address, get, say};
+use crate::histories::{is_isolated, serves};
 use detcd::pb;
 use detcd::pb::lease_client::LeaseClient;
 use detcd::pb::maintenance_client::MaintenanceClient;
@@ -110,9 +111,9 @@ async fn a_backup_becomes_a_member_with_the_same_history() {
     assert!(String::from_utf8_lossy(&said.stderr).contains("is not empty"), "{said:?}");
 }
 
-/// An operator's mistake that nothing else would show: the log is the same, and what it is applied to is not.
+/// Its log is the same as the others', but it begins with another state. It has no writes to lose, so there is no alarm.
 #[tokio::test]
-async fn a_member_restored_from_another_backup_ends() {
+async fn a_member_restored_from_another_backup_is_isolated() {
     let source = Cluster::alone(&[]).await;
     let source = &source.members[0];
     let dir = tempfile::tempdir().unwrap();
@@ -132,13 +133,11 @@ async fn a_member_restored_from_another_backup_ends() {
     for _ in 0..64 {
         one.kv().put(put("key", "newest")).await.unwrap();
     }
-    // A start anew changes nothing: its log says so again.
-    for starts in 1..=2 {
+    for _ in 0..2 {
         odd.start();
-        assert_eq!(odd.ended().await.code(), Some(1));
-        let log = odd.log();
-        assert_eq!(log.matches("this member's state has diverged from the cluster").count(), starts, "{log}");
-        assert_eq!(log.matches("2 of 3 voters have").count(), starts, "{log}");
+        is_isolated(odd).await;
+        assert!(!serves(odd).await, "{}", odd.log());
+        odd.kill();
     }
     one.kv().put(put("key", "newest")).await.unwrap();
 }

@@ -466,6 +466,6 @@ async fn convert_writes_format_1_and_the_next_start_converts_back() {
     member.start();
     member.ready().await;
     assert_filled(member, 32).await;
-    assert!(fs::read_to_string(&meta).unwrap().contains("format 3\n"));
-    assert!(member.log().contains("converting the snapshot to directory format 3"));
+    assert!(fs::read_to_string(&meta).unwrap().contains("format 5\n"));
+    assert!(member.log().contains("converting the snapshot to the current directory format"));
 }

@@ -5,34 +5,36 @@ use crate::recover::{is_whole, join, recover, replaced, save, wipe, write};
 use detcd::pb::RangeRequest;
 use detcd_testkit::{Cluster, Process, detcd, eventually, local_range, put};
 use std::fs;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::Duration;
 use tokio::time::{sleep, timeout};
 
-const KEYS: i64 = 20;
+pub(crate) const KEYS: i64 = 20;
 const MOVED: &str = "is no longer the directory that this member opened";
 
-fn volume(member: &Process) -> PathBuf {
+pub(crate) fn volume(member: &Process) -> PathBuf {
     member.data_dir.with_extension("volume")
 }
 
-fn unmount(member: &mut Process) {
+pub(crate) fn unmount(member: &mut Process) {
     member.kill();
     fs::rename(&member.data_dir, volume(member)).unwrap();
 }
 
-fn mount(member: &Process) {
+pub(crate) fn mount(member: &Process) {
     _ = fs::rename(&member.data_dir, member.data_dir.with_extension("hidden"));
     fs::rename(volume(member), &member.data_dir).unwrap();
+}
+
+pub(crate) fn copy(from: &Path, to: &Path) {
+    assert!(Command::new("cp").arg("-a").args([from, to]).status().unwrap().success());
 }
 
 /// Leaves an image for `mount`. The member then restarts and writes, so the image has an older boot count too.
 async fn take_image(member: &mut Process) {
     member.kill();
-    assert!(
-        Command::new("cp").arg("-a").args([&member.data_dir, &volume(member)]).status().unwrap().success()
-    );
+    copy(&member.data_dir, &volume(member));
     for _ in 0..4 {
         member.start();
         member.ready().await;
@@ -42,18 +44,18 @@ async fn take_image(member: &mut Process) {
     write(member, "other").await;
 }
 
-/// Earlier releases would ignore the markers, so they must refuse the directory for exactly as long as it has one.
-fn opens_in_c29e6e2c(member: &Process) -> bool {
-    fs::read_to_string(member.data_dir.join("member/meta")).unwrap().contains("format 3\n")
+/// Its releases would ignore the markers, so a stopped member can be converted to format 3 only while it has none.
+fn converts_to_format_3(member: &Process) -> bool {
+    run(detcd().args(["convert", "--to-format=3", "--data-dir"]).arg(&member.data_dir)).is_ok()
 }
 
-async fn fill(member: &Process) {
+pub(crate) async fn fill(member: &Process) {
     for key in 0..KEYS {
         eventually("a put", async || member.kv().put(put(format!("k{key}"), vec![1; 200])).await.ok()).await;
     }
 }
 
-async fn refuses_reads(member: &Process) {
+pub(crate) async fn refuses_reads(member: &Process) {
     let read = async || member.kv().range(RangeRequest { serializable: false, ..local_range("k") }).await;
     eventually("the alarm", async || {
         read().await.err().filter(|error| error.message().contains("corrupt cluster"))
@@ -62,7 +64,7 @@ async fn refuses_reads(member: &Process) {
 }
 
 /// The leader comes first.
-async fn three(flags: &[&str]) -> Cluster {
+pub(crate) async fn three(flags: &[&str]) -> Cluster {
     let mut cluster = Cluster::of_three(flags).await;
     is_whole(&cluster, 0).await;
     let leader = cluster.leader().await;
@@ -77,7 +79,8 @@ async fn keys_survive(mut cluster: Cluster) {
     cluster.members[0].start();
     write(&cluster.members[1], "other").await;
     is_whole(&cluster, KEYS).await;
-    assert!(cluster.members.iter().all(opens_in_c29e6e2c));
+    cluster.members.iter_mut().for_each(Process::kill);
+    assert!(cluster.members.iter().all(converts_to_format_3));
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -152,7 +155,7 @@ async fn an_old_image_remembers_that_it_lacks_entries() {
     member.has_logged("acknowledged entries are missing").await;
     leader.kill();
     member.kill();
-    assert!(member.data_dir.join("member/lost-entries").exists() && !opens_in_c29e6e2c(member));
+    assert!(member.data_dir.join("member/lost-entries").exists() && !converts_to_format_3(member));
     let refused =
         run(detcd().args(["convert", "--to-format=2", "--data-dir"]).arg(&member.data_dir)).unwrap_err();
     assert!(refused.contains("lacks acknowledged entries"), "{refused}");
@@ -209,16 +212,16 @@ async fn the_intact_member_keeps_its_history_and_raises_an_alarm_in_the_other() 
     let refused = timeout(Duration::from_secs(5), intact.kv().range(local_range("k"))).await;
     assert!(refused.expect("it responds").unwrap_err().message().contains("corrupt cluster"));
     intact.kill();
-    assert!(!opens_in_c29e6e2c(intact));
+    assert!(!converts_to_format_3(intact));
     recover(intact, "quorum").unwrap();
-    assert!(opens_in_c29e6e2c(intact));
+    assert!(converts_to_format_3(intact));
     cluster.members[0].start();
     cluster.members[1..].iter_mut().for_each(join);
     is_whole(&cluster, KEYS).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_cluster_that_was_founded_again_stops_when_one_volume_returns() {
+async fn a_cluster_that_was_founded_again_is_whole_when_all_volumes_return() {
     let mut cluster = three(&["--auto-rejoin"]).await;
     fill(&cluster.members[0]).await;
     cluster.members.iter_mut().for_each(unmount);
@@ -229,9 +232,28 @@ async fn a_cluster_that_was_founded_again_stops_when_one_volume_returns() {
         mount(&cluster.members[place]);
         cluster.members[place].start();
         if place == 0 {
-            refuses_reads(&cluster.members[1]).await;
-            cluster.members[0].has_logged("so a majority has lost its data").await;
+            // Nothing tells this apart from a trial's directory under the mount point.
+            cluster.members[0].has_logged("the cluster has two histories").await;
         }
+    }
+    write(&cluster.members[2], "other").await;
+    is_whole(&cluster, KEYS).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_majority_that_was_founded_again_stops_when_it_meets_the_intact_member() {
+    let mut cluster = three(&[]).await;
+    fill(&cluster.members[0]).await;
+    cluster.members[0].kill();
+    cluster.members[1..].iter_mut().for_each(unmount);
+    cluster.members[1..].iter_mut().for_each(Process::start);
+    write(&cluster.members[1], "other").await;
+    cluster.members[0].start();
+    refuses_reads(&cluster.members[1]).await;
+    for member in &mut cluster.members[1..] {
+        member.kill();
+        mount(member);
+        member.start();
     }
     write(&cluster.members[2], "other").await;
     is_whole(&cluster, KEYS).await;

@@ -16,7 +16,7 @@ mod supervise;
 
 use crate::check::replicas_agree::ReplicasAgree;
 use crate::clock::SimClock;
-use crate::disk::Machine;
+use crate::disk::{Machine, Volume};
 use crate::network::Network;
 use crate::random::Seed;
 use crate::saved_file::SavedFile;
@@ -108,6 +108,8 @@ struct Slot {
     is_secluded: bool,
     replacement: Replacement,
     accident: Option<Accident>,
+    /// The volume that an old image has taken the place of.
+    displaced: Option<Volume>,
     priority: u64,
     /// The members that have started here, in order.
     ids: Vec<MemberId>,
@@ -140,6 +142,7 @@ impl Slot {
             is_secluded: false,
             replacement: Replacement::None,
             accident: None,
+            displaced: None,
             priority: 0,
             ids: vec![id],
             generation: 0,

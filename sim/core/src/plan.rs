@@ -27,6 +27,9 @@ const FAULTS_MS: [u64; 4] = [5000, 20_000, 20_000, 30_000];
 /// As above, of a cluster that is founded from a backup.
 const RESTORATION_MS: u64 = 2000;
 
+/// Of the runs in which a member gets an old image.
+const ALL_OLD_IMAGES_PER_MILLION: u32 = 300_000;
+
 /// The faults of a run, in order of time.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
@@ -40,6 +43,20 @@ pub struct Plan {
     pub liveness: Liveness,
 }
 
+/// Extends the first old image to the whole cluster, as when all machines are restored from one set of disk snapshots.
+fn old_images_of_the_others(faults: &[PlannedFault], members: usize) -> Vec<PlannedFault> {
+    let first = faults.iter().find_map(|planned| match planned.fault {
+        Fault::Forget { member, loss: Loss::OldImage, span_ms, .. } => Some((planned.at_ms, member, span_ms)),
+        _ => None,
+    });
+    let Some((at_ms, first, span_ms)) = first else { return Vec::new() };
+    let forget = |member| Fault::Forget { member, loss: Loss::OldImage, span_ms, outage: None };
+    (0..members)
+        .filter(|member| *member != first)
+        .map(|member| PlannedFault { at_ms, fault: forget(member) })
+        .collect()
+}
+
 impl Plan {
     /// A plan for so many members.
     pub fn draw(seed: Seed, members: usize, rates: &Rates) -> Plan {
@@ -51,6 +68,9 @@ impl Plan {
         let mut faults = Vec::new();
         for (class, count) in &rates.0 {
             faults.extend((0..*count).filter_map(|ordinal| targets.planned(*class, seed, ordinal, ends_ms)));
+        }
+        if seed.stream("plan/all old images").happens(ALL_OLD_IMAGES_PER_MILLION) {
+            faults.extend(old_images_of_the_others(&faults, members));
         }
         // Stable: of two at one time, the class that is named first.
         faults.sort_by_key(|planned| planned.at_ms);

@@ -71,6 +71,8 @@ pub(super) struct Cluster {
     hashes: BTreeMap<u64, u128>,
     /// Members whose state is not what their log says.
     pub(super) damaged: BTreeSet<u64>,
+    /// Members that hold a second history. Unlike damage, that survives a crash.
+    pub(super) forked: BTreeSet<u64>,
 }
 
 impl Cluster {
@@ -160,6 +162,7 @@ impl Cluster {
     pub(super) fn wipe(&mut self, id: u64) {
         let (meta, state) = first_state(self.nodes.len() as u64);
         self.node(id).member.wipe(&meta, &state);
+        self.forked.remove(&id);
     }
 
     /// A stopped member's disk is copied.
@@ -326,15 +329,19 @@ impl Cluster {
         let state = engine.state();
         if !state.is_joining() && !MemberId(id).is_witness() {
             let (index, hash) = (state.applied().0, state.hash());
-            let was_reported = self.hashes.contains_key(&index) || self.damaged.contains(&id);
+            let was_reported = self.hashes.contains_key(&index) || self.may_differ(id);
             assert!(was_reported, "member {id} has applied index {index}, and nobody has reported its hash");
             self.check_hash(id, index, hash);
         }
     }
 
-    /// A member's state after it applied this index is that of whoever came there first.
+    fn may_differ(&self, id: u64) -> bool {
+        self.damaged.contains(&id) || self.forked.contains(&id)
+    }
+
+    /// Compares a member's state hash with that of the first member that applied this index.
     fn check_hash(&mut self, id: u64, index: u64, hash: u128) {
-        if self.damaged.contains(&id) {
+        if self.may_differ(id) {
             return;
         }
         let first = *self.hashes.entry(index).or_insert(hash);

@@ -126,6 +126,10 @@ pub(super) enum Command {
     BackUp(u64),
     /// The running member is about to begin a second history, so its hashes are no longer compared.
     Fork(u64),
+    /// The running member forgets the IDs of its history, as if a release before 0.1.2 had stored its state.
+    ForgetHistory(u64),
+    /// Members 1 and 2 hand leadership to each other so many times.
+    Handovers(u64),
     /// The copy takes the place of a crashed member's disk.
     Restore(u64),
     /// Prints messages and writes.

@@ -261,7 +261,14 @@ impl Cluster {
             }
             Command::Survive(id) => self.survive(*id),
             Command::Wipe(id) => self.wipe(*id),
-            Command::Fork(id) => _ = self.damaged.insert(*id),
+            Command::Fork(id) => _ = self.forked.insert(*id),
+            Command::ForgetHistory(id) => self.engine(*id).state.forget_history(),
+            Command::Handovers(count) => {
+                for (from, to) in [(1, 2), (2, 1)].into_iter().cycle().take(*count as usize) {
+                    self.ask(from, false, Request::MoveLeader(MemberId(to)));
+                    self.run()?;
+                }
+            }
             Command::BackUp(id) => self.back_up(*id),
             Command::Restore(id) => self.restore(*id),
             Command::Trace(on) => self.is_traced = *on,

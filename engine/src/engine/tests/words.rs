@@ -203,6 +203,7 @@ pub(super) fn message(message: &PeerMessage) -> String {
     let said = match body {
         PeerBody::Raft(message) => raft(message),
         _ if body.as_read_index_in_term().is_some() => "asks for a read index in its term".to_owned(),
+        _ if body.is_claim() => "sends its history".to_owned(),
         PeerBody::Forward(commands) => format!("forwards {} commands", commands.len()),
         PeerBody::CancelForward { numbers, .. } => format!("cancels {} commands", numbers.len()),
         PeerBody::Removed => "says that it was removed".to_owned(),

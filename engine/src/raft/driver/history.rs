@@ -1,4 +1,4 @@
-//! I29: detects a leader that lacks an entry which is committed here, and keeps this member out of Raft.
+//! I29: identifies this member's terms, detects a leader that lacks an entry which is committed here, and keeps this member out of Raft.
 //!
 //! raft-rs trusts Leader Completeness: it acknowledges an append below its commit index without comparing terms. Members that vote
 //! after losing entries break that property.
@@ -8,7 +8,11 @@ use crate::ids::MemberId;
 use crate::raft::convert::entry_from_raft;
 use crate::raft::validate::check_shape;
 use crate::raft::{LogEntry, RaftMessage, RaftMessageKind};
+use bytes::Bytes;
 use raft::GetEntriesContext;
+
+/// A seed, and a function of it and a term that returns the data of the term's first entry.
+pub(super) type FirstEntries = (u128, fn(u128, u64) -> Bytes);
 
 impl Driver {
     /// A position in a current leader's log that cannot be in one log with the entries that are committed here.
@@ -26,12 +30,11 @@ impl Driver {
             [first].into_iter().chain(message.entries.iter().map(|entry| (entry.index, entry.term)));
         positions
             .find(|&(index, term)| self.contradicts_commit(index, term))
-            .or_else(|| self.other_entry(&message.entries))
             .filter(|_| check_shape(self.me, from, message).is_ok())
     }
 
     /// Whether no log can have both this entry and those that are committed here.
-    pub(crate) fn contradicts_commit(&self, index: u64, term: u64) -> bool {
+    fn contradicts_commit(&self, index: u64, term: u64) -> bool {
         let term_at = |index| self.raw.raft.raft_log.term(index).ok().filter(|term| *term > 0);
         // Terms never decrease along a log, which also covers compacted entries.
         term_at(self.committed()).is_some_and(|committed_term| match index > self.committed() {
@@ -45,19 +48,44 @@ impl Driver {
         self.is_commit_due = self.waiting_hard_state.is_some();
     }
 
-    /// A member that has forgotten its vote can elect a second leader of one term, whose entries differ only in their data.
-    fn other_entry(&self, theirs: &[LogEntry]) -> Option<(u64, u64)> {
-        let log = &self.raw.raft.raft_log;
-        let in_memory = log.first_index().max(self.raw.store().first())..=log.last_index();
-        let differs = |theirs: &&LogEntry| {
-            let own = log.slice(theirs.index, theirs.index + 1, None, GetEntriesContext::empty(false));
-            own.iter().flatten().map(entry_from_raft).any(|own| own.term == theirs.term && own != **theirs)
+    /// From now on, each term that this member leads begins with an entry that identifies it.
+    pub(crate) fn identify_epochs(&mut self, first_entries: FirstEntries) {
+        self.first_entries = Some(first_entries);
+    }
+
+    /// raft-rs has just appended an empty entry, and queued appends with copies of it. Neither has left this member.
+    pub(super) fn identify_new_epoch(&mut self) {
+        let term = self.term();
+        let Some((seed, first_entry)) =
+            self.first_entries.filter(|_| self.is_leader() && self.identified_term < term)
+        else {
+            return;
         };
-        theirs
-            .iter()
-            .filter(|entry| in_memory.contains(&entry.index))
-            .find(differs)
-            .map(|entry| (entry.index, entry.term))
+        self.identified_term = term;
+        let (data, raft) = (first_entry(seed, term), &mut self.raw.raft);
+        let unstable = &mut raft.r.raft_log.unstable;
+        let first = unstable.entries.iter_mut().find(|entry| entry.term == term);
+        let first = first.filter(|entry| entry.data.is_empty()).expect("a new leader has an empty entry");
+        first.data = data.clone();
+        unstable.entries_size += data.len();
+        let queued = raft.msgs.iter_mut().flat_map(|message| message.entries.iter_mut());
+        queued
+            .filter(|entry| (entry.index, entry.term) == (first.index, term))
+            .for_each(|entry| entry.data = data.clone());
+    }
+
+    /// If it is in memory. An entry that begins the log there may not be the term's first.
+    pub(crate) fn first_entry_of(&self, term: u64) -> Option<LogEntry> {
+        let log = &self.raw.raft.raft_log;
+        let (mut low, mut high) = (log.first_index().max(self.raw.store().first()), log.last_index() + 1);
+        while low < high {
+            let middle = low.midpoint(high);
+            if log.term(middle).ok()? < term { low = middle + 1 } else { high = middle }
+        }
+        if low > log.last_index() || log.term(low) != Ok(term) {
+            return None;
+        }
+        log.slice(low, low + 1, None, GetEntriesContext::empty(false)).ok()?.first().map(entry_from_raft)
     }
 
     /// A leader's read index is an entry of its own term. A member that has committed that index without any entry of this term

@@ -53,6 +53,8 @@ impl Driver {
             is_reluctant: false,
             is_congested: false,
             is_quarantined: false,
+            first_entries: None,
+            identified_term: 0,
             commit_term_min: 0,
             vote_ticks: 0,
             has_slow_votes: false,

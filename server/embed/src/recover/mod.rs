@@ -93,6 +93,7 @@ impl Recovery {
         self.require_own_directory()?;
         let verdict = match &self.found {
             Ok(found) if found.is_removed => return Err(REMOVED.into()),
+            Ok(found) if found.is_duplicate => return Err("this directory is a copy that has run beside its original; see docs/disaster-recovery.md#volumes-and-disk-images".into()),
             Ok(found) if found.has_conflict => return Err("this member has met a second history; see docs/disaster-recovery.md#two-histories".into()),
             Ok(found) if found.has_lost_entries => "It lacks entries that it acknowledged, so it starts only once it has the leader's state.",
             Ok(found) if standalone::is_leftover(&self.settings, found) => match found.is_unused {

@@ -1,13 +1,25 @@
 //! `--wal-dir`: a separate WAL directory, possibly on another disk. The data directory links to it, so a member finds
 //! its WAL regardless of its flags.
+//!
+//! A copy of the data directory has the same link. The WAL directory therefore names the data directory that last used it, and is
+//! locked like that one.
 
+use super::ReadIncarnation;
+use super::held_dir::HeldDir;
+use detcd_engine::ids::Incarnation;
+use detcd_engine::wal::HEADER_BYTES;
+use detcd_engine::wal::repair::intact_header;
+use std::ffi::OsStr;
 use std::fs::{self, DirBuilder, File};
-use std::io;
-use std::os::unix::fs::{DirBuilderExt, symlink};
+use std::io::{self, Read, Write};
+use std::os::unix::ffi::OsStrExt;
+use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt, symlink};
 use std::path::{Path, PathBuf};
 
 /// What the link is called, as the directory is without one.
 const NAME: &str = "wal";
+/// A file in the WAL directory, which holds the path of its data directory.
+const OWNER: &str = "owner";
 /// `detcd recover` keeps the old WAL, and puts the new one in a subdirectory whose name begins with this.
 #[doc(hidden)]
 pub const RECOVERED_PREFIX: &str = "recovered-";
@@ -27,7 +39,9 @@ pub(super) fn make(dir: &Path, link: &Path) -> io::Result<()> {
         DirBuilder::new().recursive(true).mode(0o700).create(made)?;
     }
     let dir = dir.canonicalize()?;
-    if let Some(entry) = fs::read_dir(&dir)?.next() {
+    if let Some(entry) =
+        fs::read_dir(&dir)?.find(|entry| !entry.as_ref().is_ok_and(|entry| entry.file_name() == OWNER))
+    {
         let problem = format!(
             "{} (--wal-dir) is not empty: it contains {}; empty it, use another directory, or run `detcd recover join`",
             dir.display(),
@@ -40,6 +54,118 @@ pub(super) fn make(dir: &Path, link: &Path) -> io::Result<()> {
         File::open(above)?.sync_all()?;
     }
     symlink(dir, link)
+}
+
+/// Returns `None` if the WAL is inside the data directory, or is missing. `flag` is `--wal-dir`.
+///
+/// # Errors
+/// The WAL is in use, or belongs to another data directory and `flag` names neither it nor a copy of it.
+pub(super) fn claim(
+    data_dir: &Path,
+    flag: Option<&Path>,
+    read: ReadIncarnation,
+) -> io::Result<Option<HeldDir>> {
+    let (data_dir, link) = (data_dir.canonicalize()?, data_dir.join("member").join(NAME));
+    let Ok(target) = fs::read_link(&link) else { return Ok(None) };
+    let linked = link.canonicalize().ok();
+    let own = fs::read(data_dir.join("member/meta")).ok().and_then(|meta| read(&meta));
+    let named = flag.and_then(|flag| wal_below(flag, &target, own));
+    let other_owner = linked.as_deref().and_then(owner_of).filter(|owner| *owner != data_dir);
+    let wal = match (linked.clone(), named) {
+        (None, None) => return Ok(None),
+        (None, Some(named)) => named,
+        (Some(linked), Some(named))
+            if linked == named
+                || other_owner.is_some()
+                || newest_segment(&linked) == newest_segment(&named) =>
+        {
+            named
+        }
+        // Either the link or the flag may be out of date.
+        (Some(linked), Some(named)) => {
+            return Err(io::Error::other(format!(
+                "it leads to {linked}, but {named} (--wal-dir) has another version of this member's WAL; if this data directory is a \
+                 copy, link it to {named}; otherwise set --wal-dir to {linked}",
+                linked = linked.display(),
+                named = named.display()
+            )));
+        }
+        (Some(linked), None) => match other_owner {
+            None => linked,
+            Some(owner) => {
+                return Err(io::Error::other(format!(
+                    "it leads to {}, which belongs to data directory {}; copy the WAL too, and name that copy with --wal-dir; to \
+                     take over the WAL itself, name it with --wal-dir",
+                    linked.display(),
+                    owner.display()
+                )));
+            }
+        },
+    };
+    let held = HeldDir::take(&wal).map_err(|error| match error.kind() {
+        io::ErrorKind::WouldBlock => io::Error::other(format!(
+            "{} is locked by another process; stop that process, or give this member its own --wal-dir",
+            wal.display()
+        )),
+        _ => error,
+    })?;
+    if linked.as_ref() != Some(&wal) {
+        tracing::info!(wal_dir = %wal.display(), "linking the data directory to the WAL in --wal-dir");
+        put_in_place(&link, |new| symlink(&wal, new))?;
+    }
+    let path = data_dir.as_os_str().as_bytes();
+    if fs::read(wal.join(OWNER)).ok().as_deref() != Some(path) {
+        let write = |new: &Path| {
+            let mut file = File::options().write(true).create_new(true).mode(0o600).open(new)?;
+            file.write_all(path).and_then(|()| file.sync_all())
+        };
+        match put_in_place(&wal.join(OWNER), write) {
+            // A member with a full disk must start, so that clients can free space.
+            Err(error)
+                if matches!(error.kind(), io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded) => {}
+            written => written?,
+        }
+    }
+    Ok(Some(held))
+}
+
+/// The directory that corresponds to the link's `target` below `--wal-dir`, if it holds a WAL of this member.
+fn wal_below(flag: &Path, target: &Path, own: Option<Incarnation>) -> Option<PathBuf> {
+    let recovered = target.file_name().filter(|name| name.to_string_lossy().starts_with(RECOVERED_PREFIX));
+    let dir = recovered.map(|name| flag.join(name)).filter(|dir| dir.exists()).unwrap_or(flag.to_owned());
+    let dir = dir.canonicalize().ok()?;
+    let is_own = |segment: PathBuf| {
+        let mut header = vec![0; HEADER_BYTES];
+        File::open(segment).and_then(|mut file| file.read_exact(&mut header)).is_ok()
+            && intact_header(header).is_some_and(|header| Some(header.incarnation) == own)
+    };
+    // After a recovery, the flag's own directory holds the WAL from before it.
+    let is_current = recovered.is_none_or(|name| dir.file_name() == Some(name));
+    (is_current && (dir == target || segments(&dir).any(is_own))).then_some(dir)
+}
+
+fn segments(dir: &Path) -> impl Iterator<Item = PathBuf> {
+    let paths = fs::read_dir(dir).into_iter().flatten().flatten().map(|entry| entry.path());
+    paths.filter(|path| path.extension().is_some_and(|extension| extension == "wal"))
+}
+
+fn newest_segment(dir: &Path) -> Option<Vec<u8>> {
+    fs::read(segments(dir).max()?).ok()
+}
+
+/// The data directory that last used this WAL, if it still links to it.
+fn owner_of(wal: &Path) -> Option<PathBuf> {
+    let owner = PathBuf::from(OsStr::from_bytes(&fs::read(wal.join(OWNER)).ok()?));
+    (owner.join("member").join(NAME).canonicalize().ok()? == wal).then(|| owner.canonicalize().ok())?
+}
+
+/// Durably replaces `path` with what `make` creates.
+fn put_in_place(path: &Path, make: impl FnOnce(&Path) -> io::Result<()>) -> io::Result<()> {
+    let new = path.with_extension("tmp");
+    _ = fs::remove_file(&new);
+    make(&new)?;
+    fs::rename(&new, path)?;
+    File::open(path.parent().expect("it is in a directory"))?.sync_all()
 }
 
 /// How many directories are to be made for this one to be there, itself included.

@@ -92,11 +92,24 @@ pub trait Disk: Send + Sync + fmt::Debug {
     fn pin(&self, _dir: &Path) -> BoxFuture<'static, io::Result<()>> {
         Box::pin(std::future::ready(Ok(())))
     }
+    /// If the member in this data directory links to its WAL, makes sure that the WAL is its own, and locks it.
+    #[doc(hidden)]
+    fn claim_wal(
+        &self,
+        _data_dir: &Path,
+        _read: ReadIncarnation,
+    ) -> BoxFuture<'static, io::Result<Option<DirLock>>> {
+        Box::pin(std::future::ready(Ok(None)))
+    }
     /// The space that is available for new files in a directory, if that is known.
     fn free_bytes(&self, _dir: &Path) -> BoxFuture<'static, io::Result<Option<u64>>> {
         Box::pin(std::future::ready(Ok(None)))
     }
 }
+
+/// Finds the incarnation in the contents of `member/meta`.
+#[doc(hidden)]
+pub type ReadIncarnation = fn(&[u8]) -> Option<detcd_engine::ids::Incarnation>;
 
 /// A sync that takes this long is logged, as in etcd.
 pub(crate) const SLOW_SYNC: std::time::Duration = std::time::Duration::from_secs(1);

@@ -326,6 +326,16 @@ impl Disk for RealDisk {
         self.worker_for(&dir).run(move || pins.add(&dir))
     }
 
+    fn claim_wal(
+        &self,
+        data_dir: &Path,
+        read: super::ReadIncarnation,
+    ) -> BoxFuture<'static, io::Result<Option<DirLock>>> {
+        let (data_dir, log_dir) = (data_dir.to_owned(), self.log_dir.clone());
+        let claim = move || log_dir::claim(&data_dir, log_dir.as_deref(), read);
+        self.directories.run(move || Ok(claim()?.map(|held| Box::new(held) as DirLock)))
+    }
+
     fn free_bytes(&self, dir: &Path) -> BoxFuture<'static, io::Result<Option<u64>>> {
         let dir = dir.to_owned();
         self.worker_for(&dir).run(move || {

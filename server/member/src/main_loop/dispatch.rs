@@ -12,6 +12,7 @@ use crate::handle::QueuedResponse;
 use crate::query::Fate;
 use crate::reads::{LargeEvents, MaybeLoaded, event_count};
 use crate::replies::Answer;
+use crate::storage::markers::Marker;
 use crate::wake_relay;
 use detcd_engine::cluster::start::Defect;
 use detcd_engine::effects::{CompactionStep, Effects, SnapshotVerdict};
@@ -34,6 +35,7 @@ impl MainLoop {
         self.outlets.callers.on_changes(std::mem::take(&mut output.effects.tokens));
         // Before the replies: a client that has its reply must not read an older status.
         self.publish_health(output.health);
+        self.record_evidence(&output);
         self.publish_gate();
         self.publish(status, output.is_on_standby);
         self.outlets.publisher.set(self.engine.read_state());
@@ -75,7 +77,20 @@ impl MainLoop {
             tracing::error!(
                 "the cluster has two histories, so this member serves no requests; see docs/disaster-recovery.md#two-histories"
             );
-            self.outlets.background.record(Defect::Conflict, None);
+        }
+    }
+
+    fn record_evidence(&mut self, output: &Output) {
+        let before = Marker::of(std::mem::replace(&mut self.evidence, output.evidence));
+        let changes =
+            Vec::from_iter(Marker::of(output.evidence).into_iter().filter(|now| !before.contains(now)));
+        let (background, diverged) = (&mut self.outlets.background, output.effects.diverged);
+        if !changes.is_empty() || diverged.is_some() {
+            background.record(changes, diverged.map(Into::into));
+        }
+        if output.needs_state {
+            let error = crate::failure::unknown_history(&background.snap_dir);
+            background.record(vec![(Marker::Defect(Defect::NeedsState), true)], Some(error));
         }
     }
 
@@ -101,7 +116,6 @@ impl MainLoop {
             send_snapshots,
             received,
             log_lost,
-            diverged,
             too_new,
             members,
             is_removed,
@@ -110,6 +124,7 @@ impl MainLoop {
             wake_at,
             // `dispatch` has handled these.
             refused: _,
+            diverged: _,
             tokens: _,
             installed: _,
             applied: _,
@@ -138,10 +153,12 @@ impl MainLoop {
             self.outlets.background.send_snapshot(snapshot, self.outlets.wal.pending.clone());
         }
         if let Some(lost) = log_lost {
-            self.outlets.background.record(Defect::LostEntries, Some(lost.into()));
+            self.outlets
+                .background
+                .record(vec![(Marker::Defect(Defect::LostEntries), true)], Some(lost.into()));
         }
         let removed = is_removed.then_some(MemberError::Removed);
-        let failures = [diverged.map(Into::into), too_new.map(Into::into), removed];
+        let failures = [too_new.map(Into::into), removed];
         failures.into_iter().flatten().for_each(|failure| drop(self.outlets.failed.send(failure)));
         for step in compactions {
             if let CompactionStep::Begun { revision, before } = step {

@@ -78,7 +78,7 @@ pub(super) async fn lock(
     if opening.first.is_none() && !DataDir::is_begun(&**disk, dir).await? {
         return Err(StartError::NotBegun { dir: dir.clone() });
     }
-    let data_dir = DataDir::lock(disk, dir).await?;
+    let mut data_dir = DataDir::lock(disk, dir).await?;
     let meta = match (data_dir.read_meta().await?, &opening.first) {
         (Some(Meta { member, .. }), _) if !opening.ignores_removal && data_dir.is_retired().await? => {
             data_dir.release().await;
@@ -91,6 +91,7 @@ pub(super) async fn lock(
         (None, Some(first)) => first_start(opening, (first, None), 0, disk, &data_dir, seed).await?,
         (None, None) => return Err(StartError::NotBegun { dir: dir.clone() }),
     };
+    data_dir.claim_wal().await?;
     data_dir.prove_writable().await?;
     Ok((data_dir, meta))
 }

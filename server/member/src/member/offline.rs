@@ -42,6 +42,8 @@ pub struct Summary {
     pub has_lost_entries: bool,
     /// It has met a second history.
     pub has_conflict: bool,
+    /// It is a copy, which has run at the same time as the original.
+    pub is_duplicate: bool,
 }
 
 fn opening(config: &ServerConfig) -> Opening {
@@ -105,7 +107,7 @@ async fn summarize(
     let files = Refetch { disk, store, snap, wal, peers, release: opening.engine.release };
     let mut recovered = read_files(opening, &files).await?.recovered;
     let state = survivor::provide_values(&mut recovered, store).await?;
-    let (last, defect) = (meta_of(&state), data_dir.defect().await?);
+    let (last, defect) = (meta_of(&state), data_dir.markers().await?.defect());
     Ok(Summary {
         member: me.member,
         cluster: InitialCluster { id: me.cluster, members: state.members().clone() },
@@ -116,7 +118,8 @@ async fn summarize(
         is_only_voter: [&recovered.meta, &last].iter().all(|meta| meta.voters.iter().eq([&me.member])),
         is_unused: state.view().is_unused(),
         is_removed: data_dir.is_retired().await?,
-        has_lost_entries: defect == Some(Defect::LostEntries),
+        has_lost_entries: matches!(defect, Some(Defect::LostEntries | Defect::Duplicate)),
+        is_duplicate: defect == Some(Defect::Duplicate),
         has_conflict: defect == Some(Defect::Conflict),
     })
 }

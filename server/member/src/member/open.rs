@@ -1,6 +1,7 @@
 //! Recovers a member's state from its data directory.
 
 use super::initialize::{Opening, lock, wal_config};
+use super::own_history::OwnHistory;
 use super::refetch::{Refetch, RefetchError};
 use super::start_error::StartError;
 use super::{Deps, survivor};
@@ -9,13 +10,16 @@ use crate::metrics::Metrics;
 use crate::repair::Peers;
 use crate::storage::checkpoint::is_cleanup_due;
 use crate::storage::data_dir::{DataDir, DataDirError, Meta};
+use crate::storage::markers::Marker;
+use crate::storage::set_aside::OldFiles;
 use crate::storage::snapshot_file::{self, ReadError, SnapshotName};
 use crate::storage::upgrade::upgrade;
 use crate::storage::value_store::{OnCorruption, ValueStore};
 use crate::storage::wal::{self, OpenError, Opened, RereadError, Wal};
-use detcd_engine::cluster::start::{self, Defect, Directory, Flags, Repair, Start};
+use detcd_engine::cluster::start::{self, Defect, Directory, Flags, Refusal, Repair, Start};
 use detcd_engine::config::Config;
 use detcd_engine::engine::{Recovered, Replayed, StateReplay, StateReplayError};
+use detcd_engine::interface::Evidence;
 use detcd_engine::legacy;
 use detcd_engine::probe;
 use detcd_engine::raft::SnapshotMeta;
@@ -46,7 +50,7 @@ pub(super) struct Recovery {
     /// To finish a conversion or an interrupted cleanup, or to name the files that the replay wrote.
     pub(super) checkpoints_wanted: u8,
     pub(super) peers: Peers,
-    pub(super) has_conflict: bool,
+    pub(super) evidence: Evidence,
     /// When the pause of `Restarts` ends. `None` if the host cannot restart the member.
     pub(super) restarts_from: Option<Time>,
 }
@@ -73,19 +77,16 @@ pub(super) async fn open(opening: &Opening, deps: &Deps, seed: u64) -> Result<Re
         peers: &peers,
         release: opening.engine.release,
     };
-    let defect = data_dir.defect().await?;
-    let (read, has_conflict) =
+    let markers = data_dir.markers().await?;
+    let (defect, mut evidence) = (markers.defect(), markers.evidence());
+    let (read, is_isolated) =
         read_or_repair(opening, &files, (&data_dir, &mut meta), defect, &deps.metrics).await?;
+    evidence.is_isolated = is_isolated;
     let pause_ms = if defect == Some(Defect::NeedsState) { REFETCH_INTERVAL_MS } else { 0 };
     let restarts_from = opening.may_restart.then(|| clock.now().plus_ms(pause_ms));
     let ReadFiles { name, damaged, mut wal, mut recovered, replayed, checkpoints_wanted } = read;
     wal.remove_skipped().await?;
-    for damaged in damaged {
-        let file = damaged.path(&snap);
-        probe!("damaged_snapshot_set_aside");
-        tracing::warn!(file = %file.display(), snapshot = name.index, "renamed a corrupt snapshot to .damaged");
-        snapshot_file::set_aside(&**disk, &snap, damaged).await?;
-    }
+    rename_damaged(&files, damaged, name).await?;
     snapshot_file::remove_newer(&**disk, &snap, name).await?;
     // A loss of power brings back what was removed just before it.
     let covered = snapshot_file::keep_two(&**disk, &snap, name.index).await?;
@@ -100,9 +101,12 @@ pub(super) async fn open(opening: &Opening, deps: &Deps, seed: u64) -> Result<Re
             recovered = survivor::install(state, disk, &store, &snap, &mut wal).await?;
             (snapshot, replayed) = (recovered.meta.index, None);
         }
-    }
-    while !has_conflict && let Some(cured) = data_dir.defect().await? {
-        data_dir.clear(cured).await?;
+        markers.acquit(&**disk, &data_dir.member()).await?;
+        evidence = Evidence::default();
+    } else if defect == Some(Defect::LostEntries) && !is_isolated {
+        for cured in [Defect::LostEntries, Defect::NeedsState] {
+            Marker::Defect(cured).remove(&**disk, &data_dir.member()).await?;
+        }
     }
     recovered.state.forget_provided();
     let entries = recovered.meta.index - snapshot + recovered.log.entries.len() as u64;
@@ -118,9 +122,23 @@ pub(super) async fn open(opening: &Opening, deps: &Deps, seed: u64) -> Result<Re
         store,
         checkpoints_wanted,
         peers,
-        has_conflict,
+        evidence,
         restarts_from,
     })
+}
+
+async fn rename_damaged(
+    files: &Refetch<'_>,
+    damaged: Vec<SnapshotName>,
+    loaded: SnapshotName,
+) -> Result<(), StartError> {
+    for damaged in damaged {
+        let file = damaged.path(files.snap);
+        probe!("damaged_snapshot_set_aside");
+        tracing::warn!(file = %file.display(), snapshot = loaded.index, "renamed a corrupt snapshot to .damaged");
+        snapshot_file::set_aside(&**files.disk, files.snap, damaged).await?;
+    }
+    Ok(())
 }
 
 /// Returns the files, and whether the member must stay out of its cluster.
@@ -132,7 +150,7 @@ async fn read_or_repair(
     metrics: &Metrics,
 ) -> Result<(ReadFiles, bool), StartError> {
     if defect == Some(Defect::NeedsState) {
-        data_dir.clear(Defect::NeedsState).await?;
+        Marker::Defect(Defect::NeedsState).remove(&**files.disk, &data_dir.member()).await?;
     }
     let read = read_files(opening, files).await;
     let is_corrupt =
@@ -143,15 +161,16 @@ async fn read_or_repair(
         read => read,
     };
     let flags = Flags { is_survivor: opening.is_survivor, ..Flags::default() };
-    let read = match start::decide(&flags, Directory::Read { is_corrupt, defect }, &[]) {
-        Some(Start::Isolate) => return Ok((read?, true)),
-        Some(Start::Resume) => read?,
+    match start::decide(&flags, Directory::Read { is_corrupt, defect }, &[]) {
+        Some(Start::Isolate) => Ok((read?, true)),
+        Some(Start::Resume) => Ok((read?, false)),
         Some(Start::Repair(needed)) => {
-            Box::pin(repair(opening, files, (data_dir, meta), (needed, read.err()), metrics)).await?
+            let read = read.map(|read| OwnHistory::of(&read.recovered));
+            Box::pin(repair(opening, files, (data_dir, meta), (needed, read), metrics)).await
         }
+        Some(Start::Refuse(Refusal::Duplicate)) => Err(crate::failure::duplicate(&data_dir.member()).into()),
         other => unreachable!("{other:?} is not about a member's files"),
-    };
-    Ok((read, false))
+    }
 }
 
 /// This also raises the directory's format, which must precede the first manifest.
@@ -266,20 +285,26 @@ async fn has_corrupt_version(files: &Refetch<'_>, error: Option<&StartError>) ->
         if wal::has_corrupt_version(&**files.disk, path).await)
 }
 
-/// Repairs the files and reads them again. `error` is `None` if they are readable.
+/// Repairs the files and reads them again. Also returns whether it has found a second history instead.
 async fn repair(
     opening: &Opening,
     files: &Refetch<'_>,
     (data_dir, meta): (&DataDir, &mut Meta),
-    (needed, mut error): (Repair, Option<StartError>),
+    (needed, read): (Repair, Result<OwnHistory, StartError>),
     metrics: &Metrics,
-) -> Result<ReadFiles, StartError> {
+) -> Result<(ReadFiles, bool), StartError> {
+    let (own, mut error) = read.map_or_else(|error| (None, Some(error)), |own| (Some(own), None));
+    let old_files = OldFiles::list(&**files.disk, &data_dir.member()).await?;
     let names = snapshot_file::list(&**files.disk, files.snap).await?;
     let mut log = Fragments::new(names.iter().map(|name| (name.index, name.term)).collect());
     // Entries of two histories must not be mixed, so none is used.
     if !matches!(&error, Some(StartError::Wal(error)) if error.is_broken_chain()) {
         log = wal::read_fragments(&**files.disk, files.wal, log).await?;
     }
+    let own = match own {
+        Some(own) => own,
+        None => OwnHistory::gather(&**files.disk, files.snap, &names, &log).await,
+    };
     if needed == Repair::Log {
         let missing = "a part of the WAL that this member acknowledged";
         error = Some(DataDirError::Incomplete { dir: opening.data_dir.clone(), missing }.into());
@@ -298,15 +323,25 @@ async fn repair(
             let error = error.to_string().replace(&format!("; {NEXT_STEP_OF_A_LOSS}"), "");
             tracing::error!(%error, "corrupt data files; trying to repair them");
         }
-        let replacement = match files.fetch(members.clone(), &mut log, needs_state).await {
+        let replacement = match files.fetch(members.clone(), (&mut log, &own), needs_state).await {
             Ok(replacement) => replacement,
             Err(RefetchError::Disk(error)) => return Err(error.into()),
+            Err(fork @ RefetchError::Fork(..)) => {
+                probe!("second_history_met_in_repair");
+                tracing::error!(error = %fork, "not replacing the data files");
+                *meta = count_boot(data_dir, *meta, files.store).await?;
+                Marker::Defect(Defect::Conflict).create(&**files.disk, &data_dir.member()).await?;
+                return Ok((read_files(opening, files).await?, true));
+            }
             Err(cause) => {
                 tracing::error!(error = %cause, "failed to replace the data files");
                 error.map_or(Ok(()), Err)?;
-                return read_files(opening, files).await;
+                return Ok((read_files(opening, files).await?, false));
             }
         };
+        if !replacement.is_continuation {
+            set_aside(files, &old_files, meta.boot).await?;
+        }
         let has_state = replacement.state.is_some();
         if has_state {
             *meta = count_boot(data_dir, *meta, files.store).await?;
@@ -316,9 +351,24 @@ async fn repair(
         match read_files(opening, files).await {
             // The corrupt WAL had hidden a corrupt snapshot.
             Err(next) if !has_state && is_corruption(&next) => (error, needs_state) = (Some(next), true),
-            read => return read,
+            read => return Ok((read?, false)),
         }
     }
+}
+
+/// I34.
+async fn set_aside(files: &Refetch<'_>, old_files: &OldFiles, boot: u32) -> Result<(), DiskError> {
+    probe!("files_of_unknown_history_copied");
+    tracing::warn!(
+        "copying this member's files, because their history cannot be compared with the cluster's"
+    );
+    let copy = old_files.copy(&**files.disk, boot).await.inspect_err(|_| {
+        tracing::error!(
+            "the files are not replaced without a copy; free some space, or run `detcd recover join --force`"
+        );
+    })?;
+    tracing::warn!(copy = %copy.display(), "copied this member's files; delete the copy once the cluster is healthy");
+    Ok(())
 }
 
 /// No start needs the WAL up to this index, even if it falls back to the older snapshot.

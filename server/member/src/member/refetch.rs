@@ -2,7 +2,10 @@
 //!
 //! A corrupt WAL is rewritten with entries from any member (`detcd_engine::wal::repair`). If that is not enough, the member
 //! fetches a peer's state (`detcd_engine::cluster::recovery`). I24: it stays down until then, and so cannot vote.
+//!
+//! I34: a state replaces this member's only if it continues its history. If that is unknown, the old files are copied first.
 
+use super::own_history::OwnHistory;
 use crate::disk::{Disk, DiskError};
 use crate::peer::pb::fetch_request::Wanted;
 use crate::peer::pb::{Done, FetchResponse, PeerStatus, WantedState};
@@ -13,6 +16,7 @@ use crate::storage::value_store::{StateError, ValueStore};
 use crate::storage::wal::{self, OldSegments, WalConfig};
 use detcd_engine::cluster::recovery::{self, Remains, Report};
 use detcd_engine::engine::Recovered;
+use detcd_engine::history::{History, Relation};
 use detcd_engine::ids::MemberId;
 use detcd_engine::membership::Member;
 use detcd_engine::probe;
@@ -45,6 +49,11 @@ pub(super) enum RefetchError {
          run `detcd recover quorum` on an intact member; if most members cannot start, run `detcd util salvage --force-new-cluster` on the one that loses least"
     )]
     Peers(String),
+    #[error(
+        "the cluster has two histories: member {0} has another one from entry {1} on; this member keeps its data; see \
+         docs/disaster-recovery.md#two-histories"
+    )]
+    Fork(MemberId, u64),
 }
 
 pub(super) struct Refetch<'a> {
@@ -61,6 +70,14 @@ pub(super) struct Replacement {
     /// A peer's, in files that no manifest names yet. `None` if the member keeps its own.
     pub(super) state: Option<State>,
     pub(super) log: Suffix,
+    /// Whether it is known to have every entry that this member has committed.
+    pub(super) is_continuation: bool,
+}
+
+impl Replacement {
+    fn of_wal(log: Suffix) -> Replacement {
+        Replacement { state: None, log, is_continuation: true }
+    }
 }
 
 impl Refetch<'_> {
@@ -68,12 +85,12 @@ impl Refetch<'_> {
     pub(super) async fn fetch(
         &self,
         mut members: Vec<Member>,
-        log: &mut Fragments,
+        (log, own): (&mut Fragments, &OwnHistory),
         needs_state: bool,
     ) -> Result<Replacement, RefetchError> {
         if !needs_state && let Some(log) = log.whole_log() {
             probe!("wal_rewritten_without_peers");
-            return Ok(Replacement { state: None, log });
+            return Ok(Replacement::of_wal(log));
         }
         let clock = &self.peers.clock;
         if members.is_empty() {
@@ -83,9 +100,9 @@ impl Refetch<'_> {
         let mut log_at = clock.now();
         loop {
             if !needs_state && let Some(log) = self.peers.complete(&members, log).await {
-                return Ok(Replacement { state: None, log });
+                return Ok(Replacement::of_wal(log));
             }
-            match self.fetch_from_running(&mut members, log, needs_state).await {
+            match self.fetch_from_running(&mut members, (log, own), needs_state).await {
                 Err(RefetchError::Peers(reason)) if clock.now() < deadline => {
                     if clock.now() >= log_at {
                         log_at = clock.now().plus_ms(PROGRESS_INTERVAL_MS);
@@ -102,7 +119,7 @@ impl Refetch<'_> {
     async fn fetch_from_running(
         &self,
         members: &mut Vec<Member>,
-        log: &mut Fragments,
+        (log, own): (&mut Fragments, &OwnHistory),
         needs_state: bool,
     ) -> Result<Replacement, RefetchError> {
         let (me, mut failures, mut reports) = (self.peers.me.member, Vec::new(), Vec::new());
@@ -111,7 +128,15 @@ impl Refetch<'_> {
             join_all(members.iter().map(|peer| self.peers.ask(peer, Wanted::Status(Done {})))).await;
         for (peer, response) in members.iter().zip(responses) {
             match response {
-                Ok(FetchResponse { status: Some(status), .. }) => reports.push(report(status)),
+                Ok(FetchResponse { status: Some(status), history, .. }) => {
+                    // Before the plan, which may wait for ever for the members of the other history.
+                    if let Some(index) =
+                        History::decode(history).ok().and_then(|it| own.compare(&it).fork_index())
+                    {
+                        return Err(RefetchError::Fork(MemberId(status.member), index));
+                    }
+                    reports.push(report(status));
+                }
                 Ok(FetchResponse { placement, .. }) => {
                     repairing.extend(placement.map(|own| MemberId(own.member)));
                     failures.push(format!("{}: it has corrupt files too", peer.peer_urls.join(",")));
@@ -141,7 +166,7 @@ impl Refetch<'_> {
         let mut running = members.clone();
         running.retain(|member| reports.iter().any(|report| report.member == member.id));
         if !needs_state && let Some(log) = self.peers.complete(&running, log).await {
-            return Ok(Replacement { state: None, log });
+            return Ok(Replacement::of_wal(log));
         }
         let (meta, state) = self.import(plan.source, plan.index_min.is_none()).await?;
         // The source may have restarted since it reported its status.
@@ -151,12 +176,22 @@ impl Refetch<'_> {
         probe!("state_fetched_after_losing_vote", log.hard_state().is_none());
         let base = (meta.index, meta.term);
         let entries = suffix.as_ref().and_then(|suffix| suffix.after(base)).unwrap_or_default().to_vec();
+        let history = state.history().clone().followed_by(&entries);
+        let relation = own.compare(&history);
+        if let Some(index) = relation.fork_index() {
+            return Err(RefetchError::Fork(plan.source.id, index));
+        }
+        if history.last_index() < own.last_index() {
+            return Err(refusal("the source is behind this member"));
+        }
         let hard_state = plan.hard_state(meta.index, meta.term);
         let recovered = Recovered { state, meta, log: RecoveredLog { hard_state, entries } };
         recovered.check_release(me, self.release).map_err(|cause| refusal(&cause.to_string()))?;
         Ok(Replacement {
             state: Some(recovered.state),
             log: Suffix { base, entries: recovered.log.entries, hard_state },
+            // A witness has no data to lose.
+            is_continuation: relation == Relation::Prefix || me.is_witness(),
         })
     }
 
@@ -170,21 +205,25 @@ impl Refetch<'_> {
         let mut pieces = self.peers.fetch(source, Wanted::State(WantedState { whole_log }));
         let (clock, timeout_ms) = (&self.peers.clock, self.peers.timeouts_ms(PIECE_TIMEOUTS));
         let (mut import, mut received_bytes, mut log_at) = (self.store.import(), 0, clock.now());
+        let mut history = None;
         while let Some(response) =
             self.peers.next(&mut pieces, timeout_ms).await.map_err(|error| failed(&error))?
         {
             import.push(&response.piece).await.map_err(rejected)?;
             received_bytes += response.piece.len();
+            history.get_or_insert(response.history);
             if clock.now() >= log_at {
                 log_at = clock.now().plus_ms(PROGRESS_INTERVAL_MS);
                 tracing::info!(remote_peer_id = %source.id, received_bytes, "fetching the state from another member");
             }
         }
-        import.finish().await.map_err(rejected)
+        let (meta, mut state) = import.finish().await.map_err(rejected)?;
+        state.adopt_history(history.unwrap_or_default());
+        Ok((meta, state))
     }
 
     /// The corrupt files go last, so a crash leads to another attempt.
-    pub(super) async fn install(&self, Replacement { state, log }: Replacement) -> Result<(), DiskError> {
+    pub(super) async fn install(&self, Replacement { state, log, .. }: Replacement) -> Result<(), DiskError> {
         let _released = self.store.reserve.release().await?;
         let Some(state) = state else {
             let entries = log.entries.len();

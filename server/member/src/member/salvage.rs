@@ -483,9 +483,7 @@ impl Salvage {
         if losses.is_meta_corrupt {
             data_dir.count_boot(meta).await?;
         }
-        while let Some(defect) = data_dir.defect().await? {
-            data_dir.clear(defect).await?;
-        }
+        data_dir.markers().await?.acquit(&*disk, &data_dir.member()).await?;
         data_dir.release().await;
         Ok(revision)
     }

@@ -12,6 +12,7 @@ use crate::compaction_hashes::CompactionHashes;
 use crate::handle::{Flags, MemberHandle, Origin};
 use crate::logging::Logs;
 use crate::main_loop::{Inboxes, MainLoop, Outlets};
+use crate::peer::duplicate::Identity;
 use crate::peer::snapshot::receiver::{Receiver, ReceiverConfig};
 use crate::peer::snapshot::restarts::Restarts;
 use crate::peer::{Addresses, PeerInbox, WAITING_BYTES_MAX, WAITING_PIECES_BYTES_MAX};
@@ -63,7 +64,7 @@ fn start(recovery: Recovery, mut setup: Setup, deps: Deps, seed: u64) -> Member 
         store,
         checkpoints_wanted,
         peers,
-        has_conflict,
+        evidence,
         restarts_from,
     } = recovery;
     let Deps { disk, clock, transport, encode_events, readers, metrics, callers, observer } = deps;
@@ -79,7 +80,7 @@ fn start(recovery: Recovery, mut setup: Setup, deps: Deps, seed: u64) -> Member 
         ..
     } = config;
     setup.checkpoints_wanted = checkpoints_wanted;
-    setup.has_conflict = has_conflict;
+    setup.evidence = evidence;
     setup.numbers_offset = seed % Setup::NUMBERS_OFFSET_END;
     metrics.storage.index_limit_bytes.set(i64::try_from(setup.limits.index_bytes).unwrap_or(i64::MAX));
     store.fit_around(&recovered.state);
@@ -166,6 +167,7 @@ fn start(recovery: Recovery, mut setup: Setup, deps: Deps, seed: u64) -> Member 
         cluster,
         me,
         incarnation,
+        identity: Arc::new(Identity::new(incarnation, seed)),
         request_bytes_max,
         addresses: Arc::clone(&addresses),
         messages: peer_messages,
@@ -183,7 +185,7 @@ fn start(recovery: Recovery, mut setup: Setup, deps: Deps, seed: u64) -> Member 
     transport.attach(inbox.clone());
     transport.set_members(&members);
 
-    let background = Background {
+    let mut background = Background {
         cluster,
         disk: Arc::clone(&disk),
         clock: Arc::clone(&clock),
@@ -196,8 +198,10 @@ fn start(recovery: Recovery, mut setup: Setup, deps: Deps, seed: u64) -> Member 
         failed: failures.clone(),
         metrics: metrics.clone(),
         tasks: Vec::new(),
+        recording: None,
         sending: BTreeMap::new(),
     };
+    background.exit_if_duplicate(Arc::clone(&inbox.identity));
     let outlets = Outlets {
         transport: Arc::clone(&transport),
         addresses,

@@ -3,7 +3,7 @@
 //! Non-members announce their own address when they open a frame stream.
 
 use super::certificates::{Certificate, Identities};
-use super::pb::{SnapshotAck, SnapshotChunk};
+use super::pb::{Process, Sighting, SnapshotAck, SnapshotChunk};
 use crate::line_limit::LineLimit;
 use detcd_engine::ids::{Incarnation, MemberId};
 use detcd_engine::membership::Member;
@@ -47,6 +47,7 @@ struct Incoming {
     recorded: Option<Incarnation>,
     subscription: Option<Subscription>,
     pinged: Arc<Notify>,
+    sighting: Sighting,
     lines: LineLimit,
 }
 
@@ -165,9 +166,27 @@ impl Addresses {
         self.lock().subscription(id)?.chunks.clone()
     }
 
-    pub(super) fn pinged_by(&self, id: MemberId) {
-        if let Some(incoming) = self.lock().incoming(id) {
-            incoming.pinged.notify_one();
+    /// Returns what this member's own pings have found at that member's URLs.
+    pub(super) fn pinged_by(&self, id: MemberId) -> Option<Sighting> {
+        let mut known = self.lock();
+        let incoming = known.incoming(id)?;
+        incoming.pinged.notify_one();
+        Some(incoming.sighting)
+    }
+
+    /// Returns the number of a ping that is about to be sent to the member's registered URLs.
+    pub(super) fn count_ping(&self, id: MemberId) -> u64 {
+        self.lock().incoming(id).map_or(0, |incoming| {
+            incoming.sighting.sent_pings += 1;
+            incoming.sighting.sent_pings
+        })
+    }
+
+    pub(super) fn note_answer(&self, id: MemberId, ping: u64, process: Option<Process>) {
+        if let Some(Incoming { sighting, .. }) =
+            self.lock().incoming(id).filter(|it| it.sighting.answered_ping < ping)
+        {
+            (sighting.answered_ping, sighting.process) = (ping, process);
         }
     }
 

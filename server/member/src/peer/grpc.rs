@@ -303,6 +303,8 @@ impl Transport for GrpcTransport {
         match others.get_mut(&message.to) {
             Some(peer) => {
                 if let (Some(inbox), Some(incarnation)) = (&inbox, message.to_incarnation)
+                    // A claim is addressed to the directory that has sent a message, which may be any.
+                    && !message.body.is_claim()
                     && peer.recorded.replace(incarnation) != Some(incarnation)
                 {
                     inbox.addresses.record(message.to, incarnation);

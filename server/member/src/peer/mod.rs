@@ -3,6 +3,7 @@
 
 mod addresses;
 pub(crate) mod certificates;
+pub(crate) mod duplicate;
 pub mod grpc;
 pub mod pb;
 #[doc(hidden)]
@@ -104,6 +105,7 @@ pub struct PeerInbox {
     pub(crate) cluster: ClusterId,
     pub(crate) me: MemberId,
     pub(crate) incarnation: Incarnation,
+    pub(crate) identity: Arc<duplicate::Identity>,
     /// `--max-request-bytes`.
     pub(crate) request_bytes_max: usize,
     pub(crate) addresses: Arc<Addresses>,

@@ -64,7 +64,9 @@ impl Repairer {
         }
         let mut response = FetchResponse::default();
         match request.wanted.ok_or_else(|| io::Error::other("unknown request"))? {
-            Wanted::Status(_) => response.status = Some(self.status(&state)),
+            Wanted::Status(_) => {
+                (response.status, response.history) = (Some(self.status(&state)), history_for(from, &state));
+            }
             Wanted::ApplicantNonce(_) => return Err(io::Error::other("a member is running there")),
             Wanted::Values(_) | Wanted::Entries(_) | Wanted::ReportIntervalMs(_) if from.is_witness() => {
                 return Err(io::Error::other("a witness gets no data"));
@@ -88,8 +90,9 @@ impl Repairer {
                     state = self.state_after_whole_log().await?;
                 }
                 tracing::info!(remote_peer_id = %from, "sending the state to a member that is starting");
+                let history = history_for(from, &state);
                 let state = if from.is_witness() { state.for_witness() } else { state };
-                return self.send_state(state, responses).await;
+                return self.send_state(state, history, responses).await;
             }
         }
         responses.send(Ok(response)).await.map_err(|_| io::ErrorKind::BrokenPipe.into())
@@ -162,14 +165,24 @@ impl Repairer {
         Ok(())
     }
 
-    async fn send_state(&self, state: StateView, responses: &Responses) -> io::Result<()> {
+    async fn send_state(
+        &self,
+        state: StateView,
+        mut history: Bytes,
+        responses: &Responses,
+    ) -> io::Result<()> {
         let _held = self.member.metrics.views.hold();
         let loader = self.member.store.loader(state.store().values(), Caching::Bypass);
         let mut writer = Writer::sequential(snapshot_meta(&state), state);
         while let Some(piece) = loader.next_piece(&mut writer).await.map_err(io::Error::other)? {
-            let response = FetchResponse { piece: piece.into(), ..FetchResponse::default() };
+            let (piece, history) = (piece.into(), std::mem::take(&mut history));
+            let response = FetchResponse { piece, history, ..FetchResponse::default() };
             responses.send(Ok(response)).await.map_err(|_| io::ErrorKind::BrokenPipe)?;
         }
         Ok(())
     }
+}
+
+fn history_for(caller: MemberId, state: &StateView) -> Bytes {
+    if caller.is_witness() { Bytes::new() } else { state.history().encode() }
 }

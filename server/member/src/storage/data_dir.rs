@@ -4,8 +4,7 @@
 //! <data-dir>/             locked while a member runs
 //!   member/meta           text, described below; replaced on every start (the boot count)
 //!   member/removed        empty; exists once the member was removed from its cluster
-//!   member/lost-entries   empty; exists from the proof that acknowledged entries are missing until their repair
-//!   member/conflict       empty; exists once the member has met a second history
+//!   member/conflict, …    empty; see `markers`
 //!   member/wal/           the WAL, see `wal`
 //!   member/snap/          snapshots, see `snapshot_file`
 //!   member/snap/db        optional; see `PLACEHOLDER`
@@ -17,11 +16,11 @@
 //! complete, and a missing part means data loss. A member that lost its WAL has lost its votes and must not start (raft
 //! §5.1).
 
+use super::markers::{Marker, Markers};
 use crate::clock::BoxFuture;
 use crate::disk::{
     Context, DirLock, Disk, DiskError, NEXT_STEP_OF_A_LOSS, is_media_error, read_all, replace,
 };
-use detcd_engine::cluster::start::Defect;
 use detcd_engine::ids::{ClusterId, Incarnation, MemberId};
 use detcd_engine::probe;
 use std::io;
@@ -35,12 +34,10 @@ pub const PLACEHOLDER: &[u8] =
     b"This directory belongs to detcd. This file holds no data; for a backup, use `etcdctl snapshot save`.\n";
 
 /// The layout of the directory, the log and the snapshots in it. Earlier formats are converted.
-pub const FORMAT: u32 = 3;
-/// `FORMAT` with a marker that earlier releases must not ignore. They refuse this format.
-const MARKED_FORMAT: u32 = 4;
-/// The state or the WAL may hold a gate, which earlier releases would take for corruption.
+pub const FORMAT: u32 = 5;
+/// The state or the WAL may hold a gate.
 #[doc(hidden)]
-pub const GATE_MARKER: &str = "gate";
+pub const GATE_MARKER: &str = Marker::Gate.name();
 const TITLE: &str = "detcd data directory";
 
 /// What the directory says of the member it belongs to.
@@ -99,7 +96,7 @@ pub enum DataDirError {
         problem: String,
     },
     /// Of a later release, or damaged just there.
-    #[error("{} has unsupported format {found}: this release reads formats 1 to {MARKED_FORMAT}; start the release of detcd that \
+    #[error("{} has unsupported format {found}: this release reads formats 1 to {FORMAT}; start the release of detcd that \
          wrote it",
             path.display())]
     Format {
@@ -117,6 +114,8 @@ pub struct DataDir {
     dir: PathBuf,
     /// `None` once it is being given back.
     lock: Option<DirLock>,
+    /// Of a WAL in another directory.
+    wal_lock: Option<DirLock>,
 }
 
 impl std::fmt::Debug for DataDir {
@@ -157,7 +156,10 @@ impl DataDir {
         };
         // Otherwise a mount could pair this directory's identity with another one's files.
         disk.pin(dir).await.context("use", dir)?;
-        Ok(DataDir { disk: Arc::clone(disk), dir: dir.to_owned(), lock: Some(lock) })
+        let mut data_dir =
+            DataDir { disk: Arc::clone(disk), dir: dir.to_owned(), lock: Some(lock), wal_lock: None };
+        data_dir.claim_wal().await?;
+        Ok(data_dir)
     }
 
     /// As when it is dropped, and waits until it is given back.
@@ -166,9 +168,11 @@ impl DataDir {
     }
 
     fn close(&mut self) -> BoxFuture<'static, ()> {
-        match self.lock.take() {
-            Some(lock) => self.disk.close(lock),
-            None => Box::pin(std::future::ready(())),
+        match (self.lock.take(), self.wal_lock.take()) {
+            (Some(lock), None) => self.disk.close(lock),
+            // A successor finds the WAL unlocked once it has the directory.
+            (Some(lock), Some(wal_lock)) => self.disk.close(Box::new((wal_lock, lock))),
+            (None, _) => Box::pin(std::future::ready(())),
         }
     }
 
@@ -234,17 +238,21 @@ impl DataDir {
         Ok(DataDir::is_removed(&*self.disk, &self.dir).await? == Some(true))
     }
 
-    /// The most serious one that an earlier run has recorded.
-    pub(crate) async fn defect(&self) -> Result<Option<Defect>, DataDirError> {
-        Ok(worst_defect(&self.list("member").await?.unwrap_or_default()))
+    pub(crate) fn member(&self) -> PathBuf {
+        self.dir.join("member")
     }
 
-    pub(crate) async fn clear(&self, defect: Defect) -> Result<(), DiskError> {
-        let dir = self.dir.join("member");
-        let path = dir.join(marker_name(defect));
-        self.disk.remove(&path).await.context("remove", &path)?;
-        self.disk.sync_dir(&dir).await.context("sync", &dir)?;
-        update_format(&*self.disk, &dir, defect).await
+    pub(crate) async fn markers(&self) -> Result<Markers, DiskError> {
+        Markers::read(&*self.disk, &self.member()).await
+    }
+
+    /// Takes the WAL of a member that keeps it in another directory. It does nothing until `member/meta` exists.
+    pub(crate) async fn claim_wal(&mut self) -> Result<(), DiskError> {
+        if self.wal_lock.is_none() {
+            self.wal_lock =
+                self.disk.claim_wal(&self.dir, incarnation_in).await.context("use", &self.wal())?;
+        }
+        Ok(())
     }
 
     /// From now on, the disk fails instead of writing to whatever else appears at these paths.
@@ -328,63 +336,12 @@ impl Drop for DataDir {
     }
 }
 
-fn marker_name(defect: Defect) -> &'static str {
-    match defect {
-        Defect::NeedsState => "refetch",
-        Defect::LostEntries => "lost-entries",
-        Defect::Conflict => "conflict",
-    }
-}
-
-pub(crate) async fn record_defect(
-    disk: &dyn Disk,
-    member_dir: &Path,
-    defect: Defect,
-) -> Result<(), DiskError> {
-    // The marker comes first, because it is the proof, and needs no free block.
-    replace(disk, member_dir, marker_name(defect), Vec::new()).await?;
-    update_format(disk, member_dir, defect).await
-}
-
-pub(crate) async fn record_gate(disk: &dyn Disk, member_dir: &Path) -> Result<(), DiskError> {
-    if has_gate(disk, member_dir).await? {
-        return Ok(());
-    }
-    replace(disk, member_dir, GATE_MARKER, Vec::new()).await?;
-    rewrite_meta(disk, member_dir).await
-}
-
-pub(super) async fn has_gate(disk: &dyn Disk, member_dir: &Path) -> Result<bool, DiskError> {
-    Ok(disk.list(member_dir).await.context("list", member_dir)?.iter().any(|name| name == GATE_MARKER))
-}
-
-fn worst_defect(names: &[String]) -> Option<Defect> {
-    let mut defects = [Defect::Conflict, Defect::LostEntries, Defect::NeedsState].into_iter();
-    defects.find(|defect| names.iter().any(|name| name == marker_name(*defect)))
-}
-
-async fn update_format(disk: &dyn Disk, member_dir: &Path, changed: Defect) -> Result<(), DiskError> {
-    if changed.is_quarantine() { rewrite_meta(disk, member_dir).await } else { Ok(()) }
-}
-
-/// Follows the creation or the removal of a marker. If `meta` is corrupt or the disk is full, its next write does this.
-async fn rewrite_meta(disk: &dyn Disk, member_dir: &Path) -> Result<(), DiskError> {
-    if let Ok(bytes) = read_all(disk, &member_dir.join("meta")).await
-        && let Ok(Ok(meta)) = parse(&bytes)
-        && let Err(error) = write_meta(disk, member_dir, &meta).await
-        && !error.is_no_room()
-    {
-        return Err(error);
-    }
-    Ok(())
-}
-
 async fn write_meta(disk: &dyn Disk, member_dir: &Path, meta: &Meta) -> Result<(), DiskError> {
-    let names = disk.list(member_dir).await.context("list", member_dir)?;
-    let is_quarantined = worst_defect(&names).is_some_and(Defect::is_quarantine);
-    let format =
-        if is_quarantined || names.iter().any(|name| name == GATE_MARKER) { MARKED_FORMAT } else { FORMAT };
-    replace(disk, member_dir, "meta", format_as(meta, format)).await
+    replace(disk, member_dir, "meta", format_as(meta, FORMAT)).await
+}
+
+fn incarnation_in(meta: &[u8]) -> Option<Incarnation> {
+    Some(parse(meta).ok()?.ok()?.incarnation)
 }
 
 /// Rewrites the `meta` file of a running member if it is corrupt or missing, and returns whether it was.
@@ -458,7 +415,7 @@ fn parse(bytes: &[u8]) -> Result<Result<Meta, u32>, String> {
     let format = value("format")?.parse();
     probe!("data_dir_format_not_a_number", format.is_err());
     let format = format.map_err(|_| "the format version is not a number".to_owned())?;
-    if !(1..=MARKED_FORMAT).contains(&format) {
+    if !(1..=FORMAT).contains(&format) {
         return Ok(Err(format));
     }
     let hex =

@@ -2,10 +2,11 @@
 //!
 //! Each manifest is replaced, then `member/meta` is rewritten, and only then are obsolete files removed. For format 1
 //! the replacement is a snapshot that holds its values. For format 2 it is a manifest with all leases and a new index
-//! run. This release starts from every intermediate state, and the conversion can be repeated.
+//! run. No earlier format has a history. This release starts from every intermediate state, and the conversion can be repeated.
 
 use super::checkpoint::write_manifest;
 use super::data_dir::{DataDir, DataDirError};
+use super::markers::Marker;
 use super::snapshot_file::{self, SnapshotName, SnapshotWriter};
 use super::value_store::{Caching, OnCorruption, StateError, ValueStore, WriteError};
 use crate::disk::{Context, Disk, DiskError};
@@ -43,11 +44,11 @@ pub enum DowngradeError {
     #[error("{} belongs to a cluster with a witness, which earlier releases do not support; start the member, remove the witness, and convert again", .0.display())]
     Witness(PathBuf),
     /// An earlier release would let the member vote.
-    #[error("{} lacks acknowledged entries or has met a second history, which earlier releases ignore; recover the member with this \
+    #[error("{} lacks acknowledged entries, has met a second history or differs from its peers, which earlier releases ignore; recover the member with this \
          release, and convert again; see docs/disaster-recovery.md#volumes-and-disk-images", .0.display())]
     Quarantined(PathBuf),
     /// An earlier release cannot read the gate.
-    #[error("{} has taken part in a cutover, which earlier releases cannot read; restore a backup with that release instead", .0.display())]
+    #[error("{} has taken part in a cutover, which releases before 0.1.1 cannot read; convert to format 4, or restore a backup with such a release", .0.display())]
     Gate(PathBuf),
     /// The disk is too small for the snapshot.
     #[error(
@@ -68,10 +69,12 @@ pub enum DowngradeError {
 pub type Progress<'a> = &'a (dyn Fn(u64, u64) + Sync);
 
 /// An earlier directory format.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd)]
 enum Format {
     Snapshots = 1,
     UnsortedRuns = 2,
+    WithoutHistory = 3,
+    WithMarkers = 4,
 }
 
 /// Converts the directory to format 1. One that is already in format 1 is left as it is.
@@ -98,6 +101,14 @@ pub async fn to_format_2(
     convert(disk, dir, Format::UnsortedRuns, progress).await
 }
 
+/// Converts the directory to format 3, or to 4, which releases from 0.1.1 on read. Only the manifests are rewritten.
+///
+/// # Errors
+/// See `DowngradeError`.
+pub async fn to_format_3_or_4(disk: &Arc<dyn Disk>, dir: &Path, is_4: bool) -> Result<(), DowngradeError> {
+    convert(disk, dir, if is_4 { Format::WithMarkers } else { Format::WithoutHistory }, &|_, _| {}).await
+}
+
 async fn convert(
     disk: &Arc<dyn Disk>,
     dir: &Path,
@@ -111,16 +122,15 @@ async fn convert(
     let data_dir = DataDir::lock(disk, dir).await?;
     let converted = async {
         let meta = data_dir.read_meta().await?.ok_or_else(uninitialized)?;
-        if data_dir.defect().await?.is_some_and(|defect| defect.is_quarantine()) {
-            return Err(DowngradeError::Quarantined(dir.to_owned()));
-        }
-        if super::data_dir::has_gate(&**disk, &dir.join("member")).await? {
-            return Err(DowngradeError::Gate(dir.to_owned()));
+        match data_dir.markers().await?.beyond(format as u32) {
+            Some(Marker::Gate) => return Err(DowngradeError::Gate(dir.to_owned())),
+            Some(_) => return Err(DowngradeError::Quarantined(dir.to_owned())),
+            None => {}
         }
         let snap = data_dir.snap();
         snapshot_file::sync_names(&**disk, &snap).await?;
         let names = snapshot_file::list(&**disk, &snap).await?;
-        if let Some(newest) = names.last()
+        if let Some(newest) = names.last().filter(|_| format < Format::WithoutHistory)
             && snapshot_file::members(&**disk, &newest.path(&snap))
                 .await
                 .iter()
@@ -134,7 +144,7 @@ async fn convert(
         data_dir.mark_format(&meta, format as u32).await?;
         match format {
             Format::Snapshots => ValueStore::remove_all(&**disk, &snap).await?,
-            Format::UnsortedRuns => drop(open_clean(disk, &snap).await?),
+            _ => drop(open_clean(disk, &snap).await?),
         }
         Ok(())
     };
@@ -171,6 +181,10 @@ async fn replace_manifest(
                 DowngradeError::Corrupt { path: culprit.unwrap_or_else(|| path.clone()), cause }
             }
         })?;
+    state.forget_history();
+    if format >= Format::WithoutHistory {
+        return Ok(write_manifest(disk, snap, Checkpoint { meta, state: state.view() }).await?);
+    }
     let needed_bytes = encoded_bytes(&state.view(), format == Format::Snapshots)
         + file.length().await.context("measure", &path)?;
     let free_bytes = disk.free_bytes(snap).await.context("measure", snap)?;

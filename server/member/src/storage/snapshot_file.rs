@@ -10,11 +10,13 @@
 
 use super::value_store::{StateError, ValueStore};
 use crate::disk::{Context, Disk, DiskError, File, NEXT_STEP_OF_A_LOSS};
+use detcd_engine::history::History;
 use detcd_engine::membership::Member;
 use detcd_engine::probe;
 use detcd_engine::raft::SnapshotMeta;
 use detcd_engine::snapshot::{Checkpoint, MANIFEST_MAGIC, Reader, SnapshotError, Writer};
 use detcd_engine::state::State;
+use detcd_engine::storage::named_history;
 use detcd_engine::storage::named_members;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -200,9 +202,17 @@ impl Named {
 
 /// The members that a snapshot names. Empty unless its header is intact.
 pub(crate) async fn members(disk: &dyn Disk, path: &Path) -> Vec<Member> {
+    named_members(&prefix(disk, path).await)
+}
+
+/// `None` unless the snapshot's header is intact.
+pub(crate) async fn history(disk: &dyn Disk, path: &Path) -> Option<History> {
+    named_history(&prefix(disk, path).await)
+}
+
+async fn prefix(disk: &dyn Disk, path: &Path) -> Vec<u8> {
     const HEADER_BYTES_MAX: usize = 4 * 1024 * 1024;
-    let prefix = async { disk.open(path).await?.read_at(0, HEADER_BYTES_MAX).await };
-    named_members(&prefix.await.unwrap_or_default())
+    async { disk.open(path).await?.read_at(0, HEADER_BYTES_MAX).await }.await.unwrap_or_default()
 }
 
 /// The snapshots in a directory, oldest first.

@@ -83,10 +83,10 @@ async fn a_data_directory_of_another_format_ends_the_process_with_1() {
     ];
     let meta = member.data_dir.join("member/meta");
     let ours = std::fs::read_to_string(&meta).unwrap();
-    std::fs::write(&meta, ours.replace("format 3\n", "format 9\n")).unwrap();
+    std::fs::write(&meta, ours.replace("format 5\n", "format 9\n")).unwrap();
     let output = run(&flags);
     assert_eq!(output.status.code(), Some(1), "{}", text(&output));
-    let expected = format!("{shown}/member/meta has unsupported format 9: this release reads formats 1 to 4");
+    let expected = format!("{shown}/member/meta has unsupported format 9: this release reads formats 1 to 5");
     assert!(text(&output).contains(&expected), "{}", text(&output));
 
     // None of that did any harm.

@@ -75,11 +75,11 @@ async fn one_member_at_a_time() {
 async fn another_formats_directory_is_refused() {
     let dir = used().await;
     let shown = dir.path().display();
-    edit_meta(dir.path(), |text| text.replace("format 3\n", "format 5\nwhatever comes then\n"));
+    edit_meta(dir.path(), |text| text.replace("format 5\n", "format 6\nwhatever comes then\n"));
     assert_eq!(
         refusal(dir.path()).await,
         format!(
-            "{shown}/member/meta has unsupported format 5: this release reads formats 1 to 4; start the release of detcd that wrote it"
+            "{shown}/member/meta has unsupported format 6: this release reads formats 1 to 5; start the release of detcd that wrote it"
         )
     );
 }

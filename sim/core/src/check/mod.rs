@@ -13,6 +13,7 @@ pub mod fencing;
 #[cfg(test)]
 mod fixtures;
 pub mod leases;
+mod lineage;
 mod matching;
 mod membership;
 pub mod permissions;

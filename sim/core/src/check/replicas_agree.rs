@@ -5,11 +5,13 @@
 
 use super::auth_history::AuthHistory;
 use super::leases::Clocks;
+use super::lineage::{Descent, Lineage};
 use super::membership::Memberships;
 use super::promise::Promise;
 use super::raft::{Directory, Raft};
 use super::witness;
 use crate::trace::Trace;
+use detcd_engine::cluster::TWO_HISTORIES;
 use detcd_engine::effects::Effects;
 use detcd_engine::engine::Status;
 use detcd_engine::ids::MemberId;
@@ -29,6 +31,7 @@ pub struct ReplicasAgree {
     raft: Raft,
     clocks: Clocks,
     auth: AuthHistory,
+    lineage: Lineage,
 }
 
 #[derive(Debug, Default)]
@@ -131,6 +134,7 @@ pub struct MemberObserver {
     trace: Trace,
     directory: Option<Directory>,
     last: Mutex<Option<Last>>,
+    descent: Mutex<Option<Descent>>,
 }
 
 /// The status of a member after its last turn.
@@ -158,11 +162,24 @@ impl MemberObserver {
         agreement: ReplicasAgree,
         trace: Trace,
     ) -> MemberObserver {
-        MemberObserver { id, place, member, agreement, trace, directory: None, last: Mutex::default() }
+        let (last, descent) = Default::default();
+        MemberObserver { id, place, member, agreement, trace, directory: None, last, descent }
     }
 
     pub(crate) fn in_directory(self, directory: Directory) -> MemberObserver {
         MemberObserver { directory: Some(directory), ..self }
+    }
+
+    fn check_lineage(&self, effects: &Effects, status: &Status) -> Result<(), String> {
+        let Some(Directory { volume, incarnation, has_corrupt_files, .. }) = self.directory else {
+            return Ok(());
+        };
+        let mut descent = self.descent.lock().expect("no panic while it is held");
+        let descent = descent.get_or_insert_with(|| {
+            self.agreement.lineage.follow((volume, incarnation), has_corrupt_files, status.committed)
+        });
+        let installed = effects.installed.as_ref().map(|installed| installed.index);
+        effects.applied.iter().try_for_each(|node| descent.reaches(*node, installed == Some(node.0)))
     }
 
     /// I28.
@@ -212,9 +229,14 @@ impl Observer for MemberObserver {
             self.agreement.raft().opens(self.id, directory);
         }
         witness::check_turn(self.id, effects, status);
+        if let Err(broken) = self.check_lineage(effects, status) {
+            panic!("{broken} ({})", self.member);
+        }
         if !self.agreement.raft().admits_turn(self.id, self.directory, status) {
             return;
         }
+        let how = format_args!("{} has the alarm", self.member);
+        assert!(!status.alarms.contains(&TWO_HISTORIES), "{}", Promise::NoFalseAlarm.broken(how));
         let knew_of_loss = last.is_some_and(|last| last.knows_of_loss);
         if knew_of_loss {
             self.require_no_vote(effects);

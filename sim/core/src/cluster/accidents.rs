@@ -101,7 +101,7 @@ impl Cluster {
             _ if machine.have_faults_ended() => false,
             Loss::OldImage => {
                 self.kill(place);
-                machine.exchange(image);
+                self.slot(place).displaced = Some(machine.exchange(image));
                 true
             }
             Loss::WalTail { size_bytes, filler } => {
@@ -141,6 +141,19 @@ impl Cluster {
                 self.revive(place);
             }
         }
+    }
+
+    pub(crate) fn has_displaced_volume(&self) -> bool {
+        (0..self.size()).any(|place| self.slot(place).displaced.is_some())
+    }
+
+    /// An operator attaches the volume that an old image has displaced. Returns whether there was one.
+    pub(crate) fn put_back(&self, place: usize) -> bool {
+        let Some(volume) = self.slot(place).displaced.take() else { return false };
+        self.kill(place);
+        self.machine(place).exchange(volume);
+        self.revive(place);
+        true
     }
 
     /// Starts a machine even if it has refused to.

@@ -219,7 +219,9 @@ impl Cluster {
         (slot.id, slot.name) = (id, name.clone());
         let (agreement, trace) = (self.0.agreement.clone(), self.0.trace.clone());
         let (volume, is_damaged) = (machine.volume(), machine.is_damaged());
-        let directory = Seen { volume, incarnation, is_damaged, opened_at: process.frames };
+        let has_corrupt_files = machine.has_corrupt_files();
+        let directory =
+            Seen { volume, incarnation, is_damaged, has_corrupt_files, opened_at: process.frames };
         let transport = CheckedTransport::new(process.transport.clone(), agreement.raft().clone());
         let observer = MemberObserver::new(id, place, name, agreement, trace).in_directory(directory);
         let is_planned_restart = self.memory_budget_bytes().is_some()

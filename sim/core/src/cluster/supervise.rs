@@ -115,6 +115,7 @@ impl Cluster {
                 // A peer that lags may not know of the successor yet.
                 self.check_removal(place, *member, has_successor)
             }
+            End::Refused(Refusal::Duplicate) => Err(Promise::Starts),
             End::Refused(Refusal::Unlisted) => Ok(Verdict::Restart),
             End::Refused(Refusal::HasStarted(_) | Refusal::OtherMember { .. }) => {
                 let is_explained = machine.has_changed_volume() || self.0.restoration.is_some();

@@ -172,6 +172,11 @@ impl Machine {
         })
     }
 
+    /// Whether a fault has ever corrupted a file on one of this machine's volumes.
+    pub(crate) fn has_corrupt_files(&self) -> bool {
+        !self.lock().damaged.is_empty()
+    }
+
     /// Whether anything on this disk was ever damaged or exchanged.
     pub fn is_damaged(&self) -> bool {
         let state = self.lock();

@@ -17,6 +17,7 @@ use std::time::Duration;
 
 /// Longer than the outage that a forgetful member needs for its election.
 const APART: Duration = Duration::from_secs(6);
+const WRITES_BEFORE_RETURN: usize = 30;
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(1);
 
 impl Run {
@@ -25,6 +26,9 @@ impl Run {
         for _ in 0..APART.as_secs() {
             join_all(places().map(|place| self.write_marker(place))).await;
             sleep(REQUEST_TIMEOUT).await;
+        }
+        if self.cluster.has_displaced_volume() && self.swarm.seed.stream("real volumes").happens(500_000) {
+            self.real_volumes_return().await;
         }
         nemesis::end_liveness(&self.cluster, &self.trace);
         sleep(self.recovery()).await;
@@ -46,6 +50,23 @@ impl Run {
             }
         }
         places().try_for_each(|place| self.conflict_is_reported(place, read.iter().map(|(place, ..)| *place)))
+    }
+
+    /// The other side writes more entries than it lacks, and the real volumes return in turn. `check::lineage` observes the result.
+    async fn real_volumes_return(&self) {
+        let places = || 0..self.cluster.data_members();
+        for place in places() {
+            for _ in 0..WRITES_BEFORE_RETURN {
+                if join_all(places().map(|place| self.write_marker(place))).await.iter().all(Option::is_none)
+                {
+                    break;
+                }
+            }
+            if self.cluster.put_back(place) {
+                probe!("real_volume_returned_after_a_fork");
+                sleep(APART).await;
+            }
+        }
     }
 
     /// A member that cannot follow its leader must leave it and say why, instead of staying behind in silence.

@@ -109,7 +109,8 @@ async fn a_peer_that_has_just_started_supplies_entries_instead_of_its_state() {
     };
     let mut log = corrupt_log();
     assert!(log.whole_log().is_none());
-    let repaired = refetch.fetch(members()[1..].to_vec(), &mut log, false).await.expect("a repair");
+    let own = OwnHistory::default();
+    let repaired = refetch.fetch(members()[1..].to_vec(), (&mut log, &own), false).await.expect("a repair");
     assert!(repaired.state.is_none());
     assert_eq!(repaired.log.entries, [entry(2), entry(3)]);
 }

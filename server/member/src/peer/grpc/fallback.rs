@@ -9,9 +9,9 @@
 
 use super::link::Link;
 use super::parts::{self, Parts};
+use super::probe::Prober;
 use super::{FRAME_BYTES_MAX, PeerService, QUEUE_MESSAGES, RETRY_MS, UNKNOWN_SUBSCRIBER, fallback_snapshots};
 use crate::config::has_started;
-use crate::peer::PeerInbox;
 use crate::peer::certificates::Certificate;
 use crate::peer::pb::fallback_client::FallbackClient;
 use crate::peer::pb::fallback_server::Fallback;
@@ -65,7 +65,8 @@ impl Fallback for PeerService {
 }
 
 /// Delivers what the peer sends on the subscription, until the connection fails.
-pub(super) async fn receive(channel: Channel, inbox: &PeerInbox, link: &Link) -> Result<(), Status> {
+pub(super) async fn receive(channel: Channel, prober: &Prober, link: &Link) -> Result<(), Status> {
+    let inbox = &prober.inbox;
     let mut client = FallbackClient::new(channel.clone()).max_decoding_message_size(FRAME_BYTES_MAX);
     let request = SubscribeRequest {
         cluster: inbox.cluster.0,
@@ -80,8 +81,12 @@ pub(super) async fn receive(channel: Channel, inbox: &PeerInbox, link: &Link) ->
                 inbox.log_established(link.peer);
                 let mut frames = response.into_inner();
                 let deliver = async {
-                    let mut parts = Parts::default();
+                    let (mut parts, mut is_checked) = (Parts::default(), false);
                     while let Some(message) = frames.message().await? {
+                        // I36. The peer cannot tell a member that has moved from a copy of one that it cannot reach.
+                        if !std::mem::replace(&mut is_checked, true) && prober.is_duplicate().await {
+                            return std::future::pending().await;
+                        }
                         let admit = |start: &_, length| inbox.check_frame_length(start, length);
                         let Some(Frame { frame, .. }) = parts.push(message, admit)? else { continue };
                         let length = frame.len();

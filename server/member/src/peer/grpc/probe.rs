@@ -40,8 +40,13 @@ impl Probe for PeerService {
         } else if inbox.messages.is_closed() {
             return Err(Status::unavailable("the member is stopping"));
         } else {
-            inbox.addresses.pinged_by(from);
-            return Ok(Response::new(PingResponse { padding: request.padding, joins_parts: true }));
+            let (process, sighting) = (Some(inbox.identity.process), inbox.addresses.pinged_by(from));
+            return Ok(Response::new(PingResponse {
+                padding: request.padding,
+                joins_parts: true,
+                process,
+                sighting,
+            }));
         };
         inbox.log_refusal(&mismatch);
         Err(Status::failed_precondition(mismatch.to_string()))
@@ -100,21 +105,51 @@ impl Prober {
 
     /// Records round-trip times until a ping fails.
     pub(super) async fn measure(&self, channel: &Channel) -> io::Error {
-        let (clock, mut count) = (&self.inbox.clock, 0);
+        let (clock, mut count, mut earlier_pings) = (&self.inbox.clock, 0, None);
         loop {
             count += 1;
             let padding = if count % PADDED_EVERY == 0 { PADDING } else { &[] };
             let sent = Stopwatch::start();
             match self.ping(channel, padding, self.dialer.response_timeout()).await {
-                Ok(()) => self.inbox.metrics.round_trips(self.peer).observe(sent.elapsed().as_secs_f64()),
+                Ok(PingResponse { sighting, .. }) => {
+                    self.inbox.metrics.round_trips(self.peer).observe(sent.elapsed().as_secs_f64());
+                    // I36. The peer's earlier pings may have reached this process's predecessor.
+                    if let Some(seen) = sighting
+                        && seen.answered_ping > *earlier_pings.get_or_insert(seen.sent_pings)
+                    {
+                        self.inbox.identity.yields_to(seen.process);
+                    }
+                }
                 Err(error) => return error,
             }
             clock.sleep_until(clock.now().plus_ms(PING_INTERVAL_MS)).await;
         }
     }
 
-    async fn ping(&self, channel: &Channel, padding: &'static [u8], timeout: Duration) -> io::Result<()> {
+    /// I36: whether another process of this member responds at its registered URLs.
+    pub(super) async fn is_duplicate(&self) -> bool {
+        let (inbox, timeout) = (&self.inbox, self.dialer.response_timeout());
+        let own = Prober { peer: inbox.me, inbox: inbox.clone(), dialer: Arc::clone(&self.dialer) };
+        let (own, urls) = (&own, inbox.addresses.own());
+        let ask = |url: String| async move { own.ping(&own.dialer.open(&url).await?, &[], timeout).await };
+        let deadline = inbox.clock.now().plus_ms(u64::try_from(timeout.as_millis()).unwrap_or(u64::MAX));
+        tokio::select! {
+            biased;
+            response = first_success(&*inbox.clock, urls.into_iter().map(ask).collect()) => {
+                response.is_ok_and(|response| inbox.identity.yields_to(response.process))
+            }
+            () = inbox.clock.sleep_until(deadline) => false,
+        }
+    }
+
+    async fn ping(
+        &self,
+        channel: &Channel,
+        padding: &'static [u8],
+        timeout: Duration,
+    ) -> io::Result<PingResponse> {
         let inbox = &self.inbox;
+        let number = inbox.addresses.count_ping(self.peer);
         let request = PingRequest {
             cluster: inbox.cluster.0,
             from: inbox.me.0,
@@ -129,9 +164,10 @@ impl Prober {
                 // An older release rejects the call, which is a round trip too.
                 Err(status) if status.code() != Code::Unimplemented => Err(io::Error::other(cause(&status))),
                 response => {
-                    let joins_parts = response.is_ok_and(|response| response.get_ref().joins_parts);
-                    inbox.addresses.set_frame_limit(self.peer, (!joins_parts).then_some(FRAME_BYTES_MAX));
-                    Ok(())
+                    let response = response.map(Response::into_inner).unwrap_or_default();
+                    inbox.addresses.set_frame_limit(self.peer, (!response.joins_parts).then_some(FRAME_BYTES_MAX));
+                    inbox.addresses.note_answer(self.peer, number, response.process);
+                    Ok(response)
                 }
             },
             () = inbox.clock.sleep_until(deadline) => Err(io::Error::new(

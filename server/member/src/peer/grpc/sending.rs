@@ -128,7 +128,7 @@ impl PeerStream {
     async fn stream_to(&mut self, channel: Channel, url: &str) -> Ended {
         let Prober { inbox, peer, dialer } = &self.prober;
         self.link.set_bulk(dialer.dial_lazily(url).ok_or_else(|| format!("invalid peer URL {url}")));
-        let receiving = fallback::receive(channel.clone(), inbox, &self.link);
+        let receiving = fallback::receive(channel.clone(), &self.prober, &self.link);
         let (writer, batches) = FrameWriter::new(inbox);
         let mut call = dialer.send_frames(channel, FrameCall::Log, batches);
         let (messages, metrics, label) = (&mut self.messages, &self.metrics, &self.label);

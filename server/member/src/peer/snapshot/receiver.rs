@@ -26,7 +26,7 @@ use crate::line_limit::LineLimit;
 use crate::metrics::{Arriving, PeerMetrics};
 use crate::peer::pb::{SnapshotAck, SnapshotChunk};
 use crate::query::{Fate, Query};
-use crate::storage::data_dir::record_defect;
+use crate::storage::markers::Marker;
 use crate::storage::snapshot_file::{SnapshotName, SnapshotWriter};
 use crate::storage::value_store::{Import, StateError, ValueStore};
 use detcd_engine::cluster::start::Defect;
@@ -355,7 +355,7 @@ impl Receiver {
             return Ok(());
         }
         probe!("restart_for_second_index");
-        record_defect(&**disk, &dir.with_file_name(""), Defect::NeedsState).await?;
+        Marker::Defect(Defect::NeedsState).create(&**disk, &dir.with_file_name("")).await?;
         let error = NoRoomForIndex.in_dir(dir);
         self.discard().await?;
         Err(error.into())
@@ -371,13 +371,15 @@ impl Receiver {
             Err(StateError::Disk(error)) => return Err(error.into()),
             Err(corrupt) => Err(corrupt.to_string()),
         };
-        let state = match state {
-            Ok(state) => Box::new(state),
+        let mut received = match state {
+            Ok(state) => ReceivedSnapshot { message, state: Box::new(state) },
             Err(reason) => {
                 file.discard().await?;
                 return Err(reason.into());
             }
         };
+        received.adopt_history();
+        let state = &received.state;
         // Its files must stay until the manifest has its name, whatever the engine does with the state meanwhile.
         let _files = state.values().clone();
         let file = file.manifest(Checkpoint { meta: meta.clone(), state: state.view() }).await?;
@@ -389,7 +391,6 @@ impl Receiver {
             incoming_snapshot_size_bytes = length,
             "received and saved database snapshot"
         );
-        let received = ReceivedSnapshot { message, state };
         let (answer, answered) = oneshot::channel();
         let asked = self.config.queries.send(Query::InstallSnapshot { received, file, name, answer }).await;
         asked.map_err(|_| "the member is stopping")?;

@@ -300,13 +300,13 @@ impl ValueStore {
         let free_bytes = self.disk.free_bytes(&self.dir.0).await.context("measure", &self.dir.0)?;
         if let Some(free_bytes) = free_bytes.filter(|free_bytes| *free_bytes < needed_bytes) {
             let problem = format!(
-                "directory format 3 needs {needed_bytes} bytes of free space, but {free_bytes} are available; free \
+                "the current directory format needs {needed_bytes} bytes of free space, but {free_bytes} are available; free \
                  some space, or start the previous release, which can still read this directory"
             );
             let cause = io::Error::new(io::ErrorKind::StorageFull, problem);
             return Err(DiskError { operation: "convert", path: path.to_owned(), cause });
         }
-        tracing::info!(file = %path.display(), bytes = length, "converting the snapshot to directory format 3");
+        tracing::info!(file = %path.display(), bytes = length, "converting the snapshot to the current directory format");
         Ok(length)
     }
 }

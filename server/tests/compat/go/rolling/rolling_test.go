@@ -118,7 +118,8 @@ func TestRollingUpgrade(t *testing.T) {
 			}
 			members[i] = start(t, program, dir, i)
 			connect(t, clientURL(i))
-			if converts && i == 0 && *from != *to {
+			// The releases of formats 3 and 4 support witnesses.
+			if converts && i == 0 && *from != *to && *format < "3" {
 				expectNoWitness(t)
 			}
 		}

@@ -25,6 +25,8 @@ pub(crate) struct Directory {
     pub(crate) volume: VolumeId,
     pub(crate) incarnation: Incarnation,
     pub(crate) is_damaged: bool,
+    /// Unlike `is_damaged`, it does not count exchanged volumes.
+    pub(crate) has_corrupt_files: bool,
     /// `Raft::frames` when it was opened.
     pub(crate) opened_at: u64,
 }
@@ -217,7 +219,8 @@ impl Inner {
         let (from, all) = (message.from, &mut self.forgetting);
         all.frames += 1;
         // A survivor expects the directories of the cluster before the restore.
-        if all.survivor != Some(from) {
+        // A claim is addressed to whichever directory has sent a message.
+        if all.survivor != Some(from) && !message.body.is_claim() {
             all.addressed.insert((message.to, message.to_incarnation), all.frames);
         }
         let spoken = all.unaware.get(&from).copied();

@@ -1,6 +1,6 @@
-//! Finds a second history in a leader's snapshot. It has no log to compare, so its state must be one that this member's can lead to.
+//! Compares a snapshot with a state whose history ends in an epoch without an ID, as during an upgrade from a release before 0.1.2.
+//! It finds most forks, but not all.
 
-use crate::engine::Engine;
 use crate::ids::MemberId;
 use crate::key_range::KeyRange;
 use crate::mvcc::{RecordRef, Store};
@@ -11,30 +11,16 @@ use bytes::Bytes;
 const COMPARED_KEYS_MAX: usize = 100_000;
 const COMPARED_CHANGES_MAX: usize = 1024;
 
-impl Engine {
-    pub(in crate::engine) fn compare_snapshot(&mut self, from: MemberId, later: &State) {
-        let (own, revision) = (&self.state, self.state.mvcc.revision());
-        let lacks_command = |member: &&MemberId| {
-            !later.removed().contains(member) && later.window.latest(**member) < own.window.latest(**member)
-        };
-        let missing = if !may_continue(&own.mvcc, &later.mvcc) {
-            format!("this member's revision {revision}")
-        } else if let Some(member) = own.members().keys().find(lacks_command) {
-            format!("a write through member {member} that this member has applied")
-        } else {
-            return;
-        };
-        self.begin_conflict(&format!("the snapshot from leader {from} lacks {missing}"));
-    }
+/// False only if no sequence of entries turns `own` into `later`, whose revision must not be lower.
+pub(super) fn may_continue(own: &State, later: &State) -> bool {
+    let lacks_command = |member: &MemberId| {
+        !later.removed().contains(member) && later.window.latest(*member) < own.window.latest(*member)
+    };
+    may_continue_store(&own.mvcc, &later.mvcc) && !own.members().keys().any(lacks_command)
 }
 
-/// False only if no sequence of writes and compactions turns `own` into `later`.
-fn may_continue(own: &Store, later: &Store) -> bool {
+fn may_continue_store(own: &Store, later: &Store) -> bool {
     let revision = own.revision();
-    // I19
-    if later.revision() < revision {
-        return false;
-    }
     if own.compacted_revision().max(later.compacted_revision()) < revision {
         let last_change = |store: &Store| store.history_from(revision).next().map(RecordRef::hash);
         return last_change(own).is_none_or(|hash| Some(hash) == last_change(later));

@@ -1,0 +1,108 @@
+//! What a member does when it learns the history of another. Both members reach their verdicts from the same two claims.
+
+use crate::history::Relation;
+use crate::peer_message::{Claim, Standing};
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Verdict {
+    /// This side continues, because the other one cannot serve or stops itself.
+    Continue,
+    /// This side raises the alarm, as soon as it has a quorum.
+    Alarm,
+    /// This member leaves Raft, so that it keeps its data.
+    Isolate,
+}
+
+/// `None` if no fork is known. Otherwise its index, and what the member with the `own` claim does.
+pub(super) fn judge(own: &Claim, theirs: &Claim) -> Option<(u64, Verdict)> {
+    let relation = own.history.compare(&theirs.history);
+    // A quorum that a recovery has passed over forks with its next entry, and must not acknowledge that.
+    let is_passed_over = |one: &Claim, other: &Claim| {
+        let last_index = one.history.last_index();
+        (relation == Relation::Prefix && one.has_quorum && other.history.was_chosen_after(last_index))
+            .then_some(last_index + 1)
+    };
+    let index = relation.fork_index().or(is_passed_over(own, theirs)).or(is_passed_over(theirs, own))?;
+    // A directory is evidence only against a history that would accept it. Any other is rejected, and can form no quorum with it.
+    let is_accepted = match theirs.other {
+        Standing::OtherDirectory => own.other == Standing::Member && own.has_quorum,
+        _ => own.other != Standing::OtherDirectory,
+    };
+    let verdict = match (own.has_quorum, theirs.has_quorum) {
+        _ if !is_accepted => Verdict::Continue,
+        // The other side is from before this member was added.
+        (_, true) if theirs.other == Standing::NeverAdded => Verdict::Continue,
+        (false, true) => Verdict::Isolate,
+        (_, false) if own.history.has_left_behind(&theirs.history) => Verdict::Continue,
+        _ => Verdict::Alarm,
+    };
+    Some((index, verdict))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::Standing::{Member, NeverAdded, OtherDirectory, Removed};
+    use super::Verdict::{Alarm, Continue, Isolate};
+    use super::*;
+    use crate::history::{EpochId, History};
+
+    /// One entry for each leader.
+    fn led_by(leaders: &[u64]) -> History {
+        let mut history = History::ending_at((1, 1));
+        (2..).zip(leaders).for_each(|(term, id)| history.push(term, EpochId::from_number(*id)));
+        history
+    }
+
+    /// Each side is its history, whether it has a quorum, and how it knows the other.
+    #[track_caller]
+    fn verdicts(one: (&History, bool, Standing), other: (&History, bool, Standing)) -> Option<[Verdict; 2]> {
+        let [one, other] = [one, other].map(|(history, has_quorum, other)| Claim {
+            history: history.clone(),
+            has_quorum,
+            other,
+        });
+        let (first, second) = (judge(&one, &other), judge(&other, &one));
+        assert_eq!(first.is_some(), second.is_some(), "only one side sees a fork");
+        Some([first?.1, second?.1])
+    }
+
+    #[test]
+    fn lag_and_removal_are_no_forks() {
+        let (real, early) = (&led_by(&[1, 2]), &led_by(&[1]));
+        assert_eq!(verdicts((real, true, Member), (early, true, Member)), None);
+        assert_eq!(verdicts((real, true, Removed), (early, true, Member)), None);
+    }
+
+    #[test]
+    fn stale_copies_stop_unless_the_other_side_has_outgrown_them() {
+        let (real, stale) = (&led_by(&[1, 2]), &led_by(&[1, 3]));
+        assert_eq!(verdicts((stale, true, Member), (real, false, Member)), Some([Alarm, Isolate]));
+        assert_eq!(verdicts((stale, false, Member), (real, false, Member)), Some([Alarm, Alarm]));
+        assert_eq!(verdicts((stale, true, Removed), (real, false, Member)), Some([Alarm, Isolate]));
+        assert_eq!(verdicts((stale, true, NeverAdded), (real, true, Member)), Some([Alarm, Continue]));
+    }
+
+    #[test]
+    fn only_a_directory_that_would_be_accepted_raises_the_alarm() {
+        let (real, other) = (&led_by(&[1, 2]), &led_by(&[4]));
+        let empty_majority = (other, true, Member);
+        assert_eq!(verdicts(empty_majority, (real, false, OtherDirectory)), Some([Alarm, Continue]));
+        let trial = (other, false, OtherDirectory);
+        assert_eq!(verdicts((real, true, OtherDirectory), trial), Some([Continue, Continue]));
+        assert_eq!(verdicts((real, true, Removed), trial), Some([Continue, Continue]));
+    }
+
+    #[test]
+    fn an_operators_choice_stands_unless_the_other_side_has_a_quorum() {
+        let (real, early) = (&led_by(&[1, 2]), &led_by(&[1]));
+        let [restored, other] = &[1, 2].map(|state| History::restored_at((2, 1), state));
+        assert_eq!(verdicts((restored, true, Member), (other, false, Member)), Some([Continue, Isolate]));
+        let mut recovered = early.clone();
+        recovered.recover_at((1000, 9), 1);
+        let survivor = (&recovered, true, Removed);
+        assert_eq!(verdicts(survivor, (early, false, Member)), None);
+        assert_eq!(verdicts(survivor, (real, false, Member)), Some([Continue, Isolate]));
+        assert_eq!(verdicts(survivor, (real, true, Member)), Some([Alarm, Alarm]));
+        assert_eq!(verdicts(survivor, (early, true, Member)), Some([Alarm, Alarm]));
+    }
+}

@@ -1,0 +1,80 @@
+//! Passes events to [`Integrity`], and carries out its decisions.
+
+use super::{Engine, queries};
+use crate::cluster::integrity::{Action, Context, Integrity};
+use crate::cluster::{Evidence, two_histories};
+use crate::command::Command;
+use crate::peer_message::PeerBody;
+use crate::request::{Alarm, AlarmKind, Caller, RequestError, Response};
+
+impl Engine {
+    pub(super) fn integrity_context(&self) -> Context<'_> {
+        let Engine { now, config, state, raft, cluster, .. } = self;
+        Context { now: *now, config, state, raft, peers: &cluster.peers }
+    }
+
+    pub(super) fn verify<T>(&mut self, event: impl FnOnce(&mut Integrity, Context<'_>) -> T) -> T {
+        let Engine { now, config, state, raft, cluster, integrity, .. } = self;
+        let result = event(integrity, Context { now: *now, config, state, raft, peers: &cluster.peers });
+        if !self.integrity.actions.is_empty() {
+            self.carry_out_verdicts();
+        }
+        result
+    }
+
+    fn carry_out_verdicts(&mut self) {
+        for action in std::mem::take(&mut self.integrity.actions) {
+            match action {
+                Action::Send(to, body) => self.send(to, body),
+                Action::Respond(message) => self.effects.send.push(message),
+                Action::Log(member, reason) => self.refuse(member, reason),
+                Action::Quarantine => self.raft.quarantine(),
+                Action::RaiseAlarm(member) => {
+                    two_histories(member)
+                        .into_iter()
+                        .for_each(|alarm| self.propose_own(Command::AlarmActivate(alarm)));
+                }
+                Action::RequestAlarm(leader) => {
+                    let commands = two_histories(self.config.member)
+                        .map(|alarm| self.encode_own(0, Caller::Member, Command::AlarmActivate(alarm)).bytes);
+                    self.send(leader, PeerBody::Forward(commands.into()));
+                }
+                Action::Exit(diverged) => self.effects.diverged = Some(diverged),
+                Action::FetchState => self.needs_state = true,
+            }
+        }
+    }
+
+    #[doc(hidden)]
+    pub fn evidence(&self) -> Evidence {
+        self.integrity.evidence()
+    }
+
+    pub(super) fn is_isolated(&self) -> bool {
+        self.integrity.evidence().is_isolated
+    }
+
+    /// The raised ones. An isolated member adds its own.
+    pub(super) fn alarms(&self) -> Vec<Alarm> {
+        let mut alarms = self.state.alarms.clone();
+        if self.is_isolated() {
+            alarms.extend(two_histories(self.config.member));
+        }
+        alarms.into_iter().collect()
+    }
+
+    pub(super) fn alarm_list(
+        &self,
+        caller: &Caller,
+        kind: Option<AlarmKind>,
+    ) -> Result<Response, RequestError> {
+        queries::alarm_list(&self.state, self.alarms(), caller, kind)
+    }
+
+    /// After a restart, this member would let a second history replace the entries that it does not know to be committed.
+    pub(super) fn record_commit(&mut self) {
+        if self.cluster.condition.has_log_room && !self.is_witness() {
+            self.raft.record_commit();
+        }
+    }
+}

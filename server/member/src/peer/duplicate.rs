@@ -1,0 +1,65 @@
+//! I36: notices that a second process runs with this member's identity, from a copy of its directory.
+//!
+//! Both would vote, and a member that is cut off could lead with the vote of one while the other serves the real leader. The process
+//! that responds at the registered peer URLs is the member. Any other one exits, and its directory does not start again.
+//!
+//! No clock is involved. A process is a duplicate if another one answers a ping that was sent while it ran, whether by itself or by a peer.
+
+use super::pb::Process;
+use detcd_engine::ids::Incarnation;
+use sha2::{Digest, Sha256};
+use tokio::sync::Notify;
+
+/// This process.
+#[derive(Debug)]
+pub(crate) struct Identity {
+    incarnation: Incarnation,
+    pub(super) process: Process,
+    is_duplicate: Notify,
+}
+
+/// Anybody can ping, so a response proves the incarnation without revealing it.
+fn sign(incarnation: Incarnation, nonce: u64) -> Process {
+    let digest =
+        Sha256::new().chain_update(incarnation.0.to_le_bytes()).chain_update(nonce.to_le_bytes()).finalize();
+    Process { nonce, proof: u64::from_le_bytes(*digest.first_chunk().expect("it has 32 bytes")) }
+}
+
+impl Identity {
+    /// `seed` must differ between processes. It is the incarnation after a first start, so only its hash is used.
+    pub(crate) fn new(incarnation: Incarnation, seed: u64) -> Identity {
+        let process = sign(incarnation, sign(incarnation, seed).proof);
+        Identity { incarnation, process, is_duplicate: Notify::new() }
+    }
+
+    /// Call it with a process that was at the registered URLs while this one ran. Returns whether this one is its duplicate.
+    pub(super) fn yields_to(&self, registered: Option<Process>) -> bool {
+        let is_duplicate = registered
+            .is_some_and(|other| other != self.process && other == sign(self.incarnation, other.nonce));
+        if is_duplicate {
+            self.is_duplicate.notify_one();
+        }
+        is_duplicate
+    }
+
+    pub(crate) async fn found_duplicate(&self) {
+        self.is_duplicate.notified().await;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_another_process_of_the_same_directory_counts() {
+        let (own, twin, other) = (
+            Identity::new(Incarnation(7), 1),
+            Identity::new(Incarnation(7), 2),
+            Identity::new(Incarnation(8), 2),
+        );
+        let forged = Process { nonce: 5, ..own.process };
+        let found = [None, Some(own.process), Some(other.process), Some(forged), Some(twin.process)];
+        assert_eq!(found.map(|process| own.yields_to(process)), [false, false, false, false, true]);
+    }
+}

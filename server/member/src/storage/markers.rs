@@ -1,0 +1,107 @@
+//! Empty files in `member/` that record what a member has learned. They belong to the directory's format.
+//!
+//! Each has its own file, because creating one needs no free block, and no other file has to be readable for it.
+
+use crate::disk::{Context, Disk, DiskError, replace};
+use detcd_engine::cluster::start::Defect;
+use detcd_engine::interface::Evidence;
+use std::path::Path;
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Marker {
+    Defect(Defect),
+    /// `Evidence::is_alarm_due`.
+    AlarmDue,
+    /// `Evidence::has_diverged`.
+    Diverged,
+    /// The state or the WAL may hold a gate.
+    Gate,
+}
+
+/// The most serious first.
+const DEFECTS: [Defect; 4] = [Defect::Duplicate, Defect::Conflict, Defect::LostEntries, Defect::NeedsState];
+
+impl Marker {
+    pub(super) const fn name(self) -> &'static str {
+        match self {
+            Marker::Defect(Defect::NeedsState) => "refetch",
+            Marker::Defect(Defect::LostEntries) => "lost-entries",
+            Marker::Defect(Defect::Conflict) => "conflict",
+            Marker::Defect(Defect::Duplicate) => "duplicate",
+            Marker::AlarmDue => "alarm-due",
+            Marker::Diverged => "diverged",
+            Marker::Gate => "gate",
+        }
+    }
+
+    /// The oldest directory format whose releases respect it. `None` if they may ignore it.
+    fn format_min(self) -> Option<u32> {
+        match self {
+            Marker::Defect(Defect::NeedsState) => None,
+            Marker::Defect(Defect::LostEntries | Defect::Conflict) | Marker::Gate => Some(4),
+            Marker::Defect(Defect::Duplicate) | Marker::AlarmDue | Marker::Diverged => Some(5),
+        }
+    }
+
+    pub(crate) async fn create(self, disk: &dyn Disk, member_dir: &Path) -> Result<(), DiskError> {
+        replace(disk, member_dir, self.name(), Vec::new()).await
+    }
+
+    pub(crate) async fn remove(self, disk: &dyn Disk, member_dir: &Path) -> Result<(), DiskError> {
+        let path = member_dir.join(self.name());
+        disk.remove(&path).await.context("remove", &path)?;
+        disk.sync_dir(member_dir).await.context("sync", member_dir)
+    }
+
+    /// Each of those that store the evidence, and whether it should exist.
+    pub(crate) fn of(evidence: Evidence) -> [(Marker, bool); 3] {
+        [
+            (Marker::Defect(Defect::Conflict), evidence.is_isolated),
+            (Marker::AlarmDue, evidence.is_alarm_due),
+            (Marker::Diverged, evidence.has_diverged),
+        ]
+    }
+}
+
+/// Those that exist.
+#[derive(Clone, Debug)]
+pub(crate) struct Markers(Vec<Marker>);
+
+impl Markers {
+    pub(crate) async fn read(disk: &dyn Disk, member_dir: &Path) -> Result<Markers, DiskError> {
+        let names = disk.list(member_dir).await.context("list", member_dir)?;
+        let all =
+            DEFECTS.map(Marker::Defect).into_iter().chain([Marker::AlarmDue, Marker::Diverged, Marker::Gate]);
+        Ok(Markers(all.filter(|marker| names.iter().any(|name| name == marker.name())).collect()))
+    }
+
+    pub(crate) fn has(&self, marker: Marker) -> bool {
+        self.0.contains(&marker)
+    }
+
+    /// The most serious one.
+    pub(crate) fn defect(&self) -> Option<Defect> {
+        DEFECTS.into_iter().find(|defect| self.has(Marker::Defect(*defect)))
+    }
+
+    pub(crate) fn evidence(&self) -> Evidence {
+        Evidence {
+            is_isolated: self.has(Marker::Defect(Defect::Conflict)),
+            is_alarm_due: self.has(Marker::AlarmDue),
+            has_diverged: self.has(Marker::Diverged),
+        }
+    }
+
+    /// One that the releases of this directory format would ignore, but must not.
+    pub(super) fn beyond(&self, format: u32) -> Option<Marker> {
+        self.0.iter().copied().find(|marker| marker.format_min() > Some(format))
+    }
+
+    /// For a directory that an operator has chosen to continue from.
+    pub(crate) async fn acquit(&self, disk: &dyn Disk, member_dir: &Path) -> Result<(), DiskError> {
+        for marker in self.0.iter().filter(|marker| **marker != Marker::Gate) {
+            marker.remove(disk, member_dir).await?;
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,88 @@
+//! I34: copies a member's files before a repair replaces them, unless their history is known to survive.
+//!
+//! They are copied and not moved, so that a member that is interrupted still has them, and repeats the repair.
+
+use crate::disk::{Context, Disk, DiskError, read_around_errors};
+use std::io::ErrorKind;
+use std::path::{Path, PathBuf};
+
+const CHUNK_BYTES: usize = 1024 * 1024;
+const PARTS: [&str; 4] = ["snap", "values", "wal", ""];
+
+/// The files that a directory had before a repair began to add others.
+#[derive(Debug)]
+pub(crate) struct OldFiles {
+    member_dir: PathBuf,
+    /// Relative to it.
+    paths: Vec<PathBuf>,
+}
+
+impl OldFiles {
+    pub(crate) async fn list(disk: &dyn Disk, member_dir: &Path) -> Result<OldFiles, DiskError> {
+        let mut paths = Vec::new();
+        for part in PARTS {
+            let dir = member_dir.join(part);
+            let names = match disk.list(&dir).await {
+                Err(error) if error.kind() == ErrorKind::NotFound => Vec::new(),
+                names => names.context("list", &dir)?,
+            };
+            let has_data = |name: &&String| {
+                *name == "meta"
+                    || [".snap", ".val", ".idx", ".par", ".wal"].iter().any(|end| name.ends_with(end))
+            };
+            paths.extend(names.iter().filter(has_data).map(|name| Path::new(part).join(name)));
+        }
+        Ok(OldFiles { member_dir: member_dir.to_owned(), paths })
+    }
+
+    /// Returns the data directory of the copy. It is named by the boot count, so a start that fails repeatedly makes only one.
+    pub(crate) async fn copy(&self, disk: &dyn Disk, boot: u32) -> Result<PathBuf, DiskError> {
+        let data_dir = self.member_dir.parent().unwrap_or(&self.member_dir);
+        let name = format!("replaced-boot-{boot}");
+        let (kept, staged) = (data_dir.join(&name), data_dir.join("replaced.tmp"));
+        if disk.list(data_dir).await.context("list", data_dir)?.contains(&name) {
+            return Ok(kept);
+        }
+        disk.remove(&staged).await.context("remove", &staged)?;
+        if let Err(error) = self.copy_to(disk, &staged).await {
+            disk.remove(&staged).await.context("remove", &staged)?;
+            return Err(error);
+        }
+        disk.rename(&staged, &kept).await.context("rename into place", &kept)?;
+        disk.sync_dir(data_dir).await.context("sync", data_dir)?;
+        Ok(kept)
+    }
+
+    async fn copy_to(&self, disk: &dyn Disk, data_dir: &Path) -> Result<(), DiskError> {
+        let member_dir = data_dir.join("member");
+        for part in PARTS {
+            // A disk with `--wal-dir` would make a link in place of a directory that is named `wal`.
+            let (new, dir) = (data_dir.join(format!("new-{part}")), member_dir.join(part));
+            disk.create_dir(&member_dir).await.context("create", &member_dir)?;
+            if !part.is_empty() {
+                disk.create_dir(&new).await.context("create", &new)?;
+                disk.rename(&new, &dir).await.context("rename into place", &dir)?;
+            }
+            for path in self.paths.iter().filter(|path| path.parent() == Some(Path::new(part))) {
+                copy_file(disk, &self.member_dir.join(path), &member_dir.join(path)).await?;
+            }
+            disk.sync_dir(&dir).await.context("sync", &dir)?;
+        }
+        disk.sync_dir(data_dir).await.context("sync", data_dir)
+    }
+}
+
+async fn copy_file(disk: &dyn Disk, from: &Path, to: &Path) -> Result<(), DiskError> {
+    let source = match disk.open(from).await {
+        // No manifest named it.
+        Err(error) if error.kind() == ErrorKind::NotFound => return Ok(()),
+        opened => opened.context("open", from)?,
+    };
+    let (copy, length) =
+        (disk.create(to).await.context("create", to)?, source.length().await.context("measure", from)?);
+    for offset in (0..length).step_by(CHUNK_BYTES) {
+        let chunk = read_around_errors(&*source, from, offset, CHUNK_BYTES).await?;
+        copy.write_at(offset, chunk).await.context("write", to)?;
+    }
+    copy.sync_data().await.context("sync", to)
+}

@@ -1,0 +1,306 @@
+//! Accidents that give a cluster two histories, or a member two processes. No data may be lost, and at most one side may serve.
+
+use crate::on_call::{ctl, run};
+use crate::recover::{is_whole, recover, replaced, save, wipe, write};
+use crate::volumes::{KEYS, copy, fill, mount, refuses_reads, three, unmount, volume};
+use detcd::pb::{AlarmRequest, maintenance_client::MaintenanceClient};
+use detcd_testkit::{Cluster, Process, detcd, eventually, local_range, put};
+use std::fs;
+use std::time::Duration;
+use tokio::time::{sleep, timeout};
+
+const TWO_HISTORIES: &str = "the cluster has two histories";
+
+async fn alarms(member: &Process) -> usize {
+    let list = async || MaintenanceClient::new(member.channel()).alarm(AlarmRequest::default()).await.ok();
+    eventually("the alarms", list).await.into_inner().alarms.len()
+}
+
+async fn keys(member: &Process) -> i64 {
+    eventually("a read", async || member.kv().range(local_range("k")).await.ok()).await.into_inner().count
+}
+
+/// Whether it answers even a serializable read within a few seconds.
+pub(crate) async fn serves(member: &Process) -> bool {
+    timeout(Duration::from_secs(3), keys(member)).await.is_ok()
+}
+
+/// Restarts it whenever it exits, as a service manager would.
+pub(crate) async fn is_isolated(member: &mut Process) {
+    let marker = member.data_dir.join("member/conflict");
+    eventually("the isolation", || {
+        if member.has_ended() {
+            member.start();
+        }
+        std::future::ready(marker.exists().then_some(()))
+    })
+    .await;
+}
+
+fn stop_all(cluster: &mut Cluster) {
+    cluster.members.iter_mut().filter(|member| member.is_running()).for_each(Process::kill);
+}
+
+fn swap_with_volume(member: &Process) {
+    let other = member.data_dir.with_extension("other");
+    fs::rename(&member.data_dir, &other).unwrap();
+    fs::rename(volume(member), &member.data_dir).unwrap();
+    fs::rename(other, volume(member)).unwrap();
+}
+
+/// The stale copies run in the data directories, and the real ones, which have the keys, wait in the volumes.
+async fn on_stale_copies() -> Cluster {
+    let mut cluster = three(&[]).await;
+    stop_all(&mut cluster);
+    cluster.members.iter().for_each(|member| copy(&member.data_dir, &volume(member)));
+    cluster.start_all();
+    fill(&cluster.members[0]).await;
+    is_whole(&cluster, KEYS).await;
+    write(&cluster.members[2], "other").await;
+    stop_all(&mut cluster);
+    cluster.members.iter().for_each(swap_with_volume);
+    cluster.start_all();
+    for _ in 0..3 * KEYS {
+        write(&cluster.members[0], "other").await;
+    }
+    cluster
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn real_directories_that_return_after_stale_copies_are_not_overwritten() {
+    let mut cluster = on_stale_copies().await;
+    let leader = cluster.leader().await;
+    cluster.members.swap(2, leader);
+    for member in &mut cluster.members[..2] {
+        member.kill();
+        swap_with_volume(member);
+        member.start();
+        is_isolated(member).await;
+        assert_eq!(alarms(member).await, 2);
+    }
+    stop_all(&mut cluster);
+    recover(&cluster.members[0], "quorum").unwrap();
+    recover(&cluster.members[1], "quorum").unwrap();
+    for member in &mut cluster.members[..2] {
+        member.start();
+        assert_eq!(keys(member).await, KEYS);
+        member.kill();
+    }
+    let stale = &mut cluster.members[2];
+    recover(stale, "quorum").unwrap();
+    stale.start();
+    assert_eq!(keys(stale).await, 0);
+    // Besides the alarm for two histories, each isolated member may have one in its name.
+    assert!(matches!(alarms(stale).await, 2 | 3));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn corrupt_files_are_not_repaired_from_another_history() {
+    let mut cluster = on_stale_copies().await;
+    let member = &mut cluster.members[0];
+    member.kill();
+    swap_with_volume(member);
+    let path = member.data_dir.join("member/wal/0000000000000001.wal");
+    let mut bytes = fs::read(&path).unwrap();
+    let end = bytes.iter().rposition(|byte| *byte != 0).unwrap();
+    bytes[end - 600] ^= 1;
+    bytes[end] ^= 1;
+    fs::write(&path, &bytes).unwrap();
+    member.start();
+    assert!(!member.ended().await.success() && member.log().contains(TWO_HISTORIES), "{}", member.log());
+    assert!(fs::read(&path).unwrap() == bytes);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_founder_that_has_restarted_without_its_volume_stops_when_the_others_return() {
+    let mut cluster = Cluster::alone(&[]).await;
+    let mut second = cluster.newcomer("m2", &[]);
+    ctl(&cluster, &format!("member add m2 --peer-urls={}", second.peer_url)).unwrap();
+    second.start();
+    fill(&second).await;
+    second.kill();
+    let founder = &mut cluster.members[0];
+    unmount(founder);
+    for _ in 0..2 {
+        founder.start();
+        write(founder, "other").await;
+        founder.kill();
+    }
+    founder.start();
+    second.start();
+    refuses_reads(founder).await;
+    founder.kill();
+    mount(founder);
+    founder.start();
+    write(&second, "other").await;
+    assert_eq!((keys(founder).await, alarms(founder).await), (KEYS, 0));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_follower_on_the_directory_of_a_trial_stops_only_itself() {
+    let mut cluster = three(&[]).await;
+    write(&cluster.members[0], "trial").await;
+    cluster.members.iter_mut().for_each(unmount);
+    cluster.start_all();
+    fill(&cluster.members[0]).await;
+    is_whole(&cluster, KEYS).await;
+    let [first, second, follower] = &mut cluster.members[..] else { unreachable!() };
+    follower.kill();
+    swap_with_volume(follower);
+    follower.start();
+    follower.has_logged(TWO_HISTORIES).await;
+    assert!(!serves(follower).await);
+    write(first, "other").await;
+    assert_eq!(alarms(second).await, 0);
+    follower.kill();
+    swap_with_volume(follower);
+    follower.start();
+    assert_eq!(keys(follower).await, KEYS);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_live_majority_does_not_join_a_recovered_member() {
+    for has_later_writes in [true, false] {
+        let mut cluster = three(&["--auto-rejoin"]).await;
+        let [leader, follower, recovered] = &mut cluster.members[..] else { unreachable!() };
+        fill(if has_later_writes { leader } else { recovered }).await;
+        recovered.kill();
+        if has_later_writes {
+            write(leader, "k-late").await;
+        }
+        recover(recovered, "quorum --force").unwrap();
+        recovered.start();
+        refuses_reads(leader).await;
+        refuses_reads(recovered).await;
+        sleep(Duration::from_secs(2)).await;
+        for member in [leader, follower] {
+            assert!(!member.has_ended() && replaced(member).is_empty(), "{}", member.log());
+            assert_eq!(keys(member).await, KEYS + i64::from(has_later_writes));
+        }
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_copy_that_runs_beside_its_original_is_fenced() {
+    let mut cluster = three(&[]).await;
+    let mut twin = cluster.newcomer("twin", &[]);
+    let original = &mut cluster.members[2];
+    original.kill();
+    copy(&original.data_dir, &twin.data_dir);
+    original.start();
+    write(original, "other").await;
+    for _ in 0..2 {
+        twin.start();
+        assert!(!twin.ended().await.success());
+    }
+    assert_eq!(
+        twin.log().matches("it is a copy, and has run while its original did").count(),
+        2,
+        "{}",
+        twin.log()
+    );
+    assert!(recover(&twin, "check").unwrap_err().contains("is a copy"));
+    fill(&cluster.members[2]).await;
+    is_whole(&cluster, KEYS).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_member_that_was_restored_from_another_file_never_serves() {
+    let mut cluster = three(&[]).await;
+    write(&cluster.members[0], "other").await;
+    let older = save(&cluster.members[0]);
+    fill(&cluster.members[1]).await;
+    let newer = save(&cluster.members[1]);
+    cluster.members.iter_mut().for_each(wipe);
+    for (member, file) in cluster.members.iter().zip([&newer, &newer, &older]) {
+        let is_shared =
+            |flag: &&String| ["--name", "--data-dir", "--initial-"].iter().any(|name| flag.starts_with(name));
+        run(detcd().args(["restore", file]).args(member.flags.iter().filter(is_shared))).unwrap();
+    }
+    let [first, second, odd] = &mut cluster.members[..] else { unreachable!() };
+    // These two must not elect each other.
+    odd.start();
+    first.start();
+    first.has_logged(TWO_HISTORIES).await;
+    second.start();
+    is_isolated(odd).await;
+    odd.kill();
+    odd.start();
+    assert!(!serves(odd).await);
+    write(first, "other").await;
+    assert_eq!((keys(first).await, alarms(second).await), (KEYS, 0));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_member_that_has_diverged_is_ready_only_once_a_majority_agrees() {
+    let mut cluster = three(&[]).await;
+    let member = &mut cluster.members[2];
+    let marker = member.data_dir.join("member/diverged");
+    member.kill();
+    fs::write(&marker, "").unwrap();
+    let refused = run(detcd().args(["convert", "--to-format=4", "--data-dir"]).arg(&member.data_dir));
+    assert!(refused.unwrap_err().contains("differs from its peers"));
+    member.start();
+    member.ready().await;
+    eventually("the marker's removal", async || (!marker.exists()).then_some(())).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_copy_never_uses_the_wal_of_its_original() {
+    let disks = tempfile::tempdir().unwrap();
+    let [wal, copied_wal] = ["wal", "copied"].map(|name| disks.path().join(name));
+    let flag = |dir: &std::path::Path| format!("--wal-dir={}", dir.display());
+    let mut cluster = Cluster::alone(&[&flag(&wal)]).await;
+    let mut twin = cluster.newcomer("twin", &[]);
+    let original = &mut cluster.members[0];
+    fill(original).await;
+    original.kill();
+    copy(&original.data_dir, &twin.data_dir);
+    copy(&wal, &copied_wal);
+
+    twin.start();
+    assert!(!twin.ended().await.success() && twin.log().contains("which belongs to data directory"));
+    original.start();
+    original.ready().await;
+    twin.add_flag(&flag(&wal));
+    twin.start();
+    assert!(!twin.ended().await.success() && twin.log().contains("is locked by another process"));
+    original.kill();
+
+    twin.remove_flags("--wal-dir");
+    twin.add_flag(&flag(&copied_wal));
+    twin.start();
+    write(&twin, "k-of-the-copy").await;
+    twin.kill();
+    original.start();
+    assert_eq!(keys(original).await, KEYS);
+
+    // A move needs no more than the new paths.
+    original.kill();
+    let moved = disks.path().join("moved");
+    fs::rename(&wal, &moved).unwrap();
+    original.remove_flags("--wal-dir");
+    original.add_flag(&flag(&moved));
+    original.start();
+    original.ready().await;
+    original.kv().put(put("k-after-the-move", "")).await.unwrap();
+    assert_eq!(keys(original).await, KEYS + 1);
+
+    // The member follows its flag to a complete copy, and rejects the one that it has left.
+    original.kill();
+    let new_disk = disks.path().join("new");
+    copy(&moved, &new_disk);
+    for (dir, is_current) in [(&new_disk, true), (&moved, false), (&new_disk, true)] {
+        original.remove_flags("--wal-dir");
+        original.add_flag(&flag(dir));
+        original.start();
+        if is_current {
+            write(original, "k-on-the-new-disk").await;
+            assert_eq!(keys(original).await, KEYS + 2);
+            original.kill();
+        } else {
+            assert!(!original.ended().await.success() && original.log().contains("has another version"));
+            fs::remove_dir_all(dir).unwrap();
+        }
+    }
+}

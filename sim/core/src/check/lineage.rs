@@ -1,0 +1,117 @@
+//! I34: no member replaces committed data that it has found on its disk, unless the replacement descends from it.
+//!
+//! This check is never waived. It follows the state hashes, and does not use the histories that the members compare.
+
+use super::Promise;
+use crate::disk::VolumeId;
+use detcd_engine::ids::Incarnation;
+use std::collections::BTreeMap;
+use std::sync::{Arc, Mutex};
+
+/// An applied index, and the hash of a state there.
+type Node = (u64, u128);
+
+/// Cheap to clone; all clones are the same.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Lineage(Arc<Mutex<Inner>>);
+
+#[derive(Debug, Default)]
+struct Inner {
+    /// The hash of the state before each one. A fork makes this a tree.
+    parents: BTreeMap<Node, u128>,
+    /// The newest state that a process has read from each directory.
+    found: BTreeMap<(VolumeId, Incarnation), Node>,
+    /// The last state of a process in each directory.
+    left: BTreeMap<(VolumeId, Incarnation), Node>,
+}
+
+/// Follows one process.
+#[derive(Debug)]
+pub(crate) struct Descent {
+    lineage: Lineage,
+    directory: (VolumeId, Incarnation),
+    /// The commit index on its disk.
+    committed_at_start: u64,
+    last: Option<Node>,
+    /// What earlier processes found, until this one has come that far.
+    inherited: Option<Node>,
+}
+
+impl Lineage {
+    /// A directory with corrupt files inherits nothing, because the fault may have destroyed it.
+    pub(crate) fn follow(
+        &self,
+        directory: (VolumeId, Incarnation),
+        has_corrupt_files: bool,
+        committed_at_start: u64,
+    ) -> Descent {
+        let mut inner = self.0.lock().expect("no panic while it is held");
+        let inherited = inner.found.get(&directory).copied().filter(|_| !has_corrupt_files);
+        // A process replays its log before it is observed, so its predecessor shows which state it has found.
+        let left = inner
+            .left
+            .get(&directory)
+            .filter(|(index, _)| *index >= committed_at_start && !has_corrupt_files);
+        if let Some(hash) = left.and_then(|left| inner.ancestor(*left, committed_at_start)) {
+            inner.found.insert(directory, (committed_at_start, hash));
+        }
+        Descent { lineage: self.clone(), directory, committed_at_start, last: None, inherited }
+    }
+}
+
+impl Inner {
+    /// `None` if no observed process has applied one of the entries in between.
+    fn ancestor(&self, (mut index, mut hash): Node, wanted_index: u64) -> Option<u128> {
+        while index > wanted_index {
+            (index, hash) = (index - 1, *self.parents.get(&(index, hash))?);
+        }
+        Some(hash)
+    }
+}
+
+impl Descent {
+    /// The process has this state now. `is_installed` if it came in a snapshot.
+    pub(crate) fn reaches(&mut self, node: Node, is_installed: bool) -> Result<(), String> {
+        let mut inner = self.lineage.0.lock().expect("no panic while it is held");
+        let replaced = self.last.replace(node);
+        inner.left.insert(self.directory, node);
+        if let Some((_, parent)) = replaced.filter(|(index, _)| index + 1 == node.0 && !is_installed) {
+            inner.parents.insert(node, parent);
+        }
+        let inherited = self.inherited.take_if(|(index, _)| *index <= node.0);
+        for (index, hash) in inherited.into_iter().chain(replaced.filter(|_| is_installed)) {
+            if inner.ancestor(node, index).is_some_and(|ancestor| ancestor != hash) {
+                let how =
+                    format!("its state at {} does not continue the one that its disk had at {index}", node.0);
+                return Err(Promise::NothingOverwritten.broken(how));
+            }
+        }
+        if node.0 <= self.committed_at_start && self.inherited.is_none() {
+            inner.found.insert(self.directory, node);
+        }
+        Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_directory_may_only_continue_its_own_branch() {
+        let lineage = Lineage::default();
+        let run = |incarnation, committed_at_start, nodes: &[Node]| {
+            let mut process =
+                lineage.follow((VolumeId::default(), Incarnation(incarnation)), false, committed_at_start);
+            nodes.iter().try_for_each(|node| process.reaches(*node, false)).map_err(|how| Promise::of(&how))
+        };
+        assert_eq!(run(1, 2, &[(1, 10), (2, 20), (3, 30)]), Ok(()));
+        assert_eq!(run(2, 1, &[(1, 10), (2, 21), (3, 31)]), Ok(()));
+        assert_eq!(run(1, 3, &[(3, 31)]), Err(Some(Promise::NothingOverwritten)));
+        assert_eq!(run(1, 3, &[(3, 30)]), Ok(()));
+        // A process that applies nothing has still found the entries that it replayed.
+        assert_eq!(run(3, 0, &[(1, 10), (2, 20)]), Ok(()));
+        assert_eq!(run(3, 2, &[]), Ok(()));
+        assert_eq!(run(3, 3, &[(3, 31)]), Err(Some(Promise::NothingOverwritten)));
+    }
+}
