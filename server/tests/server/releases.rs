@@ -80,7 +80,7 @@ async fn opens(release: &str, name: &str, size: usize) {
 
 #[tokio::test]
 async fn one_member_of_each_release_opens() {
-    for release in ["b3f1ceb", "1cb1e23", "format-2", "format-3", "format-4", "557aa09f"] {
+    for release in ["b3f1ceb", "1cb1e23", "format-2", "format-3", "format-4", "557aa09f", "format-5"] {
         opens(release, "stopped", 1).await;
         opens(release, "killed", 1).await;
     }
@@ -98,6 +98,7 @@ async fn three_members_of_each_release_open_and_agree() {
     // In these, the third member has lost entries, and must repair itself.
     opens("format-4", "three", 3).await;
     opens("557aa09f", "three", 3).await;
+    opens("format-5", "three", 3).await;
 }
 
 /// etcd 3.5 logs requests of the v2 API at every start, after the index that its database records (`record_etcd.sh`).
