@@ -1,5 +1,6 @@
 //! `detcd recover`, and starts after a recovery. The drill runs the same commands on packaged hosts, with real clients.
 
+use crate::histories::is_isolated;
 use crate::on_call::{ctl, run};
 use detcd::pb::{MemberListRequest, cluster_client::ClusterClient};
 use detcd_testkit::{Cluster, Process, detcd, eventually, local_range, put};
@@ -162,7 +163,7 @@ async fn a_restore_on_every_member_is_corrected_by_a_join_and_old_flags_still_jo
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_quorum_recovery_from_a_stale_member_can_be_redone_from_a_removed_one() {
+async fn a_quorum_recovery_from_a_stale_member_can_be_redone_from_a_newer_one() {
     let mut cluster = Cluster::of_three(&[]).await;
     is_whole(&cluster, 0).await;
     let [stale, best, third] = &mut cluster.members[..] else { unreachable!() };
@@ -173,18 +174,40 @@ async fn a_quorum_recovery_from_a_stale_member_can_be_redone_from_a_removed_one(
     recover(stale, "quorum").unwrap();
     stale.start();
     best.start();
-    best.ended().await;
+    // It has the write, whether or not it has recorded the commit.
+    is_isolated(best).await;
+    best.kill();
     join(third);
     third.ready().await;
     stale.kill();
     third.kill();
 
-    refuses(best, "quorum", "was removed");
-    recover(best, "quorum --force").unwrap();
+    recover(best, "quorum").unwrap();
     best.start();
     [stale, third].into_iter().for_each(join);
     is_whole(&cluster, 1).await;
     assert_eq!(replaced(&cluster.members[2]).len(), 2);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_quorum_recovery_from_a_removed_member_needs_force() {
+    let mut cluster = Cluster::of_three(&[]).await;
+    is_whole(&cluster, 0).await;
+    let [removed, survivor, third] = &mut cluster.members[..] else { unreachable!() };
+    removed.kill();
+    write(survivor, "k").await;
+    survivor.kill();
+    third.kill();
+    recover(survivor, "quorum").unwrap();
+    survivor.start();
+    removed.start();
+    removed.ended().await;
+    survivor.kill();
+
+    refuses(removed, "quorum", "was removed");
+    recover(removed, "quorum --force").unwrap();
+    removed.start();
+    write(removed, "k").await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
