@@ -35,14 +35,22 @@ impl OldFiles {
         Ok(OldFiles { member_dir: member_dir.to_owned(), paths })
     }
 
-    /// Returns the data directory of the copy. It is named by the boot count, so a start that fails repeatedly makes only one.
+    /// Returns the data directory of the copy. A start that fails repeatedly makes only one.
     pub(crate) async fn copy(&self, disk: &dyn Disk, boot: u32) -> Result<PathBuf, DiskError> {
         let data_dir = self.member_dir.parent().unwrap_or(&self.member_dir);
-        let name = format!("replaced-boot-{boot}");
-        let (kept, staged) = (data_dir.join(&name), data_dir.join("replaced.tmp"));
-        if disk.list(data_dir).await.context("list", data_dir)?.contains(&name) {
-            return Ok(kept);
+        let names = disk.list(data_dir).await.context("list", data_dir)?;
+        // The boot count repeats if `member` is rolled back.
+        let mut name = format!("replaced-boot-{boot}");
+        for number in 2.. {
+            if !names.contains(&name) {
+                break;
+            }
+            if self.are_in(disk, &data_dir.join(&name).join("member")).await {
+                return Ok(data_dir.join(name));
+            }
+            name = format!("replaced-boot-{boot}-{number}");
         }
+        let (kept, staged) = (data_dir.join(name), data_dir.join("replaced.tmp"));
         disk.remove(&staged).await.context("remove", &staged)?;
         if let Err(error) = self.copy_to(disk, &staged).await {
             disk.remove(&staged).await.context("remove", &staged)?;
@@ -51,6 +59,16 @@ impl OldFiles {
         disk.rename(&staged, &kept).await.context("rename into place", &kept)?;
         disk.sync_dir(data_dir).await.context("sync", data_dir)?;
         Ok(kept)
+    }
+
+    /// The manifests and the WAL decide, because an interrupted repair has added other files.
+    async fn are_in(&self, disk: &dyn Disk, copy: &Path) -> bool {
+        for path in self.paths.iter().filter(|path| path.starts_with("snap") || path.starts_with("wal")) {
+            if !are_equal(disk, [&self.member_dir.join(path), &copy.join(path)]).await.unwrap_or(false) {
+                return false;
+            }
+        }
+        true
     }
 
     async fn copy_to(&self, disk: &dyn Disk, data_dir: &Path) -> Result<(), DiskError> {
@@ -72,6 +90,19 @@ impl OldFiles {
     }
 }
 
+async fn are_equal(disk: &dyn Disk, [one, other]: [&Path; 2]) -> Result<bool, DiskError> {
+    let files = (disk.open(one).await.context("open", one)?, disk.open(other).await.context("open", other)?);
+    let mut offset = 0;
+    loop {
+        let chunk = read_around_errors(&*files.0, one, offset, CHUNK_BYTES).await?;
+        let is_equal = chunk == read_around_errors(&*files.1, other, offset, CHUNK_BYTES).await?;
+        if !is_equal || chunk.is_empty() {
+            return Ok(is_equal);
+        }
+        offset += chunk.len() as u64;
+    }
+}
+
 async fn copy_file(disk: &dyn Disk, from: &Path, to: &Path) -> Result<(), DiskError> {
     let source = match disk.open(from).await {
         // No manifest named it.
@@ -85,4 +116,27 @@ async fn copy_file(disk: &dyn Disk, from: &Path, to: &Path) -> Result<(), DiskEr
         copy.write_at(offset, chunk).await.context("write", to)?;
     }
     copy.sync_data().await.context("sync", to)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::disk::real::RealDisk;
+    use crate::metrics::Metrics;
+    use std::fs;
+
+    #[tokio::test]
+    async fn an_earlier_copy_counts_only_if_it_has_the_same_data() {
+        let (dir, disk) = (tempfile::tempdir().unwrap(), RealDisk::start(Metrics::new().disk).unwrap());
+        let member = dir.path().join("member");
+        fs::create_dir_all(member.join("wal")).unwrap();
+        for (entries, expected) in
+            [("one", "7"), ("one", "7"), ("one more", "7-2"), ("", "7-3"), ("one more", "7-2")]
+        {
+            fs::write(member.join("wal/1.wal"), entries).unwrap();
+            let copy = OldFiles::list(&disk, &member).await.unwrap().copy(&disk, 7).await.unwrap();
+            assert_eq!(copy, dir.path().join(format!("replaced-boot-{expected}")));
+            assert_eq!(fs::read_to_string(copy.join("member/wal/1.wal")).unwrap(), entries);
+        }
+    }
 }
