@@ -50,7 +50,8 @@ fn convert(dir: &Path, format: &str) -> Result<String, String> {
     let converted = match format {
         "1" => runtime.block_on(downgrade::to_format_1(&disk, dir, &progress)),
         "2" => runtime.block_on(downgrade::to_format_2(&disk, dir, &progress)),
-        _ => runtime.block_on(downgrade::to_format_3_or_4(&disk, dir, format == "4")),
+        "3" => runtime.block_on(downgrade::to_format_3(&disk, dir)),
+        _ => runtime.block_on(downgrade::to_format_4(&disk, dir)),
     };
     Owner::of([dir.join("member")]).take_data_dir(dir)?;
     converted.map_err(|error| error.to_string())?;

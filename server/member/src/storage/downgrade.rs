@@ -101,12 +101,20 @@ pub async fn to_format_2(
     convert(disk, dir, Format::UnsortedRuns, progress).await
 }
 
-/// Converts the directory to format 3, or to 4, which releases from 0.1.1 on read. Only the manifests are rewritten.
+/// Converts the directory to format 3. Only the manifests are rewritten.
 ///
 /// # Errors
 /// See `DowngradeError`.
-pub async fn to_format_3_or_4(disk: &Arc<dyn Disk>, dir: &Path, is_4: bool) -> Result<(), DowngradeError> {
-    convert(disk, dir, if is_4 { Format::WithMarkers } else { Format::WithoutHistory }, &|_, _| {}).await
+pub async fn to_format_3(disk: &Arc<dyn Disk>, dir: &Path) -> Result<(), DowngradeError> {
+    convert(disk, dir, Format::WithoutHistory, &|_, _| {}).await
+}
+
+/// Converts the directory to format 4, which release 0.1.1 reads. Only the manifests are rewritten.
+///
+/// # Errors
+/// See `DowngradeError`.
+pub async fn to_format_4(disk: &Arc<dyn Disk>, dir: &Path) -> Result<(), DowngradeError> {
+    convert(disk, dir, Format::WithMarkers, &|_, _| {}).await
 }
 
 async fn convert(
