@@ -76,7 +76,8 @@ pub(crate) fn for_offline_use(
     peer_tls: &Arc<Tls>,
 ) -> Result<Dependencies, Box<dyn Error>> {
     let metrics = Metrics::new();
-    dependencies(settings, Arc::new(RealDisk::start(Arc::clone(&metrics.disk))?), metrics, peer_tls)
+    let disk = RealDisk::start(Arc::clone(&metrics.disk))?.with_log_dir(settings.server.wal_dir.clone());
+    dependencies(settings, Arc::new(disk), metrics, peer_tls)
 }
 
 fn callers(settings: &AuthSettings, clock: Arc<dyn Clock>) -> Result<Callers, Box<dyn Error>> {

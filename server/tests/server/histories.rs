@@ -25,20 +25,34 @@ pub(crate) async fn serves(member: &Process) -> bool {
     timeout(Duration::from_secs(3), keys(member)).await.is_ok()
 }
 
-/// Restarts it whenever it exits, as a service manager would.
 pub(crate) async fn is_isolated(member: &mut Process) {
-    let marker = member.data_dir.join("member/conflict");
-    eventually("the isolation", || {
+    has_marker(member, &["conflict"]).await;
+}
+
+/// Restarts it whenever it exits, as a service manager would.
+async fn has_marker(member: &mut Process, names: &[&str]) {
+    let dir = member.data_dir.join("member");
+    eventually("the evidence of a fork", || {
         if member.has_ended() {
             member.start();
         }
-        std::future::ready(marker.exists().then_some(()))
+        std::future::ready(names.iter().any(|name| dir.join(name).exists()).then_some(()))
     })
     .await;
 }
 
 fn stop_all(cluster: &mut Cluster) {
     cluster.members.iter_mut().filter(|member| member.is_running()).for_each(Process::kill);
+}
+
+/// Every path below `dir`, with the time of its last change.
+pub(crate) fn contents(dir: &std::path::Path) -> Vec<(std::path::PathBuf, std::time::SystemTime)> {
+    let found = dir.symlink_metadata().unwrap();
+    let below = found.is_dir().then(|| fs::read_dir(dir).unwrap()).into_iter().flatten();
+    let mut all = Vec::from_iter(below.flat_map(|entry| contents(&entry.unwrap().path())));
+    all.push((dir.to_owned(), found.modified().unwrap()));
+    all.sort();
+    all
 }
 
 fn swap_with_volume(member: &Process) {
@@ -71,13 +85,17 @@ async fn real_directories_that_return_after_stale_copies_are_not_overwritten() {
     let mut cluster = on_stale_copies().await;
     let leader = cluster.leader().await;
     cluster.members.swap(2, leader);
-    for member in &mut cluster.members[..2] {
-        member.kill();
-        swap_with_volume(member);
-        member.start();
-        is_isolated(member).await;
-        assert_eq!(alarms(member).await, 2);
-    }
+    let [first, second, _] = &mut cluster.members[..] else { unreachable!() };
+    first.kill();
+    swap_with_volume(first);
+    first.start();
+    is_isolated(first).await;
+    assert_eq!(alarms(first).await, 2);
+    second.kill();
+    swap_with_volume(second);
+    second.start();
+    // The stale leader has lost its quorum, and may step down before they meet.
+    has_marker(second, &["conflict", "alarm-due"]).await;
     stop_all(&mut cluster);
     recover(&cluster.members[0], "quorum").unwrap();
     recover(&cluster.members[1], "quorum").unwrap();
@@ -269,6 +287,10 @@ async fn a_copy_never_uses_the_wal_of_its_original() {
 
     twin.remove_flags("--wal-dir");
     twin.add_flag(&flag(&copied_wal));
+    let dirs = [&twin.data_dir, &wal, &copied_wal].map(Clone::clone);
+    let before = dirs.each_ref().map(|dir| contents(dir));
+    assert!(recover(&twin, "check").unwrap_err().contains(&format!("and revision {}.", KEYS + 1)));
+    assert!(dirs.each_ref().map(|dir| contents(dir)) == before, "the check has changed a file");
     twin.start();
     write(&twin, "k-of-the-copy").await;
     twin.kill();

@@ -24,6 +24,7 @@ use detcd_engine::replacement::final_urls;
 use detcd_flags::{FirstMembers, Settings};
 use detcd_member::config::listed;
 use detcd_member::disk::data_dir::DataDirError;
+use detcd_member::disk::overlay::Overlay;
 use detcd_member::member::StartError;
 use detcd_member::member::offline::{self, Summary};
 use detcd_member::member::salvage::Salvage;
@@ -81,8 +82,11 @@ impl Recovery {
             println!("Member {}, in {}{user}.", config.name, config.data_dir.display());
             let dialer = dialer(&settings, &Encryption::of(&settings)?.peers)?;
             let found = inspect(&settings, &dialer).await?;
-            // Replaying the log and --auto-tls may have created files.
-            owner.take_data_dir(&config.data_dir)?;
+            // --auto-tls may have created these.
+            if config.data_dir.join("fixtures").exists() {
+                owner.take(&config.data_dir.join("fixtures"), true)?;
+                owner.take(&config.data_dir, false)?;
+            }
             Ok(Recovery { is_dry_run: false, is_forced: false, settings, dialer, owner, found })
         })
     }
@@ -120,8 +124,8 @@ impl Recovery {
             }
             let (deps, dir) =
                 (for_offline_use(&self.settings, self.dialer.tls())?.0, &self.settings.server.data_dir);
-            let Salvage { losses, repairs, .. } = Salvage::examine(&deps.disk, dir, progress).await?;
-            self.owner.take_data_dir(dir)?;
+            let Salvage { losses, repairs, .. } =
+                Salvage::examine(&Overlay::on(deps.disk), dir, progress).await?;
             match losses.keys.len() as u64 + losses.old_versions + repairs.values {
                 0 => Ok(()),
                 count => Err(format!(

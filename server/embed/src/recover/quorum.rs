@@ -49,7 +49,7 @@ impl Recovery {
                 return Ok(DRY_RUN.to_owned());
             }
             let swap = Swap::begin(&self.settings.server)?;
-            swap.copy_member()?;
+            swap.copy_member(&self.settings.server)?;
             offline::take_over_quorum(&swap.staged, &for_offline_use(&self.settings, self.dialer.tls())?.0)
                 .await?;
             self.commit(swap)?;

@@ -13,6 +13,7 @@ use crate::status_line;
 use detcd_member::clock::unix_secs;
 use detcd_member::config::ServerConfig;
 use detcd_member::disk::log_dir::RECOVERED_PREFIX;
+use detcd_member::member::offline;
 use rustix::fs::{CWD, RenameFlags, renameat_with};
 use rustix::io::Errno;
 use std::fs::{self, DirBuilder, File};
@@ -89,7 +90,7 @@ impl Swap {
     }
 
     /// Begins the successor as a copy of the member, without the marker of its removal.
-    pub(super) fn copy_member(&self) -> Result<(), String> {
+    pub(super) fn copy_member(&self, config: &ServerConfig) -> Result<(), String> {
         let (from, to) = (self.dir.join("member"), self.staged.data_dir.join("member"));
         let copy = || {
             create_dir(&to)?;
@@ -98,7 +99,8 @@ impl Swap {
                 symlink(wal.canonicalize()?, to.join("wal"))?;
                 sync(&wal.join(".."))?;
             }
-            let mut parts = ["wal", "snap", "values", ""].into_iter().filter(|part| from.join(part).exists());
+            copy_files(&offline::wal_dir(config)?, &to.join("wal"))?;
+            let mut parts = ["snap", "values", ""].into_iter().filter(|part| from.join(part).exists());
             parts.try_for_each(|part| copy_files(&from.join(part), &to.join(part)))?;
             let marker = to.join("removed");
             if marker.exists() { fs::remove_file(marker) } else { Ok(()) }

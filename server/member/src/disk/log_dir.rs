@@ -59,19 +59,19 @@ pub(super) fn make(dir: &Path, link: &Path) -> io::Result<()> {
 /// Returns `None` if the WAL is inside the data directory, or is missing. `flag` is `--wal-dir`.
 ///
 /// # Errors
-/// The WAL is in use, or belongs to another data directory and `flag` names neither it nor a copy of it.
-pub(super) fn claim(
+/// The WAL belongs to another data directory, and `flag` names neither it nor a copy of it.
+pub(crate) fn find(
     data_dir: &Path,
     flag: Option<&Path>,
     read: ReadIncarnation,
-) -> io::Result<Option<HeldDir>> {
+) -> io::Result<Option<PathBuf>> {
     let (data_dir, link) = (data_dir.canonicalize()?, data_dir.join("member").join(NAME));
     let Ok(target) = fs::read_link(&link) else { return Ok(None) };
     let linked = link.canonicalize().ok();
     let own = fs::read(data_dir.join("member/meta")).ok().and_then(|meta| read(&meta));
     let named = flag.and_then(|flag| wal_below(flag, &target, own));
     let other_owner = linked.as_deref().and_then(owner_of).filter(|owner| *owner != data_dir);
-    let wal = match (linked.clone(), named) {
+    let wal = match (linked, named) {
         (None, None) => return Ok(None),
         (None, Some(named)) => named,
         (Some(linked), Some(named))
@@ -102,16 +102,24 @@ pub(super) fn claim(
             }
         },
     };
-    let held = HeldDir::take(&wal).map_err(|error| match error.kind() {
+    Ok(Some(wal))
+}
+
+pub(super) fn lock(wal: &Path) -> io::Result<HeldDir> {
+    HeldDir::take(wal).map_err(|error| match error.kind() {
         io::ErrorKind::WouldBlock => io::Error::other(format!(
             "{} is locked by another process; stop that process, or give this member its own --wal-dir",
             wal.display()
         )),
         _ => error,
-    })?;
-    if linked.as_ref() != Some(&wal) {
+    })
+}
+
+pub(super) fn adopt(data_dir: &Path, wal: &Path) -> io::Result<()> {
+    let (data_dir, link) = (data_dir.canonicalize()?, data_dir.join("member").join(NAME));
+    if link.canonicalize().ok().as_deref() != Some(wal) {
         tracing::info!(wal_dir = %wal.display(), "linking the data directory to the WAL in --wal-dir");
-        put_in_place(&link, |new| symlink(&wal, new))?;
+        put_in_place(&link, |new| symlink(wal, new))?;
     }
     let path = data_dir.as_os_str().as_bytes();
     if fs::read(wal.join(OWNER)).ok().as_deref() != Some(path) {
@@ -126,7 +134,7 @@ pub(super) fn claim(
             written => written?,
         }
     }
-    Ok(Some(held))
+    Ok(())
 }
 
 /// The directory that corresponds to the link's `target` below `--wal-dir`, if it holds a WAL of this member.

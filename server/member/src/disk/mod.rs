@@ -26,6 +26,8 @@
 mod direct;
 mod held_dir;
 pub mod log_dir;
+#[doc(hidden)]
+pub mod overlay;
 mod pins;
 pub mod real;
 
@@ -92,20 +94,34 @@ pub trait Disk: Send + Sync + fmt::Debug {
     fn pin(&self, _dir: &Path) -> BoxFuture<'static, io::Result<()>> {
         Box::pin(std::future::ready(Ok(())))
     }
-    /// If the member in this data directory links to its WAL, makes sure that the WAL is its own, and locks it.
+    /// Like `open`, for a caller that only reads. It needs no write access.
     #[doc(hidden)]
-    fn claim_wal(
+    fn open_read_only(&self, path: &Path) -> BoxFuture<'static, io::Result<Arc<dyn File>>> {
+        self.open(path)
+    }
+    /// If the member in this data directory links to its WAL, finds its own one, and locks it. Writes nothing.
+    #[doc(hidden)]
+    fn find_wal(
         &self,
         _data_dir: &Path,
         _read: ReadIncarnation,
-    ) -> BoxFuture<'static, io::Result<Option<DirLock>>> {
+    ) -> BoxFuture<'static, io::Result<Option<LinkedWal>>> {
         Box::pin(std::future::ready(Ok(None)))
+    }
+    /// Links the data directory to the WAL that `find_wal` has found, and makes it that WAL's owner.
+    #[doc(hidden)]
+    fn adopt_wal(&self, _data_dir: &Path, _wal: &Path) -> BoxFuture<'static, io::Result<()>> {
+        Box::pin(std::future::ready(Ok(())))
     }
     /// The space that is available for new files in a directory, if that is known.
     fn free_bytes(&self, _dir: &Path) -> BoxFuture<'static, io::Result<Option<u64>>> {
         Box::pin(std::future::ready(Ok(None)))
     }
 }
+
+/// The directory of a WAL outside its data directory, and its lock.
+#[doc(hidden)]
+pub type LinkedWal = (PathBuf, DirLock);
 
 /// Finds the incarnation in the contents of `member/meta`.
 #[doc(hidden)]

@@ -326,14 +326,27 @@ impl Disk for RealDisk {
         self.worker_for(&dir).run(move || pins.add(&dir))
     }
 
-    fn claim_wal(
+    fn open_read_only(&self, path: &Path) -> BoxFuture<'static, io::Result<Arc<dyn File>>> {
+        let mut options = fs::OpenOptions::new();
+        options.read(true);
+        self.file(path, options, self.reading)
+    }
+
+    fn find_wal(
         &self,
         data_dir: &Path,
         read: super::ReadIncarnation,
-    ) -> BoxFuture<'static, io::Result<Option<DirLock>>> {
+    ) -> BoxFuture<'static, io::Result<Option<super::LinkedWal>>> {
         let (data_dir, log_dir) = (data_dir.to_owned(), self.log_dir.clone());
-        let claim = move || log_dir::claim(&data_dir, log_dir.as_deref(), read);
-        self.directories.run(move || Ok(claim()?.map(|held| Box::new(held) as DirLock)))
+        self.directories.run(move || {
+            let wal = log_dir::find(&data_dir, log_dir.as_deref(), read)?;
+            wal.map(|wal| log_dir::lock(&wal).map(|held| (wal, Box::new(held) as DirLock))).transpose()
+        })
+    }
+
+    fn adopt_wal(&self, data_dir: &Path, wal: &Path) -> BoxFuture<'static, io::Result<()>> {
+        let (data_dir, wal) = (data_dir.to_owned(), wal.to_owned());
+        self.directories.run(move || log_dir::adopt(&data_dir, &wal))
     }
 
     fn free_bytes(&self, dir: &Path) -> BoxFuture<'static, io::Result<Option<u64>>> {

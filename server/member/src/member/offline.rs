@@ -5,9 +5,10 @@ use super::open::{open, read_files};
 use super::refetch::Refetch;
 use super::{Deps, StartError, survivor};
 use crate::config::ServerConfig;
-use crate::disk::Disk;
+use crate::disk::overlay::Overlay;
+use crate::disk::{Disk, log_dir};
 use crate::repair::Peers;
-use crate::storage::data_dir::{DataDir, Meta};
+use crate::storage::data_dir::{DataDir, Meta, incarnation_in};
 use crate::storage::snapshot_file;
 use crate::storage::value_store::ValueStore;
 use crate::storage::wal::SEGMENT_BYTES;
@@ -17,7 +18,7 @@ use detcd_engine::membership::InitialCluster;
 use detcd_engine::snapshot::meta_of;
 use detcd_engine::storage::Limits;
 use futures_util::future::LocalBoxFuture;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 /// What a data directory holds, including the entries that it does not know to be committed.
@@ -74,15 +75,23 @@ async fn manifest_prefix(disk: &dyn Disk, dir: &Path) -> Option<Vec<u8>> {
     disk.open(&newest.path(&snap)).await.ok()?.read_at(0, 8 * 1024 * 1024).await.ok()
 }
 
-/// Replays the directory as a start would, but repairs nothing.
+/// The directory that holds the member's WAL. Its link may still lead to the WAL that this one was copied or moved from.
+#[doc(hidden)]
+pub fn wal_dir(config: &ServerConfig) -> std::io::Result<PathBuf> {
+    let linked = log_dir::find(&config.data_dir, config.wal_dir.as_deref(), incarnation_in)?;
+    Ok(linked.unwrap_or_else(|| config.data_dir.join("member/wal")))
+}
+
+/// Replays the directory as a start would, but repairs nothing and writes nothing.
 pub fn inspect<'a>(
     config: &'a ServerConfig,
     deps: &'a Deps,
 ) -> LocalBoxFuture<'a, Result<Summary, StartError>> {
     Box::pin(async move {
         let opening = Opening { ignores_removal: true, ..opening(config) };
-        let (data_dir, meta) = lock(&opening, &deps.disk, 0).await?;
-        let summary = summarize(&opening, deps, &data_dir, meta).await;
+        let disk = Overlay::on(Arc::clone(&deps.disk));
+        let (data_dir, meta) = lock(&opening, &disk, 0).await?;
+        let summary = summarize(&opening, (&disk, deps), &data_dir, meta).await;
         data_dir.release().await;
         summary
     })
@@ -90,11 +99,11 @@ pub fn inspect<'a>(
 
 async fn summarize(
     opening: &Opening,
-    deps: &Deps,
+    (disk, deps): (&Arc<dyn Disk>, &Deps),
     data_dir: &DataDir,
     me: Meta,
 ) -> Result<Summary, StartError> {
-    let (disk, snap, wal) = (&deps.disk, &data_dir.snap(), &wal_config(SEGMENT_BYTES, data_dir.wal(), &me));
+    let (snap, wal) = (&data_dir.snap(), &wal_config(SEGMENT_BYTES, data_dir.wal(), &me));
     let store = &ValueStore::open(disk, snap, opening.limits).await?;
     let (transport, clock) = (Arc::clone(&deps.transport), Arc::clone(&deps.clock));
     let peers = &Peers {

@@ -248,9 +248,12 @@ impl DataDir {
 
     /// Takes the WAL of a member that keeps it in another directory. It does nothing until `member/meta` exists.
     pub(crate) async fn claim_wal(&mut self) -> Result<(), DiskError> {
-        if self.wal_lock.is_none() {
-            self.wal_lock =
-                self.disk.claim_wal(&self.dir, incarnation_in).await.context("use", &self.wal())?;
+        if self.wal_lock.is_none()
+            && let Some((wal, lock)) =
+                self.disk.find_wal(&self.dir, incarnation_in).await.context("use", &self.wal())?
+        {
+            self.wal_lock = Some(lock);
+            self.disk.adopt_wal(&self.dir, &wal).await.context("use", &self.wal())?;
         }
         Ok(())
     }
@@ -340,7 +343,7 @@ async fn write_meta(disk: &dyn Disk, member_dir: &Path, meta: &Meta) -> Result<(
     replace(disk, member_dir, "meta", format_as(meta, FORMAT)).await
 }
 
-fn incarnation_in(meta: &[u8]) -> Option<Incarnation> {
+pub(crate) fn incarnation_in(meta: &[u8]) -> Option<Incarnation> {
     Some(parse(meta).ok()?.ok()?.incarnation)
 }
 
