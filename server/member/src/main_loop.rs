@@ -45,6 +45,7 @@ use detcd_engine::ids::StreamId;
 use detcd_engine::input::Input;
 use detcd_engine::interface::Evidence;
 use detcd_engine::interface::{Event, Output, StorageEvent, Survey};
+use detcd_engine::peer_message::PeerMessage;
 use detcd_engine::storage::{full_index_bytes, index_bytes, used_index_bytes};
 use detcd_engine::time::Time;
 use detcd_engine::watch::{EventBatch, WatchInput};
@@ -66,6 +67,9 @@ const SURVEY_INTERVAL_MS: u64 = 500;
 pub trait Observer: Send + Sync + fmt::Debug {
     /// `status` is the engine's after the turn.
     fn turn(&self, now: Time, effects: &Effects, status: &Status);
+    /// The engine gets this message in the current turn.
+    #[doc(hidden)]
+    fn receives(&self, _message: &PeerMessage) {}
 }
 
 /// Where the engine's output goes.
@@ -159,7 +163,10 @@ impl MainLoop {
         turn.events.drain(..).for_each(|event| self.engine.handle(now, event));
         for delivered in turn.peers.drain(..) {
             let event = match delivered {
-                Delivered::Message { message, .. } => Input::Peer(message).into(),
+                Delivered::Message { message, .. } => {
+                    self.outlets.observer.iter().for_each(|observer| observer.receives(&message));
+                    Input::Peer(message).into()
+                }
                 Delivered::Gone(member) => Event::MemberGone(member),
             };
             self.engine.handle(now, event);

@@ -102,6 +102,8 @@ struct Slot {
     is_salvaged: bool,
     /// Its volume is that of a member of the cluster before a restore.
     is_survivor: bool,
+    /// It runs on a directory that the cluster must reject. The checkers ignore it, and it may exit for any reason.
+    is_unchecked: bool,
     /// Kept down for now.
     is_held: bool,
     /// Its memory may be damaged: no client calls it for now.
@@ -138,6 +140,7 @@ impl Slot {
             is_lost: false,
             is_salvaged: false,
             is_survivor: false,
+            is_unchecked: false,
             is_held: false,
             is_secluded: false,
             replacement: Replacement::None,
@@ -200,44 +203,61 @@ impl Up {
 impl Cluster {
     /// Members that are all down, with empty disks.
     pub fn new(swarm: impl Into<Swarm>, trace: &Trace) -> Cluster {
-        Cluster::founded("sim", 'm', None, &swarm.into(), trace)
+        let swarm = swarm.into();
+        Cluster::founded(("sim", 'm'), swarm.members, None, &swarm, trace)
     }
 
     /// As `new`, but some or all members begin with what is in a backup.
     pub fn restored(restoration: impl Into<Restoration>, swarm: impl Into<Swarm>, trace: &Trace) -> Cluster {
-        let restoration = restoration.into();
+        let (restoration, swarm) = (restoration.into(), swarm.into());
         let token = if restoration.keeps_token { "sim" } else { "restored" };
-        Cluster::founded(token, 'r', Some(restoration), &swarm.into(), trace)
+        Cluster::founded((token, 'r'), swarm.members, Some(restoration), &swarm, trace)
+    }
+
+    /// Only the first machines are `founders`. The others stay down until they are added or revived.
+    pub(crate) fn with_spares(
+        founders: usize,
+        restoration: Option<Restoration>,
+        swarm: &Swarm,
+        trace: &Trace,
+    ) -> Cluster {
+        Cluster::founded(("sim", 'a'), founders, restoration, swarm, trace)
     }
 
     fn founded(
-        token: &str,
-        letter: char,
+        (token, letter): (&str, char),
+        founders: usize,
         restoration: Option<Restoration>,
         swarm: &Swarm,
         trace: &Trace,
     ) -> Cluster {
         SizeGroup::activate(&swarm.small_sizes);
         let url = |place: usize| vec![format!("http://10.0.0.{}:2380", place + 1)];
-        let mut initial = InitialCluster::new(token, (0..swarm.members).map(url));
+        let mut initial = InitialCluster::new(token, (0..founders).map(url));
         let mut ids: Vec<MemberId> = initial.members.keys().copied().collect();
         if let Some(last) = ids.last_mut().filter(|_| swarm.has_witness()) {
             initial = initial.with_witness(*last);
             *last = last.to_witness();
         }
+        // The network names a machine by a member, so a spare one has a placeholder.
+        ids.extend((1..).map(MemberId).take(swarm.members - founders));
         let seed = swarm.seed;
         let slot = |(place, id): (usize, &MemberId)| {
             let name = format!("{letter}{place}");
             let stream = seed.stream(&format!("disk/{place}"));
             let machine = Machine::new(name.clone(), swarm.disk, stream, trace.clone());
             let slot = Slot::new(*id, name, machine, swarm.clocks.get(place).copied().unwrap_or(1_000_000));
-            Slot { priority: swarm.priorities.get(place).copied().unwrap_or(0), ..slot }
+            Slot {
+                priority: swarm.priorities.get(place).copied().unwrap_or(0),
+                is_lost: place >= founders,
+                ..slot
+            }
         };
         let slots: Vec<Slot> = ids.iter().enumerate().map(slot).collect();
         let names = slots.iter().map(|slot| (slot.id, slot.name.clone()));
         let network =
             Network::new(initial.id, names, swarm.network.clone(), seed.stream("network"), trace.clone());
-        for (place, id) in ids.iter().enumerate() {
+        for (place, id) in ids[..founders].iter().enumerate() {
             network.register(&initial.members[id].peer_urls, place);
             network.set_older(place, swarm.older_peer == Some(place) && !id.is_witness());
         }

@@ -74,6 +74,8 @@ struct Attached {
     member: MemberId,
     /// It runs a release that knows neither the health messages nor the Repair service.
     is_older: bool,
+    /// It has a fallback connection to every member that it can reach.
+    subscribes: bool,
     boot: u32,
     /// The node on which arriving frames are handled.
     node: Option<Arc<NodeHandle>>,
@@ -171,6 +173,7 @@ impl Network {
             name,
             member,
             is_older: false,
+            subscribes: false,
             boot: 0,
             node: None,
             inbox: None,
@@ -231,6 +234,11 @@ impl Network {
     /// The machine that a member's peer URLs lead to.
     pub(crate) fn place_of(&self, member: &Member) -> Option<usize> {
         self.lock().place_of(member)
+    }
+
+    /// From now on, the process on this machine gets its member's frames from those who cannot dial that member's home.
+    pub(crate) fn subscribe(&self, place: usize) {
+        self.lock().machines[place].subscribes = true;
     }
 
     pub(crate) fn set_older(&self, place: usize, is_older: bool) {
@@ -403,6 +411,11 @@ impl Network {
 
     fn deliver(&self, packet: Packet, inbox: &PeerInbox) {
         let Packet { from, to, addressee, frame, corruption, leaves: _ } = packet;
+        // Before it accepts a frame on the fallback connection, a process pings its own peer URLs.
+        let registered = self.lock().original_of(to);
+        if registered.is_some_and(|registered| inbox.yields_to(&registered)) {
+            return;
+        }
         let refused = inbox.deliver(frame).err();
         let mut state = self.lock();
         match (corruption, refused) {

@@ -1,5 +1,6 @@
 //! One run, from an empty cluster through the faults of its plan to the final checks.
 
+mod accidents;
 mod busy_apply;
 mod catch_up;
 mod corrupt_files;
@@ -88,8 +89,14 @@ pub(crate) struct RunHandles(Arc<Mutex<Handles>>);
 #[derive(Default)]
 struct Handles {
     first: Option<(Cluster, History)>,
-    /// The one that was founded from a backup.
-    restored: Option<Cluster>,
+    /// Those that a last phase has founded.
+    later: Vec<Cluster>,
+}
+
+impl Handles {
+    fn clusters(&self) -> impl Iterator<Item = &Cluster> {
+        self.first.iter().map(|(cluster, _)| cluster).chain(&self.later)
+    }
 }
 
 impl RunHandles {
@@ -101,13 +108,21 @@ impl RunHandles {
         }
     }
 
+    fn add(&self, cluster: &Cluster) {
+        self.0.lock().expect("no panic while it is held").later.push(cluster.clone());
+    }
+
+    /// Stops every member for good.
+    fn hold_all(&self) {
+        for cluster in self.0.lock().expect("no panic while it is held").clusters() {
+            (0..cluster.size()).for_each(|place| cluster.hold(place));
+        }
+    }
+
     /// Ends the members.
     pub(crate) fn clear(&self) {
-        let Handles { first, restored } =
-            std::mem::take(&mut *self.0.lock().expect("no panic while it is held"));
-        for cluster in first.map(|(cluster, _)| cluster).into_iter().chain(restored) {
-            cluster.clear();
-        }
+        let handles = std::mem::take(&mut *self.0.lock().expect("no panic while it is held"));
+        handles.clusters().for_each(Cluster::clear);
     }
 }
 
@@ -145,6 +160,7 @@ pub(crate) async fn execute(case: Case, trace: Trace, handles: RunHandles) -> Re
         run.all_is_given_back().await?;
         run.verdict().await?;
         run.restore_or_last_phases(&handles).await?;
+        run.accident_is_contained(&handles).await?;
     } else {
         run.phase.end();
         [readers, watchers, clients].iter().flatten().chain(&rot).for_each(JoinHandle::abort);
@@ -199,6 +215,11 @@ fn spawn_at(home: Option<&NodeHandle>, work: impl Future<Output = ()> + Send + '
 }
 
 impl Run {
+    fn without_clients(cluster: Cluster, swarm: Swarm, trace: Trace) -> Run {
+        let (history, event_log, phase) = Default::default();
+        Run { swarm, cluster, history, event_log, phase, trace }
+    }
+
     async fn faults_and_recovery(
         &self,
         clients: &mut Vec<JoinHandle<()>>,
@@ -232,7 +253,7 @@ impl Run {
 
     async fn restore_or_last_phases(&self, handles: &RunHandles) -> Result<(), String> {
         let Some(restored) = self.restored()? else { return self.last_phases().await };
-        handles.0.lock().expect("no panic while it is held").restored = Some(restored.cluster().clone());
+        handles.add(restored.cluster());
         restored.goes_on().await
     }
 

@@ -210,6 +210,13 @@ impl PeerInbox {
         drop(self.messages.try_send(Delivered::Gone(member)));
     }
 
+    /// For a transport without pings: `registered` has responded at this member's peer URLs. Returns whether this process is
+    /// its duplicate, which then exits.
+    #[doc(hidden)]
+    pub fn yields_to(&self, registered: &PeerInbox) -> bool {
+        self.identity.yields_to(Some(registered.identity.process))
+    }
+
     /// A piece of a snapshot arrived. Once begun it is taken to its end, whether or not its sender waits.
     pub async fn deliver_chunk(&self, chunk: SnapshotChunk) -> SnapshotAck {
         let refusal = SnapshotAck { offset: 0, refused: true };

@@ -79,6 +79,7 @@ promises! {
     LiveMemberStays "live_member_stays" "a running member is not replaced";
     OwnDirectory "own_directory" "a member changes only the directory that it has locked";
     NoVoteAfterLoss "no_vote_after_loss" "a member that knows that it lacks entries does not vote";
+    LossNoticed "loss_noticed" "a member notices when a leader proves that it lacks entries";
     OneHistory "one_history" "members that reach each other serve one history";
     NothingOverwritten "nothing_overwritten" "committed data on a disk is replaced only by its continuation";
     NoFalseAlarm "no_false_alarm" "a member reports two histories only after a fork";

@@ -5,10 +5,12 @@
 //! member restarts after a crash: it must know its term, and have the entry.
 
 mod forgetting;
+mod proof_of_loss;
 mod same_request;
 mod transport;
 
 pub(crate) use forgetting::{Directory, LogEnd};
+pub(crate) use proof_of_loss::Received;
 pub use transport::CheckedTransport;
 
 use super::promise::Promise;

@@ -8,7 +8,7 @@ use super::leases::Clocks;
 use super::lineage::{Descent, Lineage};
 use super::membership::Memberships;
 use super::promise::Promise;
-use super::raft::{Directory, Raft};
+use super::raft::{Directory, Raft, Received};
 use super::witness;
 use crate::trace::Trace;
 use detcd_engine::cluster::TWO_HISTORIES;
@@ -135,6 +135,7 @@ pub struct MemberObserver {
     directory: Option<Directory>,
     last: Mutex<Option<Last>>,
     descent: Mutex<Option<Descent>>,
+    received: Mutex<Received>,
 }
 
 /// The status of a member after its last turn.
@@ -162,8 +163,8 @@ impl MemberObserver {
         agreement: ReplicasAgree,
         trace: Trace,
     ) -> MemberObserver {
-        let (last, descent) = Default::default();
-        MemberObserver { id, place, member, agreement, trace, directory: None, last, descent }
+        let (last, descent, received) = Default::default();
+        MemberObserver { id, place, member, agreement, trace, directory: None, last, descent, received }
     }
 
     pub(crate) fn in_directory(self, directory: Directory) -> MemberObserver {
@@ -223,6 +224,12 @@ impl Observer for CopyObserver {
 }
 
 impl Observer for MemberObserver {
+    fn receives(&self, message: &PeerMessage) {
+        if let Some(directory) = self.directory {
+            self.received.lock().expect("no panic while it is held").note(message, directory.incarnation);
+        }
+    }
+
     fn turn(&self, now: Time, effects: &Effects, status: &Status) {
         let mut last = self.last.lock().expect("no panic while it is held");
         if let (None, Some(directory)) = (&*last, self.directory) {
@@ -232,6 +239,8 @@ impl Observer for MemberObserver {
         if let Err(broken) = self.check_lineage(effects, status) {
             panic!("{broken} ({})", self.member);
         }
+        let members = || self.agreement.membership().at(status.applied).to_vec();
+        let proof = self.received.lock().expect("no panic while it is held").take_proof(status, members);
         if !self.agreement.raft().admits_turn(self.id, self.directory, status) {
             return;
         }
@@ -240,6 +249,9 @@ impl Observer for MemberObserver {
         let knew_of_loss = last.is_some_and(|last| last.knows_of_loss);
         if knew_of_loss {
             self.require_no_vote(effects);
+        } else if let Some(commit) = proof.filter(|_| effects.log_lost.is_none()) {
+            let how = format!("{} ignored a heartbeat that commits {commit}", self.member);
+            panic!("{}", Promise::LossNoticed.broken(how));
         }
         if let Some(members) =
             effects.members.as_ref().filter(|_| !self.id.is_witness() && status.applied > 0)

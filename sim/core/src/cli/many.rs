@@ -99,6 +99,7 @@ pub(super) fn run(asked: &Many) -> Result<(), String> {
     }
     let Some((seed, broken)) = broken else {
         println!("all invariants held: {done}");
+        sum.bound_waivers()?;
         if asked.saves_rare {
             sum.reached.save_rare(|seed| super::drawn(seed, asked.tier.as_deref()))?;
         }

@@ -8,6 +8,11 @@ use std::time::{Duration, Instant};
 /// Between two lines where the output is not a terminal.
 const LINE_EVERY: Duration = Duration::from_secs(20);
 const BAR_REFRESH_HZ: u8 = 5;
+/// What is waived, the probe that shows it, and its largest share of the seeds in percent.
+const WAIVERS: [(&str, &str, u64); 2] =
+    [("progress", "progress_waived", 20), ("safety", "undetectable_loss", 4)];
+/// Fewer seeds could exceed those shares by chance.
+const BOUNDED_SEEDS_MIN: u64 = 500;
 
 /// The sums of many runs.
 #[derive(Debug, Default)]
@@ -34,7 +39,7 @@ impl Sum {
         self.calls += report.calls;
         self.answered += report.answered;
         self.faults += report.faults;
-        for (count, probe) in self.waived.iter_mut().zip(["progress_waived", "undetectable_loss"]) {
+        for (count, (_, probe, _)) in self.waived.iter_mut().zip(WAIVERS) {
             *count += u64::from(report.probes.contains_key(probe));
         }
         self.compared += report.compared;
@@ -51,6 +56,19 @@ impl Sum {
             per_second(self.runs),
             self.simulated.as_secs_f64() / wall
         )
+    }
+
+    /// A waived seed checks less, so a change that waives many must not pass unnoticed.
+    pub(super) fn bound_waivers(&self) -> Result<(), String> {
+        for ((name, _, percent_max), count) in WAIVERS.into_iter().zip(self.waived) {
+            if self.seeds >= BOUNDED_SEEDS_MIN && count * 100 > percent_max * self.seeds {
+                return Err(format!(
+                    "{name} was waived in {count} of {} seeds, which is more than {percent_max}%; see docs/simulation.md#waivers",
+                    self.seeds
+                ));
+            }
+        }
+        Ok(())
     }
 
     /// What was done.
@@ -102,5 +120,19 @@ impl Progress {
     /// Removes the bar.
     pub(super) fn clear(&self) {
         self.bar.finish_and_clear();
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn too_many_waived_seeds_are_an_error() {
+        let bound = |seeds, waived| Sum { seeds, waived, ..Sum::default() }.bound_waivers();
+        assert_eq!(bound(1000, [200, 40]), Ok(()));
+        assert_eq!(bound(10, [10, 10]), Ok(()));
+        assert!(bound(1000, [201, 0]).unwrap_err().starts_with("progress"));
+        assert!(bound(1000, [0, 41]).unwrap_err().starts_with("safety"));
     }
 }

@@ -156,6 +156,22 @@ impl Cluster {
         true
     }
 
+    /// Stops the machine and gives it another volume, or an empty one. Returns its own.
+    pub(crate) fn attach_unchecked(&self, place: usize, volume: Option<Volume>) -> Volume {
+        self.kill(place);
+        self.slot(place).is_unchecked = true;
+        let machine = self.machine(place);
+        machine.lose_power();
+        volume.map_or_else(|| machine.detach(), |volume| machine.exchange(volume))
+    }
+
+    /// Undoes `attach_unchecked`, and starts the machine.
+    pub(crate) fn reattach(&self, place: usize, own: Volume) {
+        self.attach_unchecked(place, Some(own));
+        self.slot(place).is_unchecked = false;
+        self.revive(place);
+    }
+
     /// Starts a machine even if it has refused to.
     pub(crate) fn revive(&self, place: usize) {
         self.slot(place).is_lost = false;

@@ -28,6 +28,7 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 const DATA_DIR: &str = "/data";
+const UNLISTED_URL: &str = "http://10.255.0.1:2380";
 /// For a peer's member list.
 const ASK_TIMEOUT: Duration = Duration::from_secs(2);
 
@@ -117,13 +118,19 @@ impl Cluster {
     fn bootstrap(&self, process: &Process) -> Bootstrap {
         let (place, initial) = (process.place, &self.0.initial);
         let mut founders = initial.members.values();
-        let founder =
-            founders.find(|member| self.0.network.place_of(member) == Some(place)).expect("each has one");
-        let peer_urls =
-            self.registered_at(place).map_or(founder.peer_urls.clone(), |member| final_urls(&member));
+        let founder = founders.find(|member| self.0.network.place_of(member) == Some(place));
+        let peer_urls = match (self.registered_at(place), founder) {
+            (Some(member), _) => final_urls(&member),
+            (None, Some(founder)) => founder.peer_urls.clone(),
+            (None, None) => vec![UNLISTED_URL.to_owned()],
+        };
+        // A founder's flags do not name the members that were added on spare machines.
+        let is_named = |other: usize| founder.is_none() || other < initial.members.len();
+        let mut peers = process.transport.configured_peers();
+        peers.retain(|peer| self.0.network.place_of(peer).is_some_and(is_named));
         let flags = Flags {
             name: machine_name(place),
-            founds: (peer_urls == founder.peer_urls).then(|| (initial.clone(), founder.id)),
+            founds: founder.filter(|it| it.peer_urls == peer_urls).map(|it| (initial.clone(), it.id)),
             peer_urls,
             is_strict: self.0.rejoins || self.0.restoration.is_some(),
             rejoins: self.0.rejoins,
@@ -131,7 +138,7 @@ impl Cluster {
         };
         Bootstrap {
             flags,
-            peers: process.transport.configured_peers(),
+            peers,
             data_dir: DATA_DIR.into(),
             request_timeout_ms: self.0.knobs[place].request_timeout_ms,
             nonce: process.seed,
@@ -209,8 +216,8 @@ impl Cluster {
         self.update_up(place, process.boot, |up| up.owner = Some((id, incarnation)));
         let mut slot = self.slot(place);
         let name = slot.name_of(id);
-        // Nothing reaches a member on another machine, so it can promise nothing unless it is a quorum by itself.
-        if !self.0.network.identify(place, id, &name) || slot.is_salvaged {
+        // Nothing reaches a member on another machine unless it subscribes, so it can promise nothing unless it is a quorum by itself.
+        if !self.0.network.identify(place, id, &name) || slot.is_salvaged || slot.is_unchecked {
             let is_copy = matches!(slot.accident, Some(Accident::Copied(_)));
             let observer = is_copy.then(|| Arc::new(CopyObserver(self.0.agreement.clone())) as _);
             return Deps { observer, ..deps };

@@ -45,6 +45,11 @@ impl Cluster {
         sleep(lingers).await;
         self.retire(place);
         self.remove_all_at(place).await;
+        self.add(place, as_learner).await;
+    }
+
+    /// Adds a voter on a machine that has an empty disk.
+    pub(crate) async fn add(&self, place: usize, as_learner: bool) {
         let (new, peer_urls) = self.next_member(place);
         self.network().register(&peer_urls, place);
         self.change(MembershipChange::Add { id: new, peer_urls, is_learner: as_learner }).await;

@@ -105,9 +105,10 @@ impl Cluster {
 
     /// The error is the invariant that forbids this end.
     fn check_end(&self, place: usize, end: &End) -> Result<Verdict, Promise> {
-        let machine = self.machine(place);
+        let (machine, is_unchecked) = (self.machine(place), self.slot(place).is_unchecked);
         let allow = |is_allowed: bool, verdict, promise| is_allowed.then_some(verdict).ok_or(promise);
         match end {
+            _ if is_unchecked => Ok(Verdict::StaysDown),
             _ if machine.has_moved() => Ok(Verdict::Restart),
             End::Removed { member, restarts } => self.check_removal(place, *member, *restarts),
             End::Refused(Refusal::Removed(member)) | End::NotStarted(StartError::Removed { member, .. }) => {

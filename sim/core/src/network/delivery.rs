@@ -34,7 +34,25 @@ impl State {
 
     /// `None` for a member that has never started, and for a copy that calls its own machine.
     pub(super) fn route(&self, from: Address, to: MemberId) -> Option<Address> {
-        self.homes.get(&to).copied().filter(|to| *to != from)
+        let home = self.homes.get(&to).copied().filter(|to| *to != from)?;
+        let is_subscriber = |place: &Address| {
+            let machine = &self.machines[*place];
+            machine.subscribes && machine.member == to && self.connects(from, *place)
+        };
+        let fallback = (0..self.machines.len()).find(is_subscriber).filter(|_| !self.connects(from, home));
+        Some(fallback.unwrap_or(home))
+    }
+
+    fn connects(&self, from: Address, to: Address) -> bool {
+        let is_open = |link| self.links.get(&link).is_some_and(|link| link.cut_until <= simulated_now());
+        is_open((from, to)) && is_open((to, from)) && self.machines[to].inbox.is_some()
+    }
+
+    /// The process that a subscriber finds at its member's home.
+    pub(super) fn original_of(&self, place: Address) -> Option<PeerInbox> {
+        let machine = Some(&self.machines[place]).filter(|machine| machine.subscribes)?;
+        let home = *self.homes.get(&machine.member).filter(|home| self.connects(place, **home))?;
+        self.machines[home].inbox.clone()
     }
 
     pub(super) fn drop_in_flight(&mut self, is_lost: impl Fn(&Packet) -> bool) {

@@ -37,11 +37,11 @@ fn check<P, F>(
     let mut swarm = Case::standard(0, 0).swarm;
     configure(&mut swarm);
     let main = async move {
-        let (history, event_log, phase, trace): (_, _, _, Trace) = Default::default();
+        let trace = Trace::default();
         let cluster = Cluster::new(&swarm, &trace);
         madsim::task::spawn(cluster.network().clone().deliver_all());
         (0..3).for_each(|place| cluster.start(place));
-        let run = Arc::new(Run { swarm, cluster, history, event_log, phase, trace });
+        let run = Arc::new(Run::without_clients(cluster, swarm, trace));
         run.write_marked_values().await?;
         let (leader, _) = run.make_steady().await?;
         scenario(Arc::clone(&run), leader, (leader + 1) % 3).await?;

@@ -77,16 +77,8 @@ impl Run {
             Cluster::restored(Restoration { file, bump, machines, keeps_token }, &swarm, &self.trace);
         (0..self.cluster.size()).for_each(|place| self.cluster.hold(place));
         survivor.inspect(|place| cluster.keep_volume_of(&self.cluster, *place));
-        let run = Run {
-            cluster,
-            swarm,
-            trace: self.trace.clone(),
-            history: Default::default(),
-            event_log: Default::default(),
-            phase: Default::default(),
-        };
         Ok(Some(Restored {
-            run,
+            run: Run::without_clients(cluster, swarm, self.trace.clone()),
             reference,
             has_survivor: survivor.is_some(),
             saved,

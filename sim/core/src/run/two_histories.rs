@@ -109,18 +109,18 @@ impl Run {
     }
 
     /// Returns its revision.
-    async fn write_marker(&self, place: usize) -> Option<i64> {
+    pub(super) async fn write_marker(&self, place: usize) -> Option<i64> {
         let key = Bytes::from(format!("history/{place}/{}", self.history.now().order));
         Some(self.try_request(place, Request::Put(put(&key, Bytes::new()))).await?.revision)
     }
 
-    async fn read_all(&self, place: usize) -> Option<(usize, i64, Vec<KeyValue>)> {
+    pub(super) async fn read_all(&self, place: usize) -> Option<(usize, i64, Vec<KeyValue>)> {
         let reply = self.try_request(place, Request::Range(RangeRequest::of(everything()))).await?;
         let Response::Range(found) = reply.response else { unreachable!("it is a range") };
         Some((place, reply.revision, found.kvs.iter().map(key_value).collect()))
     }
 
-    async fn try_request(&self, place: usize, request: Request) -> Option<Reply> {
+    pub(super) async fn try_request(&self, place: usize, request: Request) -> Option<Reply> {
         timeout(REQUEST_TIMEOUT, self.cluster.member(place)?.request(request, false)).await.ok()?.ok()
     }
 }

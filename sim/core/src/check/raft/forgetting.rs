@@ -2,7 +2,7 @@
 //!
 //! A member that starts from another volume than its last one is *unaware* of what it has forgotten, until a leader proves the loss
 //! or brings it up to date. If it breaks one of its forgotten promises meanwhile, the history may fork. Every invariant holds up
-//! to that moment, and in every run that has no such moment.
+//! to that moment, and in every run that has no such moment. `proof_of_loss` keeps a member from staying unaware by ignoring a proof.
 
 use super::{Inner, Raft};
 use crate::check::Promise;

@@ -1,0 +1,41 @@
+//! I28: decides from the messages that a process receives whether it must know that it lacks entries.
+//!
+//! A leader's heartbeat commits only what its receiver has acknowledged. If the process ignored such a proof, `forgetting` would
+//! call its loss undetectable, and waive what follows.
+
+use detcd_engine::engine::Status;
+use detcd_engine::ids::{Incarnation, MemberId};
+use detcd_engine::membership::Member;
+use detcd_engine::peer_message::{PeerBody, PeerMessage};
+use detcd_engine::raft::RaftMessageKind;
+
+/// What one process has received.
+#[derive(Debug, Default)]
+pub(crate) struct Received {
+    /// The sender, the term and the commit index of each heartbeat in this turn.
+    heartbeats: Vec<(MemberId, u64, u64)>,
+    /// It has left Raft.
+    is_told_of_removal: bool,
+}
+
+impl Received {
+    pub(crate) fn note(&mut self, message: &PeerMessage, own: Incarnation) {
+        match &message.body {
+            _ if message.to_incarnation.is_some_and(|meant| meant != own) => {}
+            PeerBody::Raft(raft) if raft.kind == RaftMessageKind::Heartbeat => {
+                self.heartbeats.push((message.from, raft.term, raft.commit));
+            }
+            PeerBody::Removed => self.is_told_of_removal = true,
+            _ => {}
+        }
+    }
+
+    /// Ends a turn. Returns the commit index beyond its log, if one of the `members` that it knows has sent one.
+    pub(crate) fn take_proof(&mut self, status: &Status, members: impl Fn() -> Vec<Member>) -> Option<u64> {
+        let is_proof = |(from, term, commit): &(MemberId, u64, u64)| {
+            *term >= status.term && *commit > status.last_index && members().iter().any(|it| it.id == *from)
+        };
+        let (.., commit) = self.heartbeats.drain(..).find(is_proof)?;
+        (!self.is_told_of_removal).then_some(commit)
+    }
+}
