@@ -35,13 +35,13 @@ task etcd_client          main   -      packages
 task clients:embedding    main   both   etcd_client
 task test                 alone  merge  debug
 task harness:build        idle1  -      packages
-task fuzz:build           idle1  -
+task fuzz:build           main   -
 task lint:code            idle1  merge  packages
 task sim:seeds            idle2  both   debug
   size SIM_SEEDS 80 5000
   size SIM_MINUTES 30 120
   size SIM_ALL_PROBES "" yes
-task sim:bugs             idle2  both   debug
+task sim:bugs             idle2  night  debug
   # At night, random seeds alone must find every seeded bug within its budget.
   size SEEDED_BUGS bugs mutants
 task clients:suites       main   both   packages go kubernetes $server etcd_client
@@ -52,7 +52,7 @@ task migration            main   both   packages go s3 old_etcd debug $server
 task drill                main   both   packages go kubernetes patroni $server
   size DRILL short full
 task harness:tests        main   both   harness:build
-task fuzz:targets         alone  both   fuzz:build
+task fuzz:targets         alone  night  fuzz:build
   size FUZZ_SECONDS 3 600
 task robustness           alone  both   go debug $server
   size ROBUSTNESS_SCENARIOS '(EtcdTrafficDeleteLeases-ClusterOfSize1|Issue15220|Issue15271)' .
@@ -282,6 +282,7 @@ task_lint_dependencies() {
 
 task_lint_code() {
   check "clippy" with_harness clippy --features detcd-etcd-client-test/etcd-client --workspace --all-targets -- -D warnings
+  check "clippy of fuzz/" cargo clippy --manifest-path fuzz/Cargo.toml --target-dir "$target" --all-targets -- -D warnings
   check "rustdoc" env RUSTDOCFLAGS="-D warnings" cargo doc --workspace --no-deps
   check "detcd with only the feature embed" cargo check -p detcd --no-default-features --features embed
   check "go vet" .ci/lint-scripts vet
