@@ -325,12 +325,7 @@ impl Integrity {
         if message.to_incarnation != Some(cx.config.incarnation) || !cx.compares_with(from) {
             return;
         }
-        let mut own = cx.claim(cx.standing(message));
-        // A leader has every acknowledged entry, but an operator's choice need not. Any entry of this log may be one.
-        if theirs.history.was_chosen_after(own.history.last_index()) {
-            let uncommitted = cx.raft.entries_from(own.history.last_index() + 1);
-            own.history = own.history.followed_by(&uncommitted);
-        }
+        let own = cx.claim(cx.standing(message));
         if !is_reply {
             self.actions.push(cx.response(message, true));
         }
