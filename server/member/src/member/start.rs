@@ -167,7 +167,7 @@ fn start(recovery: Recovery, mut setup: Setup, deps: Deps, seed: u64) -> Member 
         cluster,
         me,
         incarnation,
-        identity: Arc::new(Identity::new(incarnation, seed)),
+        identity: Arc::new(Identity::new(incarnation, boot, seed)),
         request_bytes_max,
         addresses: Arc::clone(&addresses),
         messages: peer_messages,

@@ -19,27 +19,34 @@ pub(crate) struct Identity {
 }
 
 /// Anybody can ping, so a response proves the incarnation without revealing it.
-fn sign(incarnation: Incarnation, nonce: u64) -> Process {
-    let digest =
-        Sha256::new().chain_update(incarnation.0.to_le_bytes()).chain_update(nonce.to_le_bytes()).finalize();
-    Process { nonce, proof: u64::from_le_bytes(*digest.first_chunk().expect("it has 32 bytes")) }
+fn sign(incarnation: Incarnation, boot: u32, nonce: u64) -> Process {
+    let digest = Sha256::digest([incarnation.0, boot.into(), nonce].map(u64::to_le_bytes).concat());
+    Process { nonce, boot, proof: u64::from_le_bytes(*digest.first_chunk().expect("it has 32 bytes")) }
 }
 
 impl Identity {
     /// `seed` must differ between processes. It is the incarnation after a first start, so only its hash is used.
-    pub(crate) fn new(incarnation: Incarnation, seed: u64) -> Identity {
-        let process = sign(incarnation, sign(incarnation, seed).proof);
+    pub(crate) fn new(incarnation: Incarnation, boot: u32, seed: u64) -> Identity {
+        let process = sign(incarnation, boot, sign(incarnation, boot, seed).proof);
         Identity { incarnation, process, is_duplicate: Notify::new() }
     }
 
     /// Call it with a process that was at the registered URLs while this one ran. Returns whether this one is its duplicate.
     pub(super) fn yields_to(&self, registered: Option<Process>) -> bool {
-        let is_duplicate = registered
-            .is_some_and(|other| other != self.process && other == sign(self.incarnation, other.nonce));
+        let is_duplicate = registered.is_some_and(|other| self.shares_identity_with(other));
         if is_duplicate {
             self.is_duplicate.notify_one();
         }
         is_duplicate
+    }
+
+    /// Whether an earlier process cannot have been this one's predecessor, because this directory has not counted its start.
+    pub(super) fn has_branched_from(&self, earlier: Process) -> bool {
+        self.shares_identity_with(earlier) && earlier.boot >= self.process.boot
+    }
+
+    fn shares_identity_with(&self, other: Process) -> bool {
+        other != self.process && other == sign(self.incarnation, other.boot, other.nonce)
     }
 
     pub(crate) async fn found_duplicate(&self) {
@@ -54,12 +61,15 @@ mod tests {
     #[test]
     fn only_another_process_of_the_same_directory_counts() {
         let (own, twin, other) = (
-            Identity::new(Incarnation(7), 1),
-            Identity::new(Incarnation(7), 2),
-            Identity::new(Incarnation(8), 2),
+            Identity::new(Incarnation(7), 3, 1),
+            Identity::new(Incarnation(7), 3, 2),
+            Identity::new(Incarnation(8), 3, 2),
         );
         let forged = Process { nonce: 5, ..own.process };
         let found = [None, Some(own.process), Some(other.process), Some(forged), Some(twin.process)];
         assert_eq!(found.map(|process| own.yields_to(process)), [false, false, false, false, true]);
+        let predecessor = Identity::new(Incarnation(7), 2, 4).process;
+        let earlier = [predecessor, own.process, other.process, twin.process];
+        assert_eq!(earlier.map(|process| own.has_branched_from(process)), [false, false, false, true]);
     }
 }

@@ -44,7 +44,7 @@ pub(super) fn inbox(me: u64, members: &[Member]) -> (PeerInbox, Arrived) {
         cluster: CLUSTER,
         me: MemberId(me),
         incarnation: Incarnation(1),
-        identity: Arc::new(super::duplicate::Identity::new(Incarnation(1), me)),
+        identity: Arc::new(super::duplicate::Identity::new(Incarnation(1), 1, me)),
         request_bytes_max: 0,
         addresses: Arc::new(Addresses::new(MemberId(me), members)),
         messages: delivered,

@@ -84,7 +84,7 @@ pub(super) async fn receive(channel: Channel, prober: &Prober, link: &Link) -> R
                     let (mut parts, mut is_checked) = (Parts::default(), false);
                     while let Some(message) = frames.message().await? {
                         // I36. The peer cannot tell a member that has moved from a copy of one that it cannot reach.
-                        if !std::mem::replace(&mut is_checked, true) && prober.is_duplicate().await {
+                        if !std::mem::replace(&mut is_checked, true) && prober.may_be_copy(&channel).await {
                             return std::future::pending().await;
                         }
                         let admit = |start: &_, length| inbox.check_frame_length(start, length);

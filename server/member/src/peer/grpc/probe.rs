@@ -126,8 +126,27 @@ impl Prober {
         }
     }
 
-    /// I36: whether another process of this member responds at its registered URLs.
-    pub(super) async fn is_duplicate(&self) -> bool {
+    /// I36: whether this process may be a copy, which must not use the fallback connection on this `channel`.
+    pub(super) async fn may_be_copy(&self, channel: &Channel) -> bool {
+        let identity = &self.inbox.identity;
+        if let Some(registered) = self.ping_own_urls().await {
+            return identity.yields_to(registered.process);
+        }
+        // The original may be cut off, or gone. This process therefore only waits, until the peer can dial it.
+        let response = self.ping(channel, &[], self.dialer.response_timeout()).await.ok();
+        let last_seen = response.and_then(|response| response.sighting?.process);
+        let has_branched = last_seen.is_some_and(|process| identity.has_branched_from(process));
+        if has_branched {
+            warn!(
+                remote_peer_id = %self.peer,
+                "this data directory is an older copy of the one that last ran at this member's peer URLs, so it takes no part; if that \
+                 one is gone, run `detcd ctl member update`"
+            );
+        }
+        has_branched
+    }
+
+    async fn ping_own_urls(&self) -> Option<PingResponse> {
         let (inbox, timeout) = (&self.inbox, self.dialer.response_timeout());
         let own = Prober { peer: inbox.me, inbox: inbox.clone(), dialer: Arc::clone(&self.dialer) };
         let (own, urls) = (&own, inbox.addresses.own());
@@ -135,10 +154,8 @@ impl Prober {
         let deadline = inbox.clock.now().plus_ms(u64::try_from(timeout.as_millis()).unwrap_or(u64::MAX));
         tokio::select! {
             biased;
-            response = first_success(&*inbox.clock, urls.into_iter().map(ask).collect()) => {
-                response.is_ok_and(|response| inbox.identity.yields_to(response.process))
-            }
-            () = inbox.clock.sleep_until(deadline) => false,
+            response = first_success(&*inbox.clock, urls.into_iter().map(ask).collect()) => response.ok(),
+            () = inbox.clock.sleep_until(deadline) => None,
         }
     }
 
