@@ -75,7 +75,7 @@ impl OldFiles {
         let member_dir = data_dir.join("member");
         for part in PARTS {
             // A disk with `--wal-dir` would make a link in place of a directory that is named `wal`.
-            let (new, dir) = (data_dir.join(format!("new-{part}")), member_dir.join(part));
+            let (new, dir) = (member_dir.join(format!("new-{part}")), member_dir.join(part));
             disk.create_dir(&member_dir).await.context("create", &member_dir)?;
             if !part.is_empty() {
                 disk.create_dir(&new).await.context("create", &new)?;
