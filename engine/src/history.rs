@@ -27,6 +27,8 @@ use std::num::NonZeroU64;
 use std::sync::Arc;
 use twox_hash::XxHash3_128;
 
+/// Begins every message that reports a fork.
+pub const FORK_PREFIX: &str = "the cluster has two histories";
 /// The index of the empty state, with which every log begins.
 pub(crate) const FIRST_INDEX: u64 = 1;
 /// Older epochs are dropped. This bounds a history at 24 KiB.
@@ -244,7 +246,8 @@ impl History {
             .any(|epoch| epoch.id.is_some() && other.id_of(epoch.term) == epoch.id)
     }
 
-    pub(crate) fn was_chosen_after(&self, index: u64) -> bool {
+    /// Whether a restore or a recovery has begun an epoch after this index.
+    pub fn was_chosen_after(&self, index: u64) -> bool {
         self.epochs.iter().any(|epoch| epoch.is_chosen && epoch.first_index > index)
     }
 

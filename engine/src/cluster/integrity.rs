@@ -17,7 +17,7 @@ use super::TWO_HISTORIES;
 use super::peers::Peers;
 use crate::config::Config;
 use crate::effects::Diverged;
-use crate::history::{EpochId, History, Relation};
+use crate::history::{EpochId, FORK_PREFIX, History, Relation};
 use crate::ids::MemberId;
 use crate::peer_message::{Claim, PeerBody, PeerMessage, Standing};
 use crate::raft::{Driver, RaftMessage, RaftMessageKind};
@@ -172,9 +172,7 @@ fn is_from_leader(message: &RaftMessage) -> bool {
 }
 
 fn explain(evidence: &str, action: &str) -> String {
-    format!(
-        "the cluster has two histories: {evidence}; {action}; see docs/disaster-recovery.md#two-histories"
-    )
+    format!("{FORK_PREFIX}: {evidence}; {action}; see docs/disaster-recovery.md#two-histories")
 }
 
 impl Integrity {

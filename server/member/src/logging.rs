@@ -15,6 +15,7 @@ use crate::peer::log_refusal;
 use compactions::CompactionLog;
 use detcd_engine::effects::Installed;
 use detcd_engine::engine::Status;
+use detcd_engine::history::FORK_PREFIX;
 use detcd_engine::ids::{ClusterId, MemberId};
 use detcd_engine::interface::Output;
 use detcd_engine::state::State;
@@ -34,6 +35,8 @@ pub(crate) struct Logs {
     membership: MembershipLog,
     releases: ReleaseLog,
     refusals: LineLimit,
+    /// A fork may be reported only once, right after another refusal.
+    forks: LineLimit,
     slow_turns: LineLimit,
     large_deletes: LineLimit,
     is_index_full: bool,
@@ -48,6 +51,7 @@ impl Logs {
             membership: MembershipLog::new(cluster, me, state.members().clone()),
             releases: ReleaseLog::new(cluster, me, state.cluster_version()),
             refusals: LineLimit::new(),
+            forks: LineLimit::new(),
             slow_turns: LineLimit::new(),
             large_deletes: LineLimit::new(),
             is_index_full: false,
@@ -64,7 +68,8 @@ impl Logs {
         effects.members.iter().for_each(|members| self.membership.note(members));
         effects.compactions.iter().for_each(|step| self.compactions.note(step, now, metrics));
         for (member, reason) in &effects.refused {
-            log_refusal(&self.refusals, now, &format!("from member {member}: {reason}"));
+            let lines = if reason.starts_with(FORK_PREFIX) { &self.forks } else { &self.refusals };
+            log_refusal(lines, now, &format!("from member {member}: {reason}"));
         }
         if let Some(Installed { index, term, applied_before }) = effects.installed {
             tracing::info!(
