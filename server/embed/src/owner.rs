@@ -85,6 +85,7 @@ fn change_owner(
     }
     if found.uid() == 0 && (found.is_dir() || found.nlink() == 1) {
         fchown(&file, Some(user), Some(group))?;
+        file.sync_all()?;
     }
     Ok(())
 }

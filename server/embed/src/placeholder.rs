@@ -1,8 +1,8 @@
 //! The file that takes the place of etcd's database, for managers that look into the data directory.
 
 use detcd_member::disk::data_dir::PLACEHOLDER;
-use std::fs::{self, File};
-use std::io::{self, Write};
+use detcd_member::disk::durable;
+use std::fs;
 use std::path::Path;
 use tracing::warn;
 
@@ -15,17 +15,9 @@ pub(crate) fn is_database(path: &Path) -> bool {
 
 /// The member does not need the file, so a failure, such as a full disk, is only logged.
 pub(crate) fn create(data_dir: &Path) {
-    let dir = data_dir.join("member/snap");
-    let (path, temporary) = (dir.join("db"), dir.join("db.tmp"));
-    let write = || -> io::Result<()> {
-        let mut file = File::create(&temporary)?;
-        file.write_all(PLACEHOLDER)?;
-        file.sync_all()?;
-        fs::rename(&temporary, &path)?;
-        File::open(&dir)?.sync_all()
-    };
+    let path = data_dir.join("member/snap/db");
     if !path.exists()
-        && let Err(error) = write()
+        && let Err(error) = durable::write(&path, PLACEHOLDER)
     {
         warn!(file = %path.display(), %error, "cannot create the file by which managers recognize a member; the next start retries");
     }

@@ -7,11 +7,11 @@
 use detcd_engine::gate::AddressUse;
 use detcd_flags::Settings;
 use detcd_member::disk::data_dir::GATE_MARKER;
+use detcd_member::disk::durable;
 use detcd_member::handle::MemberHandle;
 use detcd_member::take_over::Addresses;
 use detcd_member::url::Url;
 use detcd_net::listen::{self, Bound};
-use std::fs::{self, File};
 use std::io;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -31,8 +31,7 @@ pub(crate) type Serve<'a> = &'a dyn Fn(&Bound, watch::Receiver<bool>) -> io::Res
 
 /// Records that the member of this directory may start while etcd has the addresses.
 pub(crate) fn mark_released(data_dir: &Path) -> io::Result<()> {
-    File::create(data_dir.join(MARKER))?;
-    File::open(data_dir.join("member"))?.sync_all()
+    durable::mark(&data_dir.join(MARKER)).map(drop)
 }
 
 #[derive(Debug)]
@@ -132,9 +131,7 @@ impl TakenAddresses {
         let path = self.data_dir.join(MARKER);
         let changed = match (path.exists(), is_released) {
             (false, true) => mark_released(&self.data_dir),
-            (true, false) => {
-                fs::remove_file(&path).and_then(|()| File::open(self.data_dir.join("member"))?.sync_all())
-            }
+            (true, false) => durable::remove(&path),
             _ => Ok(()),
         };
         changed.map_err(|error| format!("cannot change {}: {error}", path.display()))

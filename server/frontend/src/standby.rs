@@ -1,8 +1,9 @@
 //! The marker file of a restored cluster's standby, in which the engine holds leases until applications use them.
 
+use detcd_member::disk::durable;
 use detcd_member::handle::MemberHandle;
 use detcd_net::dial::DialPeers;
-use std::fs::{self, File};
+use std::fs;
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -42,8 +43,7 @@ pub struct Standby(MemberHandle);
 
 /// Marks a newly restored data directory.
 pub fn mark(data_dir: &Path) -> io::Result<()> {
-    File::create(data_dir.join(MARKER))?;
-    File::open(data_dir)?.sync_all()
+    durable::mark(&data_dir.join(MARKER)).map(drop)
 }
 
 /// Whether a member starts on standby.

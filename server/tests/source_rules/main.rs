@@ -106,6 +106,32 @@ fn time_chance_and_threads_come_in_through_traits() {
     }
 }
 
+#[test]
+fn files_are_created_and_renamed_durably() {
+    // A member syncs through its `Disk`, and a log file may be lost.
+    const EXEMPT: [&str; 3] = ["disk/durable.rs", "disk/real.rs", "logging/rotating_file.rs"];
+    const CALLS: [&str; 9] = [
+        "fs::rename",
+        "renameat",
+        "fs::write",
+        "fs::copy",
+        "File::create",
+        ".create(true)",
+        ".create_new(true)",
+        ".persist(",
+        ".persist_noclobber(",
+    ];
+    for (path, text) in sources() {
+        if path.to_string_lossy().contains("test") || EXEMPT.iter().any(|exempt| path.ends_with(exempt)) {
+            continue;
+        }
+        let code = text.split("#[cfg(test)]\nmod tests {").next().unwrap_or_default();
+        for call in CALLS {
+            assert!(!code.contains(call), "{}: use `disk::durable` instead of {call}", path.display());
+        }
+    }
+}
+
 /// Each `docs/PAGE.md`, and with it the section of `docs/PAGE.md#SECTION`.
 fn cited(text: &str) -> Vec<(&str, Option<&str>)> {
     let is_of_a_citation = |c: char| c.is_ascii_alphanumeric() || "-_./#".contains(c);

@@ -1,8 +1,9 @@
 //! Private, atomic and durable writes.
 
+use detcd_member::disk::durable::{self, Existing, parent};
 use std::fmt::Display;
-use std::fs::{self, File, Permissions};
-use std::io::Write;
+use std::fs::{self, Permissions};
+use std::io::{self, Write};
 use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 use tempfile::NamedTempFile;
@@ -22,33 +23,21 @@ pub(super) fn read(path: &Path) -> Result<String, String> {
     fs::read_to_string(path).at(path)
 }
 
-fn parent(path: &Path) -> &Path {
-    path.parent().unwrap_or(path)
-}
-
-fn sync_name(path: &Path) -> Result<(), String> {
-    File::open(parent(path)).and_then(|dir| dir.sync_all()).at(path)
-}
-
-/// With mode 0600.
-fn temporary(path: &Path, text: &str) -> Result<NamedTempFile, String> {
-    let mut file = NamedTempFile::new_in(parent(path)).at(path)?;
-    file.write_all(text.as_bytes()).and_then(|()| file.as_file().sync_all()).at(path)?;
-    Ok(file)
+fn write(path: &Path, text: &str, mode: u32, existing: Existing) -> io::Result<()> {
+    let mut file = NamedTempFile::new_in(parent(path))?;
+    file.write_all(text.as_bytes())?;
+    file.as_file().set_permissions(Permissions::from_mode(mode))?;
+    durable::publish(file.as_file(), file.path(), path, existing)
 }
 
 /// Fails if the file exists.
 pub(super) fn create_secret(path: &Path, text: &str) -> Result<(), String> {
-    temporary(path, text)?.persist_noclobber(path).at(path)?;
-    sync_name(path)
+    write(path, text, 0o600, Existing::Keep).at(path)
 }
 
 /// Writes a file that holds no secret. Its directory limits who can read it.
 pub(crate) fn replace(path: &Path, text: &str) -> Result<(), String> {
-    let file = temporary(path, text)?;
-    file.as_file().set_permissions(Permissions::from_mode(0o644)).at(path)?;
-    file.persist(path).at(path)?;
-    sync_name(path)
+    write(path, text, 0o644, Existing::Replace).at(path)
 }
 
 /// Creates a directory with mode 0700 that appears complete or not at all. It replaces only an empty one.
@@ -58,9 +47,9 @@ pub(crate) fn create_dir(path: &Path, fill: impl FnOnce(&Path) -> Result<(), Str
         .tempdir_in(parent(path))
         .at(path)?;
     fill(dir.path())?;
-    fs::rename(dir.path(), path).at(path)?;
+    durable::rename(dir.path(), path).at(path)?;
     _ = dir.keep();
-    sync_name(path)
+    Ok(())
 }
 
 /// Omits hidden ones, which an interrupted `create_dir` can leave.

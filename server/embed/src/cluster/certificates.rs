@@ -5,7 +5,7 @@ use rcgen::{
     KeyUsagePurpose,
 };
 use std::error::Error;
-use std::{fmt, fs};
+use std::fmt;
 use tempfile::TempDir;
 
 /// The PEM files that a client of an embedded cluster needs. Each [`Builder::start`](super::Builder::start) generates new ones.
@@ -44,7 +44,7 @@ impl Certificates {
         let (member_certificate, member_key) = issue("detcd embedded member", &issuer)?;
         let (client_certificate, client_key) = issue("root", &issuer)?;
         for (name, pem) in [("ca.pem", &ca), ("cert.pem", &member_certificate), ("key.pem", &member_key)] {
-            fs::write(dir.path().join(name), pem)?;
+            detcd_member::disk::durable::write(&dir.path().join(name), pem.as_ref())?;
         }
         Ok(Certificates { ca, client_certificate, client_key, dir })
     }

@@ -53,9 +53,5 @@ impl Reserved {
 
 /// Atomic and durable, because the cluster's membership will depend on it.
 fn record(file: &Path, port: u16) -> io::Result<()> {
-    let dir = file.parent().expect("it is in the cluster's directory");
-    let temporary = tempfile::NamedTempFile::new_in(dir)?;
-    fs::write(&temporary, format!("{port}\n"))?;
-    temporary.persist(file)?.sync_all()?;
-    fs::File::open(dir)?.sync_all()
+    detcd_member::disk::durable::write(file, format!("{port}\n").as_bytes())
 }

@@ -13,6 +13,7 @@ use crate::placeholder::is_database;
 use detcd_engine::membership::InitialCluster;
 use detcd_frontend::standby;
 use detcd_member::config::ServerConfig;
+use detcd_member::disk::durable::{self, rename};
 use std::fs::{self, File, TryLockError};
 use std::io;
 use std::path::{Path, PathBuf};
@@ -126,14 +127,11 @@ fn copy_wal(from: &Path, to: &Path) -> io::Result<()> {
     if to.exists() {
         fs::remove_dir_all(to)?;
     }
-    fs::create_dir(to)?;
+    durable::create_dirs(to)?;
     for segment in segments {
-        let copy = to.join(segment.file_name().expect("a directory entry has a name"));
-        fs::copy(&segment, &copy)?;
-        File::open(copy)?.sync_all()?;
+        durable::copy(&segment, &to.join(segment.file_name().expect("a directory entry has a name")))?;
     }
-    File::open(to)?.sync_all()?;
-    File::open(to.parent().expect("it is in the member directory"))?.sync_all()
+    Ok(())
 }
 
 fn remove_copied(wal_dir: &Path, copies: &Path) -> io::Result<()> {
@@ -154,9 +152,4 @@ fn lock(database: &Path) -> Result<File, String> {
 
 fn at(path: &Path) -> impl Fn(io::Error) -> String {
     move |error| format!("{}: {error}", path.display())
-}
-
-fn rename(from: &Path, to: &Path) -> io::Result<()> {
-    fs::rename(from, to)?;
-    File::open(to.parent().expect("it is in the data directory"))?.sync_all()
 }

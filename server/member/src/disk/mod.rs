@@ -24,6 +24,9 @@
 
 #[cfg(target_os = "linux")]
 mod direct;
+#[doc(hidden)]
+#[allow(clippy::missing_errors_doc, reason = "each returns the error of its system calls")]
+pub mod durable;
 mod held_dir;
 pub mod log_dir;
 #[doc(hidden)]

@@ -2,12 +2,10 @@
 //! encrypts traffic but does not authenticate the member.
 
 use detcd_flags::KeyPair;
+use detcd_member::disk::durable;
 use rcgen::{BasicConstraints, CertificateParams, DistinguishedName, DnType, IsCa, KeyPair as Key};
 use rcgen::{ExtendedKeyUsagePurpose, KeyUsagePurpose};
 use std::error::Error;
-use std::fs;
-use std::io::Write;
-use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt};
 use std::path::Path;
 use std::time::SystemTime;
 use tracing::{info, warn};
@@ -35,18 +33,12 @@ pub fn self_signed(dir: &Path, hosts: Vec<String>, years: u32) -> Result<KeyPair
         vec![ExtendedKeyUsagePurpose::ServerAuth, ExtendedKeyUsagePurpose::ClientAuth];
     let key = Key::generate()?;
     let certificate = parameters.self_signed(&key)?;
-    fs::DirBuilder::new().recursive(true).mode(0o700).create(dir)?;
+    durable::create_dirs(dir)?;
     // The key first: with both there, nothing is made again.
-    write(&pair.key, key.serialize_pem().as_bytes())?;
-    write(&pair.certificate, certificate.pem().as_bytes())?;
+    durable::write(&pair.key, key.serialize_pem().as_bytes())?;
+    durable::write(&pair.certificate, certificate.pem().as_bytes())?;
     warn!(years, "automatically generate certificates");
     info!(path = %pair.certificate.display(), "created cert file");
     info!(path = %pair.key.display(), "created key file");
     Ok(pair)
-}
-
-fn write(path: &Path, bytes: &[u8]) -> std::io::Result<()> {
-    let mut file = fs::OpenOptions::new().write(true).create(true).truncate(true).mode(0o600).open(path)?;
-    file.write_all(bytes)?;
-    file.sync_all()
 }

@@ -3,11 +3,12 @@
 use async_trait::async_trait;
 use bytes::Bytes;
 use detcd_archive::{Object, Storage, StorageError, Upload};
+use detcd_member::disk::durable::{self, Existing, create_dirs, parent};
 use rustix::io::Errno;
 use std::fs::{self, File, Permissions, TryLockError};
 use std::io::{self, ErrorKind, Write};
 use std::ops::Range;
-use std::os::unix::fs::{DirBuilderExt, FileExt, MetadataExt, PermissionsExt};
+use std::os::unix::fs::{FileExt, MetadataExt, PermissionsExt};
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex};
 use tempfile::{NamedTempFile, TempPath};
@@ -62,23 +63,6 @@ fn tidy(path: &Path, is_locked: bool, depth: u32) {
             .flatten()
             .for_each(|entry| tidy(&entry.path(), is_locked, depth - 1));
     }
-}
-
-fn parent(path: &Path) -> &Path {
-    path.parent().filter(|parent| !parent.as_os_str().is_empty()).unwrap_or(Path::new("."))
-}
-
-fn sync_parent(path: &Path) -> io::Result<()> {
-    File::open(parent(path))?.sync_all()
-}
-
-fn create_dirs(dir: &Path) -> io::Result<()> {
-    if !dir.is_dir() {
-        create_dirs(parent(dir))?;
-        fs::DirBuilder::new().recursive(true).mode(0o700).create(dir)?;
-        sync_parent(dir)?;
-    }
-    Ok(())
 }
 
 /// A file with mode 0600 beside `path`.
@@ -158,9 +142,7 @@ impl Storage for Directory {
         blocking(move || {
             let mut file = stage(&path)?;
             file.write_all(&bytes)?;
-            file.as_file().sync_all()?;
-            file.persist_noclobber(&path)?;
-            sync_parent(&path)
+            durable::publish(file.as_file(), file.path(), &path, Existing::Keep)
         })
         .await
     }
@@ -181,7 +163,7 @@ impl Storage for Directory {
                 let removals = same_dir
                     .iter()
                     .map(fs::remove_file)
-                    .chain(std::iter::once_with(|| sync_parent(&same_dir[0])));
+                    .chain(std::iter::once_with(|| durable::sync_name(&same_dir[0])));
                 removals
                     .filter_map(Result::err)
                     .find(|error| error.kind() != ErrorKind::NotFound)
@@ -228,12 +210,7 @@ impl Upload for StagedFile {
     async fn complete(&self) -> Result<(), StorageError> {
         let (file, path) = (Arc::clone(&self.file), self.path.clone());
         let staged = self.take().ok_or(StorageError::NotFound)?;
-        blocking(move || {
-            file.sync_all()?;
-            staged.persist(&path)?;
-            sync_parent(&path)
-        })
-        .await
+        blocking(move || durable::publish(&file, &staged, &path, Existing::Replace)).await
     }
 
     async fn abort(&self) {

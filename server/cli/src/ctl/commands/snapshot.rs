@@ -6,10 +6,10 @@ use crate::ctl::go_format::system_error;
 use crate::ctl::output;
 use crate::ctl::session::{Member, Session, Times};
 use detcd_embed::status_line;
+use detcd_member::disk::durable;
 use detcd_member::pb::SnapshotRequest;
-use std::fs::{self, OpenOptions};
+use std::fs;
 use std::io::Write;
-use std::os::unix::fs::OpenOptionsExt;
 use tokio::time::timeout;
 
 /// What stands behind whole pages, each of which is a multiple of that.
@@ -50,7 +50,7 @@ async fn save(mut call: Call) -> Result<(), Failure> {
             Err(_) => Err(session.too_late()),
         },
     };
-    let renamed = saved.and_then(|version| match fs::rename(&part, &path) {
+    let renamed = saved.and_then(|version| match durable::rename(part.as_ref(), path.as_ref()) {
         Ok(()) => Ok(version),
         Err(error) => {
             let why = system_error(&error);
@@ -68,8 +68,7 @@ async fn save(mut call: Call) -> Result<(), Failure> {
 
 /// Writes all of it and has it on the disk; the version of who sent it.
 async fn write(session: &mut Session, part: &str) -> Result<String, Failure> {
-    let file = OpenOptions::new().write(true).create(true).truncate(true).mode(0o600).open(part);
-    let mut file = file.map_err(|error| {
+    let mut file = durable::stage(part.as_ref()).map_err(|error| {
         Failure::error(format!("could not open {part} (open {part}: {})", system_error(&error)))
     })?;
     let call =

@@ -4,6 +4,7 @@ use super::{consult, print};
 use crate::ctl::failure::Failure;
 use crate::ctl::session::Session;
 use detcd_member::clock::unix_secs;
+use detcd_member::disk::durable::{self, Existing};
 use detcd_member::pb::detcdpb::{DiagnoseResponse, ExaminedMember};
 use flate2::Compression;
 use flate2::write::GzEncoder;
@@ -63,5 +64,6 @@ fn pack(file: NamedTempFile, files: &[(String, String)], path: &Path) -> io::Res
         header.set_mtime(unix_secs());
         archive.append_data(&mut header, format!("detcd-doctor/{name}"), text.as_bytes())?;
     }
-    archive.into_inner()?.finish()?.persist_noclobber(path)?.sync_all()
+    let file = archive.into_inner()?.finish()?;
+    durable::publish(file.as_file(), file.path(), path, Existing::Keep)
 }

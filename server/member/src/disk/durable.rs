@@ -1,0 +1,166 @@
+//! Creates and renames files outside a member's [`Disk`](super::Disk). Each function returns once its result survives a power
+//! loss, and an interrupted one leaves the old file or the new one.
+//!
+//! `server/tests/source_rules` keeps the rest of the server from doing that by itself.
+
+use rustix::fs::{CWD, RenameFlags, renameat_with};
+use rustix::io::Errno;
+use std::fs::{self, DirBuilder, File};
+use std::io::{self, ErrorKind, Write};
+use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt};
+use std::path::{Path, PathBuf};
+
+/// What becomes of a file that has the name already.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Existing {
+    Replace,
+    /// The call fails with `AlreadyExists`.
+    Keep,
+}
+
+/// The directory that has the name of `path`.
+pub fn parent(path: &Path) -> &Path {
+    path.parent().filter(|parent| !parent.as_os_str().is_empty()).unwrap_or(Path::new("."))
+}
+
+/// Makes the name of a file durable, or its removal.
+pub fn sync_name(path: &Path) -> io::Result<()> {
+    match File::open(parent(path)) {
+        // A drop box can be written but not read, so nothing can sync it alone.
+        Err(error) if error.kind() == ErrorKind::PermissionDenied => Ok(rustix::fs::sync()),
+        dir => dir?.sync_all(),
+    }
+}
+
+/// Creates or empties a file with mode 0600, for [`publish`].
+pub fn stage(staged: &Path) -> io::Result<File> {
+    File::options().write(true).create(true).truncate(true).mode(0o600).open(staged)
+}
+
+/// Gives a complete file, which is at `staged`, its name.
+pub fn publish(file: &File, staged: &Path, path: &Path, existing: Existing) -> io::Result<()> {
+    file.sync_all()?;
+    match existing {
+        Existing::Replace => fs::rename(staged, path)?,
+        Existing::Keep => rename_new(staged, path, &[rename_without_replacing, link_and_remove])?,
+    }
+    sync_name(path)
+}
+
+/// Replaces a small file, with mode 0600. Only one process may write it at a time.
+pub fn write(path: &Path, bytes: &[u8]) -> io::Result<()> {
+    let staged = staging_name(path);
+    // Another user's leftover, or a link, must not be written to.
+    _ = fs::remove_file(&staged);
+    let mut file = File::options().write(true).create_new(true).mode(0o600).open(&staged)?;
+    let written = file.write_all(bytes).and_then(|()| publish(&file, &staged, path, Existing::Replace));
+    written.inspect_err(|_| _ = fs::remove_file(&staged))
+}
+
+/// Creates an empty file, or keeps the one that exists.
+pub fn mark(path: &Path) -> io::Result<File> {
+    let file = File::options().append(true).create(true).mode(0o600).open(path)?;
+    file.sync_all()?;
+    sync_name(path).map(|()| file)
+}
+
+/// Copies a file to a directory that is not in use yet, and returns its length. An interruption can leave a part.
+pub fn copy(from: &Path, to: &Path) -> io::Result<u64> {
+    let size_bytes = fs::copy(from, to)?;
+    File::open(to)?.sync_all()?;
+    sync_name(to).map(|()| size_bytes)
+}
+
+/// For a directory or a link whose contents are durable.
+pub fn rename(from: &Path, to: &Path) -> io::Result<()> {
+    fs::rename(from, to)?;
+    sync_names(from, to)
+}
+
+/// Swaps two names in one step. Returns false if the file system cannot, such as NFS.
+pub fn exchange(one: &Path, other: &Path) -> io::Result<bool> {
+    match renameat_with(CWD, one, CWD, other, RenameFlags::EXCHANGE) {
+        Err(error) if UNSUPPORTED.contains(&error) => Ok(false),
+        exchanged => exchanged.map_err(Into::into).and_then(|()| sync_names(one, other)).map(|()| true),
+    }
+}
+
+/// Creates a directory and its missing parents, with mode 0700.
+pub fn create_dirs(dir: &Path) -> io::Result<()> {
+    if !dir.is_dir() {
+        create_dirs(parent(dir))?;
+        DirBuilder::new().recursive(true).mode(0o700).create(dir)?;
+        sync_name(dir)?;
+    }
+    Ok(())
+}
+
+/// Succeeds if there is no such file.
+pub fn remove(path: &Path) -> io::Result<()> {
+    match fs::remove_file(path) {
+        Err(error) if error.kind() == ErrorKind::NotFound => Ok(()),
+        removed => removed.and_then(|()| sync_name(path)),
+    }
+}
+
+fn staging_name(path: &Path) -> PathBuf {
+    let mut name = path.as_os_str().to_owned();
+    name.push(".tmp");
+    name.into()
+}
+
+fn sync_names(from: &Path, to: &Path) -> io::Result<()> {
+    sync_name(to)?;
+    if parent(from) == parent(to) { Ok(()) } else { sync_name(from) }
+}
+
+/// How file systems reject an operation that they lack. Those without hard links say `EPERM`.
+const UNSUPPORTED: [Errno; 5] = [Errno::INVAL, Errno::NOSYS, Errno::NOTSUP, Errno::OPNOTSUPP, Errno::PERM];
+
+type Method = fn(&Path, &Path) -> io::Result<()>;
+
+fn rename_without_replacing(from: &Path, to: &Path) -> io::Result<()> {
+    Ok(renameat_with(CWD, from, CWD, to, RenameFlags::NOREPLACE)?)
+}
+
+fn link_and_remove(from: &Path, to: &Path) -> io::Result<()> {
+    fs::hard_link(from, to).and_then(|()| fs::remove_file(from))
+}
+
+/// Uses the first of the atomic `methods` that the file system has. Without one, a concurrent writer's file can be replaced.
+fn rename_new(from: &Path, to: &Path, methods: &[Method]) -> io::Result<()> {
+    for method in methods {
+        match method(from, to) {
+            Err(error) if Errno::from_io_error(&error).is_some_and(|it| UNSUPPORTED.contains(&it)) => {}
+            done => return done,
+        }
+    }
+    match to.symlink_metadata() {
+        Ok(_) => Err(Errno::EXIST.into()),
+        Err(error) if error.kind() == ErrorKind::NotFound => fs::rename(from, to),
+        Err(error) => Err(error),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_new_name_is_given_once_on_every_kind_of_file_system() {
+        let (no_flag, no_link): (Method, Method) =
+            (|_, _| Err(Errno::INVAL.into()), |_, _| Err(Errno::PERM.into()));
+        for methods in [[rename_without_replacing, no_link], [no_flag, link_and_remove], [no_flag, no_link]] {
+            let dir = tempfile::tempdir().unwrap();
+            let [first, second, path] = ["first", "second", "path"].map(|name| dir.path().join(name));
+            write(&first, b"1").unwrap();
+            write(&second, b"2").unwrap();
+            rename_new(&first, &path, &methods).unwrap();
+            assert_eq!(rename_new(&second, &path, &methods).unwrap_err().kind(), ErrorKind::AlreadyExists);
+            assert_eq!(
+                (fs::read(path).unwrap(), first.exists(), second.exists()),
+                (b"1".to_vec(), false, true)
+            );
+        }
+    }
+}
