@@ -89,6 +89,11 @@ pub struct StateView {
 const RESTORED: (u64, u64) = (FIRST_INDEX + 1, 1);
 
 impl StateView {
+    #[doc(hidden)]
+    pub fn removed(&self) -> &BTreeSet<MemberId> {
+        &self.removed
+    }
+
     /// Whether no client has written a key, changed auth or holds a lease, and this is not a restored state.
     #[doc(hidden)]
     pub fn is_unused(&self) -> bool {

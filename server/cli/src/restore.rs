@@ -83,12 +83,12 @@ struct Restore {
 
 fn restore(Restore { mut arguments, source, start_as }: Restore, seed: u64) -> Result<String, String> {
     let Some(source) = source else { return restore::restore_as(arguments, seed, start_as) };
-    restore::check_destination(&arguments.settings.server)?;
-    let rebuilt = backup::rebuild(&source, &std::env::temp_dir())?;
-    arguments.file = rebuilt.file.path().to_owned();
+    let unfinished = restore::begin(&arguments.settings.server)?;
+    let rebuilt = backup::rebuild(&source)?;
+    arguments.file = backup::path_of(&rebuilt);
     let (path, description) = (arguments.file.display().to_string(), source.describe(&rebuilt));
     let name_source = |text: String| text.replace(&path, &description);
-    restore::restore_as(arguments, seed, start_as).map(name_source).map_err(name_source)
+    restore::finish(unfinished, arguments, seed, start_as).map(name_source).map_err(name_source)
 }
 
 fn read(arguments: impl IntoIterator<Item = String>) -> Result<Restore, String> {

@@ -31,6 +31,7 @@ pub(crate) fn start<'a>(
     may_restart: bool,
 ) -> LocalBoxFuture<'a, Result<MemberWithDialer, Box<dyn Error>>> {
     Box::pin(async move {
+        restore::unfinished::check(&settings.server.data_dir)?;
         standalone::make_way(settings, &*disk, peer_tls).await?;
         if !settings.server.data_dir.join("member/meta").exists() {
             peer_urls::match_advertised(&mut settings.server, peer_urls::RESOLVE_MAX).await;

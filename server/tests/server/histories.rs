@@ -5,6 +5,7 @@ use crate::recover::{is_whole, recover, replaced, save, wipe, write};
 use crate::volumes::{KEYS, copy, fill, mount, refuses_reads, three, unmount, volume};
 use detcd::pb::{AlarmRequest, maintenance_client::MaintenanceClient};
 use detcd_testkit::{Cluster, Process, detcd, eventually, local_range, put};
+use rustix::process::Signal;
 use std::fs;
 use std::time::Duration;
 use tokio::time::{sleep, timeout};
@@ -16,7 +17,7 @@ async fn alarms(member: &Process) -> usize {
     eventually("the alarms", list).await.into_inner().alarms.len()
 }
 
-async fn keys(member: &Process) -> i64 {
+pub(crate) async fn keys(member: &Process) -> i64 {
     eventually("a read", async || member.kv().range(local_range("k")).await.ok()).await.into_inner().count
 }
 
@@ -223,6 +224,27 @@ async fn a_copy_that_runs_beside_its_original_is_fenced() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_copy_that_reaches_only_a_minority_gives_it_no_quorum() {
+    let mut cluster = three(&[]).await;
+    let mut twin = cluster.newcomer("twin", &[]);
+    let [leader, cut_off, original] = &mut cluster.members[..] else { unreachable!() };
+    original.kill();
+    copy(&original.data_dir, &twin.data_dir);
+    original.start();
+    write(original, "other").await;
+    // Members ping each other every second.
+    sleep(Duration::from_secs(5)).await;
+    [&*leader, original].iter().for_each(|member| member.signal(Signal::STOP));
+    twin.start();
+    twin.has_logged("is an older copy of the one that last ran").await;
+    let written = timeout(Duration::from_secs(5), cut_off.kv().put(put("k", ""))).await;
+    assert!(!written.is_ok_and(|response| response.is_ok()));
+    [&*leader, original].iter().for_each(|member| member.signal(Signal::CONT));
+    assert!(!twin.ended().await.success() && twin.log().contains("it is a copy"));
+    write(original, "other").await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_member_that_was_restored_from_another_file_never_serves() {
     let mut cluster = three(&[]).await;
     write(&cluster.members[0], "other").await;
@@ -297,10 +319,25 @@ async fn a_copy_never_uses_the_wal_of_its_original() {
     original.start();
     assert_eq!(keys(original).await, KEYS);
 
+    // A copy can take the place of an original that has run since.
+    original.kill();
+    let (saved, saved_wal) = (disks.path().join("saved"), disks.path().join("saved-wal"));
+    copy(&original.data_dir, &saved);
+    copy(&wal, &saved_wal);
+    original.start();
+    write(original, "k-after-the-copy").await;
+    original.kill();
+    fs::rename(&original.data_dir, disks.path().join("abandoned")).unwrap();
+    copy(&saved, &original.data_dir);
+    original.remove_flags("--wal-dir");
+    original.add_flag(&flag(&saved_wal));
+    original.start();
+    assert_eq!(keys(original).await, KEYS);
+
     // A move needs no more than the new paths.
     original.kill();
     let moved = disks.path().join("moved");
-    fs::rename(&wal, &moved).unwrap();
+    fs::rename(&saved_wal, &moved).unwrap();
     original.remove_flags("--wal-dir");
     original.add_flag(&flag(&moved));
     original.start();

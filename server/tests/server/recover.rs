@@ -1,6 +1,6 @@
 //! `detcd recover`, and starts after a recovery. The drill runs the same commands on packaged hosts, with real clients.
 
-use crate::histories::is_isolated;
+use crate::histories::{contents, is_isolated, keys};
 use crate::on_call::{ctl, run};
 use detcd::pb::{MemberListRequest, cluster_client::ClusterClient};
 use detcd_testkit::{Cluster, Process, detcd, eventually, local_range, put};
@@ -33,6 +33,11 @@ pub(crate) fn wipe(member: &mut Process) {
 
 pub(crate) fn join(member: &mut Process) {
     recover(member, "join").unwrap();
+    member.start();
+}
+
+fn join_by_force(member: &mut Process) {
+    recover(member, "join --force").unwrap();
     member.start();
 }
 
@@ -168,25 +173,134 @@ async fn a_quorum_recovery_from_a_stale_member_can_be_redone_from_a_newer_one() 
     is_whole(&cluster, 0).await;
     let [stale, best, third] = &mut cluster.members[..] else { unreachable!() };
     stale.kill();
+    // The second write records the commit of the first.
+    write(best, "k").await;
     write(best, "k").await;
     best.kill();
     third.kill();
     recover(stale, "quorum").unwrap();
     stale.start();
+    stale.ready().await;
     best.start();
-    // It has the write, whether or not it has recorded the commit.
     is_isolated(best).await;
+    stale.has_logged("the cluster has two histories").await;
     best.kill();
-    join(third);
+    join_by_force(third);
     third.ready().await;
     stale.kill();
     third.kill();
 
     recover(best, "quorum").unwrap();
     best.start();
-    [stale, third].into_iter().for_each(join);
+    [stale, third].into_iter().for_each(join_by_force);
     is_whole(&cluster, 1).await;
     assert_eq!(replaced(&cluster.members[2]).len(), 2);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_member_with_writes_that_the_cluster_lacks_joins_only_with_force() {
+    let mut cluster = Cluster::of_three(&[]).await;
+    is_whole(&cluster, 0).await;
+    let [stale, newer, _] = &mut cluster.members[..] else { unreachable!() };
+    stale.kill();
+    write(newer, "k").await;
+    cluster.members[1..].iter_mut().for_each(Process::kill);
+    let [stale, newer, _] = &mut cluster.members[..] else { unreachable!() };
+    recover(stale, "quorum").unwrap();
+    stale.start();
+    stale.ready().await;
+    refuses(newer, "join", "which end at revision 2 and may hold acknowledged writes");
+    assert!(recover(newer, "join --force").unwrap().contains("Warning: the cluster lacks"));
+    assert_eq!(replaced(newer).len(), 1);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_founder_is_not_restored_beside_the_members_that_were_added() {
+    let mut cluster = Cluster::alone(&[]).await;
+    let mut second = cluster.newcomer("m2", &[]);
+    ctl(&cluster, &format!("member add m2 --peer-urls={}", second.peer_url)).unwrap();
+    second.start();
+    write(&second, "k").await;
+    let (restore, founder) = (format!("restore {}", save(&second)), &mut cluster.members[0]);
+    wipe(founder);
+    refuses(founder, &restore, "another member is running");
+    assert!(!founder.data_dir.exists());
+
+    let clone = Cluster::of(1, &[]);
+    assert!(recover(&clone.members[0], &restore).unwrap().contains("the backup's cluster is running"));
+    second.kill();
+    recover(founder, &restore).unwrap();
+    founder.start();
+    assert_eq!(keys(founder).await, 1);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_interrupted_restore_prevents_a_start_and_can_be_repeated() {
+    let mut cluster = Cluster::alone(&[]).await;
+    let member = &mut cluster.members[0];
+    write(member, "k").await;
+    let (file, marker) = (save(member), member.data_dir.join("restoring"));
+    // Opening it blocks, as a large file would.
+    let pipe = format!("{file}.pipe");
+    run(std::process::Command::new("mkfifo").arg(&pipe)).unwrap();
+    let flags = member.flags.clone();
+    let restore = |is_recovery, file: &str| {
+        let mut command = detcd();
+        let is_shared =
+            |flag: &&String| ["--name", "--data-dir", "--initial-"].iter().any(|name| flag.starts_with(name));
+        match is_recovery {
+            true => command.args(["recover", "restore", file, "--"]).args(&flags),
+            false => command.args(["restore", file]).args(flags.iter().filter(is_shared)),
+        };
+        command
+    };
+    for is_recovery in [false, true] {
+        wipe(member);
+        let mut interrupted = restore(is_recovery, &pipe).spawn().unwrap();
+        eventually("the restore", async || marker.exists().then_some(())).await;
+        interrupted.kill().unwrap();
+        interrupted.wait().unwrap();
+        for is_written in [false, true] {
+            member.start();
+            assert!(!member.ended().await.success() && member.log().contains("unfinished restore"));
+            assert_eq!(member.data_dir.join("member").exists(), is_written);
+            refuses(member, "check", "unfinished restore");
+            run(&mut restore(is_recovery, &file)).unwrap();
+            // As if it had been interrupted just before its end.
+            fs::write(&marker, "").unwrap();
+        }
+        fs::remove_file(&marker).unwrap();
+        member.start();
+        assert_eq!(keys(member).await, 1);
+    }
+    member.kill();
+    fs::write(&marker, "").unwrap();
+    assert!(run(&mut restore(false, &file)).unwrap_err().contains("a member has started"));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_survivor_with_an_unreadable_value_is_rejected_and_no_check_writes() {
+    let mut cluster = Cluster::of_three(&[]).await;
+    let value = "unreadable ".repeat(100);
+    eventually("a put", async || cluster.members[0].kv().put(put("k", value.clone())).await.ok()).await;
+    is_whole(&cluster, 1).await;
+    cluster.members.iter_mut().for_each(Process::kill);
+    let survivor = &mut cluster.members[0];
+    // A recovery moves the value from the WAL to a value file.
+    recover(survivor, "quorum").unwrap();
+    fs::write(survivor.data_dir.join("member/conflict"), "").unwrap();
+    for file in fs::read_dir(survivor.data_dir.join("member/values")).unwrap() {
+        let (path, mut bytes) = file.map(|file| (file.path(), fs::read(file.path()).unwrap())).unwrap();
+        if let Some(at) = bytes.windows(value.len()).position(|part| part == value.as_bytes()) {
+            bytes[at] ^= 1;
+            fs::write(path, bytes).unwrap();
+        }
+    }
+    let before = contents(&survivor.data_dir);
+    refuses(survivor, "quorum", "1 values are unreadable");
+    recover(survivor, "check").unwrap_err();
+    run(detcd().args(["util", "salvage", "--dry-run", "--data-dir"]).arg(&survivor.data_dir)).unwrap();
+    assert_eq!(contents(&survivor.data_dir), before);
 }
 
 #[tokio::test(flavor = "multi_thread")]

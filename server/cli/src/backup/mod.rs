@@ -16,8 +16,11 @@ use crate::signals::asked_to_stop;
 use crate::subcommand;
 use arguments::{Archiving, Inspection};
 use detcd_archive::{Archive, Archiver, Clock, Identities, Scratch, Storage, Target, time};
+use detcd_member::disk::durable::{self, Existing};
 use host::{Host, TempFiles, UnnamedFiles};
+use std::fs::File;
 use std::io::Write;
+use std::os::fd::AsRawFd;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 use std::sync::Arc;
@@ -27,8 +30,8 @@ use tempfile::NamedTempFile;
 /// For the last cut, after a signal.
 const STOP_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Its file is removed when it is dropped.
-pub(crate) type Rebuilt = detcd_archive::Rebuilt<NamedTempFile>;
+/// Its file has no name, so no decrypted data outlives the process.
+pub(crate) type Rebuilt = detcd_archive::Rebuilt<File>;
 
 /// Runs `detcd backup` with the arguments after its name.
 pub(crate) fn run(arguments: impl Iterator<Item = String>) -> ExitCode {
@@ -125,21 +128,22 @@ fn verify(
         let archive = open(&location, identity_file.as_deref())?;
         let survey = match skips_rebuild {
             true => detcd_archive::survey(&archive, true).await,
-            false => detcd_archive::verify(&archive, &TempFiles(&std::env::temp_dir())).await,
+            false => detcd_archive::verify(&archive, &UnnamedFiles(&std::env::temp_dir())).await,
         };
         survey.map_err(|error| error.to_string())
     });
     inspect::conclude(&survey?, true, is_json)
 }
 
-/// Writes the requested state to a temporary snapshot file in `dir`.
-pub(crate) fn rebuild(source: &Source, dir: &Path) -> Result<Rebuilt, String> {
-    rebuild_in(source, &TempFiles(dir))
+/// Writes the requested state to a temporary snapshot file.
+pub(crate) fn rebuild(source: &Source) -> Result<Rebuilt, String> {
+    rebuild_in(source, &UnnamedFiles(&std::env::temp_dir()))
 }
 
-/// Like `rebuild`, for a caller that needs no path.
-pub(crate) fn rebuild_unnamed(source: &Source) -> Result<detcd_archive::Rebuilt<std::fs::File>, String> {
-    rebuild_in(source, &UnnamedFiles(&std::env::temp_dir()))
+/// Opens the file in this process, for as long as it is kept.
+pub(crate) fn path_of(rebuilt: &Rebuilt) -> PathBuf {
+    let descriptors = if cfg!(target_os = "linux") { "/proc/self/fd" } else { "/dev/fd" };
+    Path::new(descriptors).join(rebuilt.file.as_raw_fd().to_string())
 }
 
 fn rebuild_in<S: Scratch>(source: &Source, files: &S) -> Result<detcd_archive::Rebuilt<S::Output>, String> {
@@ -163,7 +167,7 @@ pub(crate) fn lists_member(location: &Location, fingerprint: u64) -> Result<bool
 }
 
 impl Source {
-    pub(crate) fn describe(&self, rebuilt: &Rebuilt) -> String {
+    pub(crate) fn describe<F>(&self, rebuilt: &detcd_archive::Rebuilt<F>) -> String {
         let time =
             rebuilt.time_ms.map(|time_ms| format!(" (leases and auth as of {})", time::format(time_ms)));
         format!("revision {} of {}{}", rebuilt.revision, self.location.text, time.unwrap_or_default())
@@ -175,20 +179,18 @@ pub(crate) fn check_new(path: &Path) -> Result<&Path, String> {
     if path.exists() {
         return Err(format!("{} already exists; choose another name", path.display()));
     }
-    Ok(path.parent().filter(|dir| !dir.as_os_str().is_empty()).unwrap_or(Path::new(".")))
+    Ok(durable::parent(path))
 }
 
-fn persist(file: NamedTempFile, path: &Path, dir: &Path) -> std::io::Result<()> {
-    file.as_file().sync_all()?;
-    file.persist_noclobber(path)?;
-    std::fs::File::open(dir)?.sync_all()
+fn publish(file: &NamedTempFile, path: &Path) -> std::io::Result<()> {
+    durable::publish(file.as_file(), file.path(), path, Existing::Keep)
 }
 
 fn export((source, path): (Source, PathBuf)) -> Result<String, String> {
     let dir = check_new(&path)?;
-    let rebuilt = rebuild(&source, dir)?;
+    let rebuilt = rebuild_in(&source, &TempFiles(dir))?;
     let description = source.describe(&rebuilt);
-    persist(rebuilt.file, &path, dir).map_err(|error| format!("cannot write {}: {error}", path.display()))?;
+    publish(&rebuilt.file, &path).map_err(|error| format!("cannot write {}: {error}", path.display()))?;
     Ok(format!("exported {description} to {}", path.display()))
 }
 
@@ -196,7 +198,7 @@ fn keygen(path: PathBuf) -> Result<String, String> {
     let (dir, (contents, public_key)) = (check_new(&path)?, detcd_archive::generate_key());
     let written = NamedTempFile::new_in(dir).and_then(|mut file| {
         file.write_all(contents.as_bytes())?;
-        persist(file, &path, dir)
+        publish(&file, &path)
     });
     written.map(|()| public_key).map_err(|error| format!("cannot write {}: {error}", path.display()))
 }

@@ -32,7 +32,7 @@ fn command() -> Command {
         changing(
             "join",
             "Take this member's place in the running cluster, with an empty directory",
-            "Replace the member even if its directory is intact",
+            "Replace the member even if its directory is intact, or has writes that the cluster lacks",
         )
         .arg(
             option("timeout", "DURATION", "How long to wait for the cluster")
@@ -42,7 +42,7 @@ fn command() -> Command {
         changing(
             "quorum",
             "Continue the cluster from this member alone, after a majority is lost",
-            "Continue although this member was removed, or something responds at another member's peer URL",
+            "Continue although this member was removed or has unreadable values, or something responds at another member's peer URL",
         ),
         changing("restore", "Create a new cluster from a snapshot file or an archive", despite_peers)
             .args(source_arguments())
@@ -105,11 +105,12 @@ fn execute(name: &str, matches: &ArgMatches, settings: Settings) -> Result<Strin
         "quorum" => runtime.block_on(recovery.quorum()),
         "restore" => {
             runtime.block_on(recovery.require_others_stopped())?;
+            let _unfinished = recovery.begin_restore()?;
             let rebuilt;
             let (file, description) = match Source::of(matches) {
                 Some(source) => {
-                    rebuilt = backup::rebuild(&source, &std::env::temp_dir())?;
-                    (rebuilt.file.path().to_owned(), source.describe(&rebuilt))
+                    rebuilt = backup::rebuild(&source)?;
+                    (backup::path_of(&rebuilt), source.describe(&rebuilt))
                 }
                 None => matches
                     .get_one::<String>("file")
@@ -118,7 +119,15 @@ fn execute(name: &str, matches: &ArgMatches, settings: Settings) -> Result<Strin
             };
             let (skips_hash_check, bump_revision) =
                 (is_set(matches, "skip-hash-check"), matches.get_one("bump-revision").copied());
-            runtime.block_on(recovery.restore(Backup { file, description, skips_hash_check, bump_revision }))
+            let name_source =
+                |error: Box<dyn Error>| error.to_string().replace(&*file.to_string_lossy(), &description);
+            let backup = Backup {
+                file: file.clone(),
+                description: description.clone(),
+                skips_hash_check,
+                bump_revision,
+            };
+            Ok(runtime.block_on(recovery.restore(backup)).map_err(name_source)?)
         }
         _ => unreachable!("{name} is not a command"),
     }

@@ -49,6 +49,7 @@ impl Recovery {
             if is_current && !self.is_forced {
                 return Ok("It is already a member, so nothing was changed. Start it. If it then reports missing entries or wrong data, add --force.".to_owned());
             }
+            self.require_nothing_lost(&clusters).await?;
             peer_urls::match_registered(&mut config, clusters[0]).await;
             let Some((cluster, place)) =
                 clusters.iter().find_map(|cluster| Some((*cluster, place_in(cluster, &config)?)))
@@ -88,6 +89,33 @@ impl Recovery {
             self.commit(swap)?;
             Ok(format!("Done. Start this member, which now has the ID {me}."))
         })
+    }
+
+    /// A restored cluster has another ID, and is meant to lack later writes.
+    async fn require_nothing_lost(&self, clusters: &[&InitialCluster]) -> Result<(), Box<dyn Error>> {
+        let Ok(found) = &self.found else { return Ok(()) };
+        let members =
+            clusters.iter().filter(|it| it.id == found.cluster.id).flat_map(|it| it.members.values());
+        let mut running =
+            Vec::from_iter(members.filter(|it| it.id != found.member && has_started(it)).cloned());
+        running.sort_by_key(|member| member.id);
+        running.dedup_by_key(|member| member.id);
+        let (deps, ..) = for_offline_use(&self.settings, self.dialer.tls())?;
+        let Some(first) = found.first_entry_missing_from(&running, &self.settings.server, &deps).await else {
+            return Ok(());
+        };
+        let loss = format!(
+            "the cluster lacks this member's entries {first} to {}, which end at revision {} and may hold acknowledged writes",
+            found.index, found.revision
+        );
+        if !self.is_forced {
+            return Err(format!(
+                "{loss}, so nothing was changed; to continue from them, see docs/disaster-recovery.md#undoing-a-recovery; to set \
+                 them aside, add --force"
+            ).into());
+        }
+        println!("Warning: {loss}.");
+        Ok(())
     }
 
     /// Waits for a running peer, because the first member may still be starting.

@@ -19,6 +19,7 @@ pub(crate) use replaced::replace_directory;
 use crate::dependencies::{dialer, for_offline_use};
 use crate::founders::place_in;
 use crate::owner::Owner;
+use crate::restore::unfinished;
 use crate::serve::Encryption;
 use detcd_engine::replacement::final_urls;
 use detcd_flags::{FirstMembers, Settings};
@@ -45,6 +46,8 @@ pub type Outcome<'a, T = String> = LocalBoxFuture<'a, Result<T, Box<dyn Error>>>
 const DRY_RUN: &str = "Dry run: nothing was changed.";
 const REMOVED: &str = "this member was removed from its cluster; run `detcd recover join`, or see \
                        docs/disaster-recovery.md#undoing-a-recovery if it has the better data";
+const ANOTHER_RUNS: &str = "another member is running, so nothing was changed. If it has a quorum or was already recovered, run \
+                            `detcd recover join` here; otherwise stop it first. --force skips this check";
 
 /// A stopped member.
 pub struct Recovery {
@@ -94,6 +97,7 @@ impl Recovery {
     /// Fails if the directory is unreadable, or does not fit the settings.
     pub fn check(&self) -> Result<String, Box<dyn Error>> {
         let config = &self.settings.server;
+        unfinished::check(&config.data_dir)?;
         self.require_own_directory()?;
         let verdict = match &self.found {
             Ok(found) if found.is_removed => return Err(REMOVED.into()),
@@ -122,11 +126,7 @@ impl Recovery {
             if !self.found.as_ref().is_ok_and(|found| found.has_data && found.is_only_voter) {
                 return Ok(());
             }
-            let (deps, dir) =
-                (for_offline_use(&self.settings, self.dialer.tls())?.0, &self.settings.server.data_dir);
-            let Salvage { losses, repairs, .. } =
-                Salvage::examine(&Overlay::on(deps.disk), dir, progress).await?;
-            match losses.keys.len() as u64 + losses.old_versions + repairs.values {
+            match self.unreadable_values(progress).await? {
                 0 => Ok(()),
                 count => Err(format!(
                     "{count} values are unreadable, and this member has no peer; run `detcd util salvage`"
@@ -134,6 +134,15 @@ impl Recovery {
                 .into()),
             }
         })
+    }
+
+    async fn unreadable_values(&self, progress: &(dyn Fn(u64, u64) + Sync)) -> Result<u64, Box<dyn Error>> {
+        let disk = Overlay::on(for_offline_use(&self.settings, self.dialer.tls())?.0.disk);
+        // A member that another survivor has removed can still be chosen.
+        let dir = &self.settings.server.data_dir;
+        disk.remove(&dir.join("member/removed")).await?;
+        let Salvage { losses, repairs, .. } = Salvage::examine(&disk, dir, progress).await?;
+        Ok(losses.keys.len() as u64 + losses.old_versions + repairs.values)
     }
 
     /// Fails if the directory's cluster knows the configured peer URLs as those of another member.
@@ -170,11 +179,7 @@ impl Recovery {
         Box::pin(async move {
             let survey = Survey::take(self.peer_urls(), &self.dialer).await;
             survey.print();
-            if survey.may_be_running() && !self.is_forced {
-                return Err("another member is running, so nothing was changed. If it has a quorum or was already recovered, run \
-                            `detcd recover join` here; otherwise stop it first. --force skips this check".into());
-            }
-            Ok(())
+            if survey.may_be_running() && !self.is_forced { Err(ANOTHER_RUNS.into()) } else { Ok(()) }
         })
     }
 
@@ -186,7 +191,10 @@ impl Recovery {
             );
         }
         if let Some(kept) = swap.commit(self.owner)? {
-            println!("The old data is in {}. Delete it once the cluster is healthy.", kept.display());
+            println!(
+                "The old data is in {}. Keep it until you know that the cluster lacks nothing.",
+                kept.display()
+            );
         }
         Ok(())
     }

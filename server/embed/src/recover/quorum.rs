@@ -3,6 +3,7 @@
 use super::swap::Swap;
 use super::{DRY_RUN, Outcome, REMOVED, Recovery};
 use crate::dependencies::for_offline_use;
+use crate::status_line;
 use detcd_member::config::{has_started, listed};
 use detcd_member::member::offline;
 
@@ -41,6 +42,15 @@ impl Recovery {
                 );
             }
             self.require_others_stopped().await?;
+            // The cluster could neither grow nor be backed up, and the members that have those values would be replaced.
+            match self.unreadable_values(&status_line::progress("checking values")).await? {
+                0 => {}
+                count if self.is_forced => println!("Warning: {count} values are unreadable."),
+                count => return Err(format!(
+                    "{count} values are unreadable, so nothing was changed; choose another member, or start this one beside another so \
+                     that it repairs them. If no other is left, see docs/storage.md#salvage"
+                ).into()),
+            }
             println!(
                 "Plan: continue from this member's log, and replace {}. Writes that only they have are lost.",
                 listed(others())

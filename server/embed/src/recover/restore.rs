@@ -1,18 +1,21 @@
 //! `detcd recover restore`.
 
+use super::survey::Survey;
 use super::swap::Swap;
-use super::{DRY_RUN, Outcome, Recovery};
+use super::{ANOTHER_RUNS, DRY_RUN, Outcome, Recovery};
 use crate::dependencies::seed;
 use crate::founders::first_cluster;
-use crate::restore::{first_state, found, read};
+use crate::restore::{Unfinished, first_state, found, read, saved_members};
 use detcd_engine::membership::InitialCluster;
 use detcd_engine::replacement::final_urls;
 use detcd_engine::survivor::revision_jump;
 use detcd_member::clock::unix_secs;
 use detcd_member::config::{ServerConfig, listed};
+use detcd_member::member::StartError;
+use detcd_member::url::Url;
 use detcd_net::discovery;
 use std::collections::BTreeSet;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 /// A snapshot file to restore.
 pub struct Backup {
@@ -24,6 +27,30 @@ pub struct Backup {
 }
 
 impl Recovery {
+    /// Keeps a directory without data from founding a cluster, until the restore has finished or failed.
+    pub fn begin_restore(&self) -> Result<Option<Unfinished>, String> {
+        let is_needed = matches!(self.found, Err(StartError::NotBegun { .. })) && !self.is_dry_run;
+        is_needed.then(|| Unfinished::begin(&self.settings.server.data_dir, self.owner)).transpose()
+    }
+
+    /// The first member of a grown cluster may be configured with no other. A backup that lacks this member is being cloned.
+    async fn require_saved_members_stopped(&self, file: &Path) -> Result<(), String> {
+        let saved = saved_members(file)?;
+        let urls = saved.iter().flat_map(final_urls).filter_map(|url| Url::parse(&url).ok());
+        let (own, mut others): (BTreeSet<Url>, _) =
+            urls.partition(|url| self.settings.server.initial_advertise_peer_urls.contains(url));
+        others = &others - &self.peer_urls();
+        let survey = Survey::take(others, &self.dialer).await;
+        survey.print();
+        if survey.may_be_running() {
+            if !own.is_empty() && !self.is_forced {
+                return Err(ANOTHER_RUNS.to_owned());
+            }
+            println!("Warning: the backup's cluster is running, and the new one is independent of it.");
+        }
+        Ok(())
+    }
+
     /// Creates the first member of a new cluster. The caller has checked that the others are stopped.
     ///
     /// The cluster's ID is random and all configured members vote, so restoring on several of them cannot yield two quorums.
@@ -41,6 +68,7 @@ impl Recovery {
                 );
             }
             let mut contents = read(&file, skips_hash_check)?;
+            self.require_saved_members_stopped(&file).await?;
             let (value_pass, saved_revision) = (contents.value_pass(), contents.revision());
             let bump = bump_revision.unwrap_or_else(|| self.default_bump(saved_revision));
             if bump > 0 {

@@ -9,16 +9,16 @@
 //! ```
 
 use crate::owner::Owner;
+use crate::restore::unfinished;
 use crate::status_line;
 use detcd_member::clock::unix_secs;
 use detcd_member::config::ServerConfig;
+use detcd_member::disk::durable::{self, create_dirs};
 use detcd_member::disk::log_dir::RECOVERED_PREFIX;
 use detcd_member::member::offline;
-use rustix::fs::{CWD, RenameFlags, renameat_with};
-use rustix::io::Errno;
-use std::fs::{self, DirBuilder, File};
+use std::fs::{self, File};
 use std::io;
-use std::os::unix::fs::{DirBuilderExt, symlink};
+use std::os::unix::fs::symlink;
 use std::path::{Path, PathBuf};
 
 /// Holds the data directory's lock. Dropping it removes an unfinished successor.
@@ -34,14 +34,6 @@ fn at(path: &Path) -> impl Fn(io::Error) -> String {
     move |error| format!("{}: {error}", path.display())
 }
 
-fn create_dir(dir: &Path) -> io::Result<()> {
-    DirBuilder::new().recursive(true).mode(0o700).create(dir)
-}
-
-fn sync(path: &Path) -> io::Result<()> {
-    File::open(path)?.sync_all()
-}
-
 impl Swap {
     pub(super) fn begin(config: &ServerConfig) -> Result<Swap, String> {
         let dir = config.data_dir.clone();
@@ -49,7 +41,7 @@ impl Swap {
         for dir in config.wal_dir.iter().chain([&dir]) {
             dir.parent()
                 .map_or(Ok(()), fs::create_dir_all)
-                .and_then(|()| create_dir(dir))
+                .and_then(|()| create_dirs(dir))
                 .map_err(at(dir))?;
         }
         let lock = File::open(&dir).map_err(at(&dir))?;
@@ -68,7 +60,7 @@ impl Swap {
         let staged = ServerConfig { data_dir: dir.join("recover.tmp"), wal_dir, ..config.clone() };
         let swap = Swap { staged, dir, kept, lock };
         swap.remove_staged()
-            .and_then(|()| create_dir(&swap.staged.data_dir))
+            .and_then(|()| create_dirs(&swap.staged.data_dir))
             .map_err(at(&swap.staged.data_dir))?;
         Ok(swap)
     }
@@ -93,17 +85,16 @@ impl Swap {
     pub(super) fn copy_member(&self, config: &ServerConfig) -> Result<(), String> {
         let (from, to) = (self.dir.join("member"), self.staged.data_dir.join("member"));
         let copy = || {
-            create_dir(&to)?;
+            create_dirs(&to)?;
             if let Some(wal) = &self.staged.wal_dir {
-                create_dir(wal)?;
+                create_dirs(wal)?;
                 symlink(wal.canonicalize()?, to.join("wal"))?;
-                sync(&wal.join(".."))?;
+                durable::sync_name(&to.join("wal"))?;
             }
-            copy_files(&offline::wal_dir(config)?, &to.join("wal"))?;
-            let mut parts = ["snap", "values", ""].into_iter().filter(|part| from.join(part).exists());
+            offline::link_wal(config)?;
+            let mut parts = ["wal", "snap", "values", ""].into_iter().filter(|part| from.join(part).exists());
             parts.try_for_each(|part| copy_files(&from.join(part), &to.join(part)))?;
-            let marker = to.join("removed");
-            if marker.exists() { fs::remove_file(marker) } else { Ok(()) }
+            durable::remove(&to.join("removed"))
         };
         copy().map_err(|error| {
             format!(
@@ -128,30 +119,23 @@ impl Swap {
         let aside = self.kept.with_extension("swap");
         let (live, other) = (self.dir.join("member"), aside.join("member"));
         // The new name must be durable before the old member moves in, or a later run could delete it.
-        fs::rename(&self.staged.data_dir, &aside)?;
-        self.lock.sync_all()?;
+        durable::rename(&self.staged.data_dir, &aside)?;
         let had_member = live.symlink_metadata().is_ok();
         match (had_member, other.exists()) {
-            (true, true) => match renameat_with(CWD, &live, CWD, &other, RenameFlags::EXCHANGE) {
-                // File systems such as NFS cannot exchange.
-                Err(Errno::INVAL | Errno::NOSYS | Errno::NOTSUP) => {
-                    let new = aside.join("member.new");
-                    [(&other, &new), (&live, &other), (&new, &live)]
-                        .into_iter()
-                        .try_for_each(|(from, to)| fs::rename(from, to))?;
-                }
-                exchanged => exchanged?,
-            },
-            (true, false) => fs::rename(&live, &other)?,
-            (false, _) => fs::rename(&other, &live)?,
+            (true, true) if durable::exchange(&live, &other)? => {}
+            (true, true) => {
+                let new = aside.join("member.new");
+                [(&other, &new), (&live, &other), (&new, &live)]
+                    .into_iter()
+                    .try_for_each(|(from, to)| durable::rename(from, to))?;
+            }
+            (true, false) => durable::rename(&live, &other)?,
+            (false, _) => durable::rename(&other, &live)?,
         }
         // The marker of an earlier restore would hold the successor's leases.
-        if detcd_frontend::standby::is_marked(&self.dir) {
-            fs::remove_file(self.dir.join("standby"))?;
-        }
-        sync(&aside)?;
-        if had_member { fs::rename(&aside, &self.kept) } else { fs::remove_dir(&aside) }?;
-        self.lock.sync_all()?;
+        durable::remove(&self.dir.join("standby"))?;
+        unfinished::clear(&self.dir)?;
+        if had_member { durable::rename(&aside, &self.kept) } else { fs::remove_dir(&aside) }?;
         Ok(had_member.then(|| self.kept.clone()))
     }
 }
@@ -166,7 +150,7 @@ impl Drop for Swap {
 
 /// Copies the regular files of a directory durably.
 fn copy_files(from: &Path, to: &Path) -> io::Result<()> {
-    create_dir(to)?;
+    create_dirs(to)?;
     let mut files = Vec::new();
     for entry in fs::read_dir(from)? {
         let entry = entry?;
@@ -175,8 +159,7 @@ fn copy_files(from: &Path, to: &Path) -> io::Result<()> {
     }
     let progress = status_line::bytes("copying", files.iter().map(|(_, size_bytes)| size_bytes).sum());
     for (name, _) in files {
-        progress.inc(fs::copy(from.join(&name), to.join(&name))?);
-        sync(&to.join(name))?;
+        progress.inc(durable::copy(&from.join(&name), &to.join(&name))?);
     }
-    sync(to)
+    Ok(())
 }

@@ -142,7 +142,7 @@ impl V2Store {
     }
 }
 
-fn member(json: &[u8]) -> Option<Member> {
+pub(super) fn member(json: &[u8]) -> Option<Member> {
     let json: Value = serde_json::from_slice(json).ok()?;
     let peer_urls = serde_json::from_value(json["peerURLs"].clone()).ok()?;
     Some(Member::new(MemberId(json["id"].as_u64()?), peer_urls, json["isLearner"] == true))

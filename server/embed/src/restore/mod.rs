@@ -1,24 +1,26 @@
 //! Restores a snapshot file to the data directory of a member of a new cluster.
 //!
-//! The whole file is verified before anything is written, and the directory is renamed into place when complete, as during
-//! bootstrap. A failed restore leaves nothing that a member could start from.
+//! The whole file is verified before any data is written. No member starts from the directory until the restore has finished, and
+//! an interrupted one can be repeated.
 
 mod etcd_request;
 mod etcd_wal;
 pub mod file;
 mod take_over;
+pub(crate) mod unfinished;
 
 use crate::owner::Owner;
 use crate::{memory_budget, status_line};
 use detcd_engine::config::Config;
 use detcd_engine::etcd_file::{Contents, ValuePass};
 use detcd_engine::ids::MemberId;
-use detcd_engine::membership::InitialCluster;
+use detcd_engine::membership::{InitialCluster, Member};
 use detcd_engine::state::State;
 use detcd_engine::storage::budget_for;
 use detcd_flags::Settings;
 use detcd_frontend::standby;
 use detcd_member::config::ServerConfig;
+use detcd_member::disk::durable;
 use detcd_member::disk::real::RealDisk;
 use detcd_member::disk::wal::SEGMENT_BYTES;
 use detcd_member::member::{self, MemberConfig};
@@ -30,6 +32,8 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 pub use take_over::take_over;
+#[doc(hidden)]
+pub use unfinished::Unfinished;
 
 const STANDBY_NOTICE: &str = "the cluster will start on standby: a restored lease does not expire until a client uses it, \
                               or for 30 minutes; `detcd restore --standby=false` disables that\n";
@@ -53,7 +57,7 @@ pub struct Arguments {
 pub fn check_destination(server: &ServerConfig) -> Result<(InitialCluster, MemberId), String> {
     let dir = &server.data_dir;
     let (initial_cluster, me) = server.first_cluster().map_err(|refusal| refusal.to_string())?;
-    if !is_empty(dir).map_err(|error| format!("{}: {error}", dir.display()))? {
+    if !unfinished::is_marked(dir) && !is_empty(dir).map_err(|error| format!("{}: {error}", dir.display()))? {
         return Err(format!(
             "data directory {} is not empty; choose a different --data-dir, or move it away",
             dir.display()
@@ -81,11 +85,29 @@ pub enum StartAs {
 /// Like [`restore`], which starts on standby.
 #[doc(hidden)]
 pub fn restore_as(arguments: Arguments, seed: u64, start_as: StartAs) -> Result<String, String> {
+    finish(begin(&arguments.settings.server)?, arguments, seed, start_as)
+}
+
+/// The first step of [`restore_as`], for a caller that has yet to produce the file.
+#[doc(hidden)]
+pub fn begin(server: &ServerConfig) -> Result<Unfinished, String> {
+    check_destination(server)?;
+    Unfinished::begin(&server.data_dir, Owner::of_new(&server.data_dir))
+}
+
+/// The rest of [`restore_as`].
+#[doc(hidden)]
+pub fn finish(
+    unfinished: Unfinished,
+    arguments: Arguments,
+    seed: u64,
+    start_as: StartAs,
+) -> Result<String, String> {
     let Arguments { file: path, bump_revision, skips_hash_check, settings } = arguments;
     let server = &settings.server;
     let dir = server.data_dir.clone();
     let (initial_cluster, me) = check_destination(server)?;
-    let (owner, mut contents) = (Owner::of_new(&dir), read(&path, skips_hash_check)?);
+    let (owner, mut contents) = (unfinished.owner, read(&path, skips_hash_check)?);
     let value_pass = contents.value_pass();
     let in_file = |problem: String| format!("{}: {problem}; nothing was written", path.display());
     if bump_revision > 0 {
@@ -113,6 +135,7 @@ pub fn restore_as(arguments: Arguments, seed: u64, start_as: StartAs) -> Result<
     if values.is_none() {
         status.set_message(format!("writing {}", dir.display()));
     }
+    runtime.block_on(discard_interrupted(&dir))?;
     runtime.block_on(found(server, (initial_cluster, me), (state, values), seed))?;
     let notice = match start_as {
         StartAs::Ordinary => Ok(""),
@@ -122,6 +145,7 @@ pub fn restore_as(arguments: Arguments, seed: u64, start_as: StartAs) -> Result<
     told += notice.map_err(|error| format!("{}: {error}", dir.display()))?;
     server.wal_dir.iter().try_for_each(|wal_dir| owner.take(wal_dir, true))?;
     owner.take_data_dir(&dir)?;
+    unfinished.commit()?;
     drop(status);
     told += &format!(
         "restored {} to {}: member {me} of cluster {cluster}, revision {revision}, compacted {compacted}, {versions} \
@@ -130,6 +154,31 @@ pub fn restore_as(arguments: Arguments, seed: u64, start_as: StartAs) -> Result<
         dir.display()
     );
     Ok(told)
+}
+
+/// An interrupted restore may have written a whole member. `found` removes it from `member.tmp`.
+async fn discard_interrupted(dir: &Path) -> Result<(), String> {
+    let at = |error: io::Error| format!("{}: {error}", dir.display());
+    if dir.join("member").exists() {
+        // An earlier release ignores the marker.
+        if !member::offline::has_never_started(&RealDisk::start(Metrics::new().disk).map_err(at)?, dir).await
+        {
+            return Err(format!(
+                "a member has started in data directory {}; choose a different --data-dir, or move it away",
+                dir.display()
+            ));
+        }
+        durable::rename(&dir.join("member"), &dir.join("member.tmp")).map_err(at)?;
+    }
+    durable::remove(&dir.join("standby")).map_err(at)
+}
+
+/// The members of the cluster that a snapshot file was saved from.
+pub(crate) fn saved_members(path: &Path) -> Result<Vec<Member>, String> {
+    let named = |problem: String| format!("{}: {problem}", path.display());
+    let file = fs::File::open(path).map_err(|error| named(error.to_string()))?;
+    let [stored] = file::buckets(file, ["members"]).map_err(named)?;
+    Ok(stored.iter().filter_map(|(_, json)| etcd_wal::member(json)).collect())
 }
 
 pub(crate) fn read(path: &Path, skips_hash_check: bool) -> Result<Contents, String> {

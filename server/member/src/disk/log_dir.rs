@@ -4,21 +4,21 @@
 //! A copy of the data directory has the same link. The WAL directory therefore names the data directory that last used it, and is
 //! locked like that one.
 
-use super::ReadIncarnation;
 use super::held_dir::HeldDir;
+use super::{ReadIdentity, durable};
 use detcd_engine::ids::Incarnation;
 use detcd_engine::wal::HEADER_BYTES;
 use detcd_engine::wal::repair::intact_header;
 use std::ffi::OsStr;
 use std::fs::{self, DirBuilder, File};
-use std::io::{self, Read, Write};
+use std::io::{self, Read};
 use std::os::unix::ffi::OsStrExt;
-use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt, symlink};
+use std::os::unix::fs::{DirBuilderExt, symlink};
 use std::path::{Path, PathBuf};
 
 /// What the link is called, as the directory is without one.
 const NAME: &str = "wal";
-/// A file in the WAL directory, which holds the path of its data directory.
+/// A file in the WAL directory, which holds the boot count of its data directory, a space, and its path.
 const OWNER: &str = "owner";
 /// `detcd recover` keeps the old WAL, and puts the new one in a subdirectory whose name begins with this.
 #[doc(hidden)]
@@ -60,23 +60,22 @@ pub(super) fn make(dir: &Path, link: &Path) -> io::Result<()> {
 ///
 /// # Errors
 /// The WAL belongs to another data directory, and `flag` names neither it nor a copy of it.
-pub(crate) fn find(
-    data_dir: &Path,
-    flag: Option<&Path>,
-    read: ReadIncarnation,
-) -> io::Result<Option<PathBuf>> {
+pub(crate) fn find(data_dir: &Path, flag: Option<&Path>, read: ReadIdentity) -> io::Result<Option<PathBuf>> {
     let (data_dir, link) = (data_dir.canonicalize()?, data_dir.join("member").join(NAME));
     let Ok(target) = fs::read_link(&link) else { return Ok(None) };
     let linked = link.canonicalize().ok();
-    let own = fs::read(data_dir.join("member/meta")).ok().and_then(|meta| read(&meta));
+    let (own, boot) = identity(&data_dir, read).unzip();
     let named = flag.and_then(|flag| wal_below(flag, &target, own));
     let other_owner = linked.as_deref().and_then(owner_of).filter(|owner| *owner != data_dir);
+    // The original has started again since this copy was made.
+    let is_ahead = |wal: &Path| read_owner(wal).zip(boot).is_some_and(|((used_in, _), own)| used_in > own);
     let wal = match (linked, named) {
         (None, None) => return Ok(None),
         (None, Some(named)) => named,
         (Some(linked), Some(named))
             if linked == named
                 || other_owner.is_some()
+                || is_ahead(&linked) && !is_ahead(&named)
                 || newest_segment(&linked) == newest_segment(&named) =>
         {
             named
@@ -115,19 +114,19 @@ pub(super) fn lock(wal: &Path) -> io::Result<HeldDir> {
     })
 }
 
-pub(super) fn adopt(data_dir: &Path, wal: &Path) -> io::Result<()> {
+pub(crate) fn adopt(data_dir: &Path, wal: &Path, read: ReadIdentity) -> io::Result<()> {
     let (data_dir, link) = (data_dir.canonicalize()?, data_dir.join("member").join(NAME));
     if link.canonicalize().ok().as_deref() != Some(wal) {
         tracing::info!(wal_dir = %wal.display(), "linking the data directory to the WAL in --wal-dir");
-        put_in_place(&link, |new| symlink(wal, new))?;
+        let new = link.with_extension("tmp");
+        _ = fs::remove_file(&new);
+        symlink(wal, &new)?;
+        durable::rename(&new, &link)?;
     }
-    let path = data_dir.as_os_str().as_bytes();
-    if fs::read(wal.join(OWNER)).ok().as_deref() != Some(path) {
-        let write = |new: &Path| {
-            let mut file = File::options().write(true).create_new(true).mode(0o600).open(new)?;
-            file.write_all(path).and_then(|()| file.sync_all())
-        };
-        match put_in_place(&wal.join(OWNER), write) {
+    let boot = identity(&data_dir, read).map_or(0, |(_, boot)| boot);
+    let owner = [format!("{boot} ").as_bytes(), data_dir.as_os_str().as_bytes()].concat();
+    if fs::read(wal.join(OWNER)).ok().as_ref() != Some(&owner) {
+        match durable::write(&wal.join(OWNER), &owner) {
             // A member with a full disk must start, so that clients can free space.
             Err(error)
                 if matches!(error.kind(), io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded) => {}
@@ -161,19 +160,20 @@ fn newest_segment(dir: &Path) -> Option<Vec<u8>> {
     fs::read(segments(dir).max()?).ok()
 }
 
-/// The data directory that last used this WAL, if it still links to it.
-fn owner_of(wal: &Path) -> Option<PathBuf> {
-    let owner = PathBuf::from(OsStr::from_bytes(&fs::read(wal.join(OWNER)).ok()?));
-    (owner.join("member").join(NAME).canonicalize().ok()? == wal).then(|| owner.canonicalize().ok())?
+fn identity(data_dir: &Path, read: ReadIdentity) -> Option<(Incarnation, u32)> {
+    read(&fs::read(data_dir.join("member/meta")).ok()?)
 }
 
-/// Durably replaces `path` with what `make` creates.
-fn put_in_place(path: &Path, make: impl FnOnce(&Path) -> io::Result<()>) -> io::Result<()> {
-    let new = path.with_extension("tmp");
-    _ = fs::remove_file(&new);
-    make(&new)?;
-    fs::rename(&new, path)?;
-    File::open(path.parent().expect("it is in a directory"))?.sync_all()
+fn read_owner(wal: &Path) -> Option<(u32, PathBuf)> {
+    let bytes = fs::read(wal.join(OWNER)).ok()?;
+    let (boot, path) = bytes.split_at(bytes.iter().position(|byte| *byte == b' ')?);
+    Some((str::from_utf8(boot).ok()?.parse().ok()?, OsStr::from_bytes(&path[1..]).into()))
+}
+
+/// The data directory that last used this WAL, if it still links to it.
+fn owner_of(wal: &Path) -> Option<PathBuf> {
+    let (_, owner) = read_owner(wal)?;
+    (owner.join("member").join(NAME).canonicalize().ok()? == wal).then(|| owner.canonicalize().ok())?
 }
 
 /// How many directories are to be made for this one to be there, itself included.

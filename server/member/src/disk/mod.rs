@@ -107,13 +107,18 @@ pub trait Disk: Send + Sync + fmt::Debug {
     fn find_wal(
         &self,
         _data_dir: &Path,
-        _read: ReadIncarnation,
+        _read: ReadIdentity,
     ) -> BoxFuture<'static, io::Result<Option<LinkedWal>>> {
         Box::pin(std::future::ready(Ok(None)))
     }
     /// Links the data directory to the WAL that `find_wal` has found, and makes it that WAL's owner.
     #[doc(hidden)]
-    fn adopt_wal(&self, _data_dir: &Path, _wal: &Path) -> BoxFuture<'static, io::Result<()>> {
+    fn adopt_wal(
+        &self,
+        _data_dir: &Path,
+        _wal: &Path,
+        _read: ReadIdentity,
+    ) -> BoxFuture<'static, io::Result<()>> {
         Box::pin(std::future::ready(Ok(())))
     }
     /// The space that is available for new files in a directory, if that is known.
@@ -126,9 +131,9 @@ pub trait Disk: Send + Sync + fmt::Debug {
 #[doc(hidden)]
 pub type LinkedWal = (PathBuf, DirLock);
 
-/// Finds the incarnation in the contents of `member/meta`.
+/// Finds the incarnation and the boot count in the contents of `member/meta`.
 #[doc(hidden)]
-pub type ReadIncarnation = fn(&[u8]) -> Option<detcd_engine::ids::Incarnation>;
+pub type ReadIdentity = fn(&[u8]) -> Option<(detcd_engine::ids::Incarnation, u32)>;
 
 /// A sync that takes this long is logged, as in etcd.
 pub(crate) const SLOW_SYNC: std::time::Duration = std::time::Duration::from_secs(1);

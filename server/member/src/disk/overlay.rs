@@ -3,7 +3,7 @@
 //! Opening a member replays its WAL, which truncates, creates and removes files. On this disk the same code leaves the
 //! directory as it is, and works on a volume that is full or read-only.
 
-use super::{DirLock, Disk, File, LinkedWal, ReadIncarnation};
+use super::{DirLock, Disk, File, LinkedWal, ReadIdentity};
 use crate::clock::BoxFuture;
 use std::collections::{BTreeMap, BTreeSet};
 use std::future::ready;
@@ -210,12 +210,17 @@ impl Disk for Overlay {
     fn find_wal(
         &self,
         data_dir: &Path,
-        read: ReadIncarnation,
+        read: ReadIdentity,
     ) -> BoxFuture<'static, io::Result<Option<LinkedWal>>> {
         self.lower.find_wal(data_dir, read)
     }
 
-    fn adopt_wal(&self, data_dir: &Path, wal: &Path) -> BoxFuture<'static, io::Result<()>> {
+    fn adopt_wal(
+        &self,
+        data_dir: &Path,
+        wal: &Path,
+        _read: ReadIdentity,
+    ) -> BoxFuture<'static, io::Result<()>> {
         self.set(&data_dir.join("member/wal"), Node::Lower(wal.to_owned()));
         done()
     }

@@ -335,7 +335,7 @@ impl Disk for RealDisk {
     fn find_wal(
         &self,
         data_dir: &Path,
-        read: super::ReadIncarnation,
+        read: super::ReadIdentity,
     ) -> BoxFuture<'static, io::Result<Option<super::LinkedWal>>> {
         let (data_dir, log_dir) = (data_dir.to_owned(), self.log_dir.clone());
         self.directories.run(move || {
@@ -344,9 +344,14 @@ impl Disk for RealDisk {
         })
     }
 
-    fn adopt_wal(&self, data_dir: &Path, wal: &Path) -> BoxFuture<'static, io::Result<()>> {
+    fn adopt_wal(
+        &self,
+        data_dir: &Path,
+        wal: &Path,
+        read: super::ReadIdentity,
+    ) -> BoxFuture<'static, io::Result<()>> {
         let (data_dir, wal) = (data_dir.to_owned(), wal.to_owned());
-        self.directories.run(move || log_dir::adopt(&data_dir, &wal))
+        self.directories.run(move || log_dir::adopt(&data_dir, &wal, read))
     }
 
     fn free_bytes(&self, dir: &Path) -> BoxFuture<'static, io::Result<Option<u64>>> {

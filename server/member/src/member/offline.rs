@@ -1,4 +1,4 @@
-//! Opens a stopped member's data directory for `detcd recover`. No peer is called, and the disk is closed afterwards.
+//! Opens a stopped member's data directory for `detcd recover`. The disk is closed afterwards.
 
 use super::initialize::{Opening, lock, wal_config};
 use super::open::{open, read_files};
@@ -7,18 +7,21 @@ use super::{Deps, StartError, survivor};
 use crate::config::ServerConfig;
 use crate::disk::overlay::Overlay;
 use crate::disk::{Disk, log_dir};
+use crate::peer::pb::Done;
+use crate::peer::pb::fetch_request::Wanted;
 use crate::repair::Peers;
-use crate::storage::data_dir::{DataDir, Meta, incarnation_in};
+use crate::storage::data_dir::{DataDir, Meta, identity_in};
 use crate::storage::snapshot_file;
 use crate::storage::value_store::ValueStore;
 use crate::storage::wal::SEGMENT_BYTES;
 use detcd_engine::cluster::start::Defect;
+use detcd_engine::history::History;
 use detcd_engine::ids::MemberId;
-use detcd_engine::membership::InitialCluster;
+use detcd_engine::membership::{InitialCluster, Member};
 use detcd_engine::snapshot::meta_of;
 use detcd_engine::storage::Limits;
-use futures_util::future::LocalBoxFuture;
-use std::path::{Path, PathBuf};
+use futures_util::future::{LocalBoxFuture, join_all};
+use std::path::Path;
 use std::sync::Arc;
 
 /// What a data directory holds, including the entries that it does not know to be committed.
@@ -45,6 +48,36 @@ pub struct Summary {
     pub has_conflict: bool,
     /// It is a copy, which has run at the same time as the original.
     pub is_duplicate: bool,
+    me: Meta,
+    committed: History,
+    whole_log: History,
+}
+
+impl Summary {
+    /// Asks running members of its cluster. Returns the first of its entries that may have been acknowledged, and that they lack.
+    #[doc(hidden)]
+    pub async fn first_entry_missing_from(
+        &self,
+        running: &[Member],
+        config: &ServerConfig,
+        deps: &Deps,
+    ) -> Option<u64> {
+        let peers = peers(self.me, &opening(config), deps);
+        let responses = join_all(running.iter().map(|peer| peers.ask(peer, Wanted::History(Done {})))).await;
+        let histories =
+            responses.into_iter().filter_map(|response| History::decode(response.ok()?.history).ok());
+        let fork_index = |theirs: History| {
+            // A leader has every acknowledged entry, but an operator's choice need not.
+            let is_chosen = theirs.was_chosen_after(self.committed.last_index());
+            if is_chosen { &self.whole_log } else { &self.committed }.compare(&theirs).fork_index()
+        };
+        histories.filter_map(fork_index).min()
+    }
+}
+
+fn peers(me: Meta, opening: &Opening, deps: &Deps) -> Peers {
+    let (transport, clock) = (Arc::clone(&deps.transport), Arc::clone(&deps.clock));
+    Peers { transport, clock, me, election_timeout_ms: opening.engine.election_timeout_ms, is_starting: true }
 }
 
 fn opening(config: &ServerConfig) -> Opening {
@@ -54,6 +87,12 @@ fn opening(config: &ServerConfig) -> Opening {
 /// Reads only the member's ID.
 pub async fn member_of(disk: &dyn Disk, dir: &Path) -> Option<MemberId> {
     DataDir::owner(disk, dir).await
+}
+
+/// Whether the directory is as it was created.
+#[doc(hidden)]
+pub async fn has_never_started(disk: &dyn Disk, dir: &Path) -> bool {
+    DataDir::peek(disk, dir).await.is_some_and(|meta| meta.boot == 0)
 }
 
 /// Estimates the memory budget that the directory's last checkpoint needs. It takes no lock and changes nothing.
@@ -75,11 +114,11 @@ async fn manifest_prefix(disk: &dyn Disk, dir: &Path) -> Option<Vec<u8>> {
     disk.open(&newest.path(&snap)).await.ok()?.read_at(0, 8 * 1024 * 1024).await.ok()
 }
 
-/// The directory that holds the member's WAL. Its link may still lead to the WAL that this one was copied or moved from.
+/// As a start does. The link may still lead to the WAL that this one was copied or moved from.
 #[doc(hidden)]
-pub fn wal_dir(config: &ServerConfig) -> std::io::Result<PathBuf> {
-    let linked = log_dir::find(&config.data_dir, config.wal_dir.as_deref(), incarnation_in)?;
-    Ok(linked.unwrap_or_else(|| config.data_dir.join("member/wal")))
+pub fn link_wal(config: &ServerConfig) -> std::io::Result<()> {
+    let found = log_dir::find(&config.data_dir, config.wal_dir.as_deref(), identity_in)?;
+    found.map_or(Ok(()), |wal| log_dir::adopt(&config.data_dir, &wal, identity_in))
 }
 
 /// Replays the directory as a start would, but repairs nothing and writes nothing.
@@ -105,18 +144,16 @@ async fn summarize(
 ) -> Result<Summary, StartError> {
     let (snap, wal) = (&data_dir.snap(), &wal_config(SEGMENT_BYTES, data_dir.wal(), &me));
     let store = &ValueStore::open(disk, snap, opening.limits).await?;
-    let (transport, clock) = (Arc::clone(&deps.transport), Arc::clone(&deps.clock));
-    let peers = &Peers {
-        transport,
-        clock,
-        me,
-        election_timeout_ms: opening.engine.election_timeout_ms,
-        is_starting: true,
-    };
+    let peers = &peers(me, opening, deps);
     let files = Refetch { disk, store, snap, wal, peers, release: opening.engine.release };
     let mut recovered = read_files(opening, &files).await?.recovered;
     let state = survivor::provide_values(&mut recovered, store).await?;
-    let (last, defect) = (meta_of(&state), data_dir.markers().await?.defect());
+    let (log, base) = (&recovered.log, recovered.state.history());
+    let committed =
+        base.clone().followed_by(log.entries.iter().filter(|entry| entry.index <= log.hard_state.commit));
+    let whole_log = base.clone().followed_by(&log.entries);
+    let markers = data_dir.markers().await?;
+    let (last, defect) = (meta_of(&state), markers.defect());
     Ok(Summary {
         member: me.member,
         cluster: InitialCluster { id: me.cluster, members: state.members().clone() },
@@ -129,7 +166,10 @@ async fn summarize(
         is_removed: data_dir.is_retired().await?,
         has_lost_entries: matches!(defect, Some(Defect::LostEntries | Defect::Duplicate)),
         is_duplicate: defect == Some(Defect::Duplicate),
-        has_conflict: defect == Some(Defect::Conflict),
+        has_conflict: defect == Some(Defect::Conflict) || markers.evidence().is_alarm_due,
+        me,
+        committed,
+        whole_log,
     })
 }
 

@@ -57,9 +57,10 @@ impl Repairer {
         let mut state = member.state().await.map_err(io::Error::other)?;
         let is_applicant = matches!(request.wanted, Some(Wanted::Place(_)));
         let recorded = state.members().get(&from).and_then(|caller| caller.incarnation);
-        if !is_applicant
-            && (request.cluster != member.cluster.0 || recorded != Some(Incarnation(request.incarnation)))
-        {
+        // A removed member also gets the history in response to its Raft messages.
+        let is_known = recorded == Some(Incarnation(request.incarnation))
+            || matches!(request.wanted, Some(Wanted::History(_))) && state.removed().contains(&from);
+        if !is_applicant && (request.cluster != member.cluster.0 || !is_known) {
             return Err(io::Error::other(UNKNOWN_CALLER));
         }
         let mut response = FetchResponse::default();
@@ -67,6 +68,7 @@ impl Repairer {
             Wanted::Status(_) => {
                 (response.status, response.history) = (Some(self.status(&state)), history_for(from, &state));
             }
+            Wanted::History(_) => response.history = history_for(from, &state),
             Wanted::ApplicantNonce(_) => return Err(io::Error::other("a member is running there")),
             Wanted::Values(_) | Wanted::Entries(_) | Wanted::ReportIntervalMs(_) if from.is_witness() => {
                 return Err(io::Error::other("a witness gets no data"));

@@ -19,7 +19,7 @@
 use super::markers::{Marker, Markers};
 use crate::clock::BoxFuture;
 use crate::disk::{
-    Context, DirLock, Disk, DiskError, NEXT_STEP_OF_A_LOSS, is_media_error, read_all, replace,
+    Context, DirLock, Disk, DiskError, LinkedWal, NEXT_STEP_OF_A_LOSS, is_media_error, read_all, replace,
 };
 use detcd_engine::ids::{ClusterId, Incarnation, MemberId};
 use detcd_engine::probe;
@@ -115,7 +115,7 @@ pub struct DataDir {
     /// `None` once it is being given back.
     lock: Option<DirLock>,
     /// Of a WAL in another directory.
-    wal_lock: Option<DirLock>,
+    linked_wal: Option<LinkedWal>,
 }
 
 impl std::fmt::Debug for DataDir {
@@ -137,7 +137,11 @@ impl DataDir {
 
     /// The member that a directory belongs to, without locking it. `None` if that cannot be read.
     pub(crate) async fn owner(disk: &dyn Disk, dir: &Path) -> Option<MemberId> {
-        Some(parse(&read_all(disk, &dir.join("member/meta")).await.ok()?).ok()?.ok()?.member)
+        Some(DataDir::peek(disk, dir).await?.member)
+    }
+
+    pub(crate) async fn peek(disk: &dyn Disk, dir: &Path) -> Option<Meta> {
+        parse(&read_all(disk, &dir.join("member/meta")).await.ok()?).ok()?.ok()
     }
 
     /// Makes the directory if need be and locks it.
@@ -157,7 +161,7 @@ impl DataDir {
         // Otherwise a mount could pair this directory's identity with another one's files.
         disk.pin(dir).await.context("use", dir)?;
         let mut data_dir =
-            DataDir { disk: Arc::clone(disk), dir: dir.to_owned(), lock: Some(lock), wal_lock: None };
+            DataDir { disk: Arc::clone(disk), dir: dir.to_owned(), lock: Some(lock), linked_wal: None };
         data_dir.claim_wal().await?;
         Ok(data_dir)
     }
@@ -168,10 +172,10 @@ impl DataDir {
     }
 
     fn close(&mut self) -> BoxFuture<'static, ()> {
-        match (self.lock.take(), self.wal_lock.take()) {
+        match (self.lock.take(), self.linked_wal.take()) {
             (Some(lock), None) => self.disk.close(lock),
             // A successor finds the WAL unlocked once it has the directory.
-            (Some(lock), Some(wal_lock)) => self.disk.close(Box::new((wal_lock, lock))),
+            (Some(lock), Some((_, wal_lock))) => self.disk.close(Box::new((wal_lock, lock))),
             (None, _) => Box::pin(std::future::ready(())),
         }
     }
@@ -248,14 +252,15 @@ impl DataDir {
 
     /// Takes the WAL of a member that keeps it in another directory. It does nothing until `member/meta` exists.
     pub(crate) async fn claim_wal(&mut self) -> Result<(), DiskError> {
-        if self.wal_lock.is_none()
-            && let Some((wal, lock)) =
-                self.disk.find_wal(&self.dir, incarnation_in).await.context("use", &self.wal())?
-        {
-            self.wal_lock = Some(lock);
-            self.disk.adopt_wal(&self.dir, &wal).await.context("use", &self.wal())?;
+        if self.linked_wal.is_none() {
+            self.linked_wal = self.disk.find_wal(&self.dir, identity_in).await.context("use", &self.wal())?;
         }
-        Ok(())
+        self.adopt_wal().await
+    }
+
+    async fn adopt_wal(&self) -> Result<(), DiskError> {
+        let Some((wal, _)) = &self.linked_wal else { return Ok(()) };
+        self.disk.adopt_wal(&self.dir, wal, identity_in).await.context("use", &self.wal())
     }
 
     /// From now on, the disk fails instead of writing to whatever else appears at these paths.
@@ -270,7 +275,11 @@ impl DataDir {
     pub async fn prove_writable(&self) -> Result<(), DataDirError> {
         for dir in [self.wal(), self.snap()] {
             let probe = dir.join("write-probe.tmp");
-            self.disk.create(&probe).await.context("create", &probe)?;
+            match self.disk.create(&probe).await.context("create", &probe) {
+                // A full XFS volume has no room even for an empty file. The member must start, so that clients can free space.
+                Err(error) if error.is_no_room() => continue,
+                created => created?,
+            };
             self.disk.remove(&probe).await.context("remove", &probe)?;
         }
         Ok(())
@@ -280,6 +289,7 @@ impl DataDir {
     pub async fn count_boot(&self, mut meta: Meta) -> Result<Meta, DataDirError> {
         meta.boot = meta.boot.checked_add(1).expect("nobody starts a member four billion times");
         write_meta(&*self.disk, &self.dir.join("member"), &meta).await?;
+        self.adopt_wal().await?;
         Ok(meta)
     }
 
@@ -343,8 +353,8 @@ async fn write_meta(disk: &dyn Disk, member_dir: &Path, meta: &Meta) -> Result<(
     replace(disk, member_dir, "meta", format_as(meta, FORMAT)).await
 }
 
-pub(crate) fn incarnation_in(meta: &[u8]) -> Option<Incarnation> {
-    Some(parse(meta).ok()?.ok()?.incarnation)
+pub(crate) fn identity_in(meta: &[u8]) -> Option<(Incarnation, u32)> {
+    parse(meta).ok()?.ok().map(|meta| (meta.incarnation, meta.boot))
 }
 
 /// Rewrites the `meta` file of a running member if it is corrupt or missing, and returns whether it was.

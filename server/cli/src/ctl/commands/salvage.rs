@@ -12,6 +12,7 @@ use detcd_archive::Target;
 use detcd_embed::owner::Owner;
 use detcd_embed::status_line;
 use detcd_member::disk::Disk;
+use detcd_member::disk::overlay::Overlay;
 use detcd_member::disk::real::RealDisk;
 use detcd_member::member::offline;
 use detcd_member::member::salvage::{Losses, OnLostEntry, Repairs, Salvage};
@@ -46,7 +47,9 @@ async fn salvage(call: Call) -> Result<(), Failure> {
         return Err(Failure::bad_arguments("salvage requires --data-dir, and takes no arguments"));
     }
     let salvaged = salvage_dir(&call, &dir).await;
-    Owner::of([dir.join("member")]).take_data_dir(&dir).map_err(Failure::error)?;
+    if !call.given.is_on("dry-run") {
+        Owner::of([dir.join("member")]).take_data_dir(&dir).map_err(Failure::error)?;
+    }
     salvaged
 }
 
@@ -77,12 +80,12 @@ async fn blocking<T: Send + 'static>(
 }
 
 async fn examine(
+    disk: Arc<dyn Disk>,
     dir: &Path,
     archived: Option<Archived>,
     on_lost_entry: OnLostEntry,
 ) -> Result<Salvage, Failure> {
-    let disk = RealDisk::start(Metrics::new().disk).map_err(|error| Failure::error(error.to_string()))?;
-    let (disk, mut backups): (Arc<dyn Disk>, _) = (Arc::new(disk), Vec::new());
+    let mut backups = Vec::new();
     if let Some(archived) = archived.clone() {
         let checkpoint = offline::checkpoint_revisions(&*disk, dir).await;
         backups = blocking(move || archived.read(checkpoint)).await?;
@@ -105,7 +108,9 @@ async fn examine(
 async fn salvage_dir(call: &Call, dir: &Path) -> Result<(), Failure> {
     let on_lost_entry =
         if call.given.is_on("skip-lost-entries") { OnLostEntry::Skip } else { OnLostEntry::Stop };
-    let salvage = examine(dir, archived(call)?, on_lost_entry).await?;
+    let disk = RealDisk::start(Metrics::new().disk).map_err(|error| Failure::error(error.to_string()))?;
+    let disk = if call.given.is_on("dry-run") { Overlay::on(Arc::new(disk)) } else { Arc::new(disk) };
+    let salvage = examine(disk, dir, archived(call)?, on_lost_entry).await?;
     if let Some(revision) = salvage.torn_after {
         output::line(format!(
             "the WAL has an invalid record after revision {revision}: either a crash interrupted that write, or later writes are lost"

@@ -34,7 +34,7 @@ pub(super) fn source(given: &Given) -> Result<Source, Failure> {
 
 /// Blocks, and holds the prefix in memory.
 pub(super) fn read(source: &Source, prefix: &[u8]) -> Result<Archived, String> {
-    let rebuilt = backup::rebuild_unnamed(source)?;
+    let rebuilt = backup::rebuild(source)?;
     let (mut reader, _) = file::open(rebuilt.file)?;
     let mut keys = BTreeMap::new();
     let buckets = reader.buckets().map_err(|error| file::told(error.into()))?;

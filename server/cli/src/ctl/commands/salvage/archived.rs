@@ -48,7 +48,7 @@ impl Archived {
     fn read_at(&self, target: Target) -> Result<Backup, String> {
         let source =
             Source { location: self.location.clone(), target, identity_file: self.identity_file.clone() };
-        let file = backup::rebuild_unnamed(&source)?.file;
+        let file = backup::rebuild(&source)?.file;
         let length = file.metadata().map_err(|error| error.to_string())?.len();
         Backup::open(Pages(Arc::new(file)), length)
     }
