@@ -27,7 +27,10 @@ pub fn parent(path: &Path) -> &Path {
 pub fn sync_name(path: &Path) -> io::Result<()> {
     match File::open(parent(path)) {
         // A drop box can be written but not read, so nothing can sync it alone.
-        Err(error) if error.kind() == ErrorKind::PermissionDenied => Ok(rustix::fs::sync()),
+        Err(error) if error.kind() == ErrorKind::PermissionDenied => {
+            rustix::fs::sync();
+            Ok(())
+        }
         dir => dir?.sync_all(),
     }
 }
