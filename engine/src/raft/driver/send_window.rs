@@ -27,6 +27,15 @@ pub(super) struct SendWindow {
 }
 
 impl SendWindow {
+    /// Keeps the appends ascending, which `release` needs. raft-rs can go back and send again between two of its calls.
+    fn push(&mut self, new: Sent) {
+        while let Some(sent) = self.sent.pop_back_if(|sent| sent.index >= new.index) {
+            self.size_bytes -= sent.size_bytes;
+        }
+        self.size_bytes += new.size_bytes;
+        self.sent.push_back(new);
+    }
+
     /// Forgets the appends that were acknowledged, or that raft-rs will send again.
     fn release(&mut self, progress: &Progress) {
         let is_streaming = progress.state == ProgressState::Replicate;
@@ -44,9 +53,11 @@ impl Driver {
     pub(super) fn note_sent(&mut self, to: MemberId, message: &RaftMessage) {
         let Some(last) = message.entries.last() else { return };
         let size_bytes = message.entries.iter().map(|entry| entry.data.len()).sum();
-        let window = self.send_windows.entry(to).or_default();
-        window.sent.push_back(Sent { index: last.index, term: last.term, size_bytes });
-        window.size_bytes += size_bytes;
+        self.send_windows.entry(to).or_default().push(Sent {
+            index: last.index,
+            term: last.term,
+            size_bytes,
+        });
     }
 
     /// Pauses the followers whose window is full, and resumes the others.
@@ -77,5 +88,20 @@ impl Driver {
         let (kind, term, commit) = (RaftMessageKind::Append, self.term(), self.committed());
         let message = RaftMessage { kind, term, index, log_term, commit, ..RaftMessage::default() };
         self.raw.raft.msgs.push(message_into_raft(self.me, to, message));
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn appends_that_were_sent_again_do_not_keep_the_window_full() {
+        let mut window = SendWindow::default();
+        [4, 5, 2, 3].into_iter().for_each(|index| window.push(Sent { index, term: 1, size_bytes: 100 }));
+        let mut progress = Progress::new(4, 8);
+        (progress.state, progress.matched) = (ProgressState::Replicate, 3);
+        window.release(&progress);
+        assert_eq!(window.size_bytes, 0);
     }
 }
