@@ -78,6 +78,6 @@ fn a_regression_case_must_name_and_reach_a_probe() {
     let mut case = Case::standard(1, 1);
     (case.swarm.members, case.calls_max) = (1, Some(1));
     assert!(corpus::check(&case).unwrap_err().contains("field reaches"));
-    case.reaches = Some("snapshot_sent".to_owned());
+    case.reaches = Some("second_history_met".to_owned());
     assert!(corpus::check(&case).unwrap_err().contains("no longer tests its bug"));
 }
