@@ -244,8 +244,15 @@ impl Observer for MemberObserver {
         if !self.agreement.raft().admits_turn(self.id, self.directory, status) {
             return;
         }
+        // A directory from before a restore is a second history, and may ask for the alarm in its own name.
+        let is_explained =
+            || status.alarms.iter().any(|alarm| self.agreement.raft().is_survivor(alarm.member));
         let how = format_args!("{} has the alarm", self.member);
-        assert!(!status.alarms.contains(&TWO_HISTORIES), "{}", Promise::NoFalseAlarm.broken(how));
+        assert!(
+            !status.alarms.contains(&TWO_HISTORIES) || is_explained(),
+            "{}",
+            Promise::NoFalseAlarm.broken(how)
+        );
         let knew_of_loss = last.is_some_and(|last| last.knows_of_loss);
         if knew_of_loss {
             self.require_no_vote(effects);

@@ -67,6 +67,10 @@ impl Raft {
         self.with(|inner| inner.forgetting.survivor = Some(member));
     }
 
+    pub(crate) fn is_survivor(&self, member: MemberId) -> bool {
+        self.with(|inner| inner.forgetting.survivor == Some(member))
+    }
+
     /// A copy of the only voter's volume has elected itself, for which it asks nobody.
     pub(crate) fn copy_leads(&self, term: u64) {
         self.with(|inner| inner.forgetting.waive(format!("a copy of the only voter leads in term {term}")));
