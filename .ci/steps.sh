@@ -74,6 +74,8 @@ task tutorial             main   night  packages
 task backup_sim           main   night
 task cutover_sim          main   night
 task last_copy            main   night
+task power_cuts           main   night  packages $server
+  size POWER_CUTS 3 20
 task model                main   night
 task robustness_controls  main   night  go debug
 task systemd              main   night  packages $server
@@ -422,6 +424,12 @@ task_last_copy() {
   check "the largest value is read back" cargo test --test modules -- --ignored limits::
   check "backups to MinIO behind nginx" with_conda minio minio-server nginx -- $compat/s3/minio.sh 15090 \
     cargo test --test server -- backup:: --skip backup::damage --skip backup::salvage
+}
+
+task_power_cuts() {
+  building "the power-cut suite" go -C $compat/go test -c -o "$bin/" ./powercut
+  check "power cuts, and full and read-only volumes, on ext4, XFS and btrfs" \
+    "$bin/powercut.test" -detcd "$detcd" -seed "$seed" -cuts "$POWER_CUTS"
 }
 
 task_model() { check "the exhaustive model, with three terms" cargo run --release -p detcd-model -- 3 1; }
