@@ -109,7 +109,7 @@ backup:
     enabled: false
     # s3://BUCKET/PREFIX. Empty stores the archive in a volume.
     archive: ""
-    # The archive's directory in that volume. A restored cluster needs a new one.
+    # The archive's directory in that volume.
     directory: archive
     # A Secret with AWS_ACCESS_KEY_ID, AWS_SECRET_ACCESS_KEY and AWS_REGION, and AWS_ENDPOINT_URL for a service other than AWS.
     s3SecretName: ""
@@ -126,10 +126,12 @@ backup:
 restore:
   # Arguments of `detcd recover restore`, such as [--archive=/backups/archive]. While they are set, no member runs.
   args: []
-  # A claim to mount at /backups.
+  # A claim to mount at /backups. It may be in any zone.
   claimName: ""
   # A Secret with the private key of an encrypted archive, to mount at /etc/detcd/identity.
   identitySecretName: ""
+  # A step that runs or stays pending for longer fails, whatever Helm's --timeout is.
+  deadlineSeconds: 3600
 
 # Requires the Prometheus Operator's CRDs. Without the operator, scrape /metrics on port 2381 of every member.
 serviceMonitor:

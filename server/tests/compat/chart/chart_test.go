@@ -52,7 +52,11 @@ type release struct {
 	archiver apps.Deployment
 	gate     apps.Deployment
 	rollout  batch.Job
-	restore  batch.Job
+	// The Jobs of a restore, by name, and what they fetch from.
+	restore       map[string]batch.Job
+	source        apps.Deployment
+	sourceNetwork networking.NetworkPolicy
+	sourceSecret  core.Secret
 }
 
 func values(t *testing.T, text string) map[string]any {
@@ -99,7 +103,7 @@ func manifests(t *testing.T, text string, isInstall bool) release {
 	if err != nil {
 		t.Fatal(err)
 	}
-	var all release
+	all := release{restore: map[string]batch.Job{}}
 	for name, file := range files {
 		if !strings.HasSuffix(name, ".yaml") {
 			continue
@@ -116,6 +120,8 @@ func manifests(t *testing.T, text string, isInstall bool) release {
 			case "Deployment":
 				if strings.HasSuffix(name, "install.yaml") {
 					all.gate = read[apps.Deployment](t, manifest)
+				} else if strings.HasSuffix(name, "restore-source.yaml") {
+					all.source = read[apps.Deployment](t, manifest)
 				} else {
 					all.archiver = read[apps.Deployment](t, manifest)
 				}
@@ -126,12 +132,19 @@ func manifests(t *testing.T, text string, isInstall bool) release {
 			case "PodDisruptionBudget":
 				all.budget = read[policy.PodDisruptionBudget](t, manifest)
 			case "NetworkPolicy":
-				all.network = read[networking.NetworkPolicy](t, manifest)
+				if strings.HasSuffix(name, "restore-source.yaml") {
+					all.sourceNetwork = read[networking.NetworkPolicy](t, manifest)
+				} else {
+					all.network = read[networking.NetworkPolicy](t, manifest)
+				}
+			case "Secret":
+				all.sourceSecret = read[core.Secret](t, manifest)
 			case "PersistentVolumeClaim":
 				all.claims = append(all.claims, read[core.PersistentVolumeClaim](t, manifest))
 			case "Job":
 				if strings.HasSuffix(name, "restore.yaml") {
-					all.restore = read[batch.Job](t, manifest)
+					job := read[batch.Job](t, manifest)
+					all.restore[job.Name] = job
 				} else {
 					all.rollout = read[batch.Job](t, manifest)
 				}
