@@ -28,6 +28,7 @@ mod direct;
 #[allow(clippy::missing_errors_doc, reason = "each returns the error of its system calls")]
 pub mod durable;
 mod held_dir;
+mod in_place;
 pub mod log_dir;
 #[doc(hidden)]
 pub mod overlay;

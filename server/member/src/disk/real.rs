@@ -254,6 +254,12 @@ impl Disk for RealDisk {
     fn create(&self, path: &Path) -> BoxFuture<'static, io::Result<Arc<dyn File>>> {
         let mut options = fs::OpenOptions::new();
         options.read(true).write(true).create(true).truncate(true).mode(0o600);
+        // Here and not in `create_dir`, because earlier releases have created directories too.
+        let dir = super::durable::parent(path).to_owned();
+        drop(self.change(path, move |_| {
+            super::in_place::request(&dir);
+            Ok(())
+        }));
         self.file(path, options, CACHED)
     }
 

@@ -177,8 +177,12 @@ async fn read_or_repair(
 async fn count_boot(data_dir: &DataDir, meta: Meta, store: &ValueStore) -> Result<Meta, DataDirError> {
     match data_dir.count_boot(meta).await {
         Err(DataDirError::Disk(error)) if error.is_no_room() => {
-            let _released = store.reserve.release().await?;
-            data_dir.count_boot(meta).await
+            let released = store.reserve.release().await?;
+            let counted = data_dir.count_boot(meta).await;
+            // Whatever has filled the volume would take the rest, and leave nothing for the next start.
+            drop(released);
+            store.reserve.restore().await?;
+            counted
         }
         counted => counted,
     }
