@@ -92,7 +92,7 @@ impl Archive {
         Error::Conflict(format!("another archiver is writing to {}", self.location))
     }
 
-    fn listing_failed(&self, error: &StorageError) -> Error {
+    pub(crate) fn listing_failed(&self, error: &StorageError) -> Error {
         Error::Transient(format!("cannot list archive {}: {error}", self.location))
     }
 

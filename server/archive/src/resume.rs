@@ -67,7 +67,12 @@ impl Tail {
     }
 
     /// The archive's identity, if the sample is of the archive's cluster.
-    async fn identity(&self, archive: &Archive, sample: &Sample, new_id: u64) -> Result<Identity, Error> {
+    pub(crate) async fn identity(
+        &self,
+        archive: &Archive,
+        sample: &Sample,
+        new_id: u64,
+    ) -> Result<Identity, Error> {
         let identity = match (self.manifests.values().flatten().next(), self.segment()) {
             (Some(first), _) => first.identity,
             (None, Some(last)) => archive.identity().await?.unwrap_or(last.identity),

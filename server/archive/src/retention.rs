@@ -52,6 +52,16 @@ impl RetentionFlags {
         }
     }
 
+    /// For an empty archive that keeps what this one would.
+    pub(crate) fn continuing(self, tail: &Tail) -> RetentionFlags {
+        let (retention, _) = self.resolve(tail);
+        retention.map_or(self, |it| RetentionFlags {
+            period_ms: Some(it.period_ms),
+            snapshots: Some(it.snapshots),
+            ..self
+        })
+    }
+
     fn change(self, stored: Retention) -> (Option<Retention>, Option<String>) {
         let (period_ms, snapshots) =
             (self.period_ms.unwrap_or(stored.period_ms), self.snapshots.unwrap_or(stored.snapshots));

@@ -3,6 +3,7 @@
 
 mod damage;
 mod encryption;
+mod generations;
 mod property;
 mod s3_faults;
 mod salvage;

@@ -1,6 +1,6 @@
 //! The archiver's Prometheus metrics, and the listener that serves them.
 
-use detcd_archive::{Archiver, Clock};
+use detcd_archive::{Clock, Succession};
 use detcd_member::metrics::Names;
 use detcd_telemetry::metrics::CONTENT_TYPE;
 use hyper::server::conn::http1;
@@ -19,7 +19,7 @@ use tokio::time::{sleep, timeout};
 const CONNECTIONS_MAX: usize = 32;
 const CONNECTION_TIMEOUT: Duration = Duration::from_secs(10);
 
-fn render(archiver: &Archiver, clock: &dyn Clock) -> String {
+fn render(archiver: &Succession, clock: &dyn Clock) -> String {
     let (status, registry) = (archiver.status(), Registry::new());
     // An unknown age counts from 1970, so that alerts fire.
     let age_secs = |at_ms: Option<i64>| {
@@ -60,7 +60,7 @@ fn render(archiver: &Archiver, clock: &dyn Clock) -> String {
 /// Serves until the runtime ends.
 pub(super) async fn listen(
     address: SocketAddr,
-    archiver: Arc<Archiver>,
+    archiver: Arc<Succession>,
     clock: Arc<dyn Clock>,
 ) -> Result<(), String> {
     let listener =

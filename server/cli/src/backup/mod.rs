@@ -15,7 +15,7 @@ use crate::remote::error::SOURCE;
 use crate::signals::asked_to_stop;
 use crate::subcommand;
 use arguments::{Archiving, Inspection};
-use detcd_archive::{Archive, Archiver, Clock, Identities, Scratch, Storage, Target, time};
+use detcd_archive::{Archive, Clock, Identities, Scratch, Storage, Succession, Target, time};
 use detcd_member::disk::durable::{self, Existing};
 use host::{Host, TempFiles, UnnamedFiles};
 use std::fs::File;
@@ -63,18 +63,20 @@ fn assemble(
     }
 }
 
-fn open(location: &Location, identity_file: Option<&Path>) -> Result<Archive, String> {
+/// Opens the generation that has the target.
+async fn open(location: &Location, identity_file: Option<&Path>, target: Target) -> Result<Archive, String> {
     let identities = identity_file.map(|path| {
         let text = std::fs::read_to_string(path).map_err(|error| error.to_string());
         text.and_then(|text| Identities::parse(&text))
             .map_err(|cause| format!("cannot use --identity {}: {cause}", path.display()))
     });
-    Ok(assemble(
+    let root = assemble(
         location,
         location.open()?,
         identities.transpose()?.unwrap_or_default(),
         Arc::new(Host::new()),
-    ))
+    );
+    root.generation_for(target).await.map_err(|error| error.to_string())
 }
 
 /// Archives until a signal or a fatal error.
@@ -92,7 +94,7 @@ async fn archive(
         let interval_ms = settings.interval_ms.try_into().unwrap_or(u32::MAX);
         let progress =
             source::Progress { archiver: archiver.clone(), clock: Arc::clone(&host) as _, interval_ms };
-        Archiver::new(archive, Arc::new(source::ClusterSource { endpoints, progress }), settings)
+        Succession::new(archive, Arc::new(source::ClusterSource { endpoints, progress }), settings)
     });
     if let Some(address) = metrics_address {
         metrics::listen(address, Arc::clone(&archiver), host as Arc<dyn Clock>).await?;
@@ -116,7 +118,9 @@ async fn archive(
 
 fn list(Inspection { location, is_json, .. }: Inspection) -> Result<String, String> {
     let survey = block_on(async {
-        detcd_archive::survey(&open(&location, None)?, false).await.map_err(|error| error.to_string())
+        detcd_archive::survey(&open(&location, None, Target::Latest).await?, false)
+            .await
+            .map_err(|error| error.to_string())
     });
     inspect::conclude(&survey?, false, is_json)
 }
@@ -125,7 +129,7 @@ fn verify(
     Inspection { location, is_json, identity_file, skips_rebuild }: Inspection,
 ) -> Result<String, String> {
     let survey = block_on(async {
-        let archive = open(&location, identity_file.as_deref())?;
+        let archive = open(&location, identity_file.as_deref(), Target::Latest).await?;
         let survey = match skips_rebuild {
             true => detcd_archive::survey(&archive, true).await,
             false => detcd_archive::verify(&archive, &UnnamedFiles(&std::env::temp_dir())).await,
@@ -151,7 +155,7 @@ fn rebuild_in<S: Scratch>(source: &Source, files: &S) -> Result<detcd_archive::R
         eprintln!("--to-time is {}", time::format(time_ms));
     }
     let rebuilt = block_on(async {
-        let archive = open(&source.location, source.identity_file.as_deref())?;
+        let archive = open(&source.location, source.identity_file.as_deref(), source.target).await?;
         detcd_archive::rebuild(&archive, source.target, files).await.map_err(|error| error.to_string())
     });
     rebuilt.map_err(|error| format!("{error}; nothing was written"))
@@ -160,7 +164,7 @@ fn rebuild_in<S: Scratch>(source: &Source, files: &S) -> Result<detcd_archive::R
 /// Whether the archive is of the data directory with this fingerprint.
 pub(crate) fn lists_member(location: &Location, fingerprint: u64) -> Result<bool, String> {
     block_on(async {
-        detcd_archive::lists_member(&open(location, None)?, fingerprint)
+        detcd_archive::lists_member(&open(location, None, Target::Latest).await?, fingerprint)
             .await
             .map_err(|error| error.to_string())
     })

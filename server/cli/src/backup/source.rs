@@ -6,7 +6,7 @@ use crate::remote::feed;
 use async_trait::async_trait;
 use bytes::Bytes;
 use detcd_archive::{
-    Archiver, Change, Clock, Connection, Entry, Error, Feed, Revision, Sample, Snapshot, Source,
+    Change, Clock, Connection, Entry, Error, Feed, Revision, Sample, Snapshot, Source, Succession,
 };
 use detcd_member::pb::SnapshotRequest;
 use detcd_member::pb::detcdpb::{SampleRequest, SampleResponse};
@@ -43,7 +43,7 @@ pub(super) struct ClusterSource {
 /// What the members are told for `detcd doctor`.
 #[derive(Clone)]
 pub(super) struct Progress {
-    pub(super) archiver: Weak<Archiver>,
+    pub(super) archiver: Weak<Succession>,
     pub(super) clock: Arc<dyn Clock>,
     pub(super) interval_ms: u32,
 }

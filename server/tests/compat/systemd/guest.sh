@@ -198,7 +198,6 @@ step_restore() {
   find /var/lib/detcd -mindepth 1 -delete
   runbook recover-archive
   join_peers
-  runbook archive-relocate
   check_all
   detcd backup verify --archive "$ARCHIVE" --identity backup.key
 }

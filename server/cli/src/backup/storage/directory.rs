@@ -36,7 +36,17 @@ impl Directory {
         match lock.try_lock() {
             Err(TryLockError::WouldBlock) => return Err("another archiver is running on it".to_owned()),
             // Without locks, as on some network file systems, the archivers' writes collide instead.
-            locked => tidy(&root.join("chains"), locked.is_ok(), 3),
+            locked => {
+                tidy(&root.join("chains"), locked.is_ok(), 3);
+                // Another archiver may run on a generation itself.
+                let generations = read_dir(root).into_iter().flatten().map(|entry| entry.path());
+                for dir in generations.filter(|dir| {
+                    dir.file_name().is_some_and(|it| it.as_encoded_bytes().starts_with(b"restored-"))
+                }) {
+                    let lock = File::open(&dir).ok().filter(|lock| lock.try_lock().is_ok());
+                    tidy(&dir.join("chains"), locked.is_ok() && lock.is_some(), 3);
+                }
+            }
         }
         Ok(Directory { root: root.to_owned(), _lock: Some(lock) })
     }

@@ -154,7 +154,6 @@ func (d *drill) sendArchive(member *host) {
 
 func (d *drill) finishRestore(others []*host) {
 	d.pasteOnEach(others, "recover-join")
-	d.paste(d.admin, "archive-relocate")
 }
 
 func (d *drill) requireMistakeUndone() {

@@ -1,0 +1,79 @@
+//! One location that outlives restores.
+
+use super::{Archive, now, value};
+use crate::on_call::ctl;
+use crate::recover::{recover, save, wipe};
+use detcd_testkit::{Cluster, eventually};
+
+async fn put(cluster: &Cluster, archive: &Archive, value: &str) -> i64 {
+    let written = eventually("a put", async || ctl(cluster, &format!("put k {value} -w json")).ok()).await;
+    let revision =
+        serde_json::from_str::<serde_json::Value>(&written).unwrap()["header"]["revision"].as_i64().unwrap();
+    archive.reaches(revision).await;
+    revision
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_archiver_follows_restores_and_each_cluster_stays_restorable() {
+    let (mut cluster, mut archive) = (Cluster::alone(&[]).await, Archive::anywhere());
+    archive.start(&cluster, &["--retention=9d"]);
+    let (mut states, file) = (Vec::new(), save(&cluster.members[0]));
+    for generation in ["first", "second", "third"] {
+        if !states.is_empty() {
+            archive.stop();
+            wipe(&mut cluster.members[0]);
+            recover(&cluster.members[0], &format!("restore {file}")).unwrap();
+            archive.start(&cluster, &[]);
+            cluster.members[0].start();
+        }
+        let revision = put(&cluster, &archive, generation).await;
+        states.push((generation, revision, now()));
+        put(&cluster, &archive, &format!("{generation}-end")).await;
+    }
+    archive.stop();
+    assert_eq!(archive.log().matches("the cluster was restored; continuing in").count(), 2);
+    assert!(
+        archive
+            .log()
+            .lines()
+            .filter(|line| line.contains("archiving to"))
+            .all(|line| line.contains("keeping 9d"))
+    );
+    assert_eq!(value(&archive.restored(&[]).await, "k"), "third-end");
+    for (generation, revision, time) in states {
+        assert_eq!(
+            value(&archive.restored(&["--to-revision", &revision.to_string()]).await, "k"),
+            generation
+        );
+        assert!(value(&archive.restored(&["--to-time", &time]).await, "k").starts_with(generation));
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_trial_cluster_never_passes_for_the_successor() {
+    let (cluster, mut archive) = (Cluster::alone(&[]).await, Archive::anywhere());
+    let mut trial = Cluster::of(1, &[]);
+    recover(&trial.members[0], &format!("restore {}", save(&cluster.members[0]))).unwrap();
+    trial.start_all();
+    // The revision of a recovery counts whole seconds.
+    tokio::time::sleep(std::time::Duration::from_secs(1)).await;
+    archive.start(&cluster, &[]);
+    put(&cluster, &archive, "real").await;
+    archive.stop();
+    archive.start(&trial, &[]);
+    archive.fails_with("where restores find it");
+
+    // As the manual of release 0.1.1 has it.
+    let root = archive.location.clone();
+    archive.location = format!("{root}/restored-1");
+    archive.start(&trial, &[]);
+    put(&trial, &archive, "trial").await;
+    archive.stop();
+    archive.location = root;
+    assert_eq!(value(&archive.restored(&[]).await, "k"), "trial");
+
+    archive.start(&cluster, &[]);
+    put(&cluster, &archive, "later").await;
+    archive.stop();
+    archive.assert_restore_fails(&[], "restored-1 and");
+}
