@@ -55,15 +55,26 @@ async fn connect(
     timeout: Duration,
 ) -> Result<(Url, Channel), String> {
     let (deadline, connector) = (Deadline::after(timeout), Connector::new(Arc::clone(tls), timeout));
-    let channel =
-        dial::to_client_port(url, connector, pings).await.map_err(|error| format!("{url}: {error}"))?;
-    let mut health = HealthClient::new(channel.clone());
-    match deadline.limit("health check", health.check(HealthCheckRequest::default())).await {
-        // A status that the member sent has no source, and counts as a response.
-        Ok(Err(status)) if status.source().is_some() => Err(format!("{url}: {}", reason(&status))),
-        Ok(_) => Ok((url.clone(), channel)),
-        Err(late) => Err(format!("{url}: {late}")),
-    }
+    let cause = match dial::to_client_port(url, connector.clone(), pings).await {
+        Ok(channel) => {
+            let mut health = HealthClient::new(channel.clone());
+            match deadline.limit("health check", health.check(HealthCheckRequest::default())).await {
+                // A status that the member sent has no source, and counts as a response.
+                Ok(Err(status)) if status.source().is_some() => reason(&status),
+                Ok(_) => return Ok((url.clone(), channel)),
+                Err(late) => return Err(format!("{url}: {late}")),
+            }
+        }
+        Err(cause) => cause,
+    };
+    let is_explained =
+        !url.is_tls || ["alert", "certificate", "refused"].iter().any(|text| cause.contains(text));
+    let rejection = if is_explained {
+        None
+    } else {
+        deadline.limit("alert", connector.rejection(url)).await.ok().flatten()
+    };
+    Err(format!("{url}: {}", rejection.map_or(cause, |alert| alert.to_string())))
 }
 
 /// What it says, and what is behind that: of a connection that failed the last says most.

@@ -20,6 +20,7 @@ use std::net::{IpAddr, UdpSocket};
 use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
+use tokio::io::AsyncReadExt;
 use tokio::net::UnixStream;
 use tokio_rustls::TlsConnector;
 use tokio_rustls::client::TlsStream;
@@ -252,6 +253,14 @@ impl Connector {
                 Err(readable(error))
             }
         }
+    }
+
+    /// The alert with which a server rejects this side's certificate, or its lack.
+    ///
+    /// With TLS 1.3, it follows the handshake, and a client that writes first may only see the connection reset.
+    pub(crate) async fn rejection(&self, url: &Url) -> Option<io::Error> {
+        let error = self.connect(url, HTTP2).await.ok()?.into_inner().read(&mut [0]).await.err()?;
+        (error.kind() == io::ErrorKind::InvalidData).then_some(error)
     }
 
     async fn socket(&self, url: &Url, deadline: Deadline) -> io::Result<Socket> {

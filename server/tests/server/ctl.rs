@@ -227,6 +227,13 @@ async fn what_is_wrong_with_tls_is_told_with_what_to_give() {
         assert!(code > 0 && told.contains("Error: context deadline exceeded"), "{code}: {told}");
         assert!(told.contains(advice), "{advice}: {told}");
     }
+    // The alert races with the reset of the connection.
+    for told in
+        Vec::from_iter((0..12).map(|_| run(&encrypted, &["--cacert", &ca, "--dial-timeout=1m", "doctor"])))
+    {
+        let (code, told) = told.await.unwrap();
+        assert!(code == 3 && told.contains(wants_certificate), "{code}: {told}");
+    }
     let put = ["--cacert", &ca, "--cert", &certificate, "--key", &key, "put", "a", "b"];
     assert_eq!(run(&encrypted, &put).await.unwrap(), (0, "OK\n".to_owned()));
 }

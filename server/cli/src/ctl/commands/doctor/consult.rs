@@ -56,21 +56,13 @@ async fn ask(session: &Session, request: DiagnoseRequest) -> Result<DiagnoseResp
 }
 
 /// Looks for a more useful cause than a closed or silent connection.
-async fn investigate(session: &Session, url: &Url, mut cause: String) -> Trouble {
-    if ["timed out", "no response"].iter().any(|text| cause.contains(text)) {
-        if let Place::Tcp { host, port } = &url.place
-            && let Ok(Ok(_)) =
-                timeout(session.settings.connect_max, TcpStream::connect((host.as_str(), *port))).await
-        {
-            return Trouble::Silent;
-        }
-    } else if url.is_tls
-        && tls_hints::advice(&cause).is_none()
-        // With TLS 1.3, HTTP/2 often fails on a write before it reads the server's alert. HTTP/1 writes only once.
-        && let Err(failure) = metrics(session).await
-        && tls_hints::advice(&failure.text).is_some()
+async fn investigate(session: &Session, url: &Url, cause: String) -> Trouble {
+    if ["timed out", "no response"].iter().any(|text| cause.contains(text))
+        && let Place::Tcp { host, port } = &url.place
+        && let Ok(Ok(_)) =
+            timeout(session.settings.connect_max, TcpStream::connect((host.as_str(), *port))).await
     {
-        cause = failure.text;
+        return Trouble::Silent;
     }
     match tls_hints::advice(&cause).filter(|_| cause.contains("alert: ")) {
         Some(advice) => Trouble::Rejected(Failure::error(cause).hint(advice)),
