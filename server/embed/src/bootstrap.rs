@@ -61,7 +61,7 @@ pub(crate) async fn start(
     let has_wal =
         config.wal_dir.iter().any(|dir| dir.read_dir().is_ok_and(|mut names| names.next().is_some()));
     if !is_empty || is_granted && has_wal {
-        return Box::pin(replace_directory(config, cluster, me)).await.map(|()| None);
+        return Box::pin(replace_directory(settings, dialer.tls(), (cluster, me))).await.map(|()| None);
     }
     let config = MemberConfig {
         engine: Config { member: me, cluster: cluster.id, ..config.engine() },

@@ -70,16 +70,6 @@ pub(crate) fn dependencies(
     Ok((deps, dialer, starting))
 }
 
-/// For one operation on a stopped member, which closes the disk when it ends.
-pub(crate) fn for_offline_use(
-    settings: &Settings,
-    peer_tls: &Arc<Tls>,
-) -> Result<Dependencies, Box<dyn Error>> {
-    let metrics = Metrics::new();
-    let disk = RealDisk::start(Arc::clone(&metrics.disk))?.with_log_dir(settings.server.wal_dir.clone());
-    dependencies(settings, Arc::new(disk), metrics, peer_tls)
-}
-
 fn callers(settings: &AuthSettings, clock: Arc<dyn Clock>) -> Result<Callers, Box<dyn Error>> {
     let passwords = Arc::new(Bcrypt::start(settings.bcrypt_cost)?);
     let callers = Callers::new(clock, passwords, settings.token_ttl_secs, signed_tokens(&settings.tokens)?);

@@ -26,9 +26,10 @@ impl Owner {
 
     /// For a directory that may not exist yet. Its parent counts if that is empty or is a data directory itself.
     pub(crate) fn of_new(dir: &Path) -> Owner {
+        // An interrupted restore may have created the directory.
+        let is_own = |name: &OsStr| name == "lost+found" || Some(name) == dir.file_name();
         let is_data_dir = |parent: &&Path| {
-            let is_empty =
-                |entries: fs::ReadDir| entries.flatten().all(|entry| entry.file_name() == "lost+found");
+            let is_empty = |entries: fs::ReadDir| entries.flatten().all(|entry| is_own(&entry.file_name()));
             parent.join("member").exists() || fs::read_dir(parent).is_ok_and(is_empty)
         };
         Owner::of([dir].into_iter().chain(dir.parent().filter(is_data_dir)))
@@ -71,6 +72,8 @@ fn change_owner(
     let file =
         match openat(parent, name, OFlags::NOFOLLOW | OFlags::NONBLOCK | OFlags::CLOEXEC, Mode::empty()) {
             Err(Errno::LOOP | Errno::NOENT) => return Ok(()),
+            #[cfg(target_os = "linux")]
+            Err(Errno::NXIO) => return change_socket_owner(parent, name, (user, group)),
             opened => File::from(opened?),
         };
     let found = file.metadata()?;
@@ -86,6 +89,19 @@ fn change_owner(
     if found.uid() == 0 && (found.is_dir() || found.nlink() == 1) {
         fchown(&file, Some(user), Some(group))?;
         file.sync_all()?;
+    }
+    Ok(())
+}
+
+/// A socket cannot be opened for I/O. The sync of its directory makes the change durable.
+#[cfg(target_os = "linux")]
+fn change_socket_owner(parent: BorrowedFd<'_>, name: &Path, (user, group): (u32, u32)) -> io::Result<()> {
+    use rustix::fs::{AtFlags, Gid, Uid, chownat};
+    let file =
+        File::from(openat(parent, name, OFlags::PATH | OFlags::NOFOLLOW | OFlags::CLOEXEC, Mode::empty())?);
+    let found = file.metadata()?;
+    if found.uid() == 0 && found.nlink() == 1 {
+        chownat(&file, "", Some(Uid::from_raw(user)), Some(Gid::from_raw(group)), AtFlags::EMPTY_PATH)?;
     }
     Ok(())
 }

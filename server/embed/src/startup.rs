@@ -8,6 +8,7 @@ use detcd_frontend::peers::serve_repair;
 use detcd_member::disk::wal::SEGMENT_BYTES;
 use detcd_member::disk::{Disk, log_dir};
 use detcd_member::member::bootstrap::examine;
+use detcd_member::member::recover::swap;
 use detcd_member::member::{Deps, Member, Options};
 use detcd_member::metrics::Metrics;
 use detcd_net::dial::DialPeers;
@@ -31,7 +32,9 @@ pub(crate) fn start<'a>(
     may_restart: bool,
 ) -> LocalBoxFuture<'a, Result<MemberWithDialer, Box<dyn Error>>> {
     Box::pin(async move {
-        restore::unfinished::check(&settings.server.data_dir)?;
+        swap::prepare_start(&*disk, &settings.server.data_dir)
+            .await
+            .map_err(|error| error as Box<dyn Error>)?;
         standalone::make_way(settings, &*disk, peer_tls).await?;
         if !settings.server.data_dir.join("member/meta").exists() {
             peer_urls::match_advertised(&mut settings.server, peer_urls::RESOLVE_MAX).await;

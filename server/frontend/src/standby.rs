@@ -17,7 +17,7 @@ pub const MIGRATION: &str = detcd_member::grpc::MIGRATION;
 pub const PATH: &str = "/standby";
 
 /// An empty file in the data directory, so that the standby survives a restart.
-const MARKER: &str = "standby";
+const MARKER: &str = detcd_member::member::recover::swap::STANDBY;
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]

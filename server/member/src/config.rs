@@ -166,6 +166,16 @@ impl ServerConfig {
     }
 }
 
+/// A word that a POSIX shell with `$'...'` reads back as `bytes`, for a suggested command.
+#[doc(hidden)]
+pub fn shell_word(bytes: &[u8]) -> String {
+    let is_plain = |byte: &u8| byte.is_ascii_alphanumeric() || b"/._-:,".contains(byte);
+    if !bytes.is_empty() && bytes.iter().all(is_plain) {
+        return String::from_utf8_lossy(bytes).into_owned();
+    }
+    format!("$'{}'", bytes.escape_ascii())
+}
+
 /// The URLs as member ids are derived from them.
 pub fn sorted_texts(urls: &[Url]) -> Vec<String> {
     let mut texts: Vec<String> = urls.iter().map(|url| url.text.clone()).collect();

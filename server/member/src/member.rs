@@ -8,6 +8,8 @@ pub mod offline;
 mod open;
 mod options;
 mod own_history;
+#[doc(hidden)]
+pub mod recover;
 mod refetch;
 #[doc(hidden)]
 pub mod salvage;

@@ -279,6 +279,21 @@ async fn an_interrupted_restore_prevents_a_start_and_can_be_repeated() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_swap_that_was_interrupted_before_its_commit_leaves_the_old_member() {
+    let mut cluster = Cluster::alone(&[]).await;
+    let member = &mut cluster.members[0];
+    write(member, "k").await;
+    member.kill();
+    let aside = member.data_dir.join("replaced-7.swap");
+    fs::create_dir(&aside).unwrap();
+    fs::rename(member.data_dir.join("member"), aside.join("member")).unwrap();
+    assert!(recover(member, "check").unwrap().contains("can start") && aside.exists());
+    member.start();
+    assert_eq!(keys(member).await, 1);
+    assert!(!aside.exists());
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_survivor_with_an_unreadable_value_is_rejected_and_no_check_writes() {
     let mut cluster = Cluster::of_three(&[]).await;
     let value = "unreadable ".repeat(100);

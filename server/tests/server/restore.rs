@@ -203,6 +203,7 @@ async fn a_database_that_etcd_left_in_our_directory_is_ignored() {
     let (mut cluster, _dir) = with_history().await;
     let member = &mut cluster.members[0];
     member.kill();
+    std::fs::remove_file(member.data_dir.join("member/snap/db")).unwrap();
     std::fs::write(member.data_dir.join("member/snap/db"), [0; 4096]).unwrap();
     member.start();
     member.ready().await;
@@ -215,10 +216,20 @@ async fn the_placeholder_of_etcds_database_is_never_taken_for_one() {
     let (mut cluster, dir) = with_history().await;
     let member = &mut cluster.members[0];
     let path = member.data_dir.join("member/snap/db");
-    assert!(std::fs::read_to_string(&path).unwrap().contains("holds no data"));
+    let is_copied = || std::fs::copy(&path, dir.path().join("copy.db")).is_ok();
+    // k0s requires that it exists, and is no directory.
+    assert!(path.exists() && !path.is_dir() && !is_copied());
     member.kill();
+    assert!(!is_copied());
+    std::fs::remove_file(&path).unwrap();
+    std::fs::write(&path, detcd_member::disk::data_dir::OLD_PLACEHOLDER).unwrap();
     let mut restore = detcd();
     restore.arg("restore").arg(&path).arg("--skip-hash-check").arg("--data-dir").arg(dir.path().join("new"));
+    assert!(crate::on_call::run(&mut restore).unwrap_err().contains("holds no data"));
+    member.start();
+    member.ready().await;
+    member.kill();
+    assert!(path.exists() && !is_copied());
     assert!(crate::on_call::run(&mut restore).unwrap_err().contains("holds no data"));
     std::fs::remove_file(member.data_dir.join("member/meta")).unwrap();
     member.start();

@@ -125,7 +125,7 @@ const SERVER: &[Layer] = &[
     ),
     (
         "member",
-        "clock config metrics readers compaction_hashes disk failure storage peer background replies published admission callers handle repair logging main_loop",
+        "clock url config metrics readers compaction_hashes disk failure storage diagnostics peer background replies published admission callers handle repair logging main_loop",
     ),
     ("released", "pb disk storage encoded_events wire reads grpc member"),
 ];

@@ -7,6 +7,7 @@ use super::go_format::{is_printable, quoted};
 use super::output;
 use super::session::Session;
 use crate::table;
+pub(super) use detcd_member::config::shell_word;
 use serde_json::Value;
 use std::ops::RangeInclusive;
 
@@ -90,15 +91,6 @@ pub(super) fn cell(bytes: &[u8]) -> String {
         Some((end, _)) => format!("{}...", &whole[..end]),
         None => whole,
     }
-}
-
-/// A word that a POSIX shell with `$'...'` reads back as `bytes`.
-pub(super) fn shell_word(bytes: &[u8]) -> String {
-    let is_plain = |byte: &u8| byte.is_ascii_alphanumeric() || b"/._-:,".contains(byte);
-    if !bytes.is_empty() && bytes.iter().all(is_plain) {
-        return String::from_utf8_lossy(bytes).into_owned();
-    }
-    format!("$'{}'", bytes.escape_ascii())
 }
 
 /// As `ctl lease` prints it, or empty.

@@ -6,8 +6,7 @@ use crate::backup::{self, Source};
 use crate::restore::{skip_hash_check, source_arguments};
 use crate::subcommand::{self, is_set, option, switch};
 use clap::{ArgMatches, Command, value_parser};
-use detcd_embed::recover::{Backup, Recovery};
-use detcd_embed::status_line;
+use detcd_embed::recover::{Backup, Machine};
 use detcd_flags::{LogFormat, LogLevel, LogOutput, LogSettings, Settings};
 use detcd_telemetry::logging;
 use std::error::Error;
@@ -77,17 +76,13 @@ pub(crate) fn run(arguments: impl IntoIterator<Item = String>) -> ExitCode {
     })
 }
 
-fn execute(name: &str, matches: &ArgMatches, settings: Settings) -> Result<String, Box<dyn Error>> {
+fn execute(name: &str, matches: &ArgMatches, mut settings: Settings) -> Result<String, Box<dyn Error>> {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
-    let mut recovery = runtime.block_on(Recovery::open(settings))?;
+    let machine = runtime.block_on(Machine::configured(&mut settings))?;
+    let mut recovery = runtime.block_on(machine.inspect())?;
     (recovery.is_dry_run, recovery.is_forced) = (is_set(matches, "dry-run"), is_set(matches, "force"));
-    match name {
-        "check" => {
-            let verdict = recovery.check()?;
-            runtime
-                .block_on(recovery.check_values(&status_line::progress("checking values")))
-                .map(|()| verdict)
-        }
+    let outcome = match name {
+        "check" => return runtime.block_on(machine.check(&recovery)),
         "join" => {
             // The warnings say why the cluster keeps this member waiting.
             let outputs = vec![LogOutput::Stderr];
@@ -102,10 +97,10 @@ fn execute(name: &str, matches: &ArgMatches, settings: Settings) -> Result<Strin
             logging::finish();
             joined
         }
-        "quorum" => runtime.block_on(recovery.quorum()),
+        "quorum" => runtime.block_on(machine.quorum(&recovery)),
         "restore" => {
             runtime.block_on(recovery.require_others_stopped())?;
-            let _unfinished = recovery.begin_restore()?;
+            let _unfinished = machine.begin_restore(&recovery)?;
             let rebuilt;
             let (file, description) = match Source::of(matches) {
                 Some(source) => {
@@ -127,8 +122,12 @@ fn execute(name: &str, matches: &ArgMatches, settings: Settings) -> Result<Strin
                 skips_hash_check,
                 bump_revision,
             };
-            Ok(runtime.block_on(recovery.restore(backup)).map_err(name_source)?)
+            Ok(runtime.block_on(machine.restore(&recovery, backup)).map_err(name_source)?)
         }
         _ => unreachable!("{name} is not a command"),
+    }?;
+    if let Some(notice) = machine.owner_notice().filter(|_| !recovery.is_dry_run) {
+        println!("{notice}");
     }
+    Ok(outcome)
 }

@@ -1,133 +1,82 @@
-//! `detcd recover`: prepares a stopped member's data directory from the member's own settings.
-//!
-//! Exactly one member decides what the cluster continues from: its own log (`quorum`) or a backup (`restore`). That state has a
-//! place for every other member, which takes it with `join`. Each command reads the directory, asks the peers, prints its plan,
-//! builds the new member beside the old one, and swaps them.
+//! `detcd recover` on a real machine. It reads the settings and the backup for [`detcd_member::member::recover`].
 
-mod join;
-mod quorum;
-mod replaced;
+mod host;
 mod restore;
 pub(crate) mod standalone;
-mod survey;
-mod swap;
 
+pub use detcd_member::member::recover::{Outcome, Recovery};
+pub use host::Machine;
 pub use restore::Backup;
 
-pub(crate) use replaced::replace_directory;
-
-use crate::dependencies::{dialer, for_offline_use};
 use crate::founders::place_in;
 use crate::owner::Owner;
-use crate::restore::unfinished;
 use crate::serve::Encryption;
-use detcd_engine::replacement::final_urls;
+use detcd_engine::ids::MemberId;
+use detcd_engine::membership::InitialCluster;
 use detcd_flags::{FirstMembers, Settings};
-use detcd_member::config::listed;
-use detcd_member::disk::data_dir::DataDirError;
-use detcd_member::disk::overlay::Overlay;
-use detcd_member::member::StartError;
-use detcd_member::member::offline::{self, Summary};
-use detcd_member::member::salvage::Salvage;
-use detcd_member::url::Url;
-use detcd_net::dial::DialPeers;
+use detcd_member::config::shell_word;
+use detcd_member::member::recover::swap;
+use detcd_net::tls::Tls;
 use detcd_net::{discovery, peer_urls};
-use futures_util::future::LocalBoxFuture;
-use std::collections::BTreeSet;
 use std::error::Error;
-use std::io::ErrorKind;
+use std::sync::Arc;
 use std::time::Duration;
-use survey::Survey;
-use swap::Swap;
+use tracing::warn;
 
-/// A command in progress. Its result is the last line of its output.
-pub type Outcome<'a, T = String> = LocalBoxFuture<'a, Result<T, Box<dyn Error>>>;
-
-const DRY_RUN: &str = "Dry run: nothing was changed.";
-const REMOVED: &str = "this member was removed from its cluster; run `detcd recover join`, or see \
-                       docs/disaster-recovery.md#undoing-a-recovery if it has the better data";
-const ANOTHER_RUNS: &str = "another member is running, so nothing was changed. If it has a quorum or was already recovered, run \
-                            `detcd recover join` here; otherwise stop it first. --force skips this check";
-
-/// A stopped member.
-pub struct Recovery {
-    /// Stop after the plan.
-    pub is_dry_run: bool,
-    /// `--force`.
-    pub is_forced: bool,
-    settings: Settings,
-    dialer: DialPeers,
-    owner: Owner,
-    found: Result<Summary, StartError>,
-}
-
-impl Recovery {
-    /// Reads the member's directory, and prints what it holds.
-    pub fn open(mut settings: Settings) -> Outcome<'static, Recovery> {
+impl<'s> Machine<'s> {
+    /// Completes the settings, and prints whose they are.
+    pub fn configured(settings: &'s mut Settings) -> Outcome<'s, Self> {
         Box::pin(async move {
             if settings.is_survivor {
                 return Err("the configuration sets force-new-cluster, so each start would remove all other members; unset it".into());
             }
             if matches!(settings.first_members, FirstMembers::InDns { .. }) {
-                settings.server = discovery::listed(&settings).await?;
+                settings.server = discovery::listed(settings).await?;
             }
             peer_urls::match_advertised(&mut settings.server, Duration::ZERO).await;
-            let config = &settings.server;
+            let (name, dir) = (&settings.server.name, &settings.server.data_dir);
             // A new disk belongs to root, but the private keys show who runs the member.
             let keys = [&settings.peer_tls, &settings.client_tls]
                 .map(|side| Some(&side.settings.certificate.as_ref()?.key));
-            let owner = Owner::of(
-                [&config.data_dir.join("member"), &config.data_dir]
-                    .into_iter()
-                    .chain(keys.into_iter().flatten()),
-            );
+            let owner = Owner::of([&dir.join("member"), dir].into_iter().chain(keys.into_iter().flatten()));
             let user = owner.user().map(|user| format!(", for UID {user}")).unwrap_or_default();
-            println!("Member {}, in {}{user}.", config.name, config.data_dir.display());
-            let dialer = dialer(&settings, &Encryption::of(&settings)?.peers)?;
-            let found = inspect(&settings, &dialer).await?;
+            println!("Member {name}, in {}{user}.", dir.display());
+            let peer_tls = Encryption::of(settings)?.peers;
             // --auto-tls may have created these.
-            if config.data_dir.join("fixtures").exists() {
-                owner.take(&config.data_dir.join("fixtures"), true)?;
-                owner.take(&config.data_dir, false)?;
+            if dir.join("fixtures").exists() {
+                owner.take(&dir.join("fixtures"), true)?;
+                owner.take(dir, false)?;
             }
-            Ok(Recovery { is_dry_run: false, is_forced: false, settings, dialer, owner, found })
+            Ok(Machine::new(settings, &peer_tls, owner)?)
         })
     }
 
+    /// Reads the member's directory, and prints what it holds.
+    pub fn inspect(&self) -> Outcome<'_, Recovery<'_>> {
+        Recovery::open(self, self.target())
+    }
+
     /// Fails if the directory is unreadable, or does not fit the settings.
-    pub fn check(&self) -> Result<String, Box<dyn Error>> {
-        let config = &self.settings.server;
-        unfinished::check(&config.data_dir)?;
-        self.require_own_directory()?;
-        let verdict = match &self.found {
-            Ok(found) if found.is_removed => return Err(REMOVED.into()),
-            Ok(found) if found.is_duplicate => return Err("this directory is a copy that has run beside its original; see docs/disaster-recovery.md#volumes-and-disk-images".into()),
-            Ok(found) if found.has_conflict => return Err("this member has met a second history; see docs/disaster-recovery.md#two-histories".into()),
-            Ok(found) if found.has_lost_entries => "It lacks entries that it acknowledged, so it starts only once it has the leader's state.",
-            Ok(found) if standalone::is_leftover(&self.settings, found) => match found.is_unused {
-                true => "This is an unused standalone member. The next start sets it aside.",
-                false => return Err(standalone::conflict(&self.settings, found).into()),
-            },
-            Ok(found) if config.initial_cluster.len() > 1 && place_in(&found.cluster, config).is_none() => {
+    pub fn check<'a>(&'a self, recovery: &'a Recovery<'_>) -> Outcome<'a> {
+        Box::pin(async move {
+            let (verdict, config) = (recovery.check()?, &self.settings.server);
+            let Ok(found) = recovery.found() else { return Ok(verdict.to_owned()) };
+            if standalone::is_leftover(self.settings, found) {
+                return match found.is_unused {
+                    true => {
+                        Ok("This is an unused standalone member. The next start sets it aside.".to_owned())
+                    }
+                    false => Err(standalone::conflict(self.settings, found).into()),
+                };
+            }
+            if config.initial_cluster.len() > 1 && place_in(&found.cluster, config).is_none() {
                 return Err("the directory's cluster has no member with the configured peer URLs; correct the configuration, or see \
                             docs/disaster-recovery.md#split-cluster".into());
             }
-            Ok(_) => "The member can start from this directory.",
-            Err(StartError::NotBegun { .. }) => "To join a running cluster, run `detcd recover join`. A new cluster needs only a start.",
-            Err(_) => return Err("the member cannot start from this directory alone; see docs/disaster-recovery.md#member-data-loss".into()),
-        };
-        Ok(verdict.to_owned())
-    }
-
-    /// Fails if a member that has no peer to repair from cannot read all its values from the device. `progress` receives the
-    /// bytes that were checked, and their total.
-    pub fn check_values<'a>(&'a self, progress: &'a (dyn Fn(u64, u64) + Sync)) -> Outcome<'a, ()> {
-        Box::pin(async move {
-            if !self.found.as_ref().is_ok_and(|found| found.has_data && found.is_only_voter) {
-                return Ok(());
-            }
-            match self.unreadable_values(progress).await? {
-                0 => Ok(()),
+            // Other members repair their values from a peer.
+            match if found.has_data && found.is_only_voter { recovery.unreadable_values().await? } else { 0 }
+            {
+                0 => Ok(verdict.to_owned()),
                 count => Err(format!(
                     "{count} values are unreadable, and this member has no peer; run `detcd util salvage`"
                 )
@@ -136,94 +85,43 @@ impl Recovery {
         })
     }
 
-    async fn unreadable_values(&self, progress: &(dyn Fn(u64, u64) + Sync)) -> Result<u64, Box<dyn Error>> {
-        let disk = Overlay::on(for_offline_use(&self.settings, self.dialer.tls())?.0.disk);
-        // A member that another survivor has removed can still be chosen.
-        let dir = &self.settings.server.data_dir;
-        disk.remove(&dir.join("member/removed")).await?;
-        let Salvage { losses, repairs, .. } = Salvage::examine(&disk, dir, progress).await?;
-        Ok(losses.keys.len() as u64 + losses.old_versions + repairs.values)
-    }
-
-    /// Fails if the directory's cluster knows the configured peer URLs as those of another member.
-    fn require_own_directory(&self) -> Result<(), String> {
-        let Ok(Summary { member, cluster, .. }) = &self.found else { return Ok(()) };
-        match (cluster.members.get(member), place_in(cluster, &self.settings.server)) {
-            (Some(stored), Some(configured)) if final_urls(stored) != final_urls(configured) => Err(format!(
-                "this directory belongs to {}, but the configuration is that of {}; correct the configuration or the mount",
-                listed([stored].into_iter()),
-                listed([configured].into_iter())
-            )),
-            _ => Ok(()),
+    /// Makes this member the only voter of its cluster.
+    pub fn quorum<'a>(&'a self, recovery: &'a Recovery<'_>) -> Outcome<'a> {
+        if recovery.found().as_ref().is_ok_and(|found| standalone::is_leftover(self.settings, found)) {
+            let refusal =
+                "this directory holds a standalone member, not the configured cluster; choose another member";
+            return Box::pin(std::future::ready(Err(refusal.into())));
         }
+        recovery.quorum()
     }
 
-    /// The peer URLs of the other members, from both the settings and the directory, because either may be out of date.
-    fn peer_urls(&self) -> BTreeSet<Url> {
-        let config = &self.settings.server;
-        let stored = self
-            .found
-            .iter()
-            .flat_map(|found| found.cluster.members.values().filter(|other| other.id != found.member));
-        let stored = stored.flat_map(final_urls).filter_map(|url| Url::parse(&url).ok());
-        let configured = config
-            .initial_cluster
-            .iter()
-            .filter(|(name, _)| **name != config.name)
-            .flat_map(|(_, urls)| urls.clone());
-        stored.chain(configured).filter(|url| !config.initial_advertise_peer_urls.contains(url)).collect()
-    }
-
-    /// A new history must not begin while another member may continue the old one, or has already begun a new one.
-    pub fn require_others_stopped(&self) -> Outcome<'_, ()> {
-        Box::pin(async move {
-            let survey = Survey::take(self.peer_urls(), &self.dialer).await;
-            survey.print();
-            if survey.may_be_running() && !self.is_forced { Err(ANOTHER_RUNS.into()) } else { Ok(()) }
-        })
-    }
-
-    fn commit(&self, swap: Swap) -> Result<(), String> {
-        if self.owner.user().is_none() && rustix::process::geteuid().is_root() {
-            let dir = self.settings.server.data_dir.display();
-            println!(
+    /// What to do if this process is root, and nothing shows who runs the member.
+    pub fn owner_notice(&self) -> Option<String> {
+        let dir = shell_word(self.settings.server.data_dir.as_os_str().as_encoded_bytes());
+        (self.owner.user().is_none() && rustix::process::geteuid().is_root()).then(|| {
+            format!(
                 "The files belong to root. If the member runs as another user, run `chown -R USER {dir}`."
-            );
-        }
-        if let Some(kept) = swap.commit(self.owner)? {
-            println!(
-                "The old data is in {}. Keep it until you know that the cluster lacks nothing.",
-                kept.display()
-            );
-        }
-        Ok(())
+            )
+        })
     }
 }
 
-/// The outer error says nothing about the data, so it must not lead to a replacement.
-async fn inspect(
+/// `--auto-rejoin`: sets the data of a replaced member aside, and creates the directory of one that joins with this ID.
+pub(crate) async fn replace_directory(
     settings: &Settings,
-    dialer: &DialPeers,
-) -> Result<Result<Summary, StartError>, Box<dyn Error>> {
-    let found = offline::inspect(&settings.server, &for_offline_use(settings, dialer.tls())?.0).await;
-    match &found {
-        Ok(Summary { member, cluster, has_data: false, .. }) => {
-            println!("It is member {member} of cluster {}, and holds no keys.", cluster.id);
+    peer_tls: &Arc<Tls>,
+    (cluster, me): (InitialCluster, MemberId),
+) -> Result<(), Box<dyn Error>> {
+    let machine = Machine::new(settings, peer_tls, Owner::of([&settings.server.data_dir]))?;
+    match swap::replace(&machine, &machine.target(), async |swap| swap.create_joining(cluster, me).await)
+        .await?
+    {
+        ((), Some(kept)) => {
+            warn!(moved_to = %kept.display(), "set aside the replaced member's data; keep it until you know that the cluster lacks none");
         }
-        Ok(Summary { member, cluster, term, index, revision, .. }) => println!(
-            "It is member {member} of cluster {}. Its log ends in term {term}, at index {index} and revision {revision}.",
-            cluster.id
-        ),
-        Err(StartError::NotBegun { .. }) => println!("It has no data."),
-        Err(StartError::DataDir(DataDirError::Locked { dir })) => {
-            return Err(format!("data directory {} is in use; stop the member first", dir.display()).into());
+        ((), None) => {
+            warn!("--wal-dir is not empty; keeping its files, and writing the new WAL to a subdirectory")
         }
-        Err(StartError::Disk(error) | StartError::DataDir(DataDirError::Disk(error)))
-            if error.cause.kind() == ErrorKind::PermissionDenied =>
-        {
-            return Err(format!("{error}; run this as root or as the member's user").into());
-        }
-        Err(error) => println!("Its data is unusable: {error}."),
     }
-    Ok(found)
+    Ok(())
 }

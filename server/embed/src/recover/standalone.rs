@@ -3,14 +3,14 @@
 //! A data directory overrides the bootstrap flags. Machines that are then configured as one cluster would each go on serving
 //! their own.
 
-use super::swap::Swap;
-use crate::dependencies::for_offline_use;
+use super::host::Machine;
 use crate::owner::Owner;
 use detcd_engine::ids::MemberId;
 use detcd_engine::membership::member_id;
 use detcd_flags::{FirstMembers, Settings};
 use detcd_member::disk::Disk;
 use detcd_member::member::offline::{self, Summary};
+use detcd_member::member::recover::{Host, swap};
 use detcd_net::tls::Tls;
 use std::error::Error;
 use std::sync::Arc;
@@ -57,11 +57,13 @@ pub(crate) async fn make_way(
     {
         return Ok(());
     }
+    let machine = Machine::new(settings, peer_tls, Owner::of([&config.data_dir]))?;
     // The start reports or repairs what cannot be read.
-    let found = offline::inspect(config, &for_offline_use(settings, peer_tls)?.0).await.ok();
+    let found = offline::inspect(&machine.target(), &machine.deps(config.wal_dir.as_deref())?).await.ok();
     match found.filter(|found| is_leftover(settings, found)) {
         Some(found) if found.is_unused => {
-            let kept = Swap::begin(config)?.commit(Owner::of([&config.data_dir]))?.unwrap_or_default();
+            let kept =
+                swap::replace(&machine, &machine.target(), async |_| Ok(())).await?.1.unwrap_or_default();
             tracing::warn!(moved_to = %kept.display(), "set aside an unused standalone member, to start as configured");
         }
         Some(found) if settings.is_strict_bootstrap && config.initial_cluster.len() > 1 => {

@@ -5,11 +5,12 @@ use aws_lc_rs::digest::{Context, SHA256};
 use detcd_engine::bbolt::{ReadError, Reader, Source};
 use detcd_engine::etcd_file::{Contents, ImportError, ValuePass};
 use detcd_engine::storage::FlushChunk;
-use detcd_member::disk::data_dir::PLACEHOLDER;
+use detcd_member::disk::data_dir::OLD_PLACEHOLDER;
 use indicatif::ProgressBar;
 use std::fs::File;
 use std::io;
 use std::os::unix::fs::FileExt;
+use std::os::unix::fs::FileTypeExt;
 use std::path::Path;
 use std::sync::mpsc;
 use std::thread;
@@ -23,7 +24,9 @@ const CHECKSUM_BYTES: u64 = 32;
 /// Every size of a page is a multiple of it: what is left over tells whether there is a checksum, as for etcd's tools.
 const SECTOR_BYTES: u64 = 512;
 
-/// What to do where a file is no good.
+const LIKE_PLACEHOLDER: &str =
+    "like member/snap/db of a detcd member, which holds no data; make backups with `etcdctl snapshot save`";
+/// The remedy for a corrupt file.
 const NEXT_STEP: &str = "nothing was written; restore a different backup, or save a new snapshot";
 /// etcd's tool opens a file to write in it, and leaves the checksum as it was.
 const REWRITTEN: &str = "if `etcdutl hashkv` was run on the file, it invalidated the checksum: pass --skip-hash-check \
@@ -40,7 +43,7 @@ pub fn read_paged(path: &Path, skips_hash_check: bool) -> Result<Contents, Strin
 }
 
 /// Reads the values of a file on another thread. A failure is the last item.
-pub(super) fn stream_values(
+pub(crate) fn stream_values(
     path: &Path,
     pass: ValuePass,
 ) -> impl Iterator<Item = io::Result<FlushChunk>> + use<> {
@@ -114,7 +117,12 @@ pub fn buckets<const N: usize>(file: File, names: [&str; N]) -> Result<[Entries;
 }
 
 fn open_file(path: &Path) -> io::Result<(File, u64)> {
-    let file = File::open(path)?;
+    let file = File::open(path).map_err(|error| match path.metadata() {
+        Ok(found) if found.file_type().is_socket() => {
+            io::Error::other(format!("it is a socket, {LIKE_PLACEHOLDER}"))
+        }
+        _ => error,
+    })?;
     let length = file.metadata()?.len();
     Ok((file, length))
 }
@@ -130,11 +138,8 @@ pub fn told(error: ImportError<io::Error>) -> String {
 
 /// The length of the file without its checksum.
 fn pages_length(length: u64, skips_hash_check: bool) -> Result<u64, String> {
-    if length == PLACEHOLDER.len() as u64 {
-        return Err(format!(
-            "the file has {length} bytes, like member/snap/db of a detcd member, which holds no data; make backups with \
-             `etcdctl snapshot save`"
-        ));
+    if length == OLD_PLACEHOLDER.len() as u64 {
+        return Err(format!("the file has {length} bytes, {LIKE_PLACEHOLDER}"));
     }
     if length % SECTOR_BYTES == CHECKSUM_BYTES {
         return Ok(length - CHECKSUM_BYTES);

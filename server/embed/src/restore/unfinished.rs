@@ -5,11 +5,10 @@
 
 use crate::owner::Owner;
 use detcd_member::disk::durable;
+use detcd_member::member::recover::swap::RESTORING as MARKER;
 use std::fs::{self, File, TryLockError};
 use std::io;
 use std::path::{Path, PathBuf};
-
-const MARKER: &str = "restoring";
 
 /// A restore in progress. If it is dropped before it has written a member, it removes what it has created.
 #[derive(Debug)]
@@ -24,22 +23,6 @@ pub struct Unfinished {
 
 pub(crate) fn is_marked(dir: &Path) -> bool {
     dir.join(MARKER).exists()
-}
-
-/// Fails if a restore has not finished in this directory.
-pub(crate) fn check(dir: &Path) -> Result<(), String> {
-    if !is_marked(dir) {
-        return Ok(());
-    }
-    Err(format!(
-        "data directory {} holds an unfinished restore; repeat the restore, or run `detcd recover join` if the cluster runs",
-        dir.display()
-    ))
-}
-
-/// Another command has given the directory a member.
-pub(crate) fn clear(dir: &Path) -> io::Result<()> {
-    durable::remove(&dir.join(MARKER))
 }
 
 impl Unfinished {
@@ -59,7 +42,7 @@ impl Unfinished {
 
     pub(crate) fn commit(mut self) -> Result<(), String> {
         self.created.clear();
-        clear(&self.dir).map_err(|error| format!("{}: {error}", self.dir.display()))
+        durable::remove(&self.dir.join(MARKER)).map_err(|error| format!("{}: {error}", self.dir.display()))
     }
 }
 

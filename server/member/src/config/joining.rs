@@ -23,8 +23,7 @@ pub enum JoinError {
     /// The member ran before. Under the same id it would vote without what it had promised.
     #[error(
         "member {id} has already been bootstrapped with another data directory: start it with its original \
-         --data-dir; if that is lost, remove the member and add it again, which `detcd recover join` or \
-         --auto-rejoin does in one step (see \
+         --data-dir; if that is lost, run `detcd recover join`, which will remove the member and add it again (see \
          docs/disaster-recovery.md#member-data-loss)"
     )]
     HasStarted {

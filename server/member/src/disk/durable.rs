@@ -80,14 +80,6 @@ pub fn rename(from: &Path, to: &Path) -> io::Result<()> {
     sync_names(from, to)
 }
 
-/// Swaps two names in one step. Returns false if the file system cannot, such as NFS.
-pub fn exchange(one: &Path, other: &Path) -> io::Result<bool> {
-    match renameat_with(CWD, one, CWD, other, RenameFlags::EXCHANGE) {
-        Err(error) if UNSUPPORTED.contains(&error) => Ok(false),
-        exchanged => exchanged.map_err(Into::into).and_then(|()| sync_names(one, other)).map(|()| true),
-    }
-}
-
 /// Creates a directory and its missing parents, with mode 0700.
 pub fn create_dirs(dir: &Path) -> io::Result<()> {
     if !dir.is_dir() {

@@ -21,8 +21,7 @@ const NAME: &str = "wal";
 /// A file in the WAL directory, which holds the boot count of its data directory, a space, and its path.
 const OWNER: &str = "owner";
 /// `detcd recover` keeps the old WAL, and puts the new one in a subdirectory whose name begins with this.
-#[doc(hidden)]
-pub const RECOVERED_PREFIX: &str = "recovered-";
+pub(crate) const RECOVERED_PREFIX: &str = "recovered-";
 
 /// Whether a directory is where a log is to be.
 pub(super) fn is_of_a_log(path: &Path) -> bool {
@@ -60,7 +59,7 @@ pub(super) fn make(dir: &Path, link: &Path) -> io::Result<()> {
 ///
 /// # Errors
 /// The WAL belongs to another data directory, and `flag` names neither it nor a copy of it.
-pub(crate) fn find(data_dir: &Path, flag: Option<&Path>, read: ReadIdentity) -> io::Result<Option<PathBuf>> {
+pub(super) fn find(data_dir: &Path, flag: Option<&Path>, read: ReadIdentity) -> io::Result<Option<PathBuf>> {
     let (data_dir, link) = (data_dir.canonicalize()?, data_dir.join("member").join(NAME));
     let Ok(target) = fs::read_link(&link) else { return Ok(None) };
     let linked = link.canonicalize().ok();
@@ -114,7 +113,7 @@ pub(super) fn lock(wal: &Path) -> io::Result<HeldDir> {
     })
 }
 
-pub(crate) fn adopt(data_dir: &Path, wal: &Path, read: ReadIdentity) -> io::Result<()> {
+pub(super) fn adopt(data_dir: &Path, wal: &Path, read: ReadIdentity) -> io::Result<()> {
     let (data_dir, link) = (data_dir.canonicalize()?, data_dir.join("member").join(NAME));
     if link.canonicalize().ok().as_deref() != Some(wal) {
         tracing::info!(wal_dir = %wal.display(), "linking the data directory to the WAL in --wal-dir");
@@ -138,7 +137,7 @@ pub(crate) fn adopt(data_dir: &Path, wal: &Path, read: ReadIdentity) -> io::Resu
 
 /// The directory that corresponds to the link's `target` below `--wal-dir`, if it holds a WAL of this member.
 fn wal_below(flag: &Path, target: &Path, own: Option<Incarnation>) -> Option<PathBuf> {
-    let recovered = target.file_name().filter(|name| name.to_string_lossy().starts_with(RECOVERED_PREFIX));
+    let recovered = target.file_name().filter(|_| is_recovered(target));
     let dir = recovered.map(|name| flag.join(name)).filter(|dir| dir.exists()).unwrap_or(flag.to_owned());
     let dir = dir.canonicalize().ok()?;
     let is_own = |segment: PathBuf| {
@@ -181,24 +180,25 @@ fn count_missing(dir: &Path) -> usize {
     dir.ancestors().take_while(|above| !above.as_os_str().is_empty() && !above.exists()).count()
 }
 
-/// What a link in a directory leads to does not go with that directory: removes what is there.
+/// Deletes the WAL that a directory links to, because removing the directory would leave it behind.
 pub(super) fn empty_linked(dir: &Path) -> io::Result<()> {
     let link = dir.join(NAME);
-    if !link.is_symlink() {
-        return Ok(());
-    }
-    for entry in fs::read_dir(link)? {
+    let Some(wal) = link.canonicalize().ok().filter(|_| link.is_symlink()) else { return Ok(()) };
+    for entry in fs::read_dir(&wal)? {
         fs::remove_file(entry?.path())?;
     }
-    Ok(())
+    if is_recovered(&wal) { fs::remove_dir(wal) } else { Ok(()) }
+}
+
+fn is_recovered(wal: &Path) -> bool {
+    wal.file_name().is_some_and(|name| name.to_string_lossy().starts_with(RECOVERED_PREFIX))
 }
 
 /// Where the log of a member is, if that is not where it is to be: one that was begun stays where it is.
 pub fn found_elsewhere(data_dir: &Path, wal_dir: &Path) -> Option<PathBuf> {
     let found = data_dir.join("member").join(NAME).canonicalize().ok()?;
-    let is_recovered =
-        found.file_name().is_some_and(|name| name.to_string_lossy().starts_with(RECOVERED_PREFIX));
-    let is_there = |wal_dir: PathBuf| found == wal_dir || is_recovered && found.parent() == Some(&wal_dir);
+    let is_there =
+        |wal_dir: PathBuf| found == wal_dir || is_recovered(&found) && found.parent() == Some(&wal_dir);
     (!wal_dir.canonicalize().is_ok_and(is_there)).then_some(found)
 }
 

@@ -51,7 +51,7 @@ impl HealthLog {
         let is_degraded = output.health.is_degraded;
         match (std::mem::replace(&mut self.was_degraded, is_degraded), is_degraded) {
             (false, true) => warn!(
-                remedy = "bring the missing data member back, or run `detcd ctl member replace`",
+                remedy = "bring the missing data member back, or run `detcd recover join` on its machine if its data is lost",
                 "the cluster is degraded: writes depend on the witness, and have one copy fewer"
             ),
             (true, false) => info!("the cluster is no longer degraded"),

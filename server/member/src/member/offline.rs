@@ -4,25 +4,51 @@ use super::initialize::{Opening, lock, wal_config};
 use super::open::{open, read_files};
 use super::refetch::Refetch;
 use super::{Deps, StartError, survivor};
-use crate::config::ServerConfig;
+use crate::disk::Disk;
 use crate::disk::overlay::Overlay;
-use crate::disk::{Disk, log_dir};
-use crate::peer::pb::Done;
+use crate::observation::diagnostics::{UNKNOWN_CALLER, UNKNOWN_REQUEST};
 use crate::peer::pb::fetch_request::Wanted;
+use crate::peer::pb::{Done, FetchResponse};
 use crate::repair::Peers;
-use crate::storage::data_dir::{DataDir, Meta, identity_in};
+use crate::storage::data_dir::{DataDir, Meta};
 use crate::storage::snapshot_file;
 use crate::storage::value_store::ValueStore;
-use crate::storage::wal::SEGMENT_BYTES;
+use crate::url::Url;
 use detcd_engine::cluster::start::Defect;
+use detcd_engine::config::Config;
 use detcd_engine::history::History;
 use detcd_engine::ids::MemberId;
 use detcd_engine::membership::{InitialCluster, Member};
 use detcd_engine::snapshot::meta_of;
 use detcd_engine::storage::Limits;
 use futures_util::future::{LocalBoxFuture, join_all};
-use std::path::Path;
+use std::io;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
+
+/// The configuration of a stopped member.
+#[derive(Clone, Debug)]
+pub struct Target {
+    pub engine: Config,
+    pub data_dir: PathBuf,
+    pub wal_dir: Option<PathBuf>,
+    pub wal_segment_bytes: u64,
+    /// Its own, as `--initial-cluster` lists them.
+    pub peer_urls: Vec<String>,
+    pub advertised_urls: Vec<Url>,
+    /// Those of the other members of `--initial-cluster`.
+    pub other_urls: Vec<Url>,
+}
+
+/// How a running member's history relates to a stopped one's.
+#[derive(Debug)]
+pub(super) enum Comparison {
+    /// It lacks this entry, which may have been acknowledged.
+    Lacks(u64),
+    /// Nothing is known to be missing. Releases before 0.1.2 have no history to compare.
+    Passed,
+    Failed(String),
+}
 
 /// What a data directory holds, including the entries that it does not know to be committed.
 #[derive(Debug)]
@@ -54,24 +80,30 @@ pub struct Summary {
 }
 
 impl Summary {
-    /// Asks running members of its cluster. Returns the first of its entries that may have been acknowledged, and that they lack.
-    #[doc(hidden)]
-    pub async fn first_entry_missing_from(
+    /// Asks these members of its cluster.
+    pub(super) async fn compare_with(
         &self,
-        running: &[Member],
-        config: &ServerConfig,
+        others: &[Member],
+        target: &Target,
         deps: &Deps,
-    ) -> Option<u64> {
-        let peers = peers(self.me, &opening(config), deps);
-        let responses = join_all(running.iter().map(|peer| peers.ask(peer, Wanted::History(Done {})))).await;
-        let histories =
-            responses.into_iter().filter_map(|response| History::decode(response.ok()?.history).ok());
-        let fork_index = |theirs: History| {
-            // A leader has every acknowledged entry, but an operator's choice need not.
-            let is_chosen = theirs.was_chosen_after(self.committed.last_index());
-            if is_chosen { &self.whole_log } else { &self.committed }.compare(&theirs).fork_index()
+    ) -> Vec<Comparison> {
+        let peers = peers(self.me, &opening(target), deps);
+        let responses = join_all(others.iter().map(|peer| peers.ask(peer, Wanted::History(Done {})))).await;
+        let compare = |response: io::Result<FetchResponse>| match response.map_err(|error| error.to_string())
+        {
+            Ok(response) => {
+                let Ok(theirs) = History::decode(response.history) else { return Comparison::Passed };
+                // A leader has every acknowledged entry, but an operator's choice need not.
+                let is_chosen = theirs.was_chosen_after(self.committed.last_index());
+                let own = if is_chosen { &self.whole_log } else { &self.committed };
+                own.compare(&theirs).fork_index().map_or(Comparison::Passed, Comparison::Lacks)
+            }
+            Err(cause) if [UNKNOWN_CALLER, UNKNOWN_REQUEST].iter().any(|it| cause.contains(it)) => {
+                Comparison::Passed
+            }
+            Err(cause) => Comparison::Failed(cause),
         };
-        histories.filter_map(fork_index).min()
+        responses.into_iter().map(compare).collect()
     }
 }
 
@@ -80,8 +112,13 @@ fn peers(me: Meta, opening: &Opening, deps: &Deps) -> Peers {
     Peers { transport, clock, me, election_timeout_ms: opening.engine.election_timeout_ms, is_starting: true }
 }
 
-fn opening(config: &ServerConfig) -> Opening {
-    Opening::existing(config.engine(), config.data_dir.clone(), SEGMENT_BYTES, Limits::default())
+pub(super) fn opening(target: &Target) -> Opening {
+    Opening::existing(
+        target.engine.clone(),
+        target.data_dir.clone(),
+        target.wal_segment_bytes,
+        Limits::default(),
+    )
 }
 
 /// Reads only the member's ID.
@@ -114,20 +151,10 @@ async fn manifest_prefix(disk: &dyn Disk, dir: &Path) -> Option<Vec<u8>> {
     disk.open(&newest.path(&snap)).await.ok()?.read_at(0, 8 * 1024 * 1024).await.ok()
 }
 
-/// As a start does. The link may still lead to the WAL that this one was copied or moved from.
-#[doc(hidden)]
-pub fn link_wal(config: &ServerConfig) -> std::io::Result<()> {
-    let found = log_dir::find(&config.data_dir, config.wal_dir.as_deref(), identity_in)?;
-    found.map_or(Ok(()), |wal| log_dir::adopt(&config.data_dir, &wal, identity_in))
-}
-
 /// Replays the directory as a start would, but repairs nothing and writes nothing.
-pub fn inspect<'a>(
-    config: &'a ServerConfig,
-    deps: &'a Deps,
-) -> LocalBoxFuture<'a, Result<Summary, StartError>> {
+pub fn inspect<'a>(target: &'a Target, deps: &'a Deps) -> LocalBoxFuture<'a, Result<Summary, StartError>> {
     Box::pin(async move {
-        let opening = Opening { ignores_removal: true, ..opening(config) };
+        let opening = Opening { ignores_removal: true, ..opening(target) };
         let disk = Overlay::on(Arc::clone(&deps.disk));
         let (data_dir, meta) = lock(&opening, &disk, 0).await?;
         let summary = summarize(&opening, (&disk, deps), &data_dir, meta).await;
@@ -142,7 +169,7 @@ async fn summarize(
     data_dir: &DataDir,
     me: Meta,
 ) -> Result<Summary, StartError> {
-    let (snap, wal) = (&data_dir.snap(), &wal_config(SEGMENT_BYTES, data_dir.wal(), &me));
+    let (snap, wal) = (&data_dir.snap(), &wal_config(opening.wal_segment_bytes, data_dir.wal(), &me));
     let store = &ValueStore::open(disk, snap, opening.limits).await?;
     let peers = &peers(me, opening, deps);
     let files = Refetch { disk, store, snap, wal, peers, release: opening.engine.release };
@@ -174,12 +201,12 @@ async fn summarize(
 }
 
 /// Does the work of `--force-new-cluster`, and keeps a place for each of the other members.
-pub fn take_over_quorum<'a>(
-    config: &'a ServerConfig,
+pub(super) fn take_over_quorum<'a>(
+    target: &'a Target,
     deps: &'a Deps,
 ) -> LocalBoxFuture<'a, Result<(), StartError>> {
     Box::pin(async move {
-        let opening = Opening { is_survivor: true, keeps_places: true, ..opening(config) };
+        let opening = Opening { is_survivor: true, keeps_places: true, ..opening(target) };
         open(&opening, deps, 0).await?.data_dir.release().await;
         Ok(())
     })

@@ -11,6 +11,8 @@ use std::{fmt, io};
 
 /// A member's response to a call from outside its cluster.
 pub(crate) const UNKNOWN_CALLER: &str = "unknown cluster, member or incarnation";
+/// The response to a request of a later release.
+pub(crate) const UNKNOWN_REQUEST: &str = "unknown request";
 
 /// The program that runs the member.
 pub trait Describe: Send + Sync + fmt::Debug {

@@ -2,7 +2,7 @@
 
 use super::{Repairer, VALUES_MAX, entries};
 use crate::callers::Proof;
-use crate::observation::diagnostics::UNKNOWN_CALLER;
+use crate::observation::diagnostics::{UNKNOWN_CALLER, UNKNOWN_REQUEST};
 use crate::observation::doctor;
 use crate::peer::pb::fetch_request::Wanted;
 use crate::peer::pb::fetched_value::Outcome;
@@ -64,7 +64,7 @@ impl Repairer {
             return Err(io::Error::other(UNKNOWN_CALLER));
         }
         let mut response = FetchResponse::default();
-        match request.wanted.ok_or_else(|| io::Error::other("unknown request"))? {
+        match request.wanted.ok_or_else(|| io::Error::other(UNKNOWN_REQUEST))? {
             Wanted::Status(_) => {
                 (response.status, response.history) = (Some(self.status(&state)), history_for(from, &state));
             }

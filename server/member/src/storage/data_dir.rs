@@ -7,7 +7,7 @@
 //!   member/conflict, …    empty; see `markers`
 //!   member/wal/           the WAL, see `wal`
 //!   member/snap/          snapshots, see `snapshot_file`
-//!   member/snap/db        optional; see `PLACEHOLDER`
+//!   member/snap/db        optional; a placeholder for managers that look for etcd's database
 //!   member/values/        value files and index runs, see `value_store`
 //!   member.tmp/           an unfinished first start; removed by the next start
 //! ```
@@ -23,14 +23,14 @@ use crate::disk::{
 };
 use detcd_engine::ids::{ClusterId, Incarnation, MemberId};
 use detcd_engine::probe;
+use rustix::io::Errno;
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-/// The server writes this to `member/snap/db`. Managers such as k0s take a member without that file for a new one. It is no bbolt
-/// file, so etcd cannot start from it.
+/// What release 0.1.1 writes to `member/snap/db`. Later ones put a socket there.
 #[doc(hidden)]
-pub const PLACEHOLDER: &[u8] =
+pub const OLD_PLACEHOLDER: &[u8] =
     b"This directory belongs to detcd. This file holds no data; for a backup, use `etcdctl snapshot save`.\n";
 
 /// The layout of the directory, the log and the snapshots in it. Earlier formats are converted.
@@ -218,8 +218,12 @@ impl DataDir {
 
     async fn has_placeholder(&self) -> bool {
         let start =
-            async { self.disk.open(&self.snap().join("db")).await?.read_at(0, PLACEHOLDER.len()).await };
-        start.await.is_ok_and(|bytes| bytes == PLACEHOLDER)
+            async { self.disk.open(&self.snap().join("db")).await?.read_at(0, OLD_PLACEHOLDER.len()).await };
+        match start.await {
+            Ok(bytes) => bytes == OLD_PLACEHOLDER,
+            // A socket cannot be opened.
+            Err(error) => Errno::from_io_error(&error) == Some(Errno::NXIO),
+        }
     }
 
     /// Like `read_meta`, but the rest of the directory may be incomplete.

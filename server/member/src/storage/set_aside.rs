@@ -7,7 +7,8 @@ use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 
 const CHUNK_BYTES: usize = 1024 * 1024;
-const PARTS: [&str; 4] = ["snap", "values", "wal", ""];
+/// The directories of a member, relative to `member`.
+pub(crate) const PARTS: [&str; 4] = ["snap", "values", "wal", ""];
 
 /// The files that a directory had before a repair began to add others.
 #[derive(Debug)]
@@ -103,7 +104,7 @@ async fn are_equal(disk: &dyn Disk, [one, other]: [&Path; 2]) -> Result<bool, Di
     }
 }
 
-async fn copy_file(disk: &dyn Disk, from: &Path, to: &Path) -> Result<(), DiskError> {
+pub(crate) async fn copy_file(disk: &dyn Disk, from: &Path, to: &Path) -> Result<(), DiskError> {
     let source = match disk.open(from).await {
         // No manifest named it.
         Err(error) if error.kind() == ErrorKind::NotFound => return Ok(()),

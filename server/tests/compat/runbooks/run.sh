@@ -207,7 +207,8 @@ witness() {
   etcdctl put greeting hello
 
   member 2 3 && stop m2 -KILL && rm -r "$DATA_DIR"
-  background replace witness-replace
+  detcd ctl member replace m2 >replace.log 2>&1 &
+  echo $! >replace.pid
   eventually grep -q "Start the member" replace.log
   ETCDCTL_ENDPOINTS=127.45.3.1:2379 etcdctl endpoint status 2>&1 | grep degraded
   background m2 witness-start

@@ -5,6 +5,7 @@ use crate::ctl::failure::{Failure, INVALID_INPUT};
 use crate::ctl::flag::Flag;
 use crate::ctl::key_range::end_of_prefix;
 use crate::ctl::output;
+use crate::ctl::report::shell_word;
 use crate::ctl::session::{Member, Session, Times};
 use detcd_member::pb::{CompactionRequest, DefragmentRequest, DeleteRangeRequest, PutRequest, RangeRequest};
 use futures_util::future::join_all;
@@ -78,7 +79,10 @@ pub(super) async fn see_that_it_is_free(session: &mut Session, prefix: &str) -> 
         true => Ok(()),
         false => Err(Failure::new(
             INVALID_INPUT,
-            format!("prefix {prefix:?} has keys. Delete with 'etcdctl del --prefix {prefix}' first"),
+            format!(
+                "prefix {prefix:?} has keys. Delete with 'etcdctl del --prefix {}' first",
+                shell_word(prefix.as_bytes())
+            ),
         )),
     }
 }

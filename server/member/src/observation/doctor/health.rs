@@ -90,8 +90,10 @@ fn availability(members: &[ExaminedMember]) -> Vec<Finding> {
         } else {
             let remedy = if member.error.contains(UNKNOWN_CALLER) {
                 "unless it is still catching up, it runs another cluster, as after a restore; see docs/disaster-recovery.md#split-cluster"
+            } else if member.incarnation == 0 && member.client_urls.is_empty() {
+                "it has not started yet; after a recovery, run `detcd recover join` on its machine first; then start it"
             } else {
-                "start it, or check its log, the firewall and the peer certificates; if its data is lost, run `detcd ctl member replace`"
+                "start it, or check its log, the firewall and the peer certificates; if its data is lost, run `detcd recover join` on its machine"
             };
             Finding::warning(
                 "member_down",
@@ -112,7 +114,8 @@ fn conflict(report: &MemberReport) -> Option<Finding> {
 }
 
 fn alarms(report: &MemberReport) -> Option<Finding> {
-    let (cause, remedy) = if report.has_corrupt_alarm {
+    // An isolated member lists the alarm although the others may serve.
+    let (cause, remedy) = if report.has_corrupt_alarm && !report.has_conflict {
         (
             "CORRUPT: the members' data differs, and writes are rejected",
             "delete no data, and see docs/disaster-recovery.md#corrupt-alarm",
@@ -141,8 +144,7 @@ fn disk(member: &ExaminedMember, report: &MemberReport) -> Option<Finding> {
     // An operation that outlasts the ones that have finished is not just slow.
     if report.disk_wait_ms >= STALL_MS + worst_ms + excused_ms {
         let cause = format!("a disk operation has been running for {} ms", report.disk_wait_ms);
-        let remedy =
-            "check the device and the kernel log; if it does not recover, stop the member and replace it";
+        let remedy = "check the device and the kernel log; if it does not recover, stop the member, and run `detcd recover join --force` with a working disk";
         return Some(Finding::critical("hung_disk", &cause, remedy));
     }
     let limit_ms = if member.role == "witness" { SLOW_WITNESS_MS } else { SLOW_DISK_MS };

@@ -104,6 +104,7 @@ fn each_fault_gets_its_own_finding_and_no_other() {
         ("peer_trust! m1", |all| (all[0].report, all[0].error) = (None, "invalid peer certificate".into())),
         ("damaged_data! m1", |all| m1(all).damaged_values = 1),
         ("alarm!", |members| all(members, |report| report.has_nospace_alarm = true)),
+        ("split_cluster! m1", |all| (m1(all).has_conflict, m1(all).has_corrupt_alarm) = (true, true)),
         ("no_report m1", |all| all[0].report = None),
         ("member_down! m3", |all| stop(all, 3)),
         ("no_quorum!, member_down! m2 m3", |all| (2..=3).for_each(|id| stop(all, id))),

@@ -1,0 +1,140 @@
+//! `detcd recover join`.
+
+use super::{DRY_RUN, Outcome, Peer, Recovery, decide};
+use crate::config::{shell_word, sorted_texts};
+use crate::repair::Applicant;
+use crate::url::Url;
+use detcd_engine::cluster::start::member_at;
+use detcd_engine::ids::MemberId;
+use detcd_engine::membership::{InitialCluster, Member};
+use detcd_engine::replacement::final_urls;
+use std::error::Error;
+use std::time::Duration;
+
+const RETRY_MS: u64 = 500;
+
+fn whole_ms(duration: Duration) -> u64 {
+    duration.as_millis().min(u32::MAX.into()) as u64
+}
+
+impl Recovery<'_> {
+    /// Gives this member an empty directory and a place in the running cluster. Each of its two waits takes at most `timeout`.
+    pub fn join(&self, timeout: Duration) -> Outcome<'_> {
+        Box::pin(async move {
+            let found = self.found.as_ref().ok();
+            self.accept(found.and_then(|found| decide::misplaced(&self.target, found)))
+                .map_err(|error| format!("{error}, or add --force to set it aside"))?;
+            let peers = self.await_peers(timeout).await?;
+            let clusters = decide::one_cluster(&peers)?;
+            let is_member =
+                !self.is_restoring && found.is_some_and(|found| decide::is_member(found, &clusters));
+            if is_member && !self.is_forced {
+                return Ok("It is already a member, so nothing was changed. Start it. If it then reports missing entries or wrong data, add --force.".to_owned());
+            }
+            self.require_nothing_lost(&clusters).await?;
+            let (cluster, place) = self.find_place(&clusters).await?;
+            // A restored cluster needs this member's vote before it can commit anything, including a replacement.
+            let applies = clusters.iter().flat_map(|it| it.members.values()).any(Member::has_started);
+            if is_member && !applies {
+                return Err(
+                    "this member may have voted, and the cluster has no quorum to replace it; start it"
+                        .into(),
+                );
+            }
+            self.host.print(&format!(
+                "Plan: take the place of member {} in cluster {}, and fetch the data from its leader.",
+                place.id, cluster.id
+            ));
+            if self.is_dry_run {
+                return Ok(DRY_RUN.to_owned());
+            }
+            let me = self.replace(async |swap| {
+                // This fails on a full or read-only disk, before the cluster has removed the old member.
+                swap.create_joining(cluster.clone(), place.id).await?;
+                if !applies {
+                    return Ok(place.id);
+                }
+                let (cluster, me) = self.apply(cluster, place, timeout).await?;
+                swap.create_joining(cluster, me).await.map(|()| me)
+            });
+            Ok(format!("Done. Start this member, which now has the ID {}.", me.await?))
+        })
+    }
+
+    /// Waits for a running peer, because the first member may still be starting.
+    async fn await_peers(&self, timeout: Duration) -> Result<Vec<(Url, Peer)>, Box<dyn Error>> {
+        let (clock, urls) = (self.host.deps(None)?.clock, self.other_urls());
+        if urls.is_empty() {
+            return Err("the configuration names no other member; list them with --initial-cluster".into());
+        }
+        let none_runs = |peers: &[(Url, Peer)]| !peers.iter().any(|(_, peer)| matches!(peer, Peer::Runs(_)));
+        let deadline = clock.now().plus_ms(whole_ms(timeout));
+        let mut peers = self.survey(urls.clone()).await;
+        if none_runs(&peers) {
+            self.host.print(&format!("Waiting up to {timeout:?} for a running member."));
+        }
+        while none_runs(&peers) && clock.now() < deadline {
+            clock.sleep_until(clock.now().plus_ms(RETRY_MS)).await;
+            peers = self.survey(urls.clone()).await;
+        }
+        self.print_peers(&peers);
+        Ok(peers)
+    }
+
+    /// A restored cluster has another ID, and is meant to lack later writes.
+    async fn require_nothing_lost(&self, clusters: &[&InitialCluster]) -> Result<(), Box<dyn Error>> {
+        let Some(found) = self.found.as_ref().ok().filter(|found| found.has_data) else { return Ok(()) };
+        let members =
+            clusters.iter().filter(|it| it.id == found.cluster.id).flat_map(|it| it.members.values());
+        let mut others =
+            Vec::from_iter(members.filter(|it| it.id != found.member && it.has_started()).cloned());
+        others.sort_by_key(|member| member.id);
+        others.dedup_by_key(|member| member.id);
+        let comparisons = found.compare_with(&others, &self.target, &self.host.deps(None)?).await;
+        Ok(self.accept(decide::left_behind(found, &comparisons))?)
+    }
+
+    async fn find_place<'c>(
+        &self,
+        clusters: &[&'c InitialCluster],
+    ) -> Result<(&'c InitialCluster, &'c Member), String> {
+        let own = self.host.registered_urls(clusters[0]).await;
+        clusters.iter().find_map(|cluster| Some((*cluster, member_at(cluster, &own)?))).ok_or_else(|| {
+            let urls = sorted_texts(&self.target.advertised_urls).join(",");
+            let [name, urls] = [&self.target.engine.name, &urls].map(|text| shell_word(text.as_bytes()));
+            format!(
+                "the cluster has no member at {urls}; first run `detcd ctl member add {name} --peer-urls {urls}`, or \
+                 `detcd ctl member replace {name} --peer-urls {urls}` if its address has changed"
+            )
+        })
+    }
+
+    /// Asks for a replacement as `--auto-rejoin` does. The cluster calls back, so this listens on the peer URLs meanwhile.
+    async fn apply(
+        &self,
+        cluster: &InitialCluster,
+        place: &Member,
+        timeout: Duration,
+    ) -> Result<(InitialCluster, MemberId), Box<dyn Error>> {
+        let ((deps, serving), peer_urls) = (self.host.listen().await?, final_urls(place));
+        let others = cluster.members.values().map(final_urls).filter(|urls| *urls != peer_urls);
+        let peers = Vec::from_iter(others.map(|urls| Member::new(MemberId(0), urls, false)));
+        if peers.is_empty() {
+            return Err(
+                "the cluster's only member has this member's peer URLs; correct the configuration".into()
+            );
+        }
+        let (nonce, request_timeout_ms) = (self.host.seed(), self.target.engine.request_timeout_ms);
+        let applicant = Applicant { peer_urls, nonce, request_timeout_ms };
+        let too_late = deps.clock.sleep_until(deps.clock.now().plus_ms(whole_ms(timeout)));
+        tokio::select! {
+            biased;
+            placed = applicant.apply(&peers, &*deps.transport, &*deps.clock) => Ok(placed),
+            () = serving => unreachable!("it serves until it is dropped"),
+            () = too_late => Err(format!(
+                "the cluster gave this member no place within {timeout:?}, and its directory is unchanged; if a majority of the \
+                 members is lost, see docs/disaster-recovery.md#quorum-loss"
+            ).into()),
+        }
+    }
+}

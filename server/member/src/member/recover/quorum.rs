@@ -1,0 +1,49 @@
+//! `detcd recover quorum`.
+
+use super::{DRY_RUN, Outcome, Recovery, decide};
+use crate::config::listed;
+use crate::member::offline;
+
+const NEXT_STEP: &str = "Start this member, and then run `detcd recover join` on each of the others.";
+
+impl Recovery<'_> {
+    /// Makes this member the only voter of its cluster.
+    pub fn quorum(&self) -> Outcome<'_> {
+        Box::pin(async move {
+            let Some(found) = self.found.as_ref().ok().filter(|found| found.has_data) else {
+                return Err(
+                    "this member has no usable data; choose another, or see docs/storage.md#salvage and \
+                            docs/backup.md#restoring-a-cluster"
+                        .into(),
+                );
+            };
+            if let Some(risk) = decide::misplaced(&self.target, found) {
+                return Err(format!("{}; {}", risk.finding, risk.remedy).into());
+            }
+            self.accept(decide::removed(found))?;
+            if decide::is_recovered(found) && !self.is_restoring {
+                return Ok(format!("It is already the only voter, so nothing was changed. {NEXT_STEP}"));
+            }
+            if found.has_lost_entries {
+                self.host.print(
+                    "Warning: this member lacks writes that it acknowledged. Choose another if you can.",
+                );
+            }
+            self.require_others_stopped().await?;
+            self.accept(decide::unreadable(self.unreadable_values().await.map_err(|it| it.to_string())))?;
+            self.host.print(&format!(
+                "Plan: continue from this member's log, and replace {}. Writes that only they have are lost.",
+                listed(found.cluster.members.values().filter(|other| other.id != found.member))
+            ));
+            if self.is_dry_run {
+                return Ok(DRY_RUN.to_owned());
+            }
+            let replaced = self.replace(async |swap| {
+                swap.copy_member().await?;
+                offline::take_over_quorum(&swap.staged, &swap.deps()?).await?;
+                swap.verify(found.member, found.revision).await
+            });
+            replaced.await.map(|()| format!("Done. {NEXT_STEP}"))
+        })
+    }
+}
