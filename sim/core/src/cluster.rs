@@ -8,6 +8,7 @@ mod boot;
 mod intruder;
 mod launch;
 mod memory_damage;
+mod recovery;
 mod releases;
 mod replace;
 mod salvage;
@@ -30,6 +31,7 @@ use detcd_engine::membership::{InitialCluster, Member};
 use detcd_engine::release::Release;
 pub use intruder::Intruder;
 use madsim::runtime::{Handle, NodeHandle};
+pub(crate) use recovery::{Command, Interruption, Invocation};
 use releases::Releases;
 use replace::Replacement;
 pub(crate) use salvage::SalvagePlan;
@@ -104,6 +106,8 @@ struct Slot {
     is_survivor: bool,
     /// It runs on a directory that the cluster must reject. The checkers ignore it, and it may exit for any reason.
     is_unchecked: bool,
+    /// An operator may run `detcd recover` on it, which can move it to another cluster.
+    is_recoverable: bool,
     /// Kept down for now.
     is_held: bool,
     /// Its memory may be damaged: no client calls it for now.
@@ -141,6 +145,7 @@ impl Slot {
             is_salvaged: false,
             is_survivor: false,
             is_unchecked: false,
+            is_recoverable: false,
             is_held: false,
             is_secluded: false,
             replacement: Replacement::None,

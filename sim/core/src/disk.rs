@@ -25,7 +25,7 @@ use crate::trace::Trace;
 use faults::DiskFaults;
 use filesystem::SimFilesystem;
 use serde::{Deserialize, Serialize};
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
@@ -183,6 +183,30 @@ impl Machine {
     /// The names in a directory; none where it is not there.
     pub fn names(&self, dir: &Path) -> Vec<String> {
         self.lock().filesystem.list(dir).unwrap_or_default()
+    }
+
+    /// The contents of the files below a directory, by their paths from there.
+    pub(crate) fn files(&self, dir: &Path) -> BTreeMap<PathBuf, Vec<u8>> {
+        let mut files = BTreeMap::new();
+        for name in self.names(dir) {
+            let contents = self.lock().contents(&dir.join(&name));
+            files.extend(
+                self.files(&dir.join(&name))
+                    .into_iter()
+                    .map(|(path, bytes)| (Path::new(&name).join(path), bytes)),
+            );
+            files.extend(contents.map(|bytes| (name.into(), bytes)));
+        }
+        files
+    }
+
+    /// Creates a directory below the root, durably.
+    pub(crate) fn create_dir(&self, dir: &Path) {
+        let filesystem = &mut self.lock().filesystem;
+        filesystem
+            .create_dir(dir)
+            .and_then(|()| filesystem.sync_dir(Path::new("/")))
+            .expect("the root exists");
     }
 
     /// Cancels a power failure that is due and has not happened.

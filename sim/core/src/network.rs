@@ -43,6 +43,8 @@ pub struct Network(Arc<Mutex<State>>);
 
 struct State {
     cluster: ClusterId,
+    /// Of the machines that a restore has moved out of `cluster`.
+    clusters: BTreeMap<Address, ClusterId>,
     profile: NetworkProfile,
     /// For draws that belong to no frame.
     stream: Stream,
@@ -185,6 +187,7 @@ impl Network {
         Network(Arc::new(Mutex::new(State {
             cluster,
             profile,
+            clusters: BTreeMap::new(),
             frame_streams: BTreeMap::new(),
             frame_seed: Seed(stream.any()),
             stream,
@@ -239,6 +242,11 @@ impl Network {
     /// From now on, the process on this machine gets its member's frames from those who cannot dial that member's home.
     pub(crate) fn subscribe(&self, place: usize) {
         self.lock().machines[place].subscribes = true;
+    }
+
+    /// The machine's frames name this cluster from now on.
+    pub(crate) fn set_cluster(&self, place: usize, cluster: ClusterId) {
+        self.lock().clusters.insert(place, cluster);
     }
 
     pub(crate) fn set_older(&self, place: usize, is_older: bool) {

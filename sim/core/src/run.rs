@@ -17,6 +17,7 @@ mod live_member;
 mod loss;
 mod priority;
 mod readiness;
+mod recoveries;
 mod restoration;
 mod second_index;
 mod settle;
@@ -161,6 +162,7 @@ pub(crate) async fn execute(case: Case, trace: Trace, handles: RunHandles) -> Re
         run.verdict().await?;
         run.restore_or_last_phases(&handles).await?;
         run.accident_is_contained(&handles).await?;
+        run.recovery_survives_mistakes(&handles).await?;
     } else {
         run.phase.end();
         [readers, watchers, clients].iter().flatten().chain(&rot).for_each(JoinHandle::abort);

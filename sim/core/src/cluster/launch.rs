@@ -18,6 +18,7 @@ use madsim::time::timeout;
 use server_sim::callers::{Callers, PlainPasswords, Proof, TOKEN_TTL_SECS};
 use server_sim::disk::{Disk, DiskError};
 use server_sim::member::bootstrap::{Bootstrap, Place, examine};
+use server_sim::member::recover::swap::prepare_start;
 use server_sim::member::{Deps, Member, MemberConfig, Options, StartError};
 use server_sim::peer::Transport;
 use server_sim::readers::OnTheSpot;
@@ -27,7 +28,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-const DATA_DIR: &str = "/data";
+pub(super) const DATA_DIR: &str = "/data";
 const UNLISTED_URL: &str = "http://10.255.0.1:2380";
 /// For a peer's member list.
 const ASK_TIMEOUT: Duration = Duration::from_secs(2);
@@ -54,6 +55,16 @@ impl Cluster {
         self.bootstrap(process).may_return(me, |peer| self.ask(process, peer)).await
     }
 
+    /// Whether a start of this machine, which is down, would find no member and go on.
+    pub(crate) async fn would_bootstrap(&self, place: usize) -> bool {
+        let (machine, dir) = (self.machine(place), Path::new(DATA_DIR));
+        let disk = machine.boot();
+        let is_empty = prepare_start(&disk, dir).await.is_ok()
+            && examine(&disk, dir).await.is_ok_and(|it| it == Some(Directory::Empty));
+        machine.process_ends();
+        is_empty
+    }
+
     async fn start_member(
         &self,
         process: &Process,
@@ -62,6 +73,11 @@ impl Cluster {
     ) -> Result<Member, End> {
         let Process { place, boot, seed, .. } = *process;
         let options = self.options(place);
+        if self.slot(place).is_recoverable {
+            prepare_start(&*deps.disk, Path::new(DATA_DIR))
+                .await
+                .map_err(|it| End::Unprepared(it.to_string()))?;
+        }
         while let Some(directory) =
             examine(&*deps.disk, Path::new(DATA_DIR)).await.map_err(StartError::from)?
         {
@@ -146,7 +162,7 @@ impl Cluster {
     }
 
     /// `GET /members`.
-    async fn ask(&self, process: &Process, peer: membership::Member) -> Peer {
+    pub(super) async fn ask(&self, process: &Process, peer: membership::Member) -> Peer {
         let respond = async |place: usize| {
             let Some(member) = self.member(place) else {
                 let is_empty = self.slot(place).up.as_ref().is_some_and(|up| up.is_announcing);
@@ -178,7 +194,7 @@ impl Cluster {
         options
     }
 
-    fn config(&self, place: usize, me: MemberId, cluster: InitialCluster) -> MemberConfig {
+    pub(super) fn config(&self, place: usize, me: MemberId, cluster: InitialCluster) -> MemberConfig {
         let (knobs, release, pre_vote) =
             (self.0.knobs[place], self.slot(place).release, !self.0.skips_pre_votes);
         let name = machine_name(place);
@@ -194,7 +210,7 @@ impl Cluster {
         }
     }
 
-    fn deps(&self, process: &Process, disk: Arc<dyn Disk>) -> Deps {
+    pub(super) fn deps(&self, process: &Process, disk: Arc<dyn Disk>) -> Deps {
         let clock = Arc::new(process.clock.clone());
         let passwords = Arc::new(PlainPasswords::counting_from(self.id(process.place).0));
         Deps {
@@ -216,6 +232,9 @@ impl Cluster {
         self.update_up(place, process.boot, |up| up.owner = Some((id, incarnation)));
         let mut slot = self.slot(place);
         let name = slot.name_of(id);
+        if let Some(cluster) = machine.cluster().filter(|_| slot.is_recoverable) {
+            self.0.network.set_cluster(place, cluster);
+        }
         // Nothing reaches a member on another machine unless it subscribes, so it can promise nothing unless it is a quorum by itself.
         if !self.0.network.identify(place, id, &name) || slot.is_salvaged || slot.is_unchecked {
             let is_copy = matches!(slot.accident, Some(Accident::Copied(_)));

@@ -30,6 +30,8 @@ pub(super) struct Ended {
 pub(super) enum End {
     Refused(Refusal),
     NotStarted(StartError),
+    /// A recovery is unfinished.
+    Unprepared(String),
     Failed(MemberError),
     /// Unless it restarts itself, it exits with success.
     Removed {
@@ -49,6 +51,7 @@ impl fmt::Display for End {
         match self {
             End::NotStarted(error) => error.fmt(f),
             End::Failed(error) => error.fmt(f),
+            End::Unprepared(error) => error.fmt(f),
             End::Refused(_) | End::Removed { .. } => write!(f, "{self:?}"),
         }
     }
@@ -116,7 +119,7 @@ impl Cluster {
                 // A peer that lags may not know of the successor yet.
                 self.check_removal(place, *member, has_successor)
             }
-            End::Refused(Refusal::Duplicate) => Err(Promise::Starts),
+            End::Refused(Refusal::Duplicate) | End::Unprepared(_) => Err(Promise::Starts),
             End::Refused(Refusal::Unlisted) => Ok(Verdict::Restart),
             End::Refused(Refusal::HasStarted(_) | Refusal::OtherMember { .. }) => {
                 let is_explained = machine.has_changed_volume() || self.0.restoration.is_some();

@@ -1,7 +1,7 @@
 //! The simulated filesystem of one disk: directories that name files, each with its live and its durable content.
 //!
 //! A directory's changes become durable when it is synced. A crash before that keeps any subset of them, applied in
-//! their order; a rename is one change.
+//! their order; a rename is one change. A rename between directories becomes durable as a whole, when either is synced.
 
 use super::image::{Image, Survival, SyncPoint};
 use crate::random::Stream;
@@ -36,6 +36,10 @@ enum Change {
 }
 
 impl Change {
+    fn leads_to(&self, name: &str) -> bool {
+        matches!(self, Change::Set(own, _) | Change::Unset(own) | Change::Rename(_, own, _) if own == name)
+    }
+
     fn apply(&self, names: &mut BTreeMap<String, Inode>) {
         match self {
             Change::Set(name, inode) => drop(names.insert(name.clone(), *inode)),
@@ -62,12 +66,14 @@ pub(super) struct SimFilesystem {
     next: Inode,
     /// As in POSIX, a removed file lasts until it is closed.
     open_files: Vec<(Inode, Weak<()>)>,
+    /// Renames between directories that are not durable: the change of each directory.
+    moves: Vec<[(Inode, Change); 2]>,
 }
 
 impl SimFilesystem {
     pub(super) fn new() -> SimFilesystem {
         let nodes = BTreeMap::from([(ROOT, Node::Dir(Directory::default()))]);
-        SimFilesystem { nodes, next: ROOT + 1, open_files: Vec::new() }
+        SimFilesystem { nodes, next: ROOT + 1, open_files: Vec::new(), moves: Vec::new() }
     }
 
     pub(super) fn create_dir(&mut self, path: &Path) -> io::Result<()> {
@@ -109,13 +115,32 @@ impl SimFilesystem {
     pub(super) fn rename(&mut self, from: &Path, to: &Path) -> io::Result<()> {
         let inode = self.find(from)?;
         let ((from_dir, from), (to_dir, to)) = (self.parent(from)?, self.parent(to)?);
-        assert_eq!(from_dir, to_dir, "a rename from one directory to another is outside the model");
         let replaced = self.dir(to_dir)?.live.get(&to).copied();
         if replaced.is_some_and(|replaced| self.dir(replaced).is_ok_and(|dir| !dir.live.is_empty())) {
             return Err(io::ErrorKind::DirectoryNotEmpty.into());
         }
-        self.dir(from_dir)?.change(Change::Rename(from, to, inode));
+        if from_dir == to_dir {
+            self.dir(from_dir)?.change(Change::Rename(from, to, inode));
+            return Ok(());
+        }
+        let halves = [(from_dir, Change::Unset(from)), (to_dir, Change::Set(to, inode))];
+        for (dir, change) in &halves {
+            change.apply(&mut self.dir(*dir)?.live);
+        }
+        self.moves.push(halves);
         Ok(())
+    }
+
+    /// Makes the chosen renames between directories durable.
+    fn persist_moves(&mut self, mut is_chosen: impl FnMut(&[(Inode, Change); 2]) -> bool) {
+        let chosen = Vec::from_iter(self.moves.extract_if(.., |halves| is_chosen(halves)));
+        for (dir, change) in chosen.into_iter().flatten() {
+            let (Change::Set(name, _) | Change::Unset(name) | Change::Rename(_, name, _)) = &change;
+            if let Ok(dir) = self.dir(dir) {
+                dir.pending.retain(|earlier| !earlier.leads_to(name));
+                change.apply(&mut dir.durable);
+            }
+        }
     }
 
     pub(super) fn remove(&mut self, path: &Path) -> io::Result<()> {
@@ -132,6 +157,7 @@ impl SimFilesystem {
 
     pub(super) fn sync_dir(&mut self, path: &Path) -> io::Result<()> {
         let dir = self.find(path)?;
+        self.persist_moves(|halves| halves.iter().any(|(changed, _)| *changed == dir));
         let dir = self.dir(dir)?;
         dir.pending.clear();
         if dir.durable != dir.live {
@@ -200,6 +226,8 @@ impl SimFilesystem {
     pub(super) fn lose_power(&mut self, stream: &mut Stream) {
         self.open_files.clear();
         let survival = Survival::draw(stream);
+        self.persist_moves(|_| survival.keeps(stream));
+        self.moves.clear();
         for node in self.nodes.values_mut() {
             match node {
                 Node::File(image) => image.lose_power(stream, survival),

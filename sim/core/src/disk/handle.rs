@@ -18,6 +18,7 @@ const EIO: i32 = 5;
 pub struct SimDisk {
     machine: Machine,
     boot: u32,
+    stays_open: bool,
 }
 
 /// An operation, for the trace and for the faults that it may meet.
@@ -46,7 +47,12 @@ impl<'a> Asked<'a> {
 
 impl SimDisk {
     pub(super) fn new(machine: Machine, boot: u32) -> SimDisk {
-        SimDisk { machine, boot }
+        SimDisk { machine, boot, stays_open: false }
+    }
+
+    /// For a process that uses several disks, each of which it closes.
+    pub(crate) fn staying_open(self) -> SimDisk {
+        SimDisk { stays_open: true, ..self }
     }
 
     /// An operation that takes effect now. It never completes if the power has failed; where a fault is
@@ -212,7 +218,7 @@ impl Disk for SimDisk {
     /// Calls take effect when they are made: there is none to wait for.
     fn close(&self, lock: DirLock) -> BoxFuture<'static, ()> {
         let mut state = self.machine.lock();
-        if state.boot == self.boot {
+        if state.boot == self.boot && !self.stays_open {
             state.is_closed = true;
         }
         drop(state);

@@ -74,7 +74,7 @@ impl State {
         Ok(reader.finish_paged(values, runs).map(drop)?)
     }
 
-    fn contents(&mut self, path: &Path) -> Option<Vec<u8>> {
+    pub(super) fn contents(&mut self, path: &Path) -> Option<Vec<u8>> {
         let inode = self.filesystem.open(path).ok()?;
         let image = self.filesystem.file(inode).ok()?;
         Some(image.read(0, image.length()))

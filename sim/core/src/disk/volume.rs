@@ -5,7 +5,7 @@ use super::image::{Image, SyncPoint};
 use super::{Machine, State};
 use crate::check::Promise;
 use crate::random::Stream;
-use detcd_engine::ids::{Incarnation, MemberId};
+use detcd_engine::ids::{ClusterId, Incarnation, MemberId};
 use std::io;
 use std::path::{Path, PathBuf};
 
@@ -134,13 +134,20 @@ impl Machine {
 
     /// Whose data directory the volume holds. `None` if it has none, or that cannot be read.
     pub(crate) fn owner(&self) -> Option<(MemberId, Incarnation)> {
+        Some((MemberId(self.meta_field("member ")?), Incarnation(self.meta_field("incarnation ")?)))
+    }
+
+    /// The cluster of that member.
+    pub(crate) fn cluster(&self) -> Option<ClusterId> {
+        self.meta_field("cluster ").map(ClusterId)
+    }
+
+    fn meta_field(&self, name: &str) -> Option<u64> {
         let filesystem = &mut self.lock().filesystem;
         let image =
             filesystem.open(Path::new("/data/member/meta")).and_then(|inode| filesystem.file(inode)).ok()?;
         let text = String::from_utf8(image.read(0, image.length())).ok()?;
-        let field =
-            |name| u64::from_str_radix(text.lines().find_map(|line| line.strip_prefix(name))?, 16).ok();
-        Some((MemberId(field("member ")?), Incarnation(field("incarnation ")?)))
+        u64::from_str_radix(text.lines().find_map(|line| line.strip_prefix(name))?, 16).ok()
     }
 }
 

@@ -74,7 +74,8 @@ impl State {
         if message.body.is_health() && (self.machines[from].is_older || self.machines[to].is_older) {
             return;
         }
-        let frame = Bytes::from(frame::encode(message, self.cluster));
+        let cluster = self.clusters.get(&from).copied().unwrap_or(self.cluster);
+        let frame = Bytes::from(frame::encode(message, cluster));
         let kind = FrameKind::of(&message.body);
         let now = simulated_now();
         let delivery = self.profile.delivery(kind);
@@ -86,7 +87,7 @@ impl State {
             (false, None) => ", no room",
             _ => "",
         };
-        let words = FrameWords { frame: &frame, cluster: self.cluster, to: addressee };
+        let words = FrameWords { frame: &frame, cluster, to: addressee };
         self.trace.sent(self.name(from), self.name(to), &format_args!("{words}{fate}"), &frame);
         let Some(waits) = waits else {
             self.counts.lost += u64::from(is_lost);

@@ -23,9 +23,9 @@ const RUNS_PER_MILLION: u32 = 150_000;
 const OBSERVED: Duration = Duration::from_secs(6);
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
-struct Scenario<'a> {
+pub(super) struct Scenario<'a> {
     stream: Stream,
-    members: usize,
+    pub(super) members: usize,
     /// Of the run that this phase ends.
     features: &'a Swarm,
     trace: &'a Trace,
@@ -38,9 +38,8 @@ impl Run {
         if !stream.happens(RUNS_PER_MILLION) {
             return Ok(());
         }
-        handles.hold_all();
-        let (kind, members) = (stream.index(4), stream.pick(&[3, 3, 5]));
-        let mut scenario = Scenario { stream, members, features: &self.swarm, trace: &self.trace, handles };
+        let kind = stream.index(4);
+        let mut scenario = Scenario::new(self, stream, handles);
         match kind {
             0 => scenario.founder_starts_empty().await,
             1 => scenario.follower_has_a_trial_directory().await,
@@ -49,7 +48,7 @@ impl Run {
         }
     }
 
-    async fn write(&self, place: usize) -> Result<(), String> {
+    pub(super) async fn write(&self, place: usize) -> Result<(), String> {
         let key = Bytes::from(format!("accident/{}", self.history.now().order));
         self.must_succeed(place, Request::Put(put(&key, Bytes::new()))).await.map(drop)
     }
@@ -74,7 +73,19 @@ impl Run {
     }
 }
 
-impl Scenario<'_> {
+impl<'a> Scenario<'a> {
+    /// Stops the clusters of the earlier phases.
+    pub(super) fn new(run: &'a Run, mut stream: Stream, handles: &'a RunHandles) -> Scenario<'a> {
+        handles.hold_all();
+        Scenario {
+            members: stream.pick(&[3, 3, 5]),
+            stream,
+            features: &run.swarm,
+            trace: &run.trace,
+            handles,
+        }
+    }
+
     /// The clusters of a scenario have the same flags, and therefore the same IDs.
     fn cluster(&mut self, machines: usize, founders: usize, restoration: Option<Restoration>) -> Run {
         let Swarm { rejoins, skips_pre_votes, .. } = *self.features;
@@ -87,7 +98,7 @@ impl Scenario<'_> {
     }
 
     /// Starts the founders, and writes some keys.
-    async fn used_cluster(&mut self, machines: usize, founders: usize) -> Result<Run, String> {
+    pub(super) async fn used_cluster(&mut self, machines: usize, founders: usize) -> Result<Run, String> {
         let run = self.cluster(machines, founders, None);
         (0..founders).for_each(|place| run.cluster.start(place));
         for place in (0..founders).cycle().take(founders + self.stream.index(10)) {

@@ -1,0 +1,252 @@
+//! The last phase of some runs: an operator recovers a cluster with `detcd recover`, and makes mistakes. The commands run beside
+//! a live quorum, on a stale member, on two members, twice, and with an old backup, and they are killed at any step.
+
+use super::accidents::Scenario;
+use super::{Run, RunHandles};
+use crate::check::Promise;
+use crate::clock::simulated_now;
+use crate::cluster::{Command, Interruption, Invocation};
+use crate::random::Stream;
+use detcd_engine::probe;
+use madsim::time::sleep;
+use std::collections::BTreeSet;
+use std::path::Path;
+use std::time::Duration;
+
+const RUNS_PER_MILLION: u32 = 150_000;
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
+/// Enough for every running member to make its log durable.
+const SETTLE: Duration = Duration::from_secs(2);
+/// About the disk operations before and after a successor is complete.
+const OPERATIONS_MAX: [u64; 2] = [150, 20];
+
+type Keys = BTreeSet<Vec<u8>>;
+
+struct Operator {
+    run: Run,
+    stream: Stream,
+}
+
+impl Run {
+    pub(super) async fn recovery_survives_mistakes(&self, handles: &RunHandles) -> Result<(), String> {
+        match self.swarm.seed.stream("recovers").happens(RUNS_PER_MILLION) {
+            true => self.operator_recovers(handles).await,
+            false => Ok(()),
+        }
+    }
+
+    async fn operator_recovers(&self, handles: &RunHandles) -> Result<(), String> {
+        let stream = self.swarm.seed.stream("recovery");
+        let mut scenario = Scenario::new(self, self.swarm.seed.stream("recovered cluster"), handles);
+        let run = scenario.used_cluster(scenario.members, scenario.members).await?;
+        run.cluster.network().calm();
+        // The commands are not `Send`.
+        let task = madsim::task::spawn_local(async move { Operator { run, stream }.recover_cluster().await });
+        task.await.expect("nothing aborts it")
+    }
+}
+
+fn broken<T>(how: impl std::fmt::Display) -> Result<T, String> {
+    Err(Promise::Recovery.broken(how))
+}
+
+impl Operator {
+    async fn recover_cluster(&mut self) -> Result<(), String> {
+        let cluster = self.run.cluster.clone();
+        let mut places = Vec::from_iter(0..cluster.size());
+        self.stream.shuffle(&mut places);
+        let (stale, newer) = (places[0], places[1]);
+        let (_, saved_keys) = self.read(newer).await?;
+        cluster.clone().back_up(newer).await;
+        let backup = cluster.saved_files().pop().expect("no fault interrupts a backup");
+        self.run.write(newer).await?;
+        let (_, stale_keys) = self.read(stale).await?;
+        sleep(SETTLE).await;
+        cluster.kill(stale);
+        for _ in 0..=self.stream.index(4) {
+            self.run.write(newer).await?;
+        }
+        let (revision, all_keys) = self.read(newer).await?;
+        sleep(SETTLE).await;
+        cluster.allow_recoveries();
+
+        // Beside a live quorum.
+        self.is_refused(stale, Command::Quorum.into()).await?;
+        self.is_refused(stale, Command::Restore(&backup).into()).await?;
+        let own = cluster.attach_unchecked(stale, None);
+        self.is_refused(stale, Invocation { omits_peers: true, ..Command::Restore(&backup).into() }).await?;
+        cluster.attach_unchecked(stale, Some(own));
+
+        places.iter().for_each(|place| _ = cluster.kill(*place));
+        let (survivor, restores) = (self.stream.pick(&[stale, newer]), self.stream.happens(400_000));
+        let mut is_wiped = vec![false; cluster.size()];
+        for place in places.iter().copied().filter(|place| restores || *place != survivor) {
+            is_wiped[place] = self.stream.happens(400_000);
+            if is_wiped[place] {
+                cluster.wipe(place);
+            }
+        }
+        let command = if restores { Command::Restore(&backup) } else { Command::Quorum };
+        let survivor_end = cluster.recover(survivor, Command::Check.into()).await;
+        for _ in 0..=self.stream.index(2) {
+            self.succeeds(survivor, command.into()).await?;
+        }
+        places.retain(|place| *place != survivor);
+        let rival =
+            Some(places[0]).filter(|place| (restores || !is_wiped[*place]) && self.stream.happens(300_000));
+        if let Some(rival) = rival {
+            probe!("recovered_on_two_members");
+            self.succeeds(rival, command.into()).await?;
+            for place in [survivor, rival] {
+                self.start(place).await?;
+            }
+            self.is_refused(places[1], Invocation { is_forced: true, ..Command::Join.into() }).await?;
+            cluster.kill(rival);
+        }
+
+        self.start(survivor).await?;
+        for place in places {
+            if !is_wiped[place] && rival != Some(place) && self.stream.happens(300_000) {
+                probe!("old_member_started_after_a_recovery");
+                cluster.revive(place);
+                sleep(SETTLE * 2).await;
+                if self.run.write_marker(place).await.is_some() {
+                    return broken(format!("member {place} accepts writes on its old data"));
+                }
+                cluster.kill(place);
+            }
+            let has_lost_writes = !restores && survivor == stale && !is_wiped[place];
+            if has_lost_writes {
+                probe!("join_refused_on_a_newer_member");
+                self.is_refused(place, Command::Join.into()).await?;
+            }
+            // Any other end of its log may hold entries that were never acknowledged, which the command cannot know.
+            let is_forced = !restores
+                && !is_wiped[place]
+                && cluster.recover(place, Command::Check.into()).await != survivor_end;
+            self.succeeds(place, Invocation { is_forced, ..Command::Join.into() }).await?;
+            self.start(place).await?;
+        }
+        let expected = match (restores, survivor == stale) {
+            (true, _) => saved_keys,
+            (false, true) => stale_keys,
+            (false, false) => all_keys,
+        };
+        self.all_serve(revision, &expected).await
+    }
+
+    async fn all_serve(&self, old_revision: i64, expected: &Keys) -> Result<(), String> {
+        for place in 0..self.run.cluster.size() {
+            let (revision, keys) = self.read(place).await?;
+            if revision <= old_revision || keys != *expected {
+                return broken(format!(
+                    "member {place} serves {keys:?} at revision {revision}, after {expected:?} and revision {old_revision}"
+                ));
+            }
+        }
+        for place in 0..self.run.cluster.size() {
+            self.eventually(place, async || self.run.write_marker(place).await).await?;
+        }
+        Ok(())
+    }
+
+    /// The command must fail, and write nothing.
+    async fn is_refused(&self, place: usize, invocation: Invocation<'_>) -> Result<(), String> {
+        let machine = self.run.cluster.machine(place);
+        let before = machine.files(Path::new("/"));
+        match self.run.cluster.recover(place, invocation).await {
+            Some(Err(_)) if machine.files(Path::new("/")) == before => Ok(()),
+            result => {
+                broken(format!("a command that had to leave member {place} alone ended with {result:?}"))
+            }
+        }
+    }
+
+    /// Repeats a command until it has finished. Some attempts are killed, and the machine may start in between.
+    async fn succeeds(&mut self, place: usize, invocation: Invocation<'_>) -> Result<(), String> {
+        let (cluster, machine) = (self.run.cluster.clone(), self.run.cluster.machine(place));
+        let old = machine.files(Path::new("/data/member"));
+        let is_kept = || {
+            let kept =
+                machine.names(Path::new("/data")).into_iter().filter(|name| name.starts_with("replaced-"));
+            let mut dirs =
+                kept.chain([String::new()]).map(|name| Path::new("/data").join(name).join("member"));
+            old.is_empty() || dirs.any(|dir| machine.files(&dir) == old)
+        };
+        loop {
+            let is_late = self.stream.happens(600_000);
+            let operations = self.stream.within(0..OPERATIONS_MAX[usize::from(is_late)]);
+            let interruption =
+                Interruption { is_late, operations, loses_power: self.stream.happens(700_000) };
+            let interruption = self.stream.happens(500_000).then_some(interruption);
+            let result = cluster.recover(place, Invocation { interruption, ..invocation }).await;
+            let is_started = result.is_some() || self.stream.happens(500_000);
+            let would_found = is_started && cluster.would_bootstrap(place).await;
+            let has_begun = || !machine.files(Path::new("/data/recover.tmp")).is_empty();
+            let needs_member = result.is_some()
+                || !old.is_empty()
+                || matches!(invocation.command, Command::Restore(_)) && has_begun();
+            match result {
+                _ if !is_kept() => return broken(format!("the old files of member {place} are gone")),
+                Some(Err(error)) => return broken(format!("a command failed on member {place}: {error}")),
+                _ if would_found && needs_member => {
+                    return broken(format!("member {place} would start without data"));
+                }
+                Some(Ok(_)) => return Ok(()),
+                None => probe!("recovery_interrupted"),
+            }
+        }
+    }
+
+    async fn start(&self, place: usize) -> Result<(), String> {
+        self.eventually(place, async || self.run.cluster.member(place).map(drop)).await
+    }
+
+    async fn read(&self, place: usize) -> Result<(i64, Keys), String> {
+        let (_, revision, keys) = self.eventually(place, async || self.run.read_all(place).await).await?;
+        Ok((revision, keys.into_iter().map(|found| found.key.to_vec()).collect()))
+    }
+
+    /// The member is restarted whenever it exits.
+    async fn eventually<T>(&self, place: usize, attempt: impl AsyncFn() -> Option<T>) -> Result<T, String> {
+        let deadline = simulated_now() + self.run.recovery();
+        while simulated_now() < deadline {
+            self.run.cluster.revive(place);
+            if let Some(result) = attempt().await {
+                return Ok(result);
+            }
+            sleep(POLL_INTERVAL).await;
+        }
+        broken(format!("member {place} does not serve"))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::case::Case;
+    use crate::cluster::Cluster;
+    use crate::runner::{Simulator, on_new_thread};
+    use crate::swarm::Swarm;
+    use crate::trace::Trace;
+
+    #[test]
+    fn recoveries_survive_mistakes_and_interruptions() {
+        let range = std::env::var("RECOVERY_SEEDS").unwrap_or("0..24".to_owned());
+        let (first, end) = range.split_once("..").expect("RECOVERY_SEEDS is FIRST..END");
+        for seed in first.parse::<u64>().unwrap()..end.parse().unwrap() {
+            let main = async move {
+                let swarm = Swarm { rejoins: seed % 2 == 1, ..Case::standard(seed, 0).swarm };
+                let (trace, handles) = (Trace::default(), RunHandles::default());
+                let run = Run::without_clients(Cluster::new(&swarm, &trace), swarm, trace);
+                let result = run.operator_recovers(&handles).await;
+                handles.clear();
+                result
+            };
+            let result = on_new_thread(seed, || Simulator::new(seed, Duration::from_secs(3600)).run(main));
+            let replay =
+                format!("RECOVERY_SEEDS={seed}..{} cargo test --test sim_unit_tests recoveries", seed + 1);
+            assert_eq!(result, Ok(()), "replay: {replay}");
+        }
+    }
+}
