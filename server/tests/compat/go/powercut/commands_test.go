@@ -16,6 +16,7 @@ import (
 	"time"
 
 	"detcd/clients/launch"
+	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
@@ -81,7 +82,7 @@ func (c change) observe(t *testing.T) bool {
 }
 
 func (c change) requireComplete(t *testing.T) {
-	require.Empty(t, must(t, "find", "-L", c.member.dir+"/member", "!", "-uid", user, "-o", "!", "-gid", user), "these files have the wrong owner")
+	assert.Empty(t, must(t, "find", "-L", c.member.dir+"/member", "!", "-uid", user, "-o", "!", "-gid", user), "these files have the wrong owner")
 	if c.verify != nil {
 		c.verify(t)
 	}
