@@ -88,6 +88,17 @@ pub(crate) struct Segment {
     /// Of the chain's newest cut. Added by format 2.1; a reader of format 2 skips it.
     #[prost(message, optional, tag = "17")]
     pub(crate) anchor: Option<Anchor>,
+    /// Salted hashes of the URLs that the archiver was given. Added by format 2.2; earlier readers skip it.
+    #[prost(fixed64, repeated, tag = "18")]
+    pub(crate) endpoints: Vec<u64>,
+}
+
+impl Identity {
+    /// For `Segment::endpoints`.
+    pub(crate) fn hash_of(self, url: &str) -> u64 {
+        let hash = Sha256::new().chain_update(self.archive_id.to_le_bytes()).chain_update(url).finalize();
+        u64::from_le_bytes(*hash.first_chunk().expect("it has 32 bytes"))
+    }
 }
 
 /// The hashes of a revision, salted with each member's fingerprint so that they cannot confirm a guessed value.

@@ -90,6 +90,7 @@ pub(crate) fn successor(segment: &Segment, checksum: &Checksum) -> Segment {
         retention: segment.retention,
         repeats: segment.repeats.clone(),
         anchor: segment.anchor.clone(),
+        endpoints: segment.endpoints.clone(),
         ..Segment::default()
     }
 }

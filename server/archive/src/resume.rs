@@ -9,7 +9,8 @@ use crate::log_writer::{ends_with, lists_a_member, revision_checksum, successor}
 use crate::source::{Connection, Feed, Sample};
 use std::collections::VecDeque;
 
-const USE_ANOTHER: &str = "keep this archive for restores, and use an empty location for this cluster";
+pub(crate) const USE_ANOTHER: &str =
+    "keep this archive for restores, and use an empty location for this cluster";
 
 /// The end of an archive.
 pub(crate) struct Tail {
@@ -58,6 +59,11 @@ impl Tail {
 
     pub(crate) fn segment(&self) -> Option<&Segment> {
         self.last.as_ref().map(|(segment, _)| segment)
+    }
+
+    pub(crate) fn lists_member(&self, fingerprint: u64) -> bool {
+        self.segment()
+            .is_some_and(|last| last.fingerprints.is_empty() || lists_a_member(last, &[fingerprint]))
     }
 
     pub(crate) fn is_encrypted(&self) -> bool {
@@ -115,10 +121,7 @@ async fn was_begun_again(archive: &Archive, last: &Segment, sample: &Sample) -> 
 
 /// Whether the end of an archive lists the data directory with this fingerprint.
 pub async fn lists_member(archive: &Archive, fingerprint: u64) -> Result<bool, Error> {
-    let tail = Tail::read(archive).await?;
-    Ok(tail
-        .segment()
-        .is_some_and(|last| last.fingerprints.is_empty() || lists_a_member(last, &[fingerprint])))
+    Ok(Tail::read(archive).await?.lists_member(fingerprint))
 }
 
 /// The cluster's revisions after the end of the log.

@@ -3,11 +3,10 @@
 use crate::archive::Archive;
 use crate::archiver::{Archiver, Settings, Status};
 use crate::error::Error;
-use crate::format::Segment;
 use crate::generations::Generation;
 use crate::host::in_time;
-use crate::source::{Sample, Source};
-use detcd_engine::survivor::revision_jump;
+use crate::resume::USE_ANOTHER;
+use crate::source::Source;
 use std::sync::{Arc, Mutex, MutexGuard};
 
 /// Archives a cluster and those that are restored in its place.
@@ -19,13 +18,6 @@ pub struct Succession {
     current: Mutex<(Option<Arc<Archiver>>, bool)>,
 }
 
-/// Whether `detcd recover` has created the sampled cluster since this segment was written. It advances the revision to a counter
-/// of the time, and compacts there. A cluster that runs beside the archived one is older than the archive's end.
-fn was_recovered_after(last: &Segment, sample: &Sample) -> bool {
-    let revision_then = revision_jump(0, (last.time_ms / 1000).cast_unsigned()).cast_signed();
-    last.time_ms > 0 && sample.compacted_revision >= revision_then.max(last.last_revision() + 1)
-}
-
 impl Succession {
     /// Nothing happens before `run`.
     pub fn new(root: Archive, source: Arc<dyn Source>, settings: Settings) -> Succession {
@@ -34,7 +26,19 @@ impl Succession {
 
     /// Like [`Archiver::run`].
     pub async fn run(&self) -> Result<(), Error> {
-        let newest = self.root.generations().await?.pop();
+        let mut all = self.root.generations().await?;
+        let newest = all.pop();
+        if let Some((rival, newest)) =
+            all.last().zip(newest.as_ref()).filter(|(rival, newest)| rival.overlaps(newest))
+        {
+            self.root.reporter.say(&format!(
+                "error: {} and {} hold clusters that were archived at the same time, so a restore from {} fails; move the other \
+                 cluster's subdirectory away",
+                rival.archive.location,
+                newest.archive.location,
+                self.root.location
+            ));
+        }
         let mut next = (newest.map_or(self.root.clone(), |newest| newest.archive), self.settings.clone());
         loop {
             let location = next.0.location.clone();
@@ -46,7 +50,7 @@ impl Succession {
             next = match archiver.run().await {
                 Err(Error::Fatal(text)) => match self.choose().await {
                     Ok(Ok(chosen)) if chosen.0.location != location => chosen,
-                    Ok(Err(remedy)) => return Err(Error::Fatal(format!("{text}; {remedy}"))),
+                    Ok(Err(remedy)) => return Err(Error::Fatal(text.replace(USE_ANOTHER, &remedy))),
                     _ => return Err(Error::Fatal(text)),
                 },
                 ended => return ended,
@@ -65,30 +69,42 @@ impl Succession {
         let sample = in_time(clock, connection.sample(false, 0)).await?;
         let newest = all.last().expect("the location itself is one");
         let is_own = async |it: &Generation| it.tail.identity(&it.archive, &sample, 0).await.is_ok();
-        let successor = self.root.generation_after(newest);
-        if !is_own(newest).await
-            && newest.tail.segment().is_some_and(|last| was_recovered_after(last, &sample))
-        {
-            if newest.tail.is_encrypted() && self.settings.recipients.is_none() {
-                return Ok(Err(
-                    "it is encrypted, so name its public keys with --encrypt-to to continue it".to_owned()
-                ));
-            }
-            self.root
-                .reporter
-                .say(&format!("the cluster was restored; continuing in {}", successor.location));
-            let retention = self.settings.retention.continuing(&newest.tail);
-            return Ok(Ok((successor, Settings { retention, ..self.settings.clone() })));
-        }
-        for generation in all.iter().rev() {
+        let mut own = None;
+        for generation in &all {
             if is_own(generation).await {
-                return Ok(Ok((generation.archive.clone(), self.settings.clone())));
+                own = Some(generation);
             }
         }
-        Ok(Err(format!(
-            "if it replaces the archived cluster, use {}, where restores find it",
-            successor.location
-        )))
+        let successor = self.root.generation_after(newest);
+        // A cluster that runs beside the archived one is older than the archive's end, and another site has other URLs.
+        let is_recovered = newest.precedes_recovery(sample.compacted_revision)
+            && newest.tail.segment().is_some_and(|last| {
+                self.settings.endpoints.iter().any(|url| last.endpoints.contains(&last.identity.hash_of(url)))
+            });
+        match own {
+            Some(own) if std::ptr::eq(own, newest) || own.overlaps(newest) => {
+                return Ok(Ok((own.archive.clone(), self.settings.clone())));
+            }
+            // A restore was undone. Appending to the old generation would make it overlap the newer one.
+            Some(_) => {}
+            None if is_recovered => {}
+            None => {
+                let location = successor.location;
+                return Ok(Err(format!(
+                    "if it replaces the archived cluster, use {location}, where restores find it; otherwise use an empty location"
+                )));
+            }
+        }
+        let predecessor = own.unwrap_or(newest);
+        if predecessor.tail.is_encrypted() && self.settings.recipients.is_none() {
+            return Ok(Err(
+                "the archive is encrypted, so name its public keys with --encrypt-to to continue it"
+                    .to_owned(),
+            ));
+        }
+        self.root.reporter.say(&format!("the cluster was restored; continuing in {}", successor.location));
+        let retention = self.settings.retention.continuing(&predecessor.tail);
+        Ok(Ok((successor, Settings { retention, ..self.settings.clone() })))
     }
 
     /// Makes `run` return after a last cut.

@@ -212,6 +212,7 @@ impl Archiver {
         // Format 1 counted by the wall clock, which may have been ahead.
         (segment.retention, segment.elapsed_ms) =
             (retention, segment.elapsed_ms.min(archive.clock.wall_ms().max(0)));
+        segment.endpoints = settings.endpoints.iter().map(|url| segment.identity.hash_of(url)).collect();
         let (position, elapsed_ms) = (segment.position, segment.elapsed_ms);
         let base = self.find_base(tail, position).await?;
         {

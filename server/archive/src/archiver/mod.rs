@@ -31,6 +31,8 @@ const SNAPSHOT_RETRY_DELAY_MS: i64 = 15_000;
 pub struct Settings {
     /// Must be random, and not 0.
     pub writer_id: u64,
+    /// `--from`.
+    pub endpoints: Vec<String>,
     /// `--interval`.
     pub interval_ms: i64,
     /// `--snapshot-interval`.
@@ -52,6 +54,7 @@ impl Settings {
     pub fn new(writer_id: u64) -> Settings {
         Settings {
             writer_id,
+            endpoints: Vec::new(),
             interval_ms: 1000,
             snapshot_interval_ms: 3_600_000,
             clock_skew_max_ms: SKEW_MAX_MS,

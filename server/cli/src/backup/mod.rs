@@ -76,14 +76,15 @@ async fn open(location: &Location, identity_file: Option<&Path>, target: Target)
         identities.transpose()?.unwrap_or_default(),
         Arc::new(Host::new()),
     );
-    root.generation_for(target).await.map_err(|error| error.to_string())
+    root.generation_for(target, location.fingerprint).await.map_err(|error| error.to_string())
 }
 
 /// Archives until a signal or a fatal error.
 async fn archive(
-    Archiving { location, cluster, settings, metrics_address }: Archiving,
+    Archiving { location, cluster, mut settings, metrics_address }: Archiving,
 ) -> Result<String, String> {
     let (endpoints, host) = (Endpoints::new(SOURCE, cluster)?, Arc::new(Host::new()));
+    settings.endpoints = endpoints.urls().iter().map(ToString::to_string).collect();
     let archive = assemble(
         &location,
         location.open_for_writing(&*host).await?,
@@ -118,6 +119,8 @@ async fn archive(
 
 fn list(Inspection { location, is_json, .. }: Inspection) -> Result<String, String> {
     let survey = block_on(async {
+        let root = assemble(&location, location.open()?, Identities::default(), Arc::new(Host::new()));
+        root.list_earlier_generations().await.map_err(|error| error.to_string())?;
         detcd_archive::survey(&open(&location, None, Target::Latest).await?, false)
             .await
             .map_err(|error| error.to_string())

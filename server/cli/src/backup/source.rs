@@ -11,6 +11,7 @@ use detcd_archive::{
 use detcd_member::pb::SnapshotRequest;
 use detcd_member::pb::detcdpb::{SampleRequest, SampleResponse};
 use futures_util::{StreamExt, TryStreamExt, stream};
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Weak};
 use tokio::sync::{Mutex, mpsc};
 use tokio_stream::wrappers::UnboundedReceiverStream;
@@ -58,6 +59,8 @@ impl Progress {
 struct Member {
     progress: Progress,
     cluster: Cluster,
+    /// Until the archiver has seen a sample, the cluster may not be the one that it has a backup of.
+    has_sampled: AtomicBool,
     requests: mpsc::UnboundedSender<SampleRequest>,
     responses: Mutex<Streaming<SampleResponse>>,
 }
@@ -79,6 +82,7 @@ impl Source for ClusterSource {
         Ok(Arc::new(Member {
             progress: self.progress.clone(),
             cluster,
+            has_sampled: AtomicBool::new(false),
             requests,
             responses: Mutex::new(responses),
         }))
@@ -88,10 +92,11 @@ impl Source for ClusterSource {
 #[async_trait]
 impl Connection for Member {
     async fn sample(&self, is_full: bool, past_revision: i64) -> Result<Sample, Error> {
+        let has_sampled = self.has_sampled.swap(true, Ordering::Relaxed);
         // If the stream has ended, the response says why.
         _ = self.requests.send(SampleRequest {
             is_full,
-            backup_age_ms: self.progress.backup_age_ms(),
+            backup_age_ms: self.progress.backup_age_ms().filter(|_| has_sampled),
             interval_ms: self.progress.interval_ms,
             past_revision,
         });

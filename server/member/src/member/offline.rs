@@ -10,7 +10,7 @@ use crate::observation::diagnostics::{UNKNOWN_CALLER, UNKNOWN_REQUEST};
 use crate::peer::pb::fetch_request::Wanted;
 use crate::peer::pb::{Done, FetchResponse};
 use crate::repair::Peers;
-use crate::storage::data_dir::{DataDir, Meta};
+use crate::storage::data_dir::{DataDir, Meta, fingerprint};
 use crate::storage::snapshot_file;
 use crate::storage::value_store::ValueStore;
 use crate::url::Url;
@@ -45,8 +45,9 @@ pub struct Target {
 pub(super) enum Comparison {
     /// It lacks this entry, which may have been acknowledged.
     Lacks(u64),
-    /// Nothing is known to be missing. Releases before 0.1.2 have no history to compare.
-    Passed,
+    Complete,
+    /// It runs a release before 0.1.2, or does not know this directory.
+    Refused,
     Failed(String),
 }
 
@@ -92,14 +93,14 @@ impl Summary {
         let compare = |response: io::Result<FetchResponse>| match response.map_err(|error| error.to_string())
         {
             Ok(response) => {
-                let Ok(theirs) = History::decode(response.history) else { return Comparison::Passed };
+                let Ok(theirs) = History::decode(response.history) else { return Comparison::Refused };
                 // A leader has every acknowledged entry, but an operator's choice need not.
                 let is_chosen = theirs.was_chosen_after(self.committed.last_index());
                 let own = if is_chosen { &self.whole_log } else { &self.committed };
-                own.compare(&theirs).fork_index().map_or(Comparison::Passed, Comparison::Lacks)
+                own.compare(&theirs).fork_index().map_or(Comparison::Complete, Comparison::Lacks)
             }
             Err(cause) if [UNKNOWN_CALLER, UNKNOWN_REQUEST].iter().any(|it| cause.contains(it)) => {
-                Comparison::Passed
+                Comparison::Refused
             }
             Err(cause) => Comparison::Failed(cause),
         };
@@ -124,6 +125,12 @@ pub(super) fn opening(target: &Target) -> Opening {
 /// Reads only the member's ID.
 pub async fn member_of(disk: &dyn Disk, dir: &Path) -> Option<MemberId> {
     DataDir::owner(disk, dir).await
+}
+
+/// How an archive identifies the directory.
+#[doc(hidden)]
+pub async fn fingerprint_of(disk: &dyn Disk, dir: &Path) -> Option<u64> {
+    Some(fingerprint(DataDir::peek(disk, dir).await?.incarnation))
 }
 
 /// Whether the directory is as it was created.

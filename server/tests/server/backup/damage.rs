@@ -166,10 +166,11 @@ async fn a_directory_is_private_and_has_one_archiver() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn an_archive_of_each_format_restores() {
-    let fixtures: [&[u8]; 3] = [
+    let fixtures: [&[u8]; 4] = [
         include_bytes!("../../releases/archive-1.tar.gz"),
         include_bytes!("../../releases/archive-2.tar.gz"),
         include_bytes!("../../releases/archive-2.1.tar.gz"),
+        include_bytes!("../../releases/archive-2.2.tar.gz"),
     ];
     for fixture in fixtures {
         let archive = Archive::local();

@@ -2,7 +2,7 @@
 
 use super::{Archive, now, value};
 use crate::on_call::ctl;
-use crate::recover::{recover, save, wipe};
+use crate::recover::{recover, replaced, save};
 use detcd_testkit::{Cluster, eventually};
 
 async fn put(cluster: &Cluster, archive: &Archive, value: &str) -> i64 {
@@ -21,7 +21,7 @@ async fn the_archiver_follows_restores_and_each_cluster_stays_restorable() {
     for generation in ["first", "second", "third"] {
         if !states.is_empty() {
             archive.stop();
-            wipe(&mut cluster.members[0]);
+            cluster.members[0].kill();
             recover(&cluster.members[0], &format!("restore {file}")).unwrap();
             archive.start(&cluster, &[]);
             cluster.members[0].start();
@@ -40,6 +40,9 @@ async fn the_archiver_follows_restores_and_each_cluster_stays_restorable() {
             .all(|line| line.contains("keeping 9d"))
     );
     assert_eq!(value(&archive.restored(&[]).await, "k"), "third-end");
+    for dir in replaced(&cluster.members[0]) {
+        archive.command(&["util", "salvage", "--dry-run", "--data-dir", &dir.display().to_string()]).unwrap();
+    }
     for (generation, revision, time) in states {
         assert_eq!(
             value(&archive.restored(&["--to-revision", &revision.to_string()]).await, "k"),
@@ -74,6 +77,36 @@ async fn a_trial_cluster_never_passes_for_the_successor() {
 
     archive.start(&cluster, &[]);
     put(&cluster, &archive, "later").await;
+    assert_eq!(value(&archive.restored(&[]).await, "k"), "later");
+
+    let mut rival = Archive::local();
+    rival.location = format!("{}/restored-1", archive.location);
+    rival.start(&trial, &[]);
+    put(&trial, &rival, "beside").await;
+    archive.assert_restore_fails(&[], "were archived at the same time");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_cluster_at_another_site_is_no_successor_and_a_reused_revision_is_ambiguous() {
+    let (cluster, mut archive) = (Cluster::alone(&[]).await, Archive::anywhere());
+    archive.start(&cluster, &[]);
+    let (first, second) = (put(&cluster, &archive, "kept").await, put(&cluster, &archive, "abandoned").await);
     archive.stop();
-    archive.assert_restore_fails(&[], "restored-1 and");
+    let mut elsewhere = Cluster::of(1, &[]);
+    recover(&elsewhere.members[0], &format!("restore {}", save(&cluster.members[0]))).unwrap();
+    elsewhere.start_all();
+    archive.start(&elsewhere, &[]);
+    archive.fails_with("where restores find it");
+
+    let (root, restored) =
+        (archive.location.clone(), archive.restored(&["--to-revision", &first.to_string()]).await);
+    for value in ["x", "y"] {
+        ctl(&restored, &format!("put k {value}")).unwrap();
+    }
+    archive.location = format!("{root}/restored-1");
+    archive.start(&restored, &[]);
+    put(&restored, &archive, "z").await;
+    archive.stop();
+    archive.location = root;
+    archive.assert_restore_fails(&["--to-revision", &second.to_string()], "are another history");
 }

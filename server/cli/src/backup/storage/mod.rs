@@ -14,6 +14,8 @@ use std::sync::Arc;
 #[derive(Clone, Debug)]
 pub(crate) struct Location {
     pub(crate) text: String,
+    /// Selects the cluster of this data directory, if the archive holds several.
+    pub(crate) fingerprint: Option<u64>,
     place: Place,
 }
 
@@ -45,7 +47,7 @@ impl Location {
             }
             _ => Place::Directory(text.into()),
         };
-        Ok(Location { text: text.to_owned(), place })
+        Ok(Location { text: text.to_owned(), fingerprint: None, place })
     }
 
     pub(super) fn open(&self) -> Result<Arc<dyn Storage>, String> {

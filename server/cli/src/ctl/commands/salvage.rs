@@ -82,11 +82,13 @@ async fn blocking<T: Send + 'static>(
 async fn examine(
     disk: Arc<dyn Disk>,
     dir: &Path,
-    archived: Option<Archived>,
+    mut archived: Option<Archived>,
     on_lost_entry: OnLostEntry,
 ) -> Result<Salvage, Failure> {
     let mut backups = Vec::new();
-    if let Some(archived) = archived.clone() {
+    if let Some(archived) = &mut archived {
+        archived.location.fingerprint = offline::fingerprint_of(&*disk, dir).await;
+        let archived = archived.clone();
         let checkpoint = offline::checkpoint_revisions(&*disk, dir).await;
         backups = blocking(move || archived.read(checkpoint)).await?;
     }

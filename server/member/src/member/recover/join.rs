@@ -2,6 +2,7 @@
 
 use super::{DRY_RUN, Outcome, Peer, Recovery, decide};
 use crate::config::{shell_word, sorted_texts};
+use crate::member::offline::Comparison;
 use crate::repair::Applicant;
 use crate::url::Url;
 use detcd_engine::cluster::start::member_at;
@@ -29,7 +30,7 @@ impl Recovery<'_> {
             let is_member =
                 !self.is_restoring && found.is_some_and(|found| decide::is_member(found, &clusters));
             if is_member && !self.is_forced {
-                return Ok("It is already a member, so nothing was changed. Start it. If it then reports missing entries or wrong data, add --force.".to_owned());
+                return self.leave_as_is("It is already a member, so nothing was changed. Start it. If it then reports missing entries or wrong data, add --force.".to_owned()).await;
             }
             self.require_nothing_lost(&clusters).await?;
             let (cluster, place) = self.find_place(&clusters).await?;
@@ -91,6 +92,11 @@ impl Recovery<'_> {
         others.sort_by_key(|member| member.id);
         others.dedup_by_key(|member| member.id);
         let comparisons = found.compare_with(&others, &self.target, &self.host.deps(None)?).await;
+        if comparisons.iter().any(|it| matches!(it, Comparison::Refused))
+            && !comparisons.iter().any(|it| matches!(it, Comparison::Complete | Comparison::Lacks(_)))
+        {
+            self.host.print("Warning: the cluster cannot compare histories with this member, which may have writes that it lacks.");
+        }
         Ok(self.accept(decide::left_behind(found, &comparisons))?)
     }
 
