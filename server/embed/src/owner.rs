@@ -93,7 +93,7 @@ fn change_owner(
     Ok(())
 }
 
-/// A socket cannot be opened for I/O. The sync of its directory makes the change durable.
+/// A socket cannot be opened for I/O, so only a sync of its file system makes the change durable.
 #[cfg(target_os = "linux")]
 fn change_socket_owner(parent: BorrowedFd<'_>, name: &Path, (user, group): (u32, u32)) -> io::Result<()> {
     use rustix::fs::{AtFlags, Gid, Uid, chownat};
@@ -102,6 +102,7 @@ fn change_socket_owner(parent: BorrowedFd<'_>, name: &Path, (user, group): (u32,
     let found = file.metadata()?;
     if found.uid() == 0 && found.nlink() == 1 {
         chownat(&file, "", Some(Uid::from_raw(user)), Some(Gid::from_raw(group)), AtFlags::EMPTY_PATH)?;
+        rustix::fs::syncfs(parent)?;
     }
     Ok(())
 }

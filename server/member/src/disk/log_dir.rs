@@ -206,6 +206,13 @@ pub fn found_elsewhere(data_dir: &Path, wal_dir: &Path) -> Option<PathBuf> {
 mod tests {
     use super::*;
 
+    #[test]
+    fn the_owner_file_of_format_5_is_read() {
+        let wal = tempfile::tempdir().unwrap();
+        durable::write(&wal.path().join("owner"), b"12 /var/lib/my detcd").unwrap();
+        assert_eq!(read_owner(wal.path()), Some((12, "/var/lib/my detcd".into())));
+    }
+
     /// The names of all of them are synced: after a loss of power the log would not be found.
     #[test]
     fn all_directories_that_a_log_needs_are_counted() {

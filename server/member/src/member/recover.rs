@@ -171,6 +171,14 @@ impl<'a> Recovery<'a> {
         peers.iter().for_each(|(url, peer)| self.host.print(&format!("Peer {url} {peer}.")));
     }
 
+    /// Ends a command whose work is already done.
+    async fn leave_as_is(&self, verdict: String) -> Result<String, Box<dyn Error>> {
+        if !self.is_dry_run {
+            swap::confirm(&*self.host.deps(None)?.disk, &self.target.data_dir).await?;
+        }
+        Ok(verdict)
+    }
+
     async fn replace<T>(
         &self,
         build: impl AsyncFnOnce(&Swap<'_>) -> Result<T, Box<dyn Error>>,

@@ -43,6 +43,10 @@ impl State {
         Some(fallback.unwrap_or(home))
     }
 
+    fn cluster_of(&self, place: Address) -> ClusterId {
+        self.clusters.get(&place).copied().unwrap_or(self.cluster)
+    }
+
     fn connects(&self, from: Address, to: Address) -> bool {
         let is_open = |link| self.links.get(&link).is_some_and(|link| link.cut_until <= simulated_now());
         is_open((from, to)) && is_open((to, from)) && self.machines[to].inbox.is_some()
@@ -74,7 +78,7 @@ impl State {
         if message.body.is_health() && (self.machines[from].is_older || self.machines[to].is_older) {
             return;
         }
-        let cluster = self.clusters.get(&from).copied().unwrap_or(self.cluster);
+        let cluster = self.cluster_of(from);
         let frame = Bytes::from(frame::encode(message, cluster));
         let kind = FrameKind::of(&message.body);
         let now = simulated_now();
@@ -229,7 +233,11 @@ impl State {
             if let Some(inbox) = self.machines[packet.to].inbox.clone() {
                 let corruption =
                     packet.corruption.map_or(String::new(), |corruption| format!(", {corruption:?}"));
-                let words = FrameWords { frame: &packet.frame, cluster: self.cluster, to: packet.addressee };
+                let words = FrameWords {
+                    frame: &packet.frame,
+                    cluster: self.cluster_of(packet.to),
+                    to: packet.addressee,
+                };
                 let (from, to) = (self.name(packet.from), self.name(packet.to));
                 self.trace.received(to, from, &format_args!("{words}{corruption}"), &packet.frame);
                 return Some((packet, inbox));

@@ -7,6 +7,7 @@ use crate::check::Promise;
 use crate::clock::simulated_now;
 use crate::cluster::{Command, Interruption, Invocation};
 use crate::random::Stream;
+use crate::saved_file::SavedFile;
 use detcd_engine::probe;
 use madsim::time::sleep;
 use std::collections::BTreeSet;
@@ -70,13 +71,7 @@ impl Operator {
         sleep(SETTLE).await;
         cluster.allow_recoveries();
 
-        // Beside a live quorum.
-        self.is_refused(stale, Command::Quorum.into()).await?;
-        self.is_refused(stale, Command::Restore(&backup).into()).await?;
-        let own = cluster.attach_unchecked(stale, None);
-        self.is_refused(stale, Invocation { omits_peers: true, ..Command::Restore(&backup).into() }).await?;
-        cluster.attach_unchecked(stale, Some(own));
-
+        self.errs_beside_a_quorum(stale, &backup).await?;
         places.iter().for_each(|place| _ = cluster.kill(*place));
         let (survivor, restores) = (self.stream.pick(&[stale, newer]), self.stream.happens(400_000));
         let mut is_wiped = vec![false; cluster.size()];
@@ -107,13 +102,7 @@ impl Operator {
         self.start(survivor).await?;
         for place in places {
             if !is_wiped[place] && rival != Some(place) && self.stream.happens(300_000) {
-                probe!("old_member_started_after_a_recovery");
-                cluster.revive(place);
-                sleep(SETTLE * 2).await;
-                if self.run.write_marker(place).await.is_some() {
-                    return broken(format!("member {place} accepts writes on its old data"));
-                }
-                cluster.kill(place);
+                self.starts_old_member(place).await?;
             }
             let has_lost_writes = !restores && survivor == stale && !is_wiped[place];
             if has_lost_writes {
@@ -133,6 +122,26 @@ impl Operator {
             (false, false) => all_keys,
         };
         self.all_serve(revision, &expected).await
+    }
+
+    async fn errs_beside_a_quorum(&self, place: usize, backup: &SavedFile) -> Result<(), String> {
+        self.is_refused(place, Command::Quorum.into()).await?;
+        self.is_refused(place, Command::Restore(backup).into()).await?;
+        let own = self.run.cluster.attach_unchecked(place, None);
+        self.is_refused(place, Invocation { omits_peers: true, ..Command::Restore(backup).into() }).await?;
+        self.run.cluster.attach_unchecked(place, Some(own));
+        Ok(())
+    }
+
+    async fn starts_old_member(&self, place: usize) -> Result<(), String> {
+        probe!("old_member_started_after_a_recovery");
+        self.run.cluster.revive(place);
+        sleep(SETTLE * 2).await;
+        if self.run.write_marker(place).await.is_some() {
+            return broken(format!("member {place} accepts writes on its old data"));
+        }
+        self.run.cluster.kill(place);
+        Ok(())
     }
 
     async fn all_serve(&self, old_revision: i64, expected: &Keys) -> Result<(), String> {
@@ -232,12 +241,19 @@ mod tests {
 
     #[test]
     fn recoveries_survive_mistakes_and_interruptions() {
-        let range = std::env::var("RECOVERY_SEEDS").unwrap_or("0..24".to_owned());
+        // In seed 66, a killed command leaves a rename that is visible but not durable.
+        let range = std::env::var("RECOVERY_SEEDS").unwrap_or("56..72".to_owned());
         let (first, end) = range.split_once("..").expect("RECOVERY_SEEDS is FIRST..END");
         for seed in first.parse::<u64>().unwrap()..end.parse().unwrap() {
+            // A replay shows its events.
+            let trace = if end.parse() == Ok(seed + 1) && first.parse() == Ok(seed) {
+                Trace::printing()
+            } else {
+                Trace::default()
+            };
             let main = async move {
                 let swarm = Swarm { rejoins: seed % 2 == 1, ..Case::standard(seed, 0).swarm };
-                let (trace, handles) = (Trace::default(), RunHandles::default());
+                let handles = RunHandles::default();
                 let run = Run::without_clients(Cluster::new(&swarm, &trace), swarm, trace);
                 let result = run.operator_recovers(&handles).await;
                 handles.clear();

@@ -22,7 +22,9 @@ impl Recovery<'_> {
             }
             self.accept(decide::removed(found))?;
             if decide::is_recovered(found) && !self.is_restoring {
-                return Ok(format!("It is already the only voter, so nothing was changed. {NEXT_STEP}"));
+                return self
+                    .leave_as_is(format!("It is already the only voter, so nothing was changed. {NEXT_STEP}"))
+                    .await;
             }
             if found.has_lost_entries {
                 self.host.print(

@@ -174,13 +174,19 @@ impl Swap<'_> {
     }
 }
 
+/// Makes the visible member durable. A command that was killed may have installed it without a sync.
+pub(super) async fn confirm(disk: &dyn Disk, dir: &Path) -> Result<(), DataDirError> {
+    let _lock = lock(disk, dir).await?;
+    disk.sync_dir(dir).await.context("sync", dir)?;
+    Ok(settle(disk, dir).await?)
+}
+
 /// Runs before each start. Fails if the directory must not be used.
 pub async fn prepare_start(disk: &dyn Disk, dir: &Path) -> Result<(), Box<dyn Error + Send + Sync>> {
     // The start reports a directory that cannot be read.
     let found = names(disk, dir).await.unwrap_or_default();
     if found.iter().any(|name| is_swap(name)) {
-        let _lock = lock(disk, dir).await?;
-        settle(disk, dir).await?;
+        confirm(disk, dir).await?;
     }
     match locate(disk, dir).await {
         Ok((_, true)) => Err(unfinished_restore(dir).into()),
