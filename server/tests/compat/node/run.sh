@@ -66,22 +66,26 @@ launch qemu qemu-system-x86_64 -accel tcg -smp 2 -m 4G -nodefaults -display none
   -drive "file=$NODE_IMAGE/root.ext4,format=raw,if=virtio,snapshot=on" -drive file=payload.ext4,format=raw,if=virtio,readonly=on \
   -nic tap,ifname=tap0,script=no,downscript=no,model=virtio-net-pci -device virtio-rng-pci -serial file:console.log -serial stdio
 
+# await_slow_start ID COMMAND..: like await_start, for a machine that is busy with the emulator.
+await_slow_start() {
+  until "${@:2}" >/dev/null 2>&1; do
+    if ! is_running "$1" || [ "$SECONDS" -gt 2400 ]; then echo "$1 did not start:"; tail -n 70 "$1.log"; exit 1; fi
+    sleep 2
+  done
+}
+
 launch_single store detcd store http://127.0.0.1:2379 http://127.0.0.1:2380
 launch apiserver kube-apiserver --etcd-servers=http://127.0.0.1:2379 --cert-dir=. --advertise-address=10.0.1.1 \
   --service-cluster-ip-range=10.96.0.0/24 --authorization-mode=RBAC --token-auth-file=tokens.csv \
   --kubelet-preferred-address-types=InternalIP --service-account-issuer=https://detcd.test \
   --service-account-key-file=accounts.key --service-account-signing-key-file=accounts.key
-await_start apiserver kubectl get --raw /readyz
+await_slow_start apiserver kubectl get --raw /readyz
 launch controllers kube-controller-manager --kubeconfig="$KUBECONFIG" --secure-port=0 --leader-elect=false \
   --service-account-private-key-file=accounts.key --root-ca-file=apiserver.crt --node-monitor-grace-period=10m
 launch scheduler kube-scheduler --kubeconfig="$KUBECONFIG" --secure-port=0 --leader-elect=false
 printf '. {\n  bind 10.0.1.1\n  kubernetes cluster.local in-addr.arpa {\n    kubeconfig %s test\n  }\n}\n' "$KUBECONFIG" >Corefile
 launch coredns coredns -conf Corefile
-
-until on-node true 2>/dev/null; do
-  if ! is_running qemu || [ "$SECONDS" -gt 1200 ]; then echo "the node did not start:"; tail -n 70 qemu.log; exit 1; fi
-  sleep 2
-done
+await_slow_start qemu on-node true
 
 NODE_SCRATCH=$scratch "$drill" -test.v -test.timeout 3h -test.run TestNode -repository "$root" "${@:6}" && exit
 tail -n 15 ./*.log | cut -c 1-400

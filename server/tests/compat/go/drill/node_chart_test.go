@@ -62,6 +62,7 @@ func (n *nodeTest) chart() {
 		{"all pods killed", r.killAll},
 		{"restore from the archive", r.restoreArchive},
 		{"restore from a snapshot", r.restoreSnapshot},
+		{"restore from an encrypted archive", r.restoreEncrypted},
 	} {
 		report("== %s", step.name)
 		step.run()
@@ -112,7 +113,7 @@ func (r *release) ctl(arguments string) string {
 }
 
 func (r *release) install() {
-	r.addVolumes(12)
+	r.addVolumes(14)
 	r.admin.run(createSecrets)
 	files := r.admin.path(clusterDir + "/clients/root")
 	r.admin.run(fmt.Sprintf("mkdir -p %[1]s && cp pki/root.crt %[1]s/client.crt && cp pki/root.key %[1]s/client.key && cp pki/ca.crt %[1]s/client-ca.crt", files))
@@ -211,16 +212,55 @@ func (r *release) restoreArchive() {
 func (r *release) restoreSnapshot() {
 	saved := r.revisionAt(r.members[0])
 	r.admin.run("kubectl create job manual --from=cronjob/detcd-backup && kubectl wait --for=condition=Complete job/manual --timeout 7m")
+	dir := r.admin.run("kubectl get pv $(kubectl get pvc detcd-backup -o jsonpath={.spec.volumeName}) -o jsonpath={.spec.local.path}")
+	r.node.run("cd " + dir + " && cp -p manual.db corrupt.db && printf corrupt | dd of=corrupt.db bs=1 seek=20000 conv=notrunc")
+	r.refuse("restore.claimName=detcd-backup,restore.args={/backups/misspelled.db}", "read", "No such file")
+	r.refuse("restore.claimName=detcd-backup,restore.args={/backups/corrupt.db}", "read", "expected sha256")
+	// Without a claim, as for S3, the dry run of the restore reads the backup itself.
+	r.refuse("restore.claimName=,restore.args={/backups/manual.db}", "check", "No such file")
 	r.restore(saved, "again", "=detcd-archiver", "=detcd-backup", "--archive=/backups/archive", "/backups/manual.db")
 }
 
-// restore runs the README's commands with these replacements. The backup has at least this revision.
+func (r *release) restoreEncrypted() {
+	r.admin.run(`for name in right wrong; do
+		detcd backup keygen $name.key && kubectl create secret generic $name --from-file=key=$name.key || exit; done`)
+	key := r.admin.run("grep -o 'age1[0-9a-z]*' right.key")
+	r.admin.run(upgrade + "--set 'backup.continuous.directory=encrypted,backup.continuous.extraArgs={--encrypt-to=" + key + "}'")
+	archived := r.revisionAt(r.members[0])
+	r.eventually("the archiver", r.admin.succeeds(fmt.Sprintf("kubectl exec -i deploy/detcd-archiver -- "+
+		"detcd restore --archive /backups/encrypted --identity /dev/stdin --to-revision %d --data-dir /tmp/trial <right.key", archived)))
+	const arguments = "--archive=/backups/encrypted,--identity=/etc/detcd/identity/key"
+	r.refuse("restore.claimName=detcd-archiver,restore.identitySecretName=wrong,restore.args={"+arguments+"}", "read", "is encrypted to another key")
+	r.restore(archived, "last", "=detcd-archiver", "=detcd-archiver,restore.identitySecretName=right",
+		"--archive=/backups/archive", arguments, "args=[]", "args=[],backup.continuous.extraArgs=[]")
+}
+
+// refuse expects an upgrade with these values to fail in this step and for this reason, and to change nothing.
+func (r *release) refuse(values, step, reason string) {
+	const state = "kubectl get statefulset/detcd deploy/detcd-archiver cronjob/detcd-backup -o jsonpath='{.items[*].metadata.generation} ' && " +
+		"kubectl get pods " + memberPods + " -o jsonpath='{.items[*].metadata.uid} {..restartCount} {..deletionTimestamp}'"
+	before := r.admin.run(state)
+	output, err := r.admin.try(upgrade + "--set '" + values + "'")
+	job := "detcd-restore-" + step
+	if err == nil || !strings.Contains(output, "pre-upgrade hooks failed") || !strings.Contains(output, job) {
+		r.Fatalf("%s was not refused by %s: %s", values, job, output)
+	}
+	if log := r.admin.run("kubectl logs job/" + job); !strings.Contains(log, reason) {
+		r.Fatalf("%s was not refused with %q: %s", values, reason, log)
+	}
+	r.expect(r.admin, state, before)
+	r.check()
+}
+
+// restore runs the README's commands with these replacements. The backup has at least this revision. As in the procedure of
+// chart 0.1.1, the archiver continues in a new directory.
 func (r *release) restore(revision int64, directory string, replacements ...string) {
-	replacer := strings.NewReplacer(append(replacements, "=restored", "="+directory, "--reuse-values", "--reuse-values --timeout 7m")...)
-	commands := strings.Split(replacer.Replace(nodeBlock(chartPage, "chart-restore")), "&&")
+	replacer := strings.NewReplacer(append(replacements, "--reuse-values", "--reuse-values --timeout 7m")...)
+	commands := strings.Split(replacer.Replace(nodeBlock(chartPage, "chart-restore"))+" --set backup.continuous.directory="+directory, "&&")
 	r.quorum.Store(0)
 	r.watcher.allowedLists.Add(1)
 	r.admin.run(commands[0])
+	r.becomes("kubectl get deployments,pods,services,secrets,networkpolicies -o name | sed -n /restore-source/p", "")
 	if output, _ := r.admin.try(commands[len(commands)-1]); !strings.Contains(output, "holds the cluster from before the restore") {
 		r.Fatalf("the members may start with their old volumes: %s", output)
 	}
