@@ -67,7 +67,7 @@ task suites               main   night  go $server
 task rights               main   night
   size RIGHTS_CASES 256 20000
 task builds               main   night  debug
-task chart                main   night
+task chart                main   night  packages kubernetes $server
 task book                 main   night
 task cross                main   night
 task tutorial             main   night  packages
@@ -290,12 +290,12 @@ task_lint_code() {
   check "go vet" .ci/lint-scripts vet
 }
 
-# build_release COMMIT: a debug build, in releases/COMMIT of the target directory.
+# build_release COMMIT [CARGO_FLAG..]: by default a debug build, in releases/COMMIT of the target directory.
 build_release() {
   local tree=$target/releases/$1
   mkdir -p "$tree"
   git archive "$1" | tar -x -C "$tree"
-  env -C "$tree" CARGO_TARGET_DIR=target cargo build --locked --bin detcd
+  env -C "$tree" CARGO_TARGET_DIR=target cargo build --locked --bin detcd "${@:2}"
 }
 
 # upgrade_from COMMIT [OPTION..]
@@ -374,6 +374,7 @@ task_server_mutants() { mutate server; }
 task_chart() {
   check "go vet" go -C $compat/chart vet .
   check "the Helm chart renders valid manifests" go -C $compat/chart test -count=1 .
+  check "the chart's restore in three zones" with_kubernetes $compat/zones/run.sh "$detcd" 14910
 }
 
 task_book() { check "the manual builds with the pinned mdBook" with_crate mdbook 0.5.4 mdbook build docs --dest-dir "$target/book"; }
@@ -474,9 +475,10 @@ etcd_suites() {
 task_systemd() { check "the README and one host under systemd" $compat/systemd/run.sh "$detcd"; }
 
 task_node() {
-  building "release 557aa09f" build_release 557aa09f
+  # Under emulation, debug members do not become ready in time.
+  building "release 557aa09f" build_release 557aa09f --release
   check "the image, kubeadm and the chart on a Kubernetes node" with_kubernetes with_conda coredns coredns -- \
-    $compat/node/run.sh "$bin/drill.test" "$programs" "$bin" "$detcd" "$target/releases/557aa09f/target/debug/detcd"
+    $compat/node/run.sh "$bin/drill.test" "$programs" "$bin" "$detcd" "$target/releases/557aa09f/target/release/detcd"
 }
 
 # This step fails on errors and lost writes, not on figures.

@@ -54,7 +54,9 @@ impl Fault {
 fn files_in(dir: &Path) -> Vec<PathBuf> {
     let mut paths: Vec<PathBuf> = fs::read_dir(dir).unwrap().map(|entry| entry.unwrap().path()).collect();
     paths.sort();
-    paths.into_iter().flat_map(|path| if path.is_dir() { files_in(&path) } else { vec![path] }).collect()
+    let files = paths.into_iter().flat_map(|path| if path.is_dir() { files_in(&path) } else { vec![path] });
+    // `snap/db` is a socket.
+    files.filter(|path| path.is_file()).collect()
 }
 
 /// The selected faults of all files in a directory, with their numbers.

@@ -9,7 +9,7 @@ const SECRET: &str = "not-for-the-witness";
 fn contains(path: &Path, text: &str) -> bool {
     match std::fs::read_dir(path) {
         Ok(mut entries) => entries.any(|entry| contains(&entry.unwrap().path(), text)),
-        Err(_) => String::from_utf8_lossy(&std::fs::read(path).unwrap()).contains(text),
+        Err(_) => path.is_file() && String::from_utf8_lossy(&std::fs::read(path).unwrap()).contains(text),
     }
 }
 
