@@ -133,7 +133,7 @@ etcd_started_by_mistake() {
   stop_member
   launch_in "$etcd" ours
   if await_exit ours; then return 1; fi
-  grep -q "holds no data" ours/member/snap/db
+  [ -S ours/member/snap/db ]
   start "$detcd" ours
   state | diff expected -
   stop_member
