@@ -3,7 +3,7 @@
 //! Exactly one member decides what the cluster continues from: its own log (`quorum`) or a backup (`restore`). That state has a
 //! place for every other member, which takes it with `join`.
 //!
-//! Each command inspects the directory and the peers without writing, lets [`decide`] judge what it has found, prints its plan,
+//! Each command inspects the directory and the peers without writing, lets `decide` judge what it has found, prints its plan,
 //! and [swaps](swap) a new member in.
 
 mod decide;
