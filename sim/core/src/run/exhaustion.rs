@@ -112,9 +112,10 @@ impl Run {
     async fn rescue_stuck_members(&self, rescued: &mut BTreeSet<usize>) -> Result<(), String> {
         let (size, newest) = (self.cluster.size(), self.cluster.agreement().newest());
         sleep(CATCH_UP_TIME).await;
+        // One that has restarted in this state may never open its client port.
         let is_stuck = |place: &usize| {
             self.cluster.machine(*place).has_failed()
-                && self.cluster.handle(*place).is_some_and(|member| member.status().applied < newest)
+                && self.cluster.member(*place).is_some_and(|member| member.status().applied < newest)
         };
         rescued.extend((0..self.cluster.data_members()).filter(is_stuck));
         if size - rescued.len() <= size / 2 {
