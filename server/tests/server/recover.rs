@@ -412,3 +412,30 @@ async fn offline_commands_keep_the_owner_of_the_directory() {
         assert_owned_by(dir, user);
     }
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_copy_of_an_unfinished_member_leaves_the_wal_of_the_original() {
+    let mut clusters = [(); 2].map(|()| Cluster::of(1, &[]));
+    for member in clusters.iter_mut().map(|cluster| &mut cluster.members[0]) {
+        member.add_flag(&format!("--wal-dir={}", member.data_dir.with_extension("wal").display()));
+    }
+    let [original, copy] = clusters.each_mut().map(|cluster| &mut cluster.members[0]);
+    original.start();
+    write(original, "k").await;
+    let restore = format!("restore {}", save(original));
+    original.kill();
+    recover(original, &restore).unwrap();
+    let wal = original.data_dir.join("member/wal").canonicalize().unwrap();
+    for staged in ["member.tmp", "recover.tmp/member", "recover.tmp/member.tmp"] {
+        fs::create_dir_all(copy.data_dir.join(staged)).unwrap();
+        std::os::unix::fs::symlink(&wal, copy.data_dir.join(staged).join("wal")).unwrap();
+    }
+    copy.start();
+    copy.ready().await;
+    copy.kill();
+    recover(copy, &restore).unwrap();
+
+    original.start();
+    original.ready().await;
+    assert_eq!(original.kv().range(local_range("k")).await.unwrap().into_inner().count, 1);
+}

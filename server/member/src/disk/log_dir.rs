@@ -52,6 +52,8 @@ pub(super) fn make(dir: &Path, link: &Path) -> io::Result<()> {
     for above in dir.ancestors().skip(1).take(missing.max(1)) {
         File::open(above)?.sync_all()?;
     }
+    let data_dir = link.ancestors().nth(2).expect("the link is in a member's directory").canonicalize()?;
+    durable::write(&dir.join(OWNER), &owner_record(0, &data_dir))?;
     symlink(dir, link)
 }
 
@@ -123,7 +125,7 @@ pub(super) fn adopt(data_dir: &Path, wal: &Path, read: ReadIdentity) -> io::Resu
         durable::rename(&new, &link)?;
     }
     let boot = identity(&data_dir, read).map_or(0, |(_, boot)| boot);
-    let owner = [format!("{boot} ").as_bytes(), data_dir.as_os_str().as_bytes()].concat();
+    let owner = owner_record(boot, &data_dir);
     if fs::read(wal.join(OWNER)).ok().as_ref() != Some(&owner) {
         match durable::write(&wal.join(OWNER), &owner) {
             // A member with a full disk must start, so that clients can free space.
@@ -163,6 +165,10 @@ fn identity(data_dir: &Path, read: ReadIdentity) -> Option<(Incarnation, u32)> {
     read(&fs::read(data_dir.join("member/meta")).ok()?)
 }
 
+fn owner_record(boot: u32, data_dir: &Path) -> Vec<u8> {
+    [format!("{boot} ").as_bytes(), data_dir.as_os_str().as_bytes()].concat()
+}
+
 fn read_owner(wal: &Path) -> Option<(u32, PathBuf)> {
     let bytes = fs::read(wal.join(OWNER)).ok()?;
     let (boot, path) = bytes.split_at(bytes.iter().position(|byte| *byte == b' ')?);
@@ -180,13 +186,28 @@ fn count_missing(dir: &Path) -> usize {
     dir.ancestors().take_while(|above| !above.as_os_str().is_empty() && !above.exists()).count()
 }
 
-/// Deletes the WAL that a directory links to, because removing the directory would leave it behind.
-pub(super) fn empty_linked(dir: &Path) -> io::Result<()> {
+/// Deletes the WAL of an unfinished member, because removing its directory would leave that behind. `flag` is `--wal-dir`.
+///
+/// The link alone proves nothing: the directory may be a copy of one that has been finished since.
+pub(super) fn empty_linked(dir: &Path, flag: Option<&Path>) -> io::Result<()> {
     let link = dir.join(NAME);
     let Some(wal) = link.canonicalize().ok().filter(|_| link.is_symlink()) else { return Ok(()) };
-    for entry in fs::read_dir(&wal)? {
-        fs::remove_file(entry?.path())?;
+    let is_own = match read_owner(&wal) {
+        // Only `member` can have started.
+        Some((boot, owner)) => {
+            owner == durable::parent(dir).canonicalize()? && (boot == 0 || dir.ends_with("member"))
+        }
+        // Releases before 0.1.2 record no owner.
+        None => flag.is_some_and(|flag| flag.canonicalize().is_ok_and(|flag| flag == wal)),
+    };
+    if !is_own {
+        return Ok(());
     }
+    let mut names =
+        fs::read_dir(&wal)?.map(|entry| Ok(entry?.file_name())).collect::<io::Result<Vec<_>>>()?;
+    // The next attempt needs the proof too.
+    names.sort_by_key(|name| name == OWNER);
+    names.iter().try_for_each(|name| fs::remove_file(wal.join(name)))?;
     if is_recovered(&wal) { fs::remove_dir(wal) } else { Ok(()) }
 }
 
@@ -211,6 +232,35 @@ mod tests {
         let wal = tempfile::tempdir().unwrap();
         durable::write(&wal.path().join("owner"), b"12 /var/lib/my detcd").unwrap();
         assert_eq!(read_owner(wal.path()), Some((12, "/var/lib/my detcd".into())));
+    }
+
+    #[test]
+    fn only_the_directory_that_created_a_wal_deletes_it() {
+        for (staged, boot, is_deleted) in [
+            ("original/member.tmp", 0, true),
+            ("copy/member.tmp", 0, false),
+            // A copy of an unfinished first start, in the place of the member that has finished it.
+            ("original/member.tmp", 1, false),
+            ("original/member", 1, true),
+            ("copy/member", 1, false),
+        ] {
+            let root = tempfile::tempdir().unwrap();
+            let (wal, staged) = (root.path().join("recovered-1"), root.path().join(staged));
+            make(&wal, &root.path().join("original/first/wal")).unwrap();
+            durable::write(&wal.join("1.wal"), b"entries").unwrap();
+            if boot > 0 {
+                let original = root.path().join("original").canonicalize().unwrap();
+                durable::write(&wal.join(OWNER), &owner_record(boot, &original)).unwrap();
+            }
+            fs::create_dir_all(&staged).unwrap();
+            symlink(&wal, staged.join(NAME)).unwrap();
+            empty_linked(&staged, Some(&wal)).unwrap();
+            assert_eq!(
+                [wal.exists(), wal.join("1.wal").exists()],
+                [!is_deleted; 2],
+                "{staged:?}, boot {boot}"
+            );
+        }
     }
 
     /// The names of all of them are synced: after a loss of power the log would not be found.

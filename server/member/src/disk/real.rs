@@ -275,10 +275,11 @@ impl Disk for RealDisk {
     }
 
     fn remove(&self, path: &Path) -> BoxFuture<'static, io::Result<()>> {
-        self.change(path, |path| {
+        let log_dir = self.log_dir.clone();
+        self.change(path, move |path| {
             let removed = match fs::symlink_metadata(&path) {
                 Ok(found) if found.is_dir() => {
-                    log_dir::empty_linked(&path).and_then(|()| fs::remove_dir_all(&path))
+                    log_dir::empty_linked(&path, log_dir.as_deref()).and_then(|()| fs::remove_dir_all(&path))
                 }
                 Ok(_) => fs::remove_file(&path),
                 Err(error) => Err(error),
