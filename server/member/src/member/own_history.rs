@@ -42,6 +42,10 @@ impl OwnHistory {
     pub(super) fn compare(&self, other: &History) -> Relation {
         let relations = || self.0.iter().map(|part| part.compare(other));
         let fork = relations().find(|relation| relation.fork_index().is_some());
-        fork.or_else(|| relations().next_back()).unwrap_or(Relation::Unknown)
+        match (relations().next_back(), fork) {
+            // The last part covers the others, so the manifest that differs is not of this member's log.
+            (Some(Relation::Prefix), Some(_)) if other.last_index() >= self.last_index() => Relation::Unknown,
+            (last, fork) => fork.or(last).unwrap_or(Relation::Unknown),
+        }
     }
 }
