@@ -174,6 +174,7 @@ mod tests {
 
     #[test]
     fn pins_above_the_limit_are_revoked_after_a_delay() {
+        let _probe = detcd_engine::simulation::require_probe("pinned_file_revoked");
         for (read, is_disk_full, expected) in [
             (vec![], false, vec![1, 2, 3, 4]),
             (vec![1, 2], false, vec![3, 4, 5]),
