@@ -226,6 +226,8 @@ func (r *release) restoreEncrypted() {
 		detcd backup keygen $name.key && kubectl create secret generic $name --from-file=key=$name.key || exit; done`)
 	key := r.admin.run("grep -o 'age1[0-9a-z]*' right.key")
 	r.admin.run(upgrade + "--set 'backup.continuous.directory=encrypted,backup.continuous.extraArgs={--encrypt-to=" + key + "}'")
+	// The new archive cannot restore a revision from before its first snapshot.
+	r.eventually("the first snapshot", r.admin.succeeds("kubectl logs deploy/detcd-archiver | grep 'archived a snapshot'"))
 	archived := r.revisionAt(r.members[0])
 	r.eventually("the archiver", r.admin.succeeds(fmt.Sprintf("kubectl exec -i deploy/detcd-archiver -- "+
 		"detcd restore --archive /backups/encrypted --identity /dev/stdin --to-revision %d --data-dir /tmp/trial <right.key", archived)))
