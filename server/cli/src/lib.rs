@@ -5,6 +5,7 @@ mod check_config;
 mod client;
 mod convert;
 mod ctl;
+mod env_file;
 mod migrate;
 mod pki;
 mod proxy;

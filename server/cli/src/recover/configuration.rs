@@ -1,19 +1,17 @@
 //! Finds the settings that a member starts with (docs/disaster-recovery.md#detcd-recover).
 
+use crate::env_file::{Variables, assignments};
 use crate::server::environment;
 use crate::subcommand::option;
 use clap::{Arg, ArgMatches};
 use detcd_embed::lifecycle::read_config_file;
 use detcd_flags::{FirstMembers, Invocation, Settings};
-use std::collections::BTreeMap;
 use std::fs;
 use std::path::Path;
 
 /// These match `server/dist/detcd.service`.
 const SERVICE_FILE: &str = "/etc/default/detcd";
 const SERVICE_DATA_DIR: &str = "/var/lib/detcd";
-
-type Variables = BTreeMap<String, String>;
 
 pub(super) fn flags() -> [Arg; 4] {
     [
@@ -92,53 +90,9 @@ fn read_variables(path: &str) -> Result<Variables, String> {
     Ok(variables)
 }
 
-/// Reads the `ETCD_*` variables of a systemd `EnvironmentFile`. Syntax on which systemd and a shell disagree is an error,
-/// because a guess could select another member's directory.
-fn assignments(text: &str) -> Result<Variables, String> {
-    let lines =
-        text.trim_start_matches('\u{feff}').lines().filter(|line| !line.trim_start().starts_with(['#', ';']));
-    let (joined, mut variables) = (Vec::from_iter(lines).join("\n").replace("\\\n", ""), Variables::new());
-    for (name, value) in
-        joined.lines().filter_map(|line| line.split_once('=')).filter(|(name, _)| name.contains("ETCD_"))
-    {
-        let (name, value) = (name.trim(), value.trim());
-        let inside = |quote| {
-            value.strip_prefix(quote)?.strip_suffix(quote).filter(|inner: &&str| !inner.contains(quote))
-        };
-        let is_plain = |value: &&str| !value.contains(['\\', '$', '`']);
-        let bare = Some(value).filter(|value| !value.starts_with(['"', '\'']) && !value.contains(" #"));
-        let value = inside('\'').or(inside('"').or(bare).filter(is_plain)).filter(|_| !name.contains(' '));
-        let value = value.ok_or_else(|| {
-            format!("cannot interpret {name:?}; write NAME='VALUE', or source the file and omit --env-file")
-        })?;
-        variables.insert(name.to_owned(), value.to_owned());
-    }
-    Ok(variables)
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn variables_are_read_as_systemd_reads_them_or_rejected() {
-        for (text, expected) in [
-            ("\u{feff}ETCD_A=x=y\r\n# ETCD_A=z\n;ETCD_A=z\nPATH=$PATH", Some("x=y")),
-            ("ETCD_A=old\n  ETCD_A = \"a b\" ", Some("a b")),
-            ("ETCD_A=a,\\\nb", Some("a,b")),
-            ("ETCD_A='{\"$a\"}'", Some("{\"$a\"}")),
-            ("export ETCD_A=a", None),
-            ("ETCD_A=$HOME", None),
-            ("ETCD_A=a # b", None),
-            ("ETCD_A=\"a", None),
-        ] {
-            assert_eq!(
-                assignments(text).ok().as_ref().map(|found| found["ETCD_A"].as_str()),
-                expected,
-                "{text}"
-            );
-        }
-    }
 
     #[test]
     fn the_defaults_are_those_of_the_unit() {
