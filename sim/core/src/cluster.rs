@@ -5,6 +5,7 @@
 mod accidents;
 mod backups;
 mod boot;
+mod gate;
 mod intruder;
 mod launch;
 mod memory_damage;
@@ -77,6 +78,8 @@ struct Inner {
     releases: Mutex<Releases>,
     /// Backups that an operator has made.
     saved_files: Mutex<Vec<SavedFile>>,
+    /// `Some` from when an operator begins to close the gate until it is open again.
+    gate_reopens_at: Mutex<Option<Duration>>,
     /// Where its members are founded from a backup.
     restoration: Option<Restoration>,
     /// Every start finds the marker of the standby.
@@ -294,6 +297,7 @@ impl Cluster {
             members: slots.into_iter().map(Mutex::new).collect(),
             releases: Mutex::default(),
             saved_files: Mutex::default(),
+            gate_reopens_at: Mutex::default(),
             restoration,
             is_on_standby: AtomicBool::new(false),
         }));

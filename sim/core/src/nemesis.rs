@@ -7,6 +7,7 @@ use crate::cluster::{Cluster, Intruder};
 use crate::network::{FrameKind, Link};
 use crate::plan::{Clog, Fault, Liveness, Plan, PlannedFault};
 use crate::trace::Trace;
+use detcd_engine::gate::Phase;
 use detcd_engine::request::Request;
 use detcd_engine::simulation::memory;
 use madsim::runtime::Handle;
@@ -51,6 +52,7 @@ pub fn end_liveness(cluster: &Cluster, trace: &Trace) {
 pub fn heal(cluster: &Cluster) {
     cluster.network().heal();
     cluster.network().calm();
+    cluster.reopen_gate();
     for place in 0..cluster.size() {
         cluster.machine(place).end_faults();
         cluster.set_clock_rate(place, 1_000_000);
@@ -178,6 +180,13 @@ pub fn inject(cluster: &Cluster, fault: Fault) {
             if cluster.is_secluded(member) {
                 memory::damage(cluster.id(member).0, at_per_million);
             }
+        }
+        Fault::CloseGate { is_shadow, for_ms } => {
+            spawn(
+                cluster
+                    .clone()
+                    .close_gate(if is_shadow { Phase::Shadow } else { Phase::Closed }, until(for_ms)),
+            );
         }
         Fault::BackUp { member } => drop(spawn(cluster.clone().back_up(member))),
         Fault::ClockStall { member, for_ms } => {

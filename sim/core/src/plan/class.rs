@@ -39,6 +39,7 @@ pub enum FaultClass {
     Upgrades,
     Backups,
     DamagedMemory,
+    ClosedGates,
     Unmounts,
     Misplacements,
     OldImages,
@@ -51,7 +52,7 @@ pub enum FaultClass {
 pub struct Rates(pub BTreeMap<FaultClass, u64>);
 
 /// Of each class: its name, never changed, as streams are seeded by it; and how many a run has at most.
-const CLASSES: [(FaultClass, &str, u64); 33] = [
+const CLASSES: [(FaultClass, &str, u64); 34] = [
     (FaultClass::Kills, "kills", 8),
     (FaultClass::KillsAtOperation, "kills_at_operation", 8),
     (FaultClass::KillsOfAll, "kills_of_all", 3),
@@ -81,6 +82,7 @@ const CLASSES: [(FaultClass, &str, u64); 33] = [
     (FaultClass::Upgrades, "upgrades", 3),
     (FaultClass::Backups, "backups", 3),
     (FaultClass::DamagedMemory, "damaged_memory", 2),
+    (FaultClass::ClosedGates, "closed_gates", 3),
     (FaultClass::Unmounts, "unmounts", 3),
     (FaultClass::Misplacements, "misplacements", 2),
     (FaultClass::OldImages, "old_images", 2),

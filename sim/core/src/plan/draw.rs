@@ -158,6 +158,9 @@ impl Targets {
             },
             FaultClass::MovedLeaders => Fault::MoveLeader { member },
             FaultClass::MovedMembers => Fault::MoveMember { member },
+            FaultClass::ClosedGates => {
+                Fault::CloseGate { is_shadow: stream.happens(500_000), for_ms: while_ms(stream) }
+            }
             FaultClass::Backups => Fault::BackUp { member },
             FaultClass::DamagedMemory => Fault::DamageMemory {
                 member: self.fragile(stream)?,

@@ -300,6 +300,13 @@ pub enum Fault {
         /// Which, in millionths of what there is.
         at_per_million: u32,
     },
+    /// A cutover pauses the clients, and is aborted. Where one is doing so already, nothing.
+    CloseGate {
+        /// The phase is `Shadow` instead of `Closed`.
+        is_shadow: bool,
+        /// For so long.
+        for_ms: u64,
+    },
     /// An operator saves a member's state as a file. Once all has been checked, a new cluster is founded from the last one.
     BackUp {
         /// Whose.
@@ -361,6 +368,7 @@ impl Fault {
             Fault::MoveLeader { .. } => ("move_leader", FaultClass::MovedLeaders),
             Fault::MoveMember { .. } => ("move_member", FaultClass::MovedMembers),
             Fault::DamageMemory { .. } => ("damage_memory", FaultClass::DamagedMemory),
+            Fault::CloseGate { .. } => ("close_gate", FaultClass::ClosedGates),
             Fault::BackUp { .. } => ("back_up", FaultClass::Backups),
         }
     }
@@ -376,6 +384,7 @@ impl Fault {
             Fault::KillAll { .. }
             | Fault::CutOffLeader { .. }
             | Fault::RepeatAnswers { .. }
+            | Fault::CloseGate { .. }
             | Fault::Upgrade { .. } => Vec::new(),
             Fault::Kill { member, .. }
             | Fault::KillAtOperation { member, .. }

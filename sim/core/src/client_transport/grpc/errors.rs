@@ -11,6 +11,13 @@ use tonic::{Code, Status};
 /// # Panics
 /// It has the text of one refusal and the code of another.
 pub(super) fn refusal(status: &Status) -> Option<E> {
+    // etcd has no such error.
+    if ["this cluster is a read-only shadow", "because of a cutover"]
+        .iter()
+        .any(|text| status.message().contains(text))
+    {
+        return Some(detcd_engine::gate::Gate::REJECTION);
+    }
     // The error for a lost value goes on to name its key.
     let message =
         status.message().split_once(": the value of key ").map_or(status.message(), |(error, _)| error);
