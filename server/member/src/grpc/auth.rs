@@ -5,6 +5,7 @@ use crate::log_in;
 use crate::pb;
 use crate::wire::auth;
 use crate::wire::error::status;
+use base64::prelude::{BASE64_STANDARD, Engine};
 use detcd_engine::request::{
     AuthChange, AuthIs, AuthStatus, Reply, RequestError, RoleGet, RoleList, Secret, UserGet, UserList,
 };
@@ -95,15 +96,17 @@ impl pb::auth_server::Auth for Service {
         Ok(Response::new(pb::AuthUserAddResponse { header }))
     }
 
-    /// An empty password is not hashed, as in etcd: nothing matches it.
+    /// Without a password, the request's hash is stored, as in etcd. Nothing matches an empty one.
     async fn user_change_password(
         &self,
         request: Request<pb::AuthUserChangePasswordRequest>,
     ) -> Result<Response<pb::AuthUserChangePasswordResponse>, Status> {
         let (metadata, _, asked) = request.into_parts();
-        let pb::AuthUserChangePasswordRequest { name, password, .. } = asked;
+        let pb::AuthUserChangePasswordRequest { name, password, hashed_password } = asked;
         let password = if password.is_empty() {
-            Secret::new("")
+            Secret::new(
+                BASE64_STANDARD.decode(hashed_password).map_err(|_| status(RequestError::NoPasswordUser))?,
+            )
         } else {
             self.hashed(self.call_metadata(&metadata)?, password).await?
         };
