@@ -28,6 +28,9 @@ const NO_PEER_RESPONDS: &str = "cannot fetch cluster info from peer urls: could 
      given URLs; start the other members of --initial-cluster first, or bootstrap a new cluster with \
      --initial-cluster-state=new";
 
+const NO_CLUSTER_TO_TAKE_OVER: &str = "the data directory is empty, and a member with --take-over-client-urls never founds a cluster; \
+     start the other members of --initial-cluster, or run `detcd recover join` (docs/disaster-recovery.md)";
+
 /// Starts the member in a new directory. `None` if the directory has changed, and must be examined again.
 pub(crate) async fn start(
     settings: &Settings,
@@ -39,14 +42,16 @@ pub(crate) async fn start(
     let is_empty = directory == Directory::Empty;
     let config = &if is_empty { discover(settings, dialer).await? } else { settings.server.clone() };
     let mut bootstrap = bootstrap(settings, config);
-    if is_empty && config.initial_cluster_state == InitialClusterState::New {
+    // It would serve an empty cluster at the production addresses.
+    let takes_over = !settings.take_over_client_urls.is_empty();
+    if is_empty && config.initial_cluster_state == InitialClusterState::New && !takes_over {
         bootstrap.flags.founds = Some(first_cluster(config, settings.initial_witness.as_deref())?);
     }
     let survey = Survey::new(&bootstrap.flags, config, dialer);
     let announce = peers::serve_bootstrap(listeners, dialer.tls());
     let found = Box::pin(bootstrap.find_place(directory, &deps, |peer| survey.ask(peer), announce)).await;
     let Some(Place { cluster, me, is_founder, is_granted }) =
-        found.map_err(|refusal| survey.explain(refusal))?
+        found.map_err(|refusal| survey.explain(refusal, takes_over))?
     else {
         warn!(data_dir = %config.data_dir.display(), "a data directory has appeared; mount its volume before starting the member");
         return Ok(None);
@@ -198,7 +203,7 @@ impl<'a> Survey<'a> {
         }
     }
 
-    fn explain(&self, refusal: Refusal) -> Box<dyn Error> {
+    fn explain(&self, refusal: Refusal, takes_over: bool) -> Box<dyn Error> {
         match refusal {
             Refusal::HasStarted(id) => JoinError::HasStarted { id }.into(),
             Refusal::Removed(member) => {
@@ -206,7 +211,8 @@ impl<'a> Survey<'a> {
             }
             Refusal::Unlisted => {
                 let mismatch = self.mismatch.lock().unwrap_or_else(PoisonError::into_inner).take();
-                mismatch.map_or_else(|| NO_PEER_RESPONDS.into(), Into::into)
+                let silence = if takes_over { NO_CLUSTER_TO_TAKE_OVER } else { NO_PEER_RESPONDS };
+                mismatch.map_or_else(|| silence.into(), Into::into)
             }
             Refusal::OtherMember { .. } | Refusal::Duplicate => {
                 unreachable!("the directory has not been opened")

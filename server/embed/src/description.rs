@@ -2,6 +2,8 @@
 
 use detcd_member::observation::doctor::Describe;
 use detcd_member::pb::detcdpb::{CertificateExpiry, Configuration, Finding};
+use detcd_member::url::Url;
+use detcd_net::sockets;
 use detcd_net::tls::Tls;
 use std::sync::Arc;
 
@@ -9,6 +11,7 @@ use std::sync::Arc;
 pub(crate) struct Description {
     pub(crate) flags: Configuration,
     pub(crate) sides: [Arc<Tls>; 2],
+    pub(crate) take_over_urls: Vec<Url>,
 }
 
 impl Describe for Description {
@@ -25,5 +28,9 @@ impl Describe for Description {
             ));
         }
         configuration
+    }
+
+    fn other_listeners(&self) -> Vec<String> {
+        sockets::beside(&self.take_over_urls).iter().map(ToString::to_string).collect()
     }
 }

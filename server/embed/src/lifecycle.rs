@@ -95,9 +95,10 @@ impl Launch {
         .await?;
         let handle = member.handle();
         let sides = [&encryption.clients, &encryption.peers].map(Arc::clone);
+        let take_over_urls = settings.take_over_urls();
         doctor::attach(
             &handle,
-            Box::new(Description { flags: settings.review(), sides }),
+            Box::new(Description { flags: settings.review(), sides, take_over_urls }),
             member.files_at_rest(),
         );
         let peer_service = PeerService::new(member.peer_inbox());

@@ -178,7 +178,8 @@ where
         ClientPorts::start(settings, encryption.clients, (handle, dialer), metrics, stopping).await?;
     let limits = ConnectionLimits::of_process();
     let peers = tokio::spawn(peers::serve(peer_ports, limits.peers, peers_stopping));
-    ports.accept(listeners.metrics, Traffic::Monitoring, &Arc::new(Semaphore::new(limits.monitoring)));
+    let monitoring_slots = Arc::new(Semaphore::new(limits.monitoring));
+    ports.accept(listeners.metrics, Traffic::Monitoring, &monitoring_slots);
     host.started();
     let (end, mut taken) = (stop_requested(host, removed), listeners.taken);
     tokio::pin!(end);
@@ -195,7 +196,7 @@ where
     if is_ready {
         let slots = ports.serve_clients(listeners.clients, listeners.http, limits.clients);
         host.ready(&ports.handle);
-        let serve_taken = |bound: &Bound, cut| ports.accept_until(bound, &slots, cut);
+        let serve_taken = |bound: &Bound, cut| ports.accept_until(bound, [&slots, &monitoring_slots], cut);
         tokio::select! {
             biased;
             told = &mut end => told?,
@@ -357,10 +358,15 @@ impl<'a> ClientPorts<'a> {
     fn accept_until(
         &self,
         bound: &Bound,
-        slots: &Arc<Semaphore>,
+        [client_slots, monitoring_slots]: [&Arc<Semaphore>; 2],
         cut: watch::Receiver<bool>,
     ) -> io::Result<JoinHandle<()>> {
-        let (port, ends) = (Arc::new(self.port(bound, Traffic::All)), (self.stopping.clone(), Some(cut)));
+        let (traffic, slots) =
+            match bound.urls.iter().any(|url| self.settings.take_over_metrics_urls.contains(url)) {
+                true => (Traffic::Monitoring, monitoring_slots),
+                false => (Traffic::All, client_slots),
+            };
+        let (port, ends) = (Arc::new(self.port(bound, traffic)), (self.stopping.clone(), Some(cut)));
         Ok(self.dealer.accept(bound.duplicate()?, port, Arc::clone(slots), ends))
     }
 

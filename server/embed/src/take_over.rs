@@ -47,7 +47,7 @@ pub(crate) struct TakenAddresses {
 impl TakenAddresses {
     /// Call it before the member starts.
     pub(crate) async fn before_start(settings: &Settings) -> Result<TakenAddresses, String> {
-        let (urls, data_dir) = (settings.take_over_client_urls.clone(), settings.server.data_dir.clone());
+        let (urls, data_dir) = (settings.take_over_urls(), settings.server.data_dir.clone());
         // A member that has yet to join has seen no gate.
         let is_shadow = data_dir.join(MARKER).exists() || !data_dir.join("member").join(GATE_MARKER).exists();
         let mut taken = TakenAddresses { urls, data_dir, bound: None, serving: None };

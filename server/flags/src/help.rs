@@ -19,6 +19,7 @@ Usage: detcd [flags]
        detcd restore FILE [flags]    create a member from a snapshot file: detcd restore --help
        detcd backup --archive URL    archive a cluster continuously: detcd backup --help
        detcd convert [flags]         convert a data directory for an earlier release: detcd convert --help
+       detcd shadow [flags]          run a read-only member beside etcd, for a cutover: detcd shadow --help
        detcd migrate --from --to     replicate a live cluster to a restored one: detcd migrate --help
        detcd verify --from --to      compare two clusters: detcd verify --help
        detcd ctl COMMAND             send requests to a cluster, like etcdctl: detcd ctl help

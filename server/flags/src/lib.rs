@@ -14,6 +14,8 @@ mod command_line;
 mod discovery_settings;
 pub mod duration;
 mod environment;
+#[doc(hidden)]
+pub mod etcd;
 mod file;
 mod file_blocks;
 mod gates;
@@ -80,22 +82,7 @@ pub fn parse(
     }
     let (wants_check, wants_print) = (line.wants_check, line.wants_print);
     let mut problems = line.problems;
-    let mut environment = environment::relevant(environment);
-    let config_file = line.values.flags.get("config-file").filter(|given| !given.text.is_empty()).cloned();
-    let config_file = config_file.or_else(|| {
-        let variable = values::variable("config-file");
-        let text = environment.remove(&variable)?;
-        Some(Given { name: "config-file".to_owned(), text, origin: Origin::Variable(variable) })
-    });
-    let (values, mut notices) = match config_file {
-        Some(given) => from_file(given, &line.values, environment, read_file, &mut problems),
-        None => {
-            let mut values = line.values;
-            let (wrong, unknown) = environment::merge(&mut values, environment);
-            problems.extend(wrong);
-            (values, unknown.into_iter().map(Notice::UnknownVariable).collect())
-        }
-    };
+    let (values, mut notices) = gather(line.values, environment, read_file, &mut problems);
     match settings::settings(&values) {
         Ok(mut settings) if problems.is_empty() => {
             notices.append(&mut settings.notices);
@@ -117,6 +104,31 @@ pub fn parse(
             let refusal = Refusal { notices, ..Refusal::new(problems) };
             let exit_code = if wants_check { 1 } else { refusal.exit_code };
             Err(Refusal { exit_code, ..refusal })
+        }
+    }
+}
+
+/// The values of the command line with those of the environment, or those of a configuration file.
+fn gather(
+    line: Values,
+    environment: impl IntoIterator<Item = (String, String)>,
+    read_file: impl FnOnce(&str) -> io::Result<Vec<u8>>,
+    problems: &mut Vec<Problem>,
+) -> (Values, Vec<Notice>) {
+    let mut environment = environment::relevant(environment);
+    let config_file = line.flags.get("config-file").filter(|given| !given.text.is_empty()).cloned();
+    let config_file = config_file.or_else(|| {
+        let variable = values::variable("config-file");
+        let text = environment.remove(&variable)?;
+        Some(Given { name: "config-file".to_owned(), text, origin: Origin::Variable(variable) })
+    });
+    match config_file {
+        Some(given) => from_file(given, &line, environment, read_file, problems),
+        None => {
+            let mut values = line;
+            let (wrong, unknown) = environment::merge(&mut values, environment);
+            problems.extend(wrong);
+            (values, unknown.into_iter().map(Notice::UnknownVariable).collect())
         }
     }
 }

@@ -38,16 +38,19 @@ pub(super) fn check(reading: &mut Reading<'_>, server: &ServerConfig) {
 }
 
 /// Binding these URLs must prove that etcd no longer listens there, which only a fixed TCP port of its own does.
-pub(super) fn take_over_urls(reading: &mut Reading<'_>, server: &ServerConfig) -> Vec<Url> {
-    let urls = reading.more_urls("take-over-client-urls");
+pub(super) fn take_over_urls(reading: &mut Reading<'_>, server: &ServerConfig) -> [Vec<Url>; 2] {
     let is_private = |url: &Url| server.listen_client_urls.iter().any(|own| own.place == url.place);
-    if urls.iter().any(|url| !matches!(url.place, Place::Tcp { port: 1.., .. }) || is_private(url)) {
-        reading.misread(
-            "take-over-client-urls",
-            "TCP addresses with ports, none of them in --listen-client-urls",
-        );
+    let [clients, metrics] = ["take-over-client-urls", "take-over-metrics-urls"].map(|flag| {
+        let urls = reading.more_urls(flag);
+        if urls.iter().any(|url| !matches!(url.place, Place::Tcp { port: 1.., .. }) || is_private(url)) {
+            reading.misread(flag, "TCP addresses with ports, none of them in --listen-client-urls");
+        }
+        urls
+    });
+    if clients.is_empty() && !metrics.is_empty() {
+        reading.contradiction("--take-over-metrics-urls needs --take-over-client-urls");
     }
-    urls
+    [clients, metrics]
 }
 
 /// A URL to listen on: an address, because a name may come to mean another interface tomorrow.

@@ -41,6 +41,9 @@ pub struct Settings {
     /// `--take-over-client-urls`.
     #[doc(hidden)]
     pub take_over_client_urls: Vec<Url>,
+    /// `--take-over-metrics-urls`.
+    #[doc(hidden)]
+    pub take_over_metrics_urls: Vec<Url>,
     /// `--listen-metrics-urls`.
     pub listen_metrics_urls: Vec<Url>,
     /// TLS with clients.
@@ -102,6 +105,14 @@ pub struct Settings {
     pub notices: Vec<Notice>,
 }
 
+impl Settings {
+    /// Those for clients, and those for metrics.
+    #[doc(hidden)]
+    pub fn take_over_urls(&self) -> Vec<Url> {
+        [&self.take_over_client_urls[..], &self.take_over_metrics_urls].concat()
+    }
+}
+
 /// How to run by these values, or everything that keeps them from being run by.
 pub(super) fn settings(values: &Values) -> Result<Settings, Refusal> {
     let mut reading = Reading { values, problems: values.check_forms() };
@@ -109,10 +120,10 @@ pub(super) fn settings(values: &Values) -> Result<Settings, Refusal> {
     let first_members = reading.first_members();
     let listen_client_http_urls = reading.more_urls("listen-client-http-urls");
     let listen_metrics_urls = reading.more_urls("listen-metrics-urls");
-    let take_over_client_urls = rules::take_over_urls(&mut reading, &server);
+    let [take_over_client_urls, take_over_metrics_urls] = rules::take_over_urls(&mut reading, &server);
     let for_clients = [&server.listen_client_urls, &listen_client_http_urls, &take_over_client_urls];
     let for_clients = for_clients.map(Vec::as_slice).concat();
-    let client_tls = reading.client_tls(&for_clients, &listen_metrics_urls);
+    let client_tls = reading.client_tls(&for_clients, [&listen_metrics_urls, &take_over_metrics_urls]);
     let peer_tls = reading.peer_tls(&server.listen_peer_urls);
     let access = reading.access();
     let auth = reading.auth();
@@ -140,6 +151,7 @@ pub(super) fn settings(values: &Values) -> Result<Settings, Refusal> {
         first_members,
         listen_client_http_urls,
         take_over_client_urls,
+        take_over_metrics_urls,
         listen_metrics_urls,
         client_tls,
         peer_tls,
@@ -156,9 +168,7 @@ pub(super) fn settings(values: &Values) -> Result<Settings, Refusal> {
         has_extensive_metrics: values.text("metrics") == "extensive",
         slow_call_after: Duration::from_millis(interval_ms("warning-unary-request-duration")),
         slow_turn_after: Duration::from_millis(interval_ms("warning-apply-duration")),
-        memory_budget_bytes: u64::try_from(values.number("memory-budget-bytes"))
-            .ok()
-            .filter(|bytes| *bytes > 0),
+        memory_budget_bytes: u64::try_from(values.number("memory-budget-bytes")).ok().filter(|it| *it > 0),
         is_strict_bootstrap: is_strict_bootstrap(values),
         rejoins: values.boolean("auto-rejoin"),
         initial_witness: Some(values.text("initial-cluster-witness").to_owned())

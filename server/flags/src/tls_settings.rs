@@ -164,11 +164,11 @@ const PEERS: Names = Names {
 
 impl Reading<'_> {
     /// TLS with clients, which listen on none but these URLs.
-    pub(super) fn client_tls(&mut self, urls: &[Url], metrics_urls: &[Url]) -> SideTls {
+    pub(super) fn client_tls(&mut self, urls: &[Url], metrics_urls: [&[Url]; 2]) -> SideTls {
         let tls = self.side(&CLIENTS, urls, false);
         if tls.settings.certificate.is_none()
             && !tls.is_automatic
-            && metrics_urls.iter().any(|url| url.is_tls)
+            && metrics_urls.into_iter().flatten().any(|url| url.is_tls)
         {
             self.contradiction(
                 "client TLS key/cert (--cert-file, --key-file) must be provided for metrics secure url"

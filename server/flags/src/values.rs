@@ -37,7 +37,7 @@ pub(crate) struct Values {
 const SHOWN_CHARS_MAX: usize = 200;
 
 /// The variable of a flag: `max-txn-ops` is `ETCD_MAX_TXN_OPS`.
-pub(super) fn variable(flag: &str) -> String {
+pub fn variable(flag: &str) -> String {
     format!("ETCD_{}", flag.to_ascii_uppercase().replace('-', "_"))
 }
 

@@ -13,6 +13,7 @@ pub mod members;
 pub mod peer_urls;
 pub mod reload;
 pub mod resources;
+pub mod sockets;
 pub mod stream;
 pub mod tcp;
 pub mod tls;

@@ -2,6 +2,7 @@
 
 mod cutover;
 mod large_revisions;
+mod protection;
 mod standby;
 mod verification;
 

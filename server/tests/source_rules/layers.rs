@@ -28,7 +28,7 @@ const ENGINE: &[Layer] = &[
     ("auth", "codec key_range request"),
     ("gate", "ids request"),
     ("command", "ids codec key_range release membership request auth gate"),
-    ("cutover", "gate"),
+    ("cutover", "ids gate"),
     ("dedup_window", "ids codec"),
     ("txn", "ids key_range mvcc request lease command"),
     ("raft", "time random ids codec config"),

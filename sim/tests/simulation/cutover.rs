@@ -1,5 +1,5 @@
-//! Cutovers between a simulated detcd cluster and a model of etcd. The command, the members and the links fail at every step,
-//! and requests arrive after the command that sent them has died.
+//! Cutovers between a simulated detcd cluster and a model of etcd. The command, its scripts, the members and the links fail at
+//! every step, a job disarms the fence, and requests arrive after the command that sent them has died.
 //!
 //! `CUTOVER_SEEDS=FIRST..END` selects the seeds.
 
@@ -7,7 +7,7 @@ mod command;
 mod hosts;
 
 use crate::archive::seeds;
-use command::Command;
+use command::{Command, Intent};
 use detcd_engine::cutover::{Direction, Step, Verdict};
 use detcd_engine::gate::{Gate, Phase};
 use detcd_engine::request::{LeaseGrantRequest, LeaseId, PutLease, PutRequest, Request};
@@ -22,7 +22,8 @@ use sim_core::workload::client::put;
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-const RUNS: usize = 8;
+const RUNS: usize = 10;
+const STEPS: usize = 19;
 const LEASE: LeaseId = LeaseId(1);
 const TTL_SECS: i64 = 2;
 
@@ -34,6 +35,9 @@ enum Bug {
     OpensWithoutAddresses,
     AbortsWithoutCancelling,
     StartsWithoutAddresses,
+    RestartsWithoutRecord,
+    OpensAnyEtcd,
+    WatchesOneMember,
 }
 
 async fn sleep_ms(duration_ms: u64) {
@@ -80,8 +84,9 @@ async fn trial(world: &World) {
 async fn switch(world: &World) -> Vec<Step> {
     let (mut direction, mut interrupted) = (Direction::Forward, Vec::new());
     for _ in 0..RUNS {
-        let mut command = Command::start(world, direction, world.draw(4) == 0).await;
-        let verdict = command.run_steps(world.draw(10)).await;
+        let intent = [Intent::Abort, Intent::Abort, Intent::Decline].get(world.draw(9) as usize);
+        let mut command = Command::start(world, direction, *intent.unwrap_or(&Intent::Switch)).await;
+        let verdict = command.run_steps(world.draw(14)).await;
         let verdict = match verdict {
             Some(verdict) => Some(verdict),
             None => {
@@ -103,10 +108,10 @@ async fn switch(world: &World) -> Vec<Step> {
         sleep_ms(world.draw(1500)).await;
     }
     world.heal().await;
-    let aborts = world.draw(2) == 0;
-    let mut verdict = Command::start(world, direction, aborts).await.run_steps(u64::MAX).await;
+    let intent = if world.draw(2) == 0 { Intent::Abort } else { Intent::Switch };
+    let mut verdict = Command::start(world, direction, intent).await.run_steps(u64::MAX).await;
     if verdict == Some(Verdict::TooLate) {
-        verdict = Command::start(world, direction, false).await.run_steps(u64::MAX).await;
+        verdict = Command::start(world, direction, Intent::Switch).await.run_steps(u64::MAX).await;
     }
     assert!(matches!(verdict, Some(Verdict::Switched | Verdict::Aborted)), "the last run: {verdict:?}");
     world.check_writes_resume().await;
@@ -136,6 +141,9 @@ fn simulate(seed: u64, bug: Option<Bug>) -> Result<Vec<Step>, String> {
             let world = World::start(cluster, Seed(seed).stream("cutover"), bug);
             trial(&world).await;
             world.start_clients();
+            if world.draw(3) == 0 {
+                madsim::task::spawn(world.clone().keep_disarming());
+            }
             let interrupted = switch(&world).await;
             if world.read_gate().await.is_open() {
                 restart_both(&world).await;
@@ -157,10 +165,11 @@ fn no_fault_makes_two_clusters_writable_or_loses_a_write() {
                 seed + 1
             )
         });
-        interrupted.extend(steps.iter().map(|step| format!("{step:?}")));
+        interrupted
+            .extend(steps.iter().map(|step| format!("{step:?}").split('(').take(1).collect::<String>()));
     }
     assert!(
-        seeds.count() < 40 || interrupted.len() == 14,
+        seeds.count() < 40 || interrupted.len() == STEPS,
         "only these steps were interrupted: {interrupted:?}"
     );
 }
@@ -173,6 +182,9 @@ fn each_seeded_bug_is_found() {
         (Bug::OpensWithoutAddresses, "etcd still runs"),
         (Bug::AbortsWithoutCancelling, "both clusters are writable"),
         (Bug::StartsWithoutAddresses, "both clusters are writable"),
+        (Bug::RestartsWithoutRecord, "without a recorded switch"),
+        (Bug::OpensAnyEtcd, "a stale etcd was opened"),
+        (Bug::WatchesOneMember, "acknowledged write"),
     ] {
         let shows = |seed| simulate(seed, Some(bug)).is_err_and(|error| error.contains(symptom));
         assert!((0..300).any(shows), "no seed finds {bug:?}");

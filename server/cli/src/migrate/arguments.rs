@@ -14,7 +14,7 @@ Replay the source's revisions on a target that was restored from its backup, and
 It then waits for the source to be idle and compares the clusters. Exit status 0 means that the target can replace the
 source now. Either cluster may be etcd or detcd. Nothing else may write to the target. An interrupted run can be repeated.
 
-A target from `detcd restore --shadow` is read-only, and can follow for as long as you like. --cutover then moves the
+A target from `detcd shadow` is read-only, and can follow for as long as you like. --cutover then moves the
 clients to it without restarting them, or back again (see docs/migration.md).";
 
 const VERIFY_ABOUT: &str = "\
@@ -75,6 +75,10 @@ pub(super) fn command(mode: Mode) -> Command {
                 switch("once", "Catch up, compare and exit without waiting for a signal"),
                 switch("wait", "Wait for the target to start, so that none of its leases expires first"),
                 switch("dry-run", "Check that the target can follow the source, without modifying it"),
+                switch(
+                    "copy-auth",
+                    "Replace the target's users and roles with the source's, as is always done for a cutover",
+                ),
                 duration(
                     "report-interval",
                     "How often a shadow's lag, hash and resource use are reported [default: 1m]",
@@ -116,6 +120,7 @@ pub(super) struct Arguments {
     pub(super) mode: Mode,
     /// `--wait`.
     pub(super) waits: bool,
+    pub(super) copies_auth: bool,
     pub(super) report_interval: Duration,
     /// With `--cutover` or `--abort`.
     pub(super) cutover: Option<cutover::Options>,
@@ -124,7 +129,8 @@ pub(super) struct Arguments {
 /// Validates the arguments of [`command`] for the same `mode`.
 pub(super) fn validate(mode: Mode, matches: &ArgMatches, variables: &Variables) -> Result<Arguments, String> {
     let from = cluster_settings(matches, "from", variables)?;
-    let to = cluster_settings(matches, "to", variables)?;
+    // The target's auth follows the source's, so it may be enabled or disabled during the run.
+    let to = Settings { is_auth_optional: true, ..cluster_settings(matches, "to", variables)? };
     if let Some(url) = from.urls.iter().find(|url| to.urls.contains(url)) {
         return Err(format!("--from and --to both name {url}"));
     }
@@ -151,7 +157,16 @@ pub(super) fn validate(mode: Mode, matches: &ArgMatches, variables: &Variables) 
         return Err("--stop-command and --start-command need --cutover or --abort".to_owned());
     }
     let (waits, report_interval) = (is_set(matches, "wait"), duration("report-interval", 60_000));
-    Ok(Arguments { from, to, mode, waits, report_interval, cutover: switches.then_some(options) })
+    let copies_auth = is_set(matches, "copy-auth");
+    Ok(Arguments {
+        from,
+        to,
+        mode,
+        waits,
+        copies_auth,
+        report_interval,
+        cutover: switches.then_some(options),
+    })
 }
 
 #[cfg(test)]

@@ -1,10 +1,10 @@
 //! Follows the source over one pair of connections, and finishes once both clusters are equal.
 
-use super::gate::{self, Claim};
+use super::gate::Claim;
 use super::leases::Leases;
 use super::replay::Replay;
 use super::verify::{Verdict, Verifier};
-use super::{preflight, renewal};
+use super::{preflight, renewal, revival};
 use crate::remote::cluster::Cluster;
 use crate::remote::error::{self, At, Error, TARGET};
 use crate::remote::feed::{Feed, Revision};
@@ -64,7 +64,7 @@ impl Follower {
         progress.say(&summary);
         let target = match claim {
             Some(Claim { direction: Direction::Forward, .. }) => target.replaying(),
-            Some(claim) => unfenced(target, &source, claim).await?,
+            Some(claim) => revival::unfence(&target, &source, claim, &granted).await.map(|()| target)?,
             None => target,
         };
         let feed = Feed::after(source.clone(), revision);
@@ -231,22 +231,4 @@ async fn wait_until_unchanged(source: &Cluster, target: &Cluster, claim: Claim) 
         sleep(HANDOVER_PERIOD).await;
     }
     Ok(())
-}
-
-/// Lifts the fence of the forward switch from the cluster that now follows. Its leases are renewed first, because the fence has
-/// kept them from expiring.
-async fn unfenced(target: Cluster, source: &Cluster, claim: Claim) -> Result<Cluster, Error> {
-    if target.alarms().await?.iter().any(|alarm| claim.supersedes(alarm)) {
-        let member = gate::require(source, None).await?.member;
-        if member.take_over_urls.is_empty() {
-            return Err(Error::Fatal(
-                "the target is still fenced, and its clients may reach it; move it to private addresses, and run \
-                 `etcdctl alarm disarm` there"
-                    .to_owned(),
-            ));
-        }
-        renewal::renew_due(&target, &mut LeaseSchedule::default()).await?;
-        claim.unfence(&target).await?;
-    }
-    Ok(target)
 }

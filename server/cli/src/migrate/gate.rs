@@ -63,20 +63,30 @@ pub(super) struct Claim {
 }
 
 impl Claim {
-    /// Supersedes any earlier run. `None` for a migration that involves no gate.
-    pub(super) async fn take(source: &Cluster, target: &Cluster) -> Result<Option<Claim>, Error> {
-        let (direction, report) = match tokio::try_join!(read(source), read(target))? {
-            (_, Some(report)) if !report.gate.is_open() => (Direction::Forward, report),
+    /// `None` for a migration that involves no gate.
+    pub(super) async fn find(
+        source: &Cluster,
+        target: &Cluster,
+    ) -> Result<Option<(Direction, Report)>, Error> {
+        let refusal = |text: &str| Err(Error::Fatal(format!("{text}exchange --from and --to")));
+        match tokio::try_join!(read(source), read(target))? {
+            (_, Some(report)) if !report.gate.is_open() => Ok(Some((Direction::Forward, report))),
             (Some(report), _) if report.takes_part() && report.gate.phase != Phase::Shadow => {
-                (Direction::Back, report)
+                Ok(Some((Direction::Back, report)))
             }
             (_, Some(report)) if report.gate.attempt > 0 => {
-                return Err(Error::Fatal(
-                    "the target has been switched to, and serves the clients; for the way back, exchange --from and --to".to_owned(),
-                ));
+                refusal("the target has been switched to, and serves the clients; for the way back, ")
             }
-            _ => return Ok(None),
-        };
+            (Some(report), _) if report.takes_part() && share_an_address(source, target).await? => {
+                refusal("the source is the shadow of the target, which serves the clients; ")
+            }
+            _ => Ok(None),
+        }
+    }
+
+    /// Supersedes any earlier run. `None` as for `find`.
+    pub(super) async fn take(source: &Cluster, target: &Cluster) -> Result<Option<Claim>, Error> {
+        let Some((direction, report)) = Claim::find(source, target).await? else { return Ok(None) };
         let claim = Claim { direction, gate: report.gate.next(report.gate.phase), cluster: report.cluster };
         // That cutover could not go on, and its clients would stay paused.
         if report.gate.phase == Phase::Closed
@@ -124,6 +134,12 @@ impl Claim {
         }
         Ok(())
     }
+}
+
+async fn share_an_address(one: &Cluster, other: &Cluster) -> Result<bool, Error> {
+    let (one, other) = tokio::try_join!(one.members(), other.members())?;
+    let mut urls = one.members.iter().flat_map(|member| &member.client_ur_ls);
+    Ok(urls.any(|url| other.members.iter().any(|member| member.client_ur_ls.contains(url))))
 }
 
 pub(super) fn superseded() -> Error {

@@ -1,12 +1,13 @@
 //! `detcd migrate` and `detcd verify`. Both are ordinary clients, so either cluster may be etcd or detcd.
 //!
 //! A cluster restored from a backup (the target) follows the cluster that the backup came from (the source). `feed` watches the
-//! source, `replay` repeats each revision at the target, `leases` and `renewal` keep the target's leases equal and alive, and
-//! `verify` decides whether the target can replace the source. No state is kept between runs: the target's revision is the cursor.
+//! source, `replay` repeats each revision at the target, `leases` and `renewal` keep the target's leases equal and alive, `copy_auth`
+//! its users and roles, and `verify` decides whether the target can replace the source. No state is kept between runs: the target's revision is the cursor.
 //!
 //! If one cluster is or was a shadow, a run first claims its `gate`. It then reports on the `trial`, or makes the `cutover`.
 
 mod arguments;
+mod copy_auth;
 mod cutover;
 mod encode;
 mod follow;
@@ -15,6 +16,7 @@ mod leases;
 mod preflight;
 mod renewal;
 mod replay;
+mod revival;
 mod trial;
 mod verify;
 
@@ -24,6 +26,7 @@ use crate::remote::progress::Progress;
 use crate::signals::asked_to_stop;
 use crate::subcommand;
 use arguments::{Arguments, Mode};
+use copy_auth::AuthCopy;
 use detcd_engine::cutover::Direction;
 use detcd_engine::gate::Phase;
 use follow::Follower;
@@ -63,7 +66,7 @@ fn run_as(mode: Mode, arguments: impl IntoIterator<Item = String>) -> ExitCode {
 }
 
 fn execute(
-    Arguments { from, to, mode, waits, report_interval, cutover }: Arguments,
+    Arguments { from, to, mode, waits, copies_auth, report_interval, cutover }: Arguments,
 ) -> Result<String, String> {
     let (source, target) = (Endpoints::new(error::SOURCE, from)?, Endpoints::new(error::TARGET, to)?);
     let runtime = |mut builder: Builder| {
@@ -88,10 +91,12 @@ fn execute(
         }
         let (trial, claim, has_passed_preflight) = (Trial::new(report_interval), None, false);
         let mut run = Run {
-            source,
-            target,
+            source: &source,
+            target: &target,
+            auth: AuthCopy::new([&source, &target]),
             mode,
             waits,
+            copies_auth,
             progress,
             is_finishing,
             granted,
@@ -103,7 +108,7 @@ fn execute(
         if matches!(mode, Mode::DryRun | Mode::Verify) {
             return run.with_retries().await;
         }
-        let renewal = background.spawn(renewal::run(Arc::clone(&run.target), grants));
+        let renewal = background.spawn(renewal::run(Arc::clone(&target), grants));
         let result = tokio::select! {
             biased;
             () = second_signal(finish, run.progress.clone()) => Err(INTERRUPTED.to_owned()),
@@ -129,11 +134,13 @@ async fn second_signal(finish: watch::Sender<bool>, progress: Progress) {
     pending().await
 }
 
-struct Run {
-    source: Endpoints,
-    target: Arc<Endpoints>,
+struct Run<'a> {
+    source: &'a Endpoints,
+    target: &'a Endpoints,
+    auth: AuthCopy<'a>,
     mode: Mode,
     waits: bool,
+    copies_auth: bool,
     progress: Progress,
     is_finishing: watch::Receiver<bool>,
     granted: mpsc::UnboundedSender<i64>,
@@ -144,7 +151,7 @@ struct Run {
     lifts_fence: bool,
 }
 
-impl Run {
+impl Run<'_> {
     async fn with_retries(&mut self) -> Result<String, String> {
         let (mut failures, mut last_conflict) = (0, None);
         loop {
@@ -194,7 +201,7 @@ impl Run {
 
     async fn is_superseded(&self) -> bool {
         let Some(claim) = self.claim else { return false };
-        let gated = if claim.direction == Direction::Forward { &*self.target } else { &self.source };
+        let gated = if claim.direction == Direction::Forward { self.target } else { self.source };
         let Ok(member) = gated.connect().await else { return false };
         matches!(gate::read(&member).await, Ok(Some(report)) if report.gate != claim.gate)
     }
@@ -235,14 +242,17 @@ impl Run {
         let mut verifier = Verifier::new(source.clone(), target.clone());
         if !self.has_passed_preflight {
             preflight::check_distinct(&source, &target).await?;
-            preflight::warn_of_v2_keys(&self.source, &source, &self.progress).await?;
+            preflight::warn_of_v2_keys(self.source, &source, &self.progress).await?;
         }
         if self.mode == Mode::Verify {
             return verifier.check_now(&mut self.progress).await;
         }
         if self.mode == Mode::DryRun {
             let (_, summary) = preflight::check_prefix(&source, &target, &mut self.progress).await?;
-            return verifier.check_auth(&mut self.progress).await.map(|()| summary);
+            if !self.copies_auth && Claim::find(&source, &target).await?.is_none() {
+                verifier.check_auth(&mut self.progress).await?;
+            }
+            return Ok(summary);
         }
         if self.claim.is_none() && !self.has_passed_preflight {
             self.claim = Claim::take(&source, &target).await?;
@@ -252,14 +262,25 @@ impl Run {
         }
         let granted = self.granted.clone();
         let mut follower = Follower::start((source, target), self.claim, granted, &mut self.progress).await?;
-        if let Some(difference) = verifier.auth_difference().await? {
+        self.copies_auth |= self.claim.is_some();
+        if self.copies_auth {
+            self.auth.run_or_reconnect(&mut self.progress).await?;
+        } else if let Some(difference) = verifier.auth_difference().await? {
             self.progress
-                .say(&format!("warning: {difference}; repeat the change at the target before the cutover"));
+                .say(&format!("warning: {difference}; --copy-auth copies the source's users and roles"));
         }
         self.has_passed_preflight = true;
-        self.follow(&mut follower).await?;
+        let (is_shadow, target) = (follower.is_shadow(), follower.target.clone());
+        tokio::select! {
+            biased;
+            followed = self.follow(&mut follower) => followed?,
+            never = trial::announce(target), if is_shadow => match never {},
+        }
         if follower.is_shadow() && self.mode == Mode::Follow {
             return Ok(format!("stopped at revision {}; the target is still a shadow", follower.revision()));
+        }
+        if self.copies_auth {
+            self.auth.run_or_reconnect(&mut self.progress).await?;
         }
         follower.finish(verifier, &mut self.progress).await
     }
@@ -270,7 +291,9 @@ impl Run {
             let (mut is_finishing, report_at) =
                 (self.is_finishing.clone(), self.claim.map(|_| self.trial.report_at));
             if report_at.is_some_and(|at| at <= Instant::now()) {
-                self.trial.report(follower, [&self.source, &self.target], &mut self.progress).await?;
+                self.trial
+                    .report(follower, [self.source, self.target], &mut self.auth, &mut self.progress)
+                    .await?;
                 continue;
             }
             let interrupt = async move {

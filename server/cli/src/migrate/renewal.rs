@@ -16,6 +16,9 @@ use tokio::time::{sleep, timeout};
 /// A member that is silent for this long is given up for the next one.
 const TIMEOUT: Duration = Duration::from_secs(5);
 
+/// Instead of a lease in `grants`: abandon the renewals that are in flight.
+pub(super) const RECONNECT: i64 = 0;
+
 /// Returns only on a fatal error. `grants` names the leases whose TTL has changed.
 pub(super) async fn run(target: Arc<Endpoints>, mut grants: mpsc::UnboundedReceiver<i64>) -> String {
     loop {
@@ -30,13 +33,38 @@ async fn run_connected(
     target: &Endpoints,
     grants: &mut mpsc::UnboundedReceiver<i64>,
 ) -> Result<Infallible, Error> {
-    let (target, mut schedule) = (in_time(target.connect()).await?, LeaseSchedule::default());
+    let target = in_time(target.connect()).await?;
+    in_time(target.lease_ids()).await?;
+    // A later rejection may only mean that auth has been enabled since this login.
+    keep_renewing(&target, grants).await.map_err(|error| Error::transient(error.to_string()))
+}
+
+async fn keep_renewing(
+    target: &Cluster,
+    grants: &mut mpsc::UnboundedReceiver<i64>,
+) -> Result<Infallible, Error> {
+    let mut schedule = LeaseSchedule::default();
     loop {
-        while let Ok(id) = grants.try_recv() {
-            schedule.forget(id);
+        let mut changed = Vec::new();
+        let round = async {
+            renew_due(target, &mut schedule).await?;
+            sleep(lease_schedule::INTERVAL).await;
+            Ok::<_, Error>(())
+        };
+        let reconnect = async {
+            loop {
+                match grants.recv().await? {
+                    RECONNECT => return Some(()),
+                    id => changed.push(id),
+                }
+            }
+        };
+        tokio::select! {
+            biased;
+            Some(()) = reconnect => return Err(Error::stream_closed(TARGET)),
+            renewed = round => renewed?,
         }
-        renew_due(&target, &mut schedule).await?;
-        sleep(lease_schedule::INTERVAL).await;
+        changed.into_iter().for_each(|id| schedule.forget(id));
     }
 }
 

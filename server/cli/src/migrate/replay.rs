@@ -44,6 +44,7 @@ impl Replay {
 
     /// Returns when the target has applied all of the revisions.
     pub(super) async fn apply(&mut self, batch: &[Revision], leases: &mut Leases) -> Result<(), Error> {
+        leases.prepare(batch).await?;
         let mut unsent = 0;
         for (index, revision) in batch.iter().enumerate() {
             for (id, ttl_secs) in leases.needed_by(revision).await? {

@@ -1,8 +1,9 @@
 //! The periodic report of a trial: the lag, a comparison of the keys, and what each cluster costs.
 
+use super::copy_auth::AuthCopy;
 use super::follow::{Follower, Lag};
 use super::gate;
-use super::verify::{Keys, Verifier, compare_keys};
+use super::verify::{Keys, compare_keys};
 use crate::remote::cluster::{Cluster, Endpoints};
 use crate::remote::error::Error;
 use crate::remote::progress::Progress;
@@ -11,11 +12,13 @@ use detcd_member::pb::detcdpb::GateRequest;
 use detcd_member::url::Url;
 use futures_util::future::join_all;
 use std::collections::BTreeMap;
+use std::convert::Infallible;
 use std::time::Duration;
-use tokio::time::Instant;
+use tokio::time::{Instant, sleep};
 
 /// A comparison reads all of the source's data, so it takes at most one part in this many of the time.
 const COMPARISON_SHARE: u32 = 20;
+const ANNOUNCE_INTERVAL: Duration = Duration::from_secs(1);
 
 pub(super) struct Trial {
     interval: Duration,
@@ -43,6 +46,7 @@ impl Trial {
         &mut self,
         follower: &mut Follower,
         [source, target]: [&Endpoints; 2],
+        auth: &mut AuthCopy<'_>,
         progress: &mut Progress,
     ) -> Result<(), Error> {
         let Lag { revisions, duration } = follower.catch_up(progress).await?;
@@ -54,6 +58,7 @@ impl Trial {
         if Instant::now() >= self.compare_at {
             let began = Instant::now();
             text = format!("{text}; {}", compare(follower, progress).await?);
+            auth.run_or_reconnect(progress).await?;
             self.compare_at = began + began.elapsed() * COMPARISON_SHARE;
         }
         let rows = vec![self.row("source", source).await, self.row("target", target).await];
@@ -97,26 +102,27 @@ async fn compare(follower: &mut Follower, progress: &mut Progress) -> Result<Str
     // Hashes are equal only after the same compaction.
     follower.sync(false).await?;
     let (Follower { source, target, .. }, revision) = (&*follower, follower.revision());
-    let keys = match compare_keys((source, revision), (target, revision), progress).await? {
-        Keys::EqualHash(hash) => format!("both have the hash {hash}"),
-        Keys::Equal => "both have the same keys".to_owned(),
-        Keys::Different(difference) => {
-            return Err(Error::Fatal(format!(
-                "the clusters differ at revision {revision}: {}",
-                difference.with_remedy()
-            )));
-        }
-    };
-    Ok(match Verifier::new(source.clone(), target.clone()).auth_difference().await? {
-        Some(difference) => format!("{keys}; warning: {difference}; repeat the change at the target"),
-        None => keys,
-    })
+    match compare_keys((source, revision), (target, revision), progress).await? {
+        Keys::EqualHash(hash) => Ok(format!("both have the hash {hash}")),
+        Keys::Equal => Ok("both have the same keys".to_owned()),
+        Keys::Different(difference) => Err(Error::Fatal(format!(
+            "the clusters differ at revision {revision}: {}",
+            difference.with_remedy()
+        ))),
+    }
+}
+
+/// Tells the shadow that the trial runs, for `detcd doctor`. It does not return.
+pub(super) async fn announce(shadow: Cluster) -> Infallible {
+    loop {
+        _ = gate::request(&shadow, GateRequest { is_trial: true, ..GateRequest::default() }).await;
+        sleep(ANNOUNCE_INTERVAL).await;
+    }
 }
 
 /// `None` if the member's metrics cannot be read.
 async fn usage(endpoints: &Endpoints, url: &Url) -> Option<Usage> {
-    let body = endpoints.get(url, "/metrics").await?;
-    let text = str::from_utf8(&body).ok()?;
+    let text = endpoints.metrics(url).await?;
     let metric = |name: &str| {
         text.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(' ')?.trim().parse::<f64>().ok())
     };

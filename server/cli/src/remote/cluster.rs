@@ -1,32 +1,37 @@
 //! A cluster as long-running commands use it: errors are classified, and requests do not count as an application's.
 
 use super::error::{self, At, Error};
+use super::progress::Progress;
 use crate::client::{Calls, ConnectError, Dialer, Member, Settings};
 use crate::ctl::tls_hints;
 use bytes::Bytes;
 use detcd_member::grpc::REPLAY;
 use detcd_member::pb::auth_client::AuthClient;
+use detcd_member::pb::cluster_client::ClusterClient;
 use detcd_member::pb::detcdpb::operations_client::OperationsClient;
 use detcd_member::pb::kv_client::KvClient;
 use detcd_member::pb::lease_client::LeaseClient;
 use detcd_member::pb::maintenance_client::MaintenanceClient;
 use detcd_member::pb::watch_client::WatchClient;
 use detcd_member::pb::{
-    AlarmMember, AlarmRequest, AlarmType, LeaseLeasesRequest, LeaseTimeToLiveRequest, MemberListRequest,
-    MemberListResponse, RangeRequest, RangeResponse, StatusRequest, StatusResponse,
+    AlarmMember, AlarmRequest, AlarmType, LeaseLeasesRequest, LeaseRevokeRequest, LeaseTimeToLiveRequest,
+    LeaseTimeToLiveResponse, MemberListRequest, MemberListResponse, RangeRequest, RangeResponse,
+    SnapshotRequest, StatusRequest, StatusResponse,
 };
 use detcd_member::url::Url;
 use detcd_member::wire::KeyValue;
 use detcd_net::dial::DIAL_TIMEOUT;
 use futures_util::{StreamExt, TryStreamExt, stream};
 use std::collections::{BTreeMap, BTreeSet};
+use std::fs::File;
+use std::io::Write;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
-use tonic::Status;
+use tonic::{Code, Status};
 
 /// The least key. As a range end, it means "no end".
 pub(crate) const ZERO: Bytes = Bytes::from_static(b"\0");
-const CONCURRENT_READS: usize = 64;
+pub(crate) const CONCURRENT_REQUESTS: usize = 64;
 
 /// The members of a cluster and the credentials for them.
 pub(crate) struct Endpoints {
@@ -77,6 +82,10 @@ impl Endpoints {
     pub(crate) async fn get(&self, url: &Url, path: &str) -> Option<Bytes> {
         self.dialer.get(url, path, 64 << 20, DIAL_TIMEOUT).await.ok()
     }
+
+    pub(crate) async fn metrics(&self, url: &Url) -> Option<String> {
+        String::from_utf8(self.get(url, "/metrics").await?.into()).ok()
+    }
 }
 
 /// Renames the TLS flags of `detcd ctl` in a hint.
@@ -105,7 +114,7 @@ impl Cluster {
     }
 
     pub(crate) async fn members(&self) -> Result<MemberListResponse, Error> {
-        self.member.cluster.clone().member_list(MemberListRequest { linearizable: true }).await.at(self.name)
+        self.membership().member_list(MemberListRequest { linearizable: true }).await.at(self.name)
     }
 
     /// Without the entries of type NONE, which have no effect.
@@ -113,6 +122,10 @@ impl Cluster {
         let mut alarms = self.maintenance().alarm(AlarmRequest::default()).await.at(self.name)?.alarms;
         alarms.retain(|alarm| alarm.alarm() != AlarmType::None);
         Ok(alarms)
+    }
+
+    pub(crate) fn membership(&self) -> ClusterClient<Calls> {
+        self.member.cluster.clone()
     }
 
     pub(crate) fn kv(&self) -> KvClient<Calls> {
@@ -195,13 +208,49 @@ impl Cluster {
         &self,
         ids: impl IntoIterator<Item = i64>,
     ) -> Result<BTreeMap<i64, i64>, Error> {
+        Ok(self.times_to_live(ids).await?.into_iter().map(|lease| (lease.id, lease.granted_ttl)).collect())
+    }
+
+    /// Of those of these leases that exist.
+    pub(crate) async fn times_to_live(
+        &self,
+        ids: impl IntoIterator<Item = i64>,
+    ) -> Result<Vec<LeaseTimeToLiveResponse>, Error> {
         let lookups = stream::iter(ids).map(async |id| {
-            let response = self.lease().lease_time_to_live(LeaseTimeToLiveRequest { id, keys: false }).await;
-            Ok::<_, Error>((id, response.at(self.name)?.granted_ttl))
+            self.lease().lease_time_to_live(LeaseTimeToLiveRequest { id, keys: false }).await.at(self.name)
         });
-        let mut ttls: BTreeMap<i64, i64> = lookups.buffer_unordered(CONCURRENT_READS).try_collect().await?;
-        ttls.retain(|_, ttl_secs| *ttl_secs > 0);
-        Ok(ttls)
+        let mut leases: Vec<_> = lookups.buffer_unordered(CONCURRENT_REQUESTS).try_collect().await?;
+        leases.retain(|lease| lease.granted_ttl > 0);
+        Ok(leases)
+    }
+
+    /// Succeeds if the lease does not exist.
+    pub(crate) async fn revoke(&self, id: i64) -> Result<(), Error> {
+        match self.lease().lease_revoke(LeaseRevokeRequest { id }).await {
+            Err(status) if status.code() != Code::NotFound => Err(Error::of_write(self.name, &status)),
+            _ => Ok(()),
+        }
+    }
+
+    /// Downloads a snapshot to a temporary file without a name.
+    pub(crate) async fn snapshot(&self, progress: &mut Progress) -> Result<File, Error> {
+        let name = self.name;
+        let no_space = |error: std::io::Error| {
+            Error::Fatal(format!(
+                "cannot store a snapshot of {name}: {error}; set TMPDIR to a directory that can hold it"
+            ))
+        };
+        let mut snapshot = tempfile::tempfile().map_err(no_space)?;
+        // The member sends what it has applied.
+        self.revision().await?;
+        let mut chunks = self.maintenance().snapshot(SnapshotRequest {}).await.at(name)?;
+        while let Some(chunk) = chunks.message().await.map_err(|status| Error::of(name, &status))? {
+            snapshot.write_all(&chunk.blob).map_err(no_space)?;
+            progress.update(|| {
+                format!("reading a snapshot of {name}: {} MB left", chunk.remaining_bytes / 1_000_000)
+            });
+        }
+        Ok(snapshot)
     }
 
     pub(crate) async fn attached_keys(&self, id: i64) -> Result<Vec<Bytes>, Error> {

@@ -60,6 +60,12 @@ pub(super) const FLAGS: &[Flag] = &[
         "",
         "etcd's --listen-client-urls on this host, where clients are served after `detcd migrate --cutover`",
     ),
+    works(
+        "take-over-metrics-urls",
+        Form::Urls,
+        "",
+        "etcd's --listen-metrics-urls on this host, which move with --take-over-client-urls",
+    ),
     means_nothing("max-snapshots", number("files"), "5", "Number of snapshot files to retain", SEGMENTS),
     means_nothing("max-wals", number("files"), "5", "Number of WAL files to retain", SEGMENTS),
     means_nothing("memory-mlock", Form::Boolean, "false", "Lock database pages in memory", NO_BBOLT),

@@ -66,7 +66,8 @@ fn the_names_are_etcds_and_our_own() {
             &"memory-budget-bytes",
             &"print-config",
             &"strict-bootstrap",
-            &"take-over-client-urls"
+            &"take-over-client-urls",
+            &"take-over-metrics-urls"
         ]
     );
     for name in aliases::names() {

@@ -18,6 +18,12 @@ pub(crate) const UNKNOWN_REQUEST: &str = "unknown request";
 pub trait Describe: Send + Sync + fmt::Debug {
     /// Its flags and its current certificates.
     fn configuration(&self) -> Configuration;
+
+    /// Where the etcd on this host listens, apart from the addresses that this member takes over. It may block.
+    #[doc(hidden)]
+    fn other_listeners(&self) -> Vec<String> {
+        Vec::new()
+    }
 }
 
 /// Requests a report from another member.

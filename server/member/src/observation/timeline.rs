@@ -36,6 +36,8 @@ pub(crate) struct Timeline {
     pub(crate) backup_ms: Option<i64>,
     /// When a continuous backup should next report progress.
     pub(crate) archive_due_ms: Option<i64>,
+    /// When a trial last reported that it replays on this shadow.
+    pub(crate) trial_ms: Option<i64>,
 }
 
 /// Why the revision at a time is unknown.

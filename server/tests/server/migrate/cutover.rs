@@ -16,15 +16,15 @@ use tempfile::TempDir;
 use tonic::Code;
 
 /// The old cluster and its shadow, with one member each.
-struct Host {
-    clusters: [Cluster; 2],
+pub(super) struct Host {
+    pub(super) clusters: [Cluster; 2],
     /// Where clients connect.
-    public_url: String,
-    dir: TempDir,
+    pub(super) public_url: String,
+    pub(super) dir: TempDir,
 }
 
 impl Host {
-    async fn new() -> Host {
+    pub(super) async fn new() -> Host {
         let (old, dir) = (Cluster::alone(&[]).await, tempfile::tempdir().unwrap());
         let public_url = old.members[0].client_url.clone();
         ctl(&old.members[0], "put before 1");
@@ -39,27 +39,27 @@ impl Host {
         Host { clusters: [old, shadow], public_url, dir }
     }
 
-    fn old(&self) -> &Process {
+    pub(super) fn old(&self) -> &Process {
         &self.clusters[0].members[0]
     }
 
-    fn shadow(&self) -> &Process {
+    pub(super) fn shadow(&self) -> &Process {
         &self.clusters[1].members[0]
     }
 
     /// The file that the operator's command creates to have the test act for it, and that command.
-    fn request(&self, name: &str) -> (PathBuf, String) {
+    pub(super) fn request(&self, name: &str) -> (PathBuf, String) {
         let path = self.dir.path().join(name);
         let command = format!("--{name}-command=touch '{}'", path.display());
         (path, command)
     }
 
-    fn cutover(&self, flags: &[&str]) -> Command {
+    pub(super) fn cutover(&self, flags: &[&str]) -> Command {
         migrate(self.old(), self.shadow(), &[&["--cutover", "--yes"], flags].concat())
     }
 
     /// Runs a command, and carries out its requests to stop and start the old member.
-    async fn operate(&mut self, mut command: Command) -> (bool, String) {
+    pub(super) async fn operate(&mut self, mut command: Command) -> (bool, String) {
         let [(stop, stop_flag), (start, start_flag)] = ["stop", "start"].map(|name| self.request(name));
         command.args([stop_flag, start_flag]);
         let mut finished = std::pin::pin!(done(command));
@@ -76,7 +76,7 @@ impl Host {
         }
     }
 
-    fn start_old_at(&mut self, url: String) {
+    pub(super) fn start_old_at(&mut self, url: String) {
         let old = &mut self.clusters[0].members[0];
         if old.is_running() {
             old.kill();
@@ -88,7 +88,7 @@ impl Host {
     }
 
     /// Writes at the clients' address, and returns the ID of the cluster that has taken the write.
-    async fn write(&self, key: &'static str) -> u64 {
+    pub(super) async fn write(&self, key: &'static str) -> u64 {
         let write = || async {
             let mut kv = pb::kv_client::KvClient::new(detcd_testkit::channel(&self.public_url));
             Some(kv.put(put(key, "v")).await.ok()?.into_inner().header?.cluster_id)
@@ -98,7 +98,7 @@ impl Host {
 }
 
 /// The number of keys from this one on.
-async fn count(member: &Process, from: &'static str) -> i64 {
+pub(super) async fn count(member: &Process, from: &'static str) -> i64 {
     let range = pb::RangeRequest { key: from.into(), range_end: "z".into(), ..Default::default() };
     member.kv().range(range).await.unwrap().into_inner().count
 }
@@ -246,7 +246,7 @@ async fn a_switch_that_is_not_confirmed_or_not_safe_pauses_no_client() {
     assert_ends(unconfirmed, false, "pass --yes").await;
     assert_ends(host.cutover(&[]), false, "needs --stop-command").await;
     assert_ends(host.cutover(&["--stop-command=true", "--max-lag=1ns"]), false, "does not keep up").await;
-    ctl(host.old(), "role add new");
+    ctl(host.old(), "member add learner --learner --peer-urls=http://127.0.0.1:1");
     assert_ends(host.cutover(&["--stop-command=true"]), false, "has paused no client\n").await;
     host.write("later").await;
 }

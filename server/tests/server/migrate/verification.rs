@@ -119,6 +119,10 @@ async fn auth_is_compared_by_content() {
         let command = migrate(source, target, &[flag, "--from-user=root:p"]);
         assert_ends(command, false, "auth is enabled at the source and disabled at the target").await;
     }
+    let command =
+        migrate(source, target, &["--once", "--copy-auth", "--from-user=root:p", "--to-user=root:p"]);
+    assert_ends(command, true, "both are equal").await;
+    ctl(target, "--user=alice:q get a");
 }
 
 #[tokio::test(flavor = "multi_thread")]

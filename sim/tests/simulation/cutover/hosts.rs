@@ -2,9 +2,13 @@
 //! The clients and the checks of their history are here too.
 
 use super::{Bug, sleep_ms};
-use detcd_engine::gate::{AddressUse, Gate};
+use detcd_engine::cutover::{Record, Sighting};
+use detcd_engine::gate::{AddressUse, Gate, Phase};
+use detcd_engine::ids::ClusterId;
 use detcd_engine::key_range::KeyRange;
-use detcd_engine::request::{AlarmRequest, RangeRequest, Reply, Request, RequestError, Response};
+use detcd_engine::request::{
+    AlarmRequest, LeaseGrantRequest, RangeRequest, Reply, Request, RequestError, Response,
+};
 use server_sim::callers::Proof;
 use server_sim::handle::MemberHandle;
 use sim_core::client_transport::Loss;
@@ -17,6 +21,7 @@ use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
 pub(super) const HOSTS: usize = 3;
+pub(super) const ETCD_ID: ClusterId = ClusterId(7);
 const TICK_MS: u64 = 10;
 
 /// Where a member of etcd listens for clients.
@@ -56,6 +61,10 @@ pub(super) struct State {
     pub(super) hosts: [Host; HOSTS],
     pub(super) fences: BTreeSet<u64>,
     pub(super) etcd_keys: BTreeSet<String>,
+    /// etcd's members run from other directories, which are fenced.
+    pub(super) stale: Option<Sighting>,
+    /// A record may have arrived at detcd, and has not been deleted since.
+    pub(super) has_record: bool,
     acknowledged: BTreeSet<String>,
     has_clients: bool,
     pub(super) is_healed: bool,
@@ -66,8 +75,15 @@ impl State {
         self.hosts.iter().filter(|host| host.runs_etcd()).count() > HOSTS / 2
     }
 
+    pub(super) fn sighting(&self) -> Sighting {
+        self.stale.unwrap_or(Sighting { cluster: ETCD_ID, revision: self.etcd_keys.len() as i64 })
+    }
+
     fn etcd_is_writable(&self) -> bool {
-        self.etcd_has_quorum() && self.fences.is_empty() && self.hosts.iter().any(Host::serves_etcd)
+        self.etcd_has_quorum()
+            && self.fences.is_empty()
+            && self.stale.is_none()
+            && self.hosts.iter().any(Host::serves_etcd)
     }
 }
 
@@ -80,8 +96,19 @@ pub(super) struct World {
 
 impl World {
     pub(super) fn start(cluster: Cluster, random: Stream, bug: Option<Bug>) -> World {
-        let (hosts, fences, etcd_keys, acknowledged, has_clients, is_healed) = Default::default();
-        let state = State { random, hosts, fences, etcd_keys, acknowledged, has_clients, is_healed };
+        let (hosts, fences, etcd_keys, stale, has_record, acknowledged, has_clients, is_healed) =
+            Default::default();
+        let state = State {
+            random,
+            hosts,
+            fences,
+            etcd_keys,
+            stale,
+            has_record,
+            acknowledged,
+            has_clients,
+            is_healed,
+        };
         (0..HOSTS).for_each(|host| cluster.start(host));
         World { cluster, bug, state: Arc::new(Mutex::new(state)) }
     }
@@ -92,6 +119,22 @@ impl World {
 
     pub(super) fn draw(&self, end: u64) -> u64 {
         self.state().random.within(0..end)
+    }
+
+    /// True once in so many calls, until the faults end.
+    pub(super) fn goes_wrong(&self, one_in: u64) -> bool {
+        let is_healed = self.state().is_healed;
+        !is_healed && self.draw(one_in) == 0
+    }
+
+    /// A job that disarms etcd's alarms now and then, until the faults end.
+    pub(super) async fn keep_disarming(self) {
+        while !self.state().is_healed {
+            if self.state().etcd_has_quorum() {
+                self.state().fences.clear();
+            }
+            sleep_ms(self.draw(3000)).await;
+        }
     }
 
     /// Call it once detcd is a shadow.
@@ -171,11 +214,50 @@ impl World {
         (0..HOSTS).filter(|_| follows).for_each(|host| self.start_etcd(host, Etcd::Private));
     }
 
-    /// Returns when all faults have ended, and all delayed requests have arrived.
+    /// Returns when all faults have ended, and all delayed requests have arrived. The operator stops a stale etcd, and starts
+    /// the members that no record lets the command start.
     pub(super) async fn heal(&self) {
         sleep_ms(10_000).await;
         self.state().is_healed = true;
         sleep_ms(5000).await;
+        if self.state().stale.take().is_some() {
+            (0..HOSTS).for_each(|host| self.start_etcd(host, Etcd::Stopped));
+        }
+        if self.read_gate().await.phase == Phase::Shadow && self.stored_record().await.is_none() {
+            (0..HOSTS).for_each(|host| self.start_etcd(host, Etcd::Public));
+        }
+    }
+
+    pub(super) async fn stored_record(&self) -> Option<Record> {
+        match self
+            .ask(|member| member.for_migration(), Request::LeaseLeases)
+            .await
+            .map(|reply| reply.response)
+        {
+            Ok(Response::LeaseLeases(ids)) => ids.into_iter().find_map(Record::of_lease),
+            other => panic!("{other:?}"),
+        }
+    }
+
+    /// Replaces the stored record, as a run with this gate does. Returns false if the phase has changed.
+    pub(super) async fn store_record(&self, record: Option<Record>, gate: Gate) -> bool {
+        let as_writer: fn(MemberHandle) -> MemberHandle =
+            if gate.is_open() { |member| member.for_migration() } else { |member| member.for_replay() };
+        if let Some(stored) = self.stored_record().await
+            && self.ask(as_writer, Request::LeaseRevoke(stored.lease())).await.err() == Some(Gate::REJECTION)
+        {
+            return false;
+        }
+        let Some(record) = record else {
+            let has_record = self.stored_record().await.is_some();
+            self.state().has_record = has_record;
+            return true;
+        };
+        let grant = LeaseGrantRequest { id: record.lease(), ttl_secs: Record::TTL_SECS };
+        self.state().has_record = true;
+        let granted = self.ask(as_writer, Request::LeaseGrant(grant)).await;
+        self.state().has_record = true;
+        granted.err() != Some(Gate::REJECTION)
     }
 
     pub(super) fn stop_clients_and_disarm(&self) {

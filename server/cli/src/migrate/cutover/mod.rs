@@ -1,8 +1,11 @@
 //! `detcd migrate --cutover` and `--abort`. `detcd_engine::cutover` decides the order of the steps, and `steps` carries them out.
 
+mod addresses;
 mod operator;
+mod restart;
 mod review;
 mod steps;
+mod stop;
 
 use super::gate::{self, Report};
 use crate::remote::cluster::Endpoints;
@@ -46,7 +49,7 @@ pub(super) async fn run(
     if options.is_dry_run {
         return match cutover.step() {
             Step::Review => steps.preview(report.gate).await.map_err(|error| error.to_string()),
-            _ => Ok("a switch has passed its point of no return; run this without --dry-run to finish it"
+            _ => Ok("the target has been switched to; if the clients are still paused, run this without --dry-run"
                 .to_owned()),
         };
     }
@@ -75,6 +78,19 @@ pub(super) async fn run(
                 Outcome::Failed
             }
         };
+        match outcome {
+            Outcome::SourceDown => errors.extend(steps.take_obstacle()),
+            // The source is down for a known reason.
+            Outcome::Succeeded if step == Step::Confirm => errors.clear(),
+            Outcome::Seen(seen) if !cutover.accepts(seen) => errors.push(format!(
+                "the wrong etcd runs at the clients' addresses: cluster {} at revision {}, instead of the reviewed one with \
+                 revision {}; stop it, and start etcd from the data directories that took part in this switch",
+                seen.cluster,
+                seen.revision,
+                cutover.revision_min()
+            )),
+            _ => {}
+        }
         cutover.advance(outcome);
     }
 }
@@ -90,7 +106,7 @@ async fn find_gate(source: &Endpoints, target: &Endpoints) -> Result<(Direction,
         (Ok(Some(report)), _) if report.takes_part() => Ok((Direction::Back, report)),
         (_, Err(error)) | (Err(error), _) => Err(error.to_string()),
         _ => Err("the target is not a shadow, and the source has not taken over any addresses; create the target with \
-                  `detcd restore --shadow`"
+                  `detcd shadow`"
             .to_owned()),
     }
 }
@@ -122,7 +138,11 @@ async fn carry_out(
 ) -> Result<Outcome, Error> {
     let step = cutover.step();
     // No client waits for these, and they take time in proportion to the data.
-    let limit = if matches!(step, Step::Review | Step::CatchUp) { Duration::MAX } else { step_timeout };
+    let limit = if matches!(step, Step::Review | Step::Confirm | Step::CatchUp) {
+        Duration::MAX
+    } else {
+        step_timeout
+    };
     let result = tokio::select! {
         biased;
         Ok(_) = asked_to_stop() => return Err(Error::Fatal("interrupted".to_owned())),
@@ -141,7 +161,13 @@ fn description(step: Step) -> &'static str {
     match step {
         Step::Review => "checking the members",
         Step::Claim => "taking over from earlier runs",
-        Step::Restart => "waiting for the source to run",
+        Step::Recall => "looking for an unfinished switch",
+        Step::Confirm => "found an unfinished switch",
+        Step::Record(_) => "recording the switch",
+        Step::Restart => "starting etcd",
+        Step::Identify => "waiting for etcd",
+        Step::FenceStranger => "fencing the wrong cluster",
+        Step::Forget => "deleting the record of the switch",
         Step::CatchUp => "catching up",
         Step::Fence => "fencing the source",
         Step::Close => "closing the source",
@@ -150,7 +176,6 @@ fn description(step: Step) -> &'static str {
         Step::TakeAddresses => "taking the addresses",
         Step::Open => "opening the target",
         Step::Release => "releasing the addresses",
-        Step::Start => "starting the target",
         Step::Cancel => "cancelling the switch",
         Step::Unfence => "lifting the fence",
         Step::Done(_) => "done",

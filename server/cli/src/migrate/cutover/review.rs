@@ -1,6 +1,6 @@
 //! The checks of a cutover that change nothing, and the plan that the operator confirms.
 
-use super::Options;
+use super::{Options, addresses};
 use crate::migrate::gate::{self, Claim};
 use crate::remote::cluster::{Cluster, Endpoints};
 use crate::remote::error::{At, Error, SOURCE};
@@ -90,7 +90,11 @@ pub(super) struct Reviewed {
 
 impl Reviewed {
     /// `claim` is the one that the run would take.
-    pub(super) async fn check(source: Members, target: Members, claim: Claim) -> Result<Reviewed, Error> {
+    pub(super) async fn check(
+        from: &Endpoints,
+        [source, target]: [Members; 2],
+        claim: Claim,
+    ) -> Result<Reviewed, Error> {
         if source.cluster_id == target.cluster_id {
             return Err(Error::Fatal(format!(
                 "both clusters have the ID {:x}, and clients such as Patroni would reject the new one; restore the target \
@@ -121,7 +125,7 @@ impl Reviewed {
             )));
         }
         if takes_over && claim.direction == Direction::Forward {
-            check_pairs(&source, &target, reports[0].gate.attempt).await?;
+            addresses::check_pairs(from, &source, &target).await?;
         }
         Ok(Reviewed { source, target, takes_over })
     }
@@ -151,43 +155,30 @@ impl Reviewed {
         };
         let [pause, second, third] = steps;
         format!(
-            "plan to switch from cluster {source_id:x} to cluster {target_id:x}:\n  1. compare both, and replay until the lag is \
+            "plan to switch from cluster {source_id:x} to cluster {target_id:x}:\n  1. compare both, copy users and roles, and replay until the lag is \
              below {:?}\n  2. {pause}\n  3. replay the last revisions\n  4. {second}\n  5. {third}",
             options.lag_max
         )
     }
 }
 
-/// A free address later proves that a member of etcd has stopped, but only if that member has the address now.
-async fn check_pairs(etcd: &Members, detcd: &Members, attempt: u32) -> Result<(), Error> {
-    let mut unpaired: Vec<&Member> = detcd.all.iter().collect();
-    for Member { listed: old, .. } in &etcd.all {
-        let advertises =
-            |new: &&Member| old.client_ur_ls.iter().all(|url| new.listed.client_ur_ls.contains(url));
-        let Some(at) = unpaired.iter().position(advertises) else {
-            return Err(Error::Fatal(format!(
-                "no member of the target advertises {}, as {} of the source does; run one on that host, with the same \
-                 --advertise-client-urls",
-                old.client_ur_ls.join(","),
-                old.name
-            )));
-        };
-        let Member { cluster, listed: new } = unpaired.swap_remove(at);
-        let error = next_result(&mut hold(cluster, attempt).await?, cluster).await?;
-        if !error.contains("in use") {
-            let found = if error.is_empty() { "nothing listens there" } else { &error };
-            return Err(Error::Fatal(format!(
-                "the --take-over-client-urls of {} are not those of {} of the source: {found}; give it that member's \
-                 --listen-client-urls",
-                new.name, old.name
-            )));
-        }
-    }
-    match unpaired.first() {
-        Some(extra) => Err(Error::Fatal(format!(
-            "member {} of the target has no member of the source beside it; add it after the cutover",
-            extra.listed.name
-        ))),
-        None => Ok(()),
-    }
+/// How long etcd waits at startup for each member that is starting too, with the `InitialCorruptCheck` gate.
+const CORRUPT_CHECK_SECS: usize = 7;
+
+/// What the plan of a switch back must say about etcd's restart.
+pub(super) async fn restart_warning(endpoints: &Endpoints, etcd: &Members) -> Option<String> {
+    let url = &etcd.any().url;
+    let metrics = endpoints.metrics(url).await.unwrap_or_default();
+    let is_gate_on = |line: &str| line.contains("name=\"InitialCorruptCheck\"") && line.ends_with(" 1");
+    let flag =
+        addresses::command_line(endpoints, url).await.flags.remove("experimental-initial-corrupt-check");
+    let is_on = metrics.lines().any(is_gate_on) || flag.is_some_and(|value| value == "true");
+    let extra_secs = CORRUPT_CHECK_SECS * (etcd.all.len() - 1);
+    (is_on && extra_secs > 0).then(|| {
+        format!(
+            "warning: the target has InitialCorruptCheck, so its restart may pause the clients for about {} s, plus the time to \
+             hash its data; --step-timeout must be longer. Disable that check to avoid this",
+            extra_secs + 3
+        )
+    })
 }

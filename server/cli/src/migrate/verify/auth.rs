@@ -6,22 +6,26 @@ use bytes::Bytes;
 use detcd_engine::auth::ROOT;
 use detcd_engine::request::{Access, Permission};
 use detcd_member::pb::{
-    AuthRoleGetRequest, AuthRoleListRequest, AuthStatusRequest, AuthUserGetRequest, AuthUserListRequest,
-    AuthenticateRequest,
+    self, AuthRoleGetRequest, AuthRoleListRequest, AuthStatusRequest, AuthUserGetRequest,
+    AuthUserListRequest, AuthenticateRequest,
 };
 use std::collections::{BTreeMap, BTreeSet};
 use tonic::Code;
 
-pub(super) struct AuthState {
-    is_enabled: bool,
+/// The access to each range, which is a key and a range end.
+type Grants = BTreeMap<(Bytes, Bytes), Access>;
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(in crate::migrate) struct AuthState {
+    pub(in crate::migrate) is_enabled: bool,
     /// etcd 3.4 does not report it.
-    pub(super) revision: Option<u64>,
-    users: BTreeMap<String, BTreeSet<String>>,
-    roles: BTreeMap<String, BTreeSet<(Bytes, Bytes, i32)>>,
+    pub(in crate::migrate) revision: Option<u64>,
+    pub(in crate::migrate) users: BTreeMap<String, BTreeSet<String>>,
+    pub(in crate::migrate) roles: BTreeMap<String, Grants>,
 }
 
 impl AuthState {
-    pub(super) async fn read(cluster: &Cluster) -> Result<AuthState, Error> {
+    pub(in crate::migrate) async fn read(cluster: &Cluster) -> Result<AuthState, Error> {
         let (mut auth, name) = (cluster.auth(), cluster.name);
         let (is_enabled, revision) = auth_status(cluster).await?;
         let (mut users, mut roles) = (BTreeMap::new(), BTreeMap::new());
@@ -31,18 +35,30 @@ impl AuthState {
         }
         for role in auth.role_list(AuthRoleListRequest {}).await.at(name)?.roles {
             let found = listed(auth.role_get(AuthRoleGetRequest { role: role.clone() }).await, name)?;
-            // The root role may do everything, and etcd versions list its permissions differently.
-            let effective =
-                found.perm.into_iter().filter(|permission| role != ROOT && grants_access(permission));
-            let permissions = effective
-                .map(|permission| (permission.key, permission.range_end, permission.perm_type))
-                .collect();
-            roles.insert(role, permissions);
+            let granted =
+                found.perm.into_iter().filter_map(|pb::authpb::Permission { perm_type, key, range_end }| {
+                    Some(Permission { access: Access::of_number(perm_type)?, key, range_end })
+                });
+            roles.insert(role.clone(), AuthState::effective(&role, granted));
         }
         Ok(AuthState { is_enabled, revision, users, roles })
     }
 
-    pub(super) fn has_users(&self) -> bool {
+    /// A restore drops an invalid permission. The root role may do everything, and etcd versions list that differently.
+    pub(in crate::migrate) fn effective(role: &str, granted: impl IntoIterator<Item = Permission>) -> Grants {
+        let mut grants = Grants::new();
+        for Permission { access, key, range_end } in
+            granted.into_iter().filter(|it| role != ROOT && it.is_valid())
+        {
+            let merged = grants.entry((key, range_end)).or_insert(access);
+            if *merged != access {
+                *merged = Access::ReadWrite;
+            }
+        }
+        grants
+    }
+
+    pub(in crate::migrate) fn has_users(&self) -> bool {
         !self.users.is_empty()
     }
 
@@ -81,13 +97,6 @@ fn listed<T>(response: Result<tonic::Response<T>, tonic::Status>, cluster: &str)
         }
         response => response.at(cluster),
     }
-}
-
-/// A restore drops the others.
-fn grants_access(permission: &detcd_member::pb::authpb::Permission) -> bool {
-    let (key, range_end) = (permission.key.clone(), permission.range_end.clone());
-    Access::of_number(permission.perm_type)
-        .is_some_and(|access| Permission { access, key, range_end }.is_valid())
 }
 
 fn first_difference<T: PartialEq>(

@@ -7,11 +7,13 @@ mod passwords;
 use crate::remote::cluster::{Cluster, ZERO};
 use crate::remote::error::{Error, START_OVER};
 use crate::remote::progress::Progress;
-use auth::AuthState;
 use std::collections::{BTreeMap, BTreeSet};
 
-pub(super) use auth::auth_status;
+pub(super) use auth::{AuthState, auth_status};
 pub(super) use keys::{Keys, compare_keys};
+pub(super) use passwords::{Credentials, credentials};
+
+const COPY_AUTH: &str = "`detcd migrate --copy-auth` replaces the target's users and roles with the source's";
 
 /// A difference that retrying cannot remove is a fatal error instead.
 #[derive(Debug, PartialEq, Eq)]
@@ -118,9 +120,7 @@ impl Verifier {
         let (source, target) =
             tokio::try_join!(AuthState::read(&self.source), AuthState::read(&self.target))?;
         if let Some(difference) = source.difference(&target) {
-            return Err(Error::Fatal(format!(
-                "{difference}; repeat the source's change at the target, or start from a new backup"
-            )));
+            return Err(Error::Fatal(format!("{difference}; {COPY_AUTH}")));
         }
         // A password change advances the auth revision. If it was repeated at the target, the salted hashes differ anyway.
         let revisions = (source.revision, target.revision);

@@ -1,24 +1,35 @@
-//! Compares password hashes. Only a snapshot exposes them, so each cluster's is downloaded to an unnamed temporary file.
+//! Reads and compares password hashes. etcd exposes them only in a snapshot.
 
 use crate::remote::cluster::Cluster;
-use crate::remote::error::{At, Error};
+use crate::remote::error::Error;
 use crate::remote::progress::Progress;
 use detcd_embed::restore::file;
-use detcd_member::pb::SnapshotRequest;
+use detcd_engine::request::Secret;
+use detcd_member::pb::authpb::UserAddOptions;
+use detcd_member::pb::detcdpb::SampleRequest;
+use futures_util::stream;
 use prost::Message;
 use std::collections::BTreeMap;
-use std::io::Write;
+use tonic::Code;
+
+const BUCKETS: [&str; 2] = ["auth", "authUsers"];
+
+type Entries = Vec<(Vec<u8>, Vec<u8>)>;
 
 /// Part of `authpb.User`.
 #[derive(Message)]
 struct User {
     #[prost(bytes, tag = "2")]
     password_hash: Vec<u8>,
+    #[prost(message, tag = "4")]
+    options: Option<UserAddOptions>,
 }
 
-struct Credentials {
-    auth_revision: Option<u64>,
-    hashes: BTreeMap<Vec<u8>, Vec<u8>>,
+#[derive(Clone, Default)]
+pub(in crate::migrate) struct Credentials {
+    pub(in crate::migrate) auth_revision: Option<u64>,
+    /// `None` for a user who cannot have a password.
+    pub(in crate::migrate) hashes: BTreeMap<String, Option<Secret>>,
 }
 
 /// Equal auth revisions suffice, as in the caller. That matters for etcd 3.4, which reports its auth revision only here, and
@@ -43,38 +54,48 @@ pub(super) async fn compare(
     if is_in_step(found.auth_revision) {
         return Ok(());
     }
-    match expected.hashes.iter().find(|(name, hash)| found.hashes.get(*name) != Some(hash)) {
-        None => Ok(()),
-        Some((name, _)) => Err(Error::Fatal(format!(
-            "user {:?} has a different password hash at the target; repeat each of the source's auth changes there, \
-             or start from a new backup",
-            String::from_utf8_lossy(name)
-        ))),
+    let differing = expected.hashes.iter().filter(|(name, hash)| found.hashes.get(*name) != Some(hash));
+    let lines =
+        Vec::from_iter(differing.map(|(name, _)| format!("user {name:?} has a different password hash")));
+    match lines.is_empty() {
+        true => Ok(()),
+        false => Err(Error::Fatal(format!("{} at the target; {}", lines.join(" and "), super::COPY_AUTH))),
     }
 }
 
-async fn credentials(cluster: &Cluster, progress: &mut Progress) -> Result<Credentials, Error> {
-    let name = cluster.name;
+pub(in crate::migrate) async fn credentials(
+    cluster: &Cluster,
+    progress: &mut Progress,
+) -> Result<Credentials, Error> {
     let failed = |error: &dyn std::fmt::Display| {
-        Error::Fatal(format!("cannot read the password hashes in a snapshot of {name}: {error}"))
+        Error::Fatal(format!("cannot read the password hashes of {}: {error}", cluster.name))
     };
-    let no_space = |error: std::io::Error| {
-        failed(&format!("{error}; set TMPDIR to a directory that can hold the snapshot"))
+    let [auth, users] = match sample(cluster).await? {
+        Some(buckets) => buckets,
+        None => file::buckets(cluster.snapshot(progress).await?, BUCKETS).map_err(|error| failed(&error))?,
     };
-    let mut snapshot = tempfile::tempfile().map_err(no_space)?;
-    let mut chunks = cluster.maintenance().snapshot(SnapshotRequest {}).await.at(name)?;
-    while let Some(chunk) = chunks.message().await.map_err(|status| Error::of(name, &status))? {
-        snapshot.write_all(&chunk.blob).map_err(no_space)?;
-        progress.update(|| {
-            format!("reading the password hashes of {name}: {} MB left", chunk.remaining_bytes / 1_000_000)
-        });
-    }
-    let [auth, users] = file::buckets(snapshot, ["auth", "authUsers"]).map_err(|error| failed(&error))?;
     let revision =
         auth.into_iter().find(|(key, _)| key == b"authRevision").and_then(|(_, value)| value.try_into().ok());
-    let hash =
-        |user: &[u8]| User::decode(user).map(|user| user.password_hash).map_err(|error| failed(&error));
-    let hashes =
-        users.into_iter().map(|(name, user)| Ok((name, hash(&user)?))).collect::<Result<_, Error>>()?;
+    let hash = |(name, user): (Vec<u8>, Vec<u8>)| {
+        let User { password_hash, options } = User::decode(&*user).map_err(|error| failed(&error))?;
+        let hash = options.is_none_or(|options| !options.no_password).then(|| Secret::new(password_hash));
+        Ok((String::from_utf8_lossy(&name).into_owned(), hash))
+    };
+    let hashes = users.into_iter().map(hash).collect::<Result<_, Error>>()?;
     Ok(Credentials { auth_revision: revision.map(u64::from_be_bytes), hashes })
+}
+
+/// detcd sends these buckets without the keys. `None` for etcd.
+async fn sample(cluster: &Cluster) -> Result<Option<[Entries; 2]>, Error> {
+    let request = stream::iter([SampleRequest { is_full: true, ..SampleRequest::default() }]);
+    let first = async { cluster.operations().sample(request).await?.into_inner().message().await };
+    let entries = match first.await {
+        Err(status) if status.code() == Code::Unimplemented => return Ok(None),
+        Err(status) => return Err(Error::of(cluster.name, &status)),
+        Ok(response) => response.ok_or_else(|| Error::stream_closed(cluster.name))?.entries,
+    };
+    Ok(Some(BUCKETS.map(|name| {
+        let of_bucket = entries.iter().filter(|entry| entry.bucket == name.as_bytes());
+        of_bucket.map(|entry| (entry.key.to_vec(), entry.value.to_vec())).collect()
+    })))
 }

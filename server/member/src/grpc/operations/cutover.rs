@@ -1,6 +1,7 @@
 //! The calls with which `detcd migrate` reads and sets the gate, and has a member bind etcd's addresses.
 
 use super::{CallMetadata, Service};
+use crate::clock::steady_ms;
 use crate::disk::{Context, DiskError};
 use crate::pb::detcdpb::{GateRequest, GateResponse, GateValue, HoldAddressesResponse};
 use crate::take_over::{AddressRequest, Addresses};
@@ -8,6 +9,7 @@ use crate::wire::error::status;
 use detcd_engine::gate::{Gate, Phase};
 use detcd_engine::request::{AlarmRequest, RequestError};
 use futures_util::stream::{self, BoxStream, StreamExt};
+use std::sync::Arc;
 use tonic::Status;
 
 const POLL_MS: u64 = 5;
@@ -28,6 +30,16 @@ impl Service {
                 self.call(metadata, AlarmRequest::Activate(alarm)).await?.response
             }
         };
+        let diagnostics = Arc::clone(&self.member.diagnostics);
+        if request.is_trial {
+            diagnostics.timeline().trial_ms = Some(steady_ms());
+        }
+        let list = move || diagnostics.host.get().map(|(host, _)| host.other_listeners()).unwrap_or_default();
+        let other_listeners = if request.lists_listeners {
+            self.member.elsewhere(list).await.map_err(status)?
+        } else {
+            Vec::new()
+        };
         let take_over = self.member.take_over();
         // Either request has brought this member up to date.
         let gate = alarms.into_iter().find_map(Gate::of_alarm).or(take_over.gate()).unwrap_or_default();
@@ -39,6 +51,8 @@ impl Service {
             holds_addresses: matches!(addresses, Addresses::Held | Addresses::Served),
             serves_addresses: addresses == Addresses::Served,
             disk_bytes: if request.measures_disk { self.disk_bytes().await.unwrap_or(0) } else { 0 },
+            other_listeners,
+            takes_password_hashes: true,
         })
     }
 

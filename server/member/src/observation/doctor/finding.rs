@@ -24,7 +24,7 @@ pub const HEALTH_CHECKS: [&str; 17] = [
 ];
 
 /// What puts the cluster at risk.
-pub const SAFETY_CHECKS: [&str; 16] = [
+pub const SAFETY_CHECKS: [&str; 17] = [
     "no_fsync",
     "unsafe_flag",
     "client_tls",
@@ -41,6 +41,7 @@ pub const SAFETY_CHECKS: [&str; 16] = [
     "differing_flags",
     "differing_versions",
     "backup",
+    "trial",
 ];
 
 impl Finding {

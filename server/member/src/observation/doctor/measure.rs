@@ -116,7 +116,10 @@ pub(crate) fn report(member: &MemberHandle, interval_ms: u32) -> BoxFuture<'_, M
         let has_alarm = |kind| status.alarms.iter().any(|alarm| alarm.kind == kind);
         let backup_ms = member.diagnostics.timeline().backup_ms;
         let archive_due_ms = member.diagnostics.timeline().archive_due_ms;
+        let trial_ms = member.diagnostics.timeline().trial_ms;
         MemberReport {
+            is_shadow: member.take_over().gate().is_some_and(|gate| gate.phase == Phase::Shadow),
+            trial_age_ms: trial_ms.map(|trial_ms| steady_ms().abs_diff(trial_ms)),
             configuration: member.diagnostics.host.get().map(|(host, _)| host.configuration()),
             leader: status.leader.map_or(0, |leader| leader.0),
             term: status.term,

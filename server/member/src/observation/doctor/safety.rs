@@ -8,6 +8,8 @@ use std::collections::{BTreeMap, BTreeSet};
 const BACKUP_AGE_MAX_MS: u64 = 25 * 3_600_000;
 /// Longer than an archiver needs to fail over or restart.
 const ARCHIVE_GRACE_MS: u64 = 120_000;
+/// A trial reports every second, and needs a few to fail over.
+const TRIAL_GRACE_MS: u64 = 10_000;
 const WARNING_PERCENT: u64 = 80;
 const CRITICAL_PERCENT: u64 = 95;
 const LOW_DISK_BYTES: u64 = 1_000_000_000;
@@ -29,6 +31,7 @@ pub(super) fn check(members: &[ExaminedMember], backup_age_max_ms: u64) -> Vec<F
     }
     if let Some((_, newest)) = reports(&with_data).max_by_key(|(_, report)| report.applied_index) {
         findings.extend(auth(&with_data, newest).into_iter().chain(compaction(&with_data, newest)));
+        findings.extend(trial(&with_data).filter(|_| newest.is_shadow));
     }
     findings.extend(fault_tolerance(members).into_iter().chain(versions(members)).chain(flags(&with_data)));
     findings.extend(clock_skew(members));
@@ -69,6 +72,16 @@ fn compaction(members: &[ExaminedMember], newest: &MemberReport) -> Option<Findi
         &cause,
         &format!("{action} --auto-compaction-retention on all members"),
     ))
+}
+
+fn trial(members: &[ExaminedMember]) -> Option<Finding> {
+    let cause = match reports(members).filter_map(|(_, report)| report.trial_age_ms).min() {
+        Some(..TRIAL_GRACE_MS) => return None,
+        Some(age_ms) => format!("this shadow has not followed etcd for {}", span(age_ms / 1000)),
+        None => "this shadow does not follow etcd".to_owned(),
+    };
+    let remedy = "start the trial before etcd compacts past this cluster, or read its log; see docs/migration.md#the-trial";
+    Some(Finding::warning("trial", &cause, remedy))
 }
 
 fn headroom(report: &MemberReport, is_witness: bool) -> [Option<Finding>; 3] {

@@ -135,6 +135,11 @@ fn each_risk_gets_its_own_finding_and_no_other() {
         ("", |all| archived(all, [Some(119_000), None, None])),
         ("", |all| archived(all, [Some(900_000), Some(-600_000), None])),
         ("", |all| archived(all, [Some(26 * 3_600_000), None, None])),
+        ("trial", |members| all(members, |report| report.is_shadow = true)),
+        ("trial", |members| {
+            all(members, |report| (report.is_shadow, report.trial_age_ms) = (true, Some(10_000)))
+        }),
+        ("", |members| all(members, |report| (report.is_shadow, report.trial_age_ms) = (true, Some(9_000)))),
         ("quota m1", |all| (m1(all).used_bytes, m1(all).live_bytes) = (80, 80)),
         ("memory! m1", |all| m1(all).index_bytes = 95),
         ("disk_space m1", |all| m1(all).quota_bytes = 2 << 30),

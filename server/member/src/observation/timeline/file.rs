@@ -56,6 +56,6 @@ impl Timeline {
             return Err(CORRUPT);
         }
         let archive_due_ms = overdue_ms.map(|overdue_ms| now_ms - (wall_ms - saved_ms) - overdue_ms);
-        Ok(Timeline { marks, backup_ms: time_ms(backup_age_ms), archive_due_ms })
+        Ok(Timeline { marks, backup_ms: time_ms(backup_age_ms), archive_due_ms, trial_ms: None })
     }
 }

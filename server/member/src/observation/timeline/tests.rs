@@ -39,7 +39,8 @@ fn answers_are_never_wrong_and_are_precise_without_outages() {
 fn the_oldest_marks_are_dropped_at_the_limit() {
     let marks =
         (0..MARKS_MAX as i64).map(|revision| Mark { revision, first_ms: revision, last_ms: revision });
-    let mut timeline = Timeline { marks: marks.collect(), backup_ms: None, archive_due_ms: Some(0) };
+    let mut timeline =
+        Timeline { marks: marks.collect(), backup_ms: None, archive_due_ms: Some(0), trial_ms: None };
     timeline.observe(10_000, 10_000, 10_000);
     assert_eq!(timeline.encode(10_000, 10_000).len(), BYTES_MAX);
     assert_eq!([0, 1].map(|time_ms| timeline.revision_at(time_ms, 10_000)), [Err(Unknown::TooEarly), Ok(1)]);

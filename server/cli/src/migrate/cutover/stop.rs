@@ -1,0 +1,139 @@
+//! Stops a drained etcd, and watches every member until detcd has its addresses.
+
+use super::operator;
+use super::review::{self, Member};
+use super::steps::{RETRY_INTERVAL, Steps};
+use crate::migrate::gate::Claim;
+use crate::migrate::verify::auth_status;
+use crate::remote::cluster::{Cluster, Endpoints, ZERO};
+use crate::remote::error::{At, Error};
+use detcd_member::pb::watch_request::RequestUnion;
+use detcd_member::pb::{WatchCreateRequest, WatchRequest, WatchResponse};
+use futures_util::future::{select_all, try_join_all};
+use futures_util::{StreamExt, stream};
+use std::time::Duration;
+use tokio::time::sleep;
+use tonic::Streaming;
+
+/// Between two checks that a member is still fenced.
+const CHECK_INTERVAL: Duration = Duration::from_millis(100);
+
+/// The state in which the source must stay.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Drained {
+    pub(super) revision: i64,
+    pub(super) auth: (bool, Option<u64>),
+}
+
+impl Steps<'_> {
+    /// A stopping etcd frees its addresses before it ends its streams, on which it still renews leases. So a stream of ours
+    /// must end on every member. It also shows a write that is acknowledged between two checks of the fence.
+    pub(super) async fn stop_source(&self, claim: Claim) -> Result<(), Error> {
+        let (members, next) = (&self.reviewed().source.all, self.drained().revision + 1);
+        let streams = try_join_all(members.iter().map(|member| watch_from(&member.cluster, next))).await?;
+        let command = self.options.stop_command.as_ref().expect("it was reviewed");
+        let run = async {
+            operator::run("--stop-command", command).await?;
+            self.waits_for("a member of the source is still running".to_owned());
+            Ok(())
+        };
+        let end = async |(mut stream, member): (Streaming<WatchResponse>, &Member)| {
+            while let Ok(Some(response)) = stream.message().await {
+                if !response.events.is_empty() {
+                    return Err(moved_on(member));
+                }
+            }
+            Ok(())
+        };
+        let ended = try_join_all(streams.into_iter().zip(members).map(end));
+        self.while_drained(claim, async { tokio::try_join!(run, ended) }).await.map(drop)
+    }
+
+    pub(super) async fn take_addresses(&mut self, claim: Claim) -> Result<(), Error> {
+        let take = async |member: &Member| {
+            let mut stream = review::hold(&member.cluster, claim.gate.attempt).await?;
+            loop {
+                match review::next_result(&mut stream, &member.cluster).await? {
+                    error if error.is_empty() => return Ok::<_, Error>(stream),
+                    error => self.waits_for(format!("member {} of the target: {error}", member.listed.name)),
+                }
+            }
+        };
+        let taken = try_join_all(self.reviewed().target.all.iter().map(take));
+        self.holds = self.while_drained(claim, taken).await?;
+        Ok(())
+    }
+
+    /// Fails as soon as any member of the source has left its drained state.
+    async fn while_drained<T>(
+        &self,
+        claim: Claim,
+        work: impl Future<Output = Result<T, Error>>,
+    ) -> Result<T, Error> {
+        let watch = |member| Box::pin(watch_member(self.source, member, claim, self.drained()));
+        tokio::select! {
+            biased;
+            (error, ..) = select_all(self.reviewed().source.all.iter().map(watch)) => Err(error),
+            result = work => result,
+        }
+    }
+}
+
+/// Reconnects, because a service manager may restart the member.
+async fn watch_member(source: &Endpoints, member: &Member, claim: Claim, drained: Drained) -> Error {
+    let mut connection = member.cluster.clone();
+    loop {
+        let check = async {
+            if fenced_revision(&connection, claim).await? != drained.revision {
+                return Err(moved_on(member));
+            }
+            match auth_status(&connection).await? == drained.auth {
+                true => Ok(()),
+                false => Err(auth_changed()),
+            }
+        };
+        match check.await {
+            Err(error @ Error::Fatal(_)) => return error,
+            Ok(()) => sleep(CHECK_INTERVAL).await,
+            Err(_) => {
+                sleep(RETRY_INTERVAL).await;
+                connection = source.connect_to(&member.cluster.url).await.unwrap_or(connection);
+            }
+        }
+    }
+}
+
+pub(super) async fn fenced_revision(member: &Cluster, claim: Claim) -> Result<i64, Error> {
+    if !claim.has_fenced(member).await? {
+        return Err(Error::Fatal(
+            "something has disarmed the source's fence; suspend any job that disarms alarms".to_owned(),
+        ));
+    }
+    member.revision().await
+}
+
+pub(super) fn auth_changed() -> Error {
+    Error::Fatal("users or roles have changed during the switch; run it again".to_owned())
+}
+
+fn moved_on(member: &Member) -> Error {
+    Error::Fatal(format!(
+        "member {} of the source has taken a write despite its fence; suspend any job that disarms alarms",
+        member.listed.name
+    ))
+}
+
+/// A watch of all keys that the member has accepted.
+async fn watch_from(member: &Cluster, start_revision: i64) -> Result<Streaming<WatchResponse>, Error> {
+    let create = WatchCreateRequest { key: ZERO, range_end: ZERO, start_revision, ..Default::default() };
+    let create = WatchRequest { request_union: Some(RequestUnion::CreateRequest(create)) };
+    let mut responses =
+        member.watch().watch(stream::iter([create]).chain(stream::pending())).await.at(member.name)?;
+    match responses.message().await.map_err(|status| Error::of(member.name, &status))? {
+        Some(response) if !response.canceled && response.events.is_empty() => Ok(responses),
+        response => {
+            let reason = response.map(|response| response.cancel_reason).unwrap_or_default();
+            Err(Error::Fatal(format!("cannot watch {}: {reason}", member.url)))
+        }
+    }
+}
