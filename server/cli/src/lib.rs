@@ -13,6 +13,7 @@ mod recover;
 mod remote;
 mod restore;
 mod server;
+mod shadow;
 mod signals;
 mod subcommand;
 mod systemd;
@@ -35,6 +36,7 @@ pub fn main() -> ExitCode {
         Some("recover") => recover::run(arguments.skip(1)),
         Some("backup") => backup::run(arguments.skip(1)),
         Some("convert") => convert::run(arguments.skip(1)),
+        Some("shadow") => shadow::run(arguments.skip(1), seed()),
         Some("migrate") => migrate::run(arguments.skip(1)),
         Some("verify") => migrate::run_verify(arguments.skip(1)),
         _ => server::run(arguments),

@@ -85,7 +85,7 @@ fn restore(Restore { mut arguments, source, start_as }: Restore, seed: u64) -> R
     let Some(source) = source else { return restore::restore_as(arguments, seed, start_as) };
     let unfinished = restore::begin(&arguments.settings.server)?;
     let rebuilt = backup::rebuild(&source)?;
-    arguments.file = backup::path_of(&rebuilt);
+    arguments.file = backup::path_of(&rebuilt.file);
     let (path, description) = (arguments.file.display().to_string(), source.describe(&rebuilt));
     let name_source = |text: String| text.replace(&path, &description);
     restore::finish(unfinished, arguments, seed, start_as).map(name_source).map_err(name_source)

@@ -3,6 +3,8 @@
 mod cutover;
 mod large_revisions;
 mod protection;
+#[cfg(target_os = "linux")]
+mod shadow;
 mod standby;
 mod verification;
 

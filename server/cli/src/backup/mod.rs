@@ -148,9 +148,9 @@ pub(crate) fn rebuild(source: &Source) -> Result<Rebuilt, String> {
 }
 
 /// Opens the file in this process, for as long as it is kept.
-pub(crate) fn path_of(rebuilt: &Rebuilt) -> PathBuf {
+pub(crate) fn path_of(file: &std::fs::File) -> PathBuf {
     let descriptors = if cfg!(target_os = "linux") { "/proc/self/fd" } else { "/dev/fd" };
-    Path::new(descriptors).join(rebuilt.file.as_raw_fd().to_string())
+    Path::new(descriptors).join(file.as_raw_fd().to_string())
 }
 
 fn rebuild_in<S: Scratch>(source: &Source, files: &S) -> Result<detcd_archive::Rebuilt<S::Output>, String> {

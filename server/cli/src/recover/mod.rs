@@ -105,7 +105,7 @@ fn execute(name: &str, matches: &ArgMatches, mut settings: Settings) -> Result<S
             let (file, description) = match Source::of(matches) {
                 Some(source) => {
                     rebuilt = backup::rebuild(&source)?;
-                    (backup::path_of(&rebuilt), source.describe(&rebuilt))
+                    (backup::path_of(&rebuilt.file), source.describe(&rebuilt))
                 }
                 None => matches
                     .get_one::<String>("file")

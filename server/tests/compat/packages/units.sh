@@ -3,8 +3,8 @@
 set -euo pipefail
 source "$(dirname "$0")/../lib.sh"
 
-for unit in detcd.service detcd-backup.service; do
+for unit in dist/detcd.service dist/detcd-backup.service cli/src/shadow/detcd-trial.service; do
   # systemd-analyze requires the unit's program to exist.
-  sed "s#/usr/bin/detcd#$(type -P true)#" "$(dirname "$0")/../../../dist/$unit" >"$scratch/$unit"
-  systemd-analyze verify "$scratch/$unit"
+  sed -E "s#^ExecStart=[^ ]*#ExecStart=$(type -P true)#" "$(dirname "$0")/../../../$unit" >"$scratch/${unit##*/}"
+  systemd-analyze verify "$scratch/${unit##*/}"
 done

@@ -76,7 +76,8 @@ func (d *drill) loseQuorum() {
 func (d *drill) requireWaiting(members []*host) {
 	for start := time.Now(); time.Since(start) < 5*time.Second; time.Sleep(500 * time.Millisecond) {
 		for _, member := range members {
-			if state, _ := member.try("systemctl is-active detcd; cat /run/drill/detcd/exits 2>/dev/null"); state != "activating" {
+			state, _ := member.try("systemctl is-active detcd; cat /run/drill/detcd/exits 2>/dev/null")
+			if first, _, hasExited := strings.Cut(state, "\n"); first != "activating" || hasExited && !d.isMigrated {
 				d.Fatalf("%s has lost its data and must wait, but its service is: %s", member.name, state)
 			}
 		}

@@ -60,6 +60,8 @@ type drill struct {
 	clients []client
 
 	archiving bool
+	// isMigrated marks members that exit without their data, instead of waiting to found a cluster.
+	isMigrated bool
 	// silentFailures makes hosts vanish without closing their connections, which clients take much longer to notice.
 	silentFailures bool
 }

@@ -48,5 +48,5 @@ func (m *manual) checkCoverage(list string) error {
 func (d *drill) paste(h *host, name string) {
 	d.Helper()
 	report("%s: %s", h.name, name)
-	h.run(`trap 'declare -p ARCHIVE PUBLIC_KEY NAME HOST PUBLIC SHADOW FOLLOWER TLS ${!ETCDCTL_@} >~/.variables 2>/dev/null' EXIT` + "\n" + d.manual.block(name))
+	h.run(`trap 'declare -p ARCHIVE PUBLIC_KEY NAME HOST ${!ETCDCTL_@} >~/.variables 2>/dev/null' EXIT` + "\n" + d.manual.block(name))
 }
