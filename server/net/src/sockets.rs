@@ -26,6 +26,11 @@ pub fn user_at(urls: &[Url]) -> Option<u32> {
     at(&listening(), urls).map(|socket| socket.user)
 }
 
+/// The directory in `/proc` of the process that listens at one of these URLs, if this user may inspect it.
+pub fn process_at(urls: &[Url]) -> Option<PathBuf> {
+    Some(owner(at(&listening(), urls)?.inode)?.0)
+}
+
 /// The addresses that these URLs do not cover, at which their process listens on one of their ports. Without the right to
 /// inspect that process, any process of its user counts.
 pub fn beside(urls: &[Url]) -> Vec<SocketAddr> {
@@ -38,7 +43,7 @@ pub fn beside(urls: &[Url]) -> Vec<SocketAddr> {
     };
     let mut missed = Vec::from_iter(all.into_iter().filter(is_missed));
     if !missed.is_empty()
-        && let Some(files) = files_of_owner(known.inode)
+        && let Some((_, files)) = owner(known.inode)
     {
         missed.retain(|socket| files.contains(&link_to(socket.inode)));
     }
@@ -90,16 +95,24 @@ fn link_to(inode: u64) -> PathBuf {
     format!("socket:[{inode}]").into()
 }
 
-/// The open files of the process that has this socket.
-fn files_of_owner(inode: u64) -> Option<Vec<PathBuf>> {
-    let files_of = |process: fs::DirEntry| {
+/// The directory and the open files of the process that has this socket.
+fn owner(inode: u64) -> Option<(PathBuf, Vec<PathBuf>)> {
+    let with_files = |process: fs::DirEntry| {
         let descriptors = fs::read_dir(process.path().join("fd")).ok()?.flatten();
-        Some(Vec::from_iter(descriptors.filter_map(|descriptor| fs::read_link(descriptor.path()).ok())))
+        Some((
+            process.path(),
+            Vec::from_iter(descriptors.filter_map(|descriptor| fs::read_link(descriptor.path()).ok())),
+        ))
     };
-    fs::read_dir("/proc").ok()?.flatten().filter_map(files_of).find(|files| files.contains(&link_to(inode)))
+    fs::read_dir("/proc")
+        .ok()?
+        .flatten()
+        .filter_map(with_files)
+        .find(|(_, files)| files.contains(&link_to(inode)))
 }
 
-#[cfg(all(test, target_os = "linux"))]
+#[cfg(test)]
+#[cfg(target_os = "linux")]
 mod tests {
     use super::*;
     use std::net::TcpListener;

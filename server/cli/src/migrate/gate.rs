@@ -136,7 +136,7 @@ impl Claim {
     }
 }
 
-async fn share_an_address(one: &Cluster, other: &Cluster) -> Result<bool, Error> {
+pub(super) async fn share_an_address(one: &Cluster, other: &Cluster) -> Result<bool, Error> {
     let (one, other) = tokio::try_join!(one.members(), other.members())?;
     let mut urls = one.members.iter().flat_map(|member| &member.client_ur_ls);
     Ok(urls.any(|url| other.members.iter().any(|member| member.client_ur_ls.contains(url))))

@@ -103,7 +103,7 @@ fn execute(
             trial,
             claim,
             has_passed_preflight,
-            lifts_fence: false,
+            needs_fence: false,
         };
         if matches!(mode, Mode::DryRun | Mode::Verify) {
             return run.with_retries().await;
@@ -115,7 +115,7 @@ fn execute(
             result = run.with_retries() => result,
             failure = renewal => Err(failure.expect("the renewal task does not panic")),
         };
-        if mode == Mode::Follow && run.lifts_fence {
+        if mode == Mode::Follow && run.needs_fence {
             run.restore_fence().await;
         }
         result
@@ -147,8 +147,8 @@ struct Run<'a> {
     trial: Trial,
     claim: Option<Claim>,
     has_passed_preflight: bool,
-    /// The target still had the fence of a forward switch.
-    lifts_fence: bool,
+    /// The target is the etcd whose addresses the source has taken over.
+    needs_fence: bool,
 }
 
 impl Run<'_> {
@@ -188,13 +188,13 @@ impl Run<'_> {
         let fence = async {
             if gate::require(&self.source.connect().await?, None).await?.gate == claim.gate {
                 claim.fence(&self.target.connect().await?).await?;
-                self.progress.say("the target is fenced again, until the next replay or cutover");
+                self.progress.say("the target is fenced, until the next replay or cutover");
             }
             Ok::<_, Error>(())
         };
         if !matches!(timeout(REFENCE_TIMEOUT, fence).await, Ok(Ok(()))) {
             self.progress.say(
-                "warning: cannot fence the target again; keep its clients away while the source serves them",
+                "warning: cannot fence the target; keep its clients away, and resume before one of its leases expires",
             );
         }
     }
@@ -258,10 +258,13 @@ impl Run<'_> {
             self.claim = Claim::take(&source, &target).await?;
         }
         if let Some(claim) = self.claim.filter(|claim| claim.direction == Direction::Back) {
-            self.lifts_fence |= !claim.superseded_fences(&target).await?.is_empty();
+            self.needs_fence |= !claim.superseded_fences(&target).await?.is_empty();
         }
         let granted = self.granted.clone();
         let mut follower = Follower::start((source, target), self.claim, granted, &mut self.progress).await?;
+        if self.claim.is_some() && !follower.is_shadow() {
+            self.needs_fence |= gate::share_an_address(&follower.source, &follower.target).await?;
+        }
         self.copies_auth |= self.claim.is_some();
         if self.copies_auth {
             self.auth.run_or_reconnect(&mut self.progress).await?;

@@ -79,10 +79,15 @@ fn classify(cluster: &str, status: &Status, delay: Duration) -> Error {
     if is_stale_token(message) || is_compacted(status) || message.ends_with("too many requests") {
         return Error::Transient(text, delay);
     }
+    let flag = if cluster == SOURCE { "--from-user" } else { "--to-user" };
     if status.code() == Code::PermissionDenied || message.ends_with("user name is empty") {
-        let flag = if cluster == SOURCE { "--from-user" } else { "--to-user" };
         return Error::Fatal(format!(
             "{text}; auth is enabled there, so {flag} must name a user with the root role"
+        ));
+    }
+    if message.contains("authentication failed") {
+        return Error::Fatal(format!(
+            "{text}; check {flag}, or see docs/migration.md#users-and-roles if its password has changed during a migration"
         ));
     }
     if message.ends_with("database space exceeded") {

@@ -5,6 +5,8 @@
 #   cutover follow            starts etcd at private addresses, and replays detcd's writes on it
 #   cutover back [FLAGS]      to etcd, while `follow` runs
 #   cutover doctor [FLAGS]    examines detcd at its private addresses
+#   cutover trial [FLAGS]     replays etcd's writes on detcd, as detcd-trial.service does
+#   cutover start             starts the members of etcd that are stopped, at their public addresses
 #
 # It runs itself on the other hosts with ssh, or with the command in DETCD_SSH.
 set -eu
@@ -67,19 +69,26 @@ set_ports() {
 
 # cutover FROM TO [FLAGS]
 cutover() {
-  from=$1 to=$2 result=0
+  from=$1 to=$2 self=$SELF
   shift 2
+  # shellcheck disable=SC2016  # The shell of each command expands it.
+  case $SELF in *[!A-Za-z0-9/._-]*) self='"$SELF"' ;; esac
   case " $* " in
     *" --abort "*) ;;
     *) everywhere check-host || fail "cannot run /etc/detcd/cutover on every host; run 'detcd shadow' there, or set DETCD_SSH" ;;
   esac
-  # shellcheck disable=SC2016  # The shell of each command expands SELF.
-  "$DETCD" migrate --from "$from" --to "$to" --cutover --stop-command '"$SELF" stop' --start-command '"$SELF" start' "$@" || result=$?
-  case " $* " in
-    *" --dry-run "*) ;;
-    *) everywhere settle-host || true ;;
-  esac
-  return $result
+  scratch=$(mktemp -d)
+  trap 'rm -r "$scratch"' EXIT
+  # Ctrl-C rolls the switch back, so this script must outlast it.
+  trap : INT
+  {
+    trap : INT
+    result=0
+    "$DETCD" migrate --from "$from" --to "$to" --cutover --stop-command "$self stop" --start-command "$self start" "$@" 2>&1 || result=$?
+    echo $result >"$scratch/result"
+  } | tee -i "$scratch/log"
+  if grep -q 'THE REPLAY HAS STOPPED\|the target \(already \)\?serves the clients' "$scratch/log"; then everywhere settle-host || true; fi
+  return "$(cat "$scratch/result")"
 }
 
 export SELF
@@ -93,6 +102,8 @@ case $command in
   follow)
     everywhere check-follow-host
     everywhere follow-host
+    # The leases at etcd would expire if the terminal's end stopped the replay.
+    trap '' HUP
     exec "$DETCD" migrate --from "$SHADOW" --to "$FOLLOWER" --wait "$@"
     ;;
   stop) everywhere stop-host ;;
@@ -111,8 +122,10 @@ case $command in
     fi
     [ -n "$CONFIG" ] || fail "etcd's --listen-client-urls are in no known file; see docs/migration.md#without-the-script"
     ;;
+  # A follower is restarted too, because its configuration may name another directory now.
   follow-host)
-    if ! is_follower; then stop; set_ports follower; fi
+    stop
+    set_ports follower
     is_follower || fail "cannot change the ports in $(config); see docs/migration.md#without-the-script"
     start
     ;;
@@ -120,7 +133,7 @@ case $command in
   settle-host)
     systemctl is-enabled --quiet detcd-trial || exit 0
     if [ -e "$DATA_DIR/member/addresses-released" ]; then
-      systemctl restart detcd-trial && echo "restarted detcd-trial" >&2
+      systemctl restart detcd-trial && echo "detcd-trial was restarted, so the replay continues" >&2
     else
       systemctl disable --quiet --now detcd-trial
     fi

@@ -8,6 +8,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 
 pub(super) const HEADER: &str = "# Written by `detcd shadow`";
+const KEPT_BELOW: &str =
+    "# Add your own settings below. They override those above, which `detcd shadow` rewrites.\n";
 const SCRIPT: &str = include_str!("cutover.sh");
 
 /// Flags that begin like this describe etcd's own files, identity or first start.
@@ -168,7 +170,7 @@ impl<'a> Layout<'a> {
                 ports.push(format!("{}:{}", self.port(&url, 0)?, self.port(&url, 2)?));
             }
         }
-        let config = self.etcd.file.as_ref().filter(|_| self.etcd.flag("listen-client-urls").is_some());
+        let config = self.etcd.file.as_ref();
         let all_endpoints = format!("{public},{shadow},{follower}");
         let mut values = vec![
             ("DETCD", detcd),
@@ -200,18 +202,17 @@ impl<'a> Layout<'a> {
     }
 }
 
-/// The text of `/etc/default/detcd`.
-pub(super) fn env_file(settings: &Settings) -> Result<String, String> {
+/// The text of `/etc/default/detcd`, with what the operator has added to the `old` one.
+pub(super) fn env_file(settings: &Settings, old: &str) -> Result<String, String> {
     let line = |(name, value): (&String, &String)| match value.contains(['\'', '\n']) {
         true => {
             Err(format!("etcd's --{name} has a quote or a line break, which an environment file cannot hold"))
         }
         false => Ok(format!("{}='{value}'\n", variable(name))),
     };
-    Ok(format!(
-        "{HEADER} from etcd's configuration.\n{}",
-        settings.iter().map(line).collect::<Result<String, _>>()?
-    ))
+    let lines = settings.iter().map(line).collect::<Result<String, _>>()?;
+    let added = old.split_once(KEPT_BELOW).map_or("", |(_, added)| added);
+    Ok(format!("{HEADER} from etcd's configuration.\n{lines}{KEPT_BELOW}{added}"))
 }
 
 fn parse(texts: &[String]) -> Result<Vec<Url>, String> {

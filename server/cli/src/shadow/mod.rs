@@ -21,7 +21,7 @@ use detcd_member::pb::detcdpb::GateRequest;
 use detcd_net::sockets;
 use etcd::{Etcd, Manager, absolute};
 use std::fs::{self, File, Permissions};
-use std::os::unix::fs::PermissionsExt;
+use std::os::unix::fs::{MetadataExt, PermissionsExt};
 use std::path::{Path, PathBuf};
 use std::process::{self, ExitCode};
 use tokio::runtime::{Builder, Runtime};
@@ -77,8 +77,32 @@ impl Paths {
         self.data_dir.join("member").exists() && !self.data_dir.join("restoring").exists()
     }
 
+    fn old_settings(&self) -> String {
+        fs::read_to_string(&self.settings).unwrap_or_default()
+    }
+
+    fn check_same_member(&self, settings: &Settings) -> Result<(), String> {
+        let old = env_file::assignments(&self.old_settings())?;
+        let differs = |name: &&str| old.get(&detcd_flags::etcd::variable(name)) != settings.get(*name);
+        match ["name", "initial-cluster-token", "initial-advertise-peer-urls"].into_iter().find(differs) {
+            Some(name) if self.has_member() => Err(format!(
+                "{} holds a shadow with another --{name}; check the host and the file, or start over as in docs/migration.md#the-trial",
+                self.data_dir.display()
+            )),
+            _ => Ok(()),
+        }
+    }
+
     fn check_unused(&self) -> Result<(), String> {
-        let text = fs::read_to_string(&self.settings).unwrap_or_default();
+        // Its owner could replace the script, which root runs.
+        let dir = durable::parent(&self.script);
+        if fs::metadata(dir).is_ok_and(|found| found.uid() != rustix::process::geteuid().as_raw()) {
+            return Err(format!(
+                "{} belongs to another user; run this as root, and make root its owner",
+                dir.display()
+            ));
+        }
+        let text = self.old_settings();
         let is_used =
             self.has_member() || !env_file::assignments(&text).is_ok_and(|variables| variables.is_empty());
         match is_used && !text.starts_with(HEADER) {
@@ -93,23 +117,29 @@ impl Paths {
 }
 
 fn set_up(matches: &ArgMatches, seed: u64) -> Result<String, String> {
-    let (etcd, root) = (Etcd::load(matches)?, matches.get_one::<String>("root"));
+    let (mut etcd, root) = (Etcd::load(matches)?, matches.get_one::<String>("root"));
     let (paths, starts) = (Paths::below(&absolute(root.map_or("/", String::as_str))?), root.is_none());
     paths.check_unused()?;
+    let user = check_running(&etcd, starts)?;
+    if let Err(cause) = etcd.complete_from_process() {
+        eprintln!(
+            "warning: any setting that is only on etcd's command line or in its unit is missed: {cause}"
+        );
+    }
     let (credentials, runtime) = (credentials(&etcd)?, Builder::new_current_thread().enable_all().build());
     let runtime = runtime.map_err(|error| format!("failed to start a runtime: {error}"))?;
-    let user = check_running(&etcd, starts)?;
     let own_url = etcd.urls("advertise-client-urls")?.first().map(ToString::to_string).unwrap_or_default();
     let source = endpoints(SOURCE, &own_url, &credentials)?;
     let (member, list) = runtime.block_on(inspect(&source)).map_err(explain)?;
     let layout = Layout::new(&etcd, list, matches.get_one("port-offset").copied().unwrap_or(100))?;
     let settings = layout.settings(&paths.data_dir)?;
+    paths.check_same_member(&settings)?;
     let variables = settings.iter().map(|(name, value)| (detcd_flags::etcd::variable(name), value.clone()));
     detcd_flags::parse([], variables, |_| unreachable!("--config-file is not copied"))
         .map_err(|refusal| format!("detcd cannot run with etcd's settings: {refusal}"))?;
     let program = std::env::current_exe().map_err(|error| format!("cannot find this program: {error}"))?;
     let (text, script) = (
-        derive::env_file(&settings)?,
+        derive::env_file(&settings, &paths.old_settings())?,
         layout.script([&program, &paths.script, &paths.data_dir], &credentials)?,
     );
     warn_of_omissions(&etcd);
@@ -169,7 +199,7 @@ fn check_running(etcd: &Etcd, starts: bool) -> Result<Option<u32>, String> {
     let listed = etcd.flag("listen-client-urls").unwrap_or("etcd's default address");
     if user.is_none() && cfg!(target_os = "linux") {
         return Err(format!(
-            "nothing on this host listens at {listed}; run this beside a running etcd, with the file that it uses"
+            "nothing on this host listens at {listed}; run this beside a running etcd, and name the file that it uses, or its flags after --"
         ));
     }
     if let Manager::Unit(unit) = &etcd.manager
@@ -240,7 +270,11 @@ fn explain(error: Error) -> String {
     let flags = [("user", "USER or ETCDCTL_CERT"), ("cacert", "CACERT"), ("cert", "CERT"), ("key", "KEY")];
     let rename =
         |text: String, (flag, name)| text.replace(&format!("--from-{flag}"), &format!("ETCDCTL_{name}"));
-    flags.into_iter().fold(error.to_string(), rename)
+    let hint = "auth is enabled, so ETCDCTL_USER or ETCDCTL_CERT must name a user with the root role";
+    flags
+        .into_iter()
+        .fold(error.to_string(), rename)
+        .replace("user name not found", &format!("user name not found; {hint}"))
 }
 
 fn warn_of_omissions(etcd: &Etcd) {

@@ -10,7 +10,7 @@ grep -qs '/guest\.service$' /proc/self/cgroup || { echo "$0 runs only inside the
 # A child process runs the steps, so that the journal is printed after a hang too.
 if [ $# = 0 ]; then
   timeout --verbose 5m "$0" steps </dev/null && { echo "guest: passed"; exit; }
-  journalctl --no-pager --no-hostname --output short-precise --lines 500 --unit 'detcd*' || true
+  journalctl --no-pager --no-hostname --output short-precise --lines 500 --unit '*etcd*' || true
   echo "guest: failed"
   exit 1
 fi
@@ -202,7 +202,48 @@ step_restore() {
   detcd backup verify --archive "$ARCHIVE" --identity backup.key
 }
 
-for step in readme package cluster archiver reinstall lost_disk quorum_loss restore; do
+# A member of detcd stands in for etcd, with keys that only its own user can read.
+start_etcd() {
+  useradd --system --user-group etcd
+  detcd init --dir old --config-dir /etc/etcd m1=10.0.1.1 >/dev/null
+  install -D -o etcd -m 600 -t /etc/etcd old/members/m1/*
+  sed -i 's#^data-dir:.*#data-dir: /var/lib/etcd#' /etc/etcd/detcd.yaml
+  echo ETCD_CONFIG_FILE=/etc/etcd/detcd.yaml >/etc/default/etcd
+  sed 's/^User=.*/User=etcd/; s#/default/detcd$#/default/etcd#; s/^StateDirectory=.*/StateDirectory=etcd/' \
+    /usr/lib/systemd/system/detcd.service >/etc/systemd/system/etcd.service
+  systemctl enable --now etcd
+  # shellcheck disable=SC1091
+  source old/admin.env
+}
+
+step_cutover() {
+  local follower
+  destroy_peers
+  systemctl disable --now detcd detcd-backup
+  rm -r /etc/detcd /etc/default/detcd
+  find /var/lib/detcd -mindepth 1 -delete
+  start_etcd
+  detcd ctl --command-timeout 30s user add root --no-password
+  detcd ctl auth enable
+  runbook cutover-shadow
+  check_service detcd
+  runbook cutover-trial
+  prints OK detcd ctl put trial 1
+  ETCDCTL_ENDPOINTS=https://10.0.1.1:2479 eventually prints 1 detcd ctl get trial --print-value-only
+  check_service detcd-trial
+  runbook cutover-switch <<<y
+  prints OK detcd ctl put switched 2
+  prints $'disabled\ndisabled' sh -c 'systemctl is-enabled etcd detcd-trial || true'
+  /etc/detcd/cutover follow &
+  follower=$!
+  ETCDCTL_ENDPOINTS=https://10.0.1.1:2579 eventually prints 2 detcd ctl get switched --print-value-only
+  runbook cutover-back <<<y
+  wait "$follower"
+  check_service etcd
+  prints 2 detcd ctl get switched --print-value-only
+}
+
+for step in readme package cluster archiver reinstall lost_disk quorum_loss restore cutover; do
   "step_$step"
   echo "ok     $step (at $SECONDS s of guest time)"
 done

@@ -1,10 +1,11 @@
 //! A cutover does not hurt the cluster that it starts from, and returns the clients only to that one.
 
 use super::cutover::{Host, count};
-use super::{assert_ends, ctl, done, migrate};
+use super::{assert_ends, ctl, done, ended, migrate};
 use crate::restore::{backup, restore, written};
 use detcd::pb::{self, auth_client::AuthClient, lease_client::LeaseClient};
 use detcd_testkit::{Cluster, Process, detcd, eventually, free_port, output, put};
+use rustix::process::{Pid, Signal, kill_process};
 use std::fs;
 use tonic::Code;
 
@@ -65,6 +66,39 @@ async fn a_switch_back_opens_only_the_reviewed_cluster() {
     assert!(succeeded, "{log}");
     host.write("newer").await;
     assert_eq!((count(host.old(), "new").await, lease_count(host.old()).await), (2, 0));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn every_replay_to_etcd_ends_with_a_fence() {
+    let mut host = Host::new().await;
+    assert!(host.operate(host.cutover(&[])).await.0);
+    host.start_old_at(format!("http://127.0.0.1:{}", free_port()));
+    host.old().ready().await;
+    // This lifts the fence of the switch.
+    assert_ends(migrate(host.shadow(), host.old(), &["--once"]), true, "both are equal").await;
+    let follower = migrate(host.shadow(), host.old(), &[]).spawn().unwrap();
+    host.write("new").await;
+    eventually("the replay", || async { (count(host.old(), "new").await == 1).then_some(()) }).await;
+    kill_process(Pid::from_child(&follower), Signal::TERM).unwrap();
+    assert!(ended(follower).await.status.success());
+    assert_eq!(host.old().kv().put(put("a", "b")).await.unwrap_err().code(), Code::DataLoss);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_start_that_fails_in_part_returns_the_clients_and_is_reported() {
+    let mut host = Host::new().await;
+    let old_id = host.write("first").await;
+    assert!(!done(host.cutover(&["--stop-command=kill -KILL $PPID"])).await.0);
+    host.clusters[0].members[0].kill();
+    assert_ends(host.cutover(&["--dry-run"]), false, "a switch is unfinished").await;
+    let (started, start) = host.request("start");
+    let abort = done(migrate(host.old(), host.shadow(), &["--abort", &format!("{start}; false")]));
+    let start = async {
+        eventually("the start command", || async { started.exists().then_some(()) }).await;
+        host.clusters[0].start_all();
+    };
+    let ((succeeded, log), ()) = tokio::join!(abort, start);
+    assert!(!succeeded && log.contains("MAY BE DOWN") && host.write("later").await == old_id, "{log}");
 }
 
 #[tokio::test(flavor = "multi_thread")]

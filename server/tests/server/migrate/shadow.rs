@@ -118,6 +118,20 @@ async fn each_kind_of_configuration_gives_the_same_settings() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn settings_of_the_running_process_and_of_the_operator_are_kept() {
+    let host = Host::new().await;
+    host.env_file();
+    let file = host.write("partial", &host.read("etc/default/etcd").replace("ETCD_MAX_TXN_OPS", "# "));
+    assert_ends(host.shadow("--env-file", &file), true, "m1 has its data").await;
+    let edited = host.read("etc/default/detcd") + "ETCD_LOG_LEVEL=debug\n";
+    host.write("etc/default/detcd", &edited);
+    assert_ends(host.shadow("--env-file", &file), true, "m1 has its data").await;
+    assert!(edited.contains("ETCD_MAX_TXN_OPS='7'") && host.read("etc/default/detcd") == edited, "{edited}");
+    host.write("etc/default/detcd", &edited.replace("shadow-of-", "shadow-of-0"));
+    assert_ends(host.shadow("--env-file", &file), false, "another --initial-cluster-token").await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn another_hosts_file_and_another_members_files_are_refused() {
     let host = Host::new().await;
     let (file, own) = (host.env_file(), host.read("etc/default/etcd"));

@@ -98,7 +98,7 @@ impl<'a> AuthCopy<'a> {
     async fn connect_target(&self, applied: &Option<Vec<AuthChange>>) -> Result<Cluster, Error> {
         self.target.connect().await.map_err(|error| match (error, applied) {
             (Error::Fatal(text), Some(_)) => Error::Fatal(format!(
-                "{text}; it now has the source's passwords, so update --to-user and run this again"
+                "the target now has the source's users and passwords; run this again with those; {text}"
             )),
             (error, _) => error,
         })

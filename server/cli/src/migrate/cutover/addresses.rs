@@ -49,6 +49,12 @@ async fn difference(
 ) -> Result<Option<String>, Error> {
     let request = GateRequest { lists_listeners: true, ..GateRequest::default() };
     let report = gate::request(&new.cluster, request).await?.ok_or_else(gate::superseded)?;
+    if !report.member.takes_password_hashes {
+        eprintln!(
+            "warning: {} runs detcd 0.1.1, which cannot look for other addresses of etcd; upgrade it",
+            new.listed.name
+        );
+    }
     let taken = parse(&report.member.take_over_urls);
     // Several members may share a host and a port.
     let others = etcd.all.iter().filter(|other| other.listed.id != old.listed.id);

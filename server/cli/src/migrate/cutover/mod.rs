@@ -53,13 +53,19 @@ pub(super) async fn run(
                 .to_owned()),
         };
     }
-    let (mut paused_at, mut errors) = (None, Vec::new());
+    let (mut paused_at, mut errors, mut start_has_failed) = (None, Vec::new(), false);
     loop {
         let step = cutover.step();
         if let Step::Done(verdict) = step {
             let pause = paused_at.map(|at: Instant| at.elapsed());
             let gates = [report.gate, cutover.gate()];
-            return conclusion(verdict, direction, gates, options.aborts, pause, &errors);
+            return match conclusion(verdict, direction, gates, options.aborts, pause, &errors) {
+                Ok(text) | Err(text) if start_has_failed && verdict != Verdict::Unfinished => Err(format!(
+                    "{text}; MEMBERS OF ETCD MAY BE DOWN, because --start-command failed; remove the cause, and run: {}",
+                    options.start_command.as_deref().unwrap_or_default()
+                )),
+                result => result,
+            };
         }
         if matches!(step, Step::Fence | Step::Close) {
             paused_at = Some(Instant::now());
@@ -79,6 +85,8 @@ pub(super) async fn run(
             }
         };
         match outcome {
+            Outcome::Failed if step == Step::Restart => start_has_failed = true,
+            Outcome::Reviewed(_) => start_has_failed = false,
             Outcome::SourceDown => errors.extend(steps.take_obstacle()),
             // The source is down for a known reason.
             Outcome::Succeeded if step == Step::Confirm => errors.clear(),
@@ -206,15 +214,15 @@ fn conclusion(
         pause.map_or(String::new(), |pause| format!(", after a pause of {:.2} s", pause.as_secs_f64()));
     let cause = errors.iter().map(|error| format!("{error}; ")).collect::<String>();
     match verdict {
-        Verdict::Switched if pause.is_empty() => {
-            Ok("the target serves the clients, and this run has paused none of them".to_owned())
+        Verdict::Switched if gate == first_gate => {
+            Ok("the target already serves the clients, and this run has paused none of them".to_owned())
         }
         Verdict::Switched => Ok(format!("switched: the target serves the clients{pause}")),
         Verdict::Aborted if aborts => Ok(format!("aborted: the source serves the clients{follow}")),
         Verdict::Aborted => Err(format!("{cause}rolled back: the source serves the clients{pause}{follow}")),
         Verdict::Refused => Err(format!("{cause}this run has paused no client{follow}")),
         Verdict::TooLate => Err(
-            "the switch has passed its point of no return; finish it with --cutover, and then switch in the other direction"
+            "the switch has passed its point of no return; if clients are paused, repeat it without --abort; to undo it, switch in the other direction"
                 .to_owned(),
         ),
         Verdict::Superseded => Err(format!(

@@ -189,7 +189,20 @@ impl<'a> Steps<'a> {
 
     /// `--dry-run`.
     pub(super) async fn preview(&mut self, gate: Gate) -> Result<String, Error> {
-        let reviewed = self.check_members(Members::connect(self.source).await?, gate).await?;
+        let source = match Members::connect(self.source).await {
+            Err(error)
+                if matches!(
+                    timeout(ATTEMPT_TIMEOUT, self.recall()).await,
+                    Ok(Ok(Outcome::Recalled(Some(_), _)))
+                ) =>
+            {
+                return Err(Error::Fatal(format!(
+                    "{error}; a switch is unfinished, so run this without --dry-run, or with --abort"
+                )));
+            }
+            source => source.map_err(needs_all_members)?,
+        };
+        let reviewed = self.check_members(source, gate).await?;
         let (source, target) = (reviewed.source.any(), reviewed.target.any());
         let (_, summary) = preflight::check_prefix(source, target, &mut self.progress).await?;
         Ok(format!("{summary}; nothing was changed"))

@@ -31,8 +31,13 @@ pub(in crate::migrate) struct Difference {
 
 impl Difference {
     pub(in crate::migrate) fn with_remedy(&self) -> String {
-        let cause = "; its lease may have expired there, which `detcd migrate --wait` prevents if it is started before the target";
-        format!("{}{}; {START_OVER}", self.text, if self.has_lost_lease { cause } else { "" })
+        let cause = match self.has_lost_lease {
+            true => {
+                "its lease may have expired there, which `detcd migrate --wait` prevents if it is started before the target"
+            }
+            false => "a write there or the expiry of any lease can cause this",
+        };
+        format!("{}; {cause}; {START_OVER}", self.text)
     }
 }
 

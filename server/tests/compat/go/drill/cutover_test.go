@@ -114,7 +114,10 @@ func (d *drill) pauseReplay() {
 	d.eventually("the lease at etcd", d.admin.succeeds(atEtcd+"get /short | grep short"))
 	d.eventually("the end of the replay", d.operator().succeeds("! pkill -INT -f '^/usr/bin/detcd migrate'"))
 	d.admin.run("detcd ctl role add late && detcd ctl user add late --no-password && sleep 6")
-	d.follow(false)
+	// The script would restart etcd, which renews the leases by itself.
+	d.admin.spawn("resume", `from=${ETCDCTL_ENDPOINTS//2379/2479} to=${ETCDCTL_ENDPOINTS//2379/2579}
+		ETCDCTL_ENDPOINTS=$from,$to exec detcd migrate --from "$from" --to "$to"`)
+	d.eventually("the resumed replay", d.admin.succeeds("grep lag: /var/log/drill/resume.log && "+atEtcd+"user get late"))
 	d.admin.run("detcd ctl lease revoke " + lease)
 }
 
@@ -148,7 +151,7 @@ func (d *drill) migrate(block, killAt string) (string, error) {
 	ctx, cancel := context.WithTimeout(context.Background(), patience)
 	defer cancel()
 	// A waiting shell kills sooner than one that has yet to enter the host.
-	killer := d.operator().shell(ctx, `read -r && pid=$(</tmp/script.pid) && kill -KILL "$pid" $(<"/proc/$pid/task/$pid/children")`)
+	killer := d.operator().shell(ctx, `read -r && pid=$(</tmp/script.pid) && kill -KILL "$pid"; pkill -KILL -f '^/usr/bin/detcd migrate .* --cutover'`)
 	trigger := must(killer.StdinPipe())
 	must(0, killer.Start())
 	command := d.operator().shell(ctx, "echo $$ >/tmp/script.pid; exec 2>&1 "+d.manual.block(block))
