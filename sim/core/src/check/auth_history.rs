@@ -6,6 +6,7 @@ use super::conversion;
 use detcd_engine::command::{Caller, Command, Proposal, decode_entry};
 use detcd_engine::effects::Effects;
 use detcd_engine::engine::Status;
+use detcd_engine::gate::{Gate, Phase};
 use detcd_engine::ids::{CommandId, MemberId};
 use detcd_engine::membership::Member;
 use detcd_engine::raft::{LogEntry, LogRecord};
@@ -30,6 +31,8 @@ struct Inner {
     done: BTreeSet<CommandId>,
     /// What these had proposed is done no more.
     removed: BTreeSet<MemberId>,
+    /// A closed one rejects auth changes.
+    gate: Gate,
     states: AuthStates,
 }
 
@@ -216,10 +219,17 @@ impl Inner {
                     self.removed.extend(members.is_some_and(is_gone).then_some(member));
                     continue;
                 }
+                Command::AlarmActivate(alarm) => {
+                    let is_next = |gate: &Gate| gate.attempt == self.gate.attempt + 1;
+                    let wanted = Gate::of_alarm(alarm).filter(is_next);
+                    self.gate = wanted.filter(|_| self.done.insert(id)).unwrap_or(self.gate);
+                    continue;
+                }
                 _ => continue,
             };
             let mut auth = self.states.last().clone();
             let is_allowed = match &caller {
+                _ if self.gate.phase == Phase::Closed => false,
                 Caller::Member => true,
                 Caller::Anonymous => auth.may_administer(None),
                 Caller::User(identity) => auth.may_administer(Some(&identity.name)),
@@ -237,6 +247,8 @@ fn changes_in(entry: &LogEntry) -> Vec<Proposal> {
     }
     let mut proposals =
         decode_entry(entry.data.clone()).expect("what a member puts into its log can be read");
-    proposals.retain(|proposal| matches!(proposal.command, Command::Auth(_) | Command::Membership(..)));
+    proposals.retain(|proposal| {
+        matches!(proposal.command, Command::Auth(_) | Command::Membership(..) | Command::AlarmActivate(_))
+    });
     proposals
 }
