@@ -1,6 +1,6 @@
 //! Checks that detcd takes over every address at which etcd serves clients, and no other.
 
-use super::review::{Member, Members, hold, next_result};
+use super::members::{Member, Members, hold, next_result};
 use crate::migrate::gate;
 use crate::remote::cluster::Endpoints;
 use crate::remote::error::Error;

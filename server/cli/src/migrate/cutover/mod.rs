@@ -1,6 +1,7 @@
 //! `detcd migrate --cutover` and `--abort`. `detcd_engine::cutover` decides the order of the steps, and `steps` carries them out.
 
 mod addresses;
+mod members;
 mod operator;
 mod restart;
 mod review;

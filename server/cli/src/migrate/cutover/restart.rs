@@ -1,7 +1,7 @@
 //! Returns the clients to etcd, after an abort or on the way back, and keeps the record that permits its restart.
 
+use super::members::Members;
 use super::operator::{self, START_FLAG};
-use super::review::Members;
 use super::steps::{ATTEMPT_TIMEOUT, RETRY_INTERVAL, Steps};
 use crate::migrate::gate::{self, Claim};
 use crate::remote::cluster::Cluster;

@@ -1,8 +1,8 @@
 //! Carries out the steps of a cutover. The caller limits their time, so a step that waits for something just keeps trying.
 
+use super::members::Members;
 use super::operator::START_FLAG;
-use super::review::{self, Members, Reviewed};
-use super::stop::{self, Drained};
+use super::review::{self, Reviewed};
 use super::{Options, operator};
 use crate::migrate::copy_auth::AuthCopy;
 use crate::migrate::follow::{Follower, Lag};
@@ -30,6 +30,13 @@ pub(super) const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(3);
 /// A lag is too large once it has failed to shrink this often.
 const SETBACKS_MAX: u32 = 5;
 const EMPTY_WRITES_AT_ONCE: u64 = 256;
+
+/// The state in which the source must stay.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Drained {
+    pub(super) revision: i64,
+    pub(super) auth: (bool, Option<u64>),
+}
 
 pub(super) struct Steps<'a> {
     pub(super) source: &'a Endpoints,
@@ -283,7 +290,7 @@ impl<'a> Steps<'a> {
             )));
         }
         if !auth.is_current([&follower.source, &follower.target], &mut self.progress).await? {
-            return Err(stop::auth_changed());
+            return Err(auth_changed());
         }
         if auth.source_status().0 && self.direction == Direction::Back {
             raise_log_index(&mut follower, &mut self.progress).await?;
@@ -295,7 +302,7 @@ impl<'a> Steps<'a> {
     /// The revision of one member of the source, once it takes no more writes.
     async fn frozen_revision(&self, member: &Cluster, claim: Claim) -> Result<i64, Error> {
         if self.direction == Direction::Forward {
-            return stop::fenced_revision(member, claim).await;
+            return fenced_revision(member, claim).await;
         }
         loop {
             let report = gate::require(member, None).await?;
@@ -307,6 +314,19 @@ impl<'a> Steps<'a> {
             sleep(RETRY_INTERVAL).await;
         }
     }
+}
+
+pub(super) async fn fenced_revision(member: &Cluster, claim: Claim) -> Result<i64, Error> {
+    if !claim.has_fenced(member).await? {
+        return Err(Error::Fatal(
+            "something has disarmed the source's fence; suspend any job that disarms alarms".to_owned(),
+        ));
+    }
+    member.revision().await
+}
+
+pub(super) fn auth_changed() -> Error {
+    Error::Fatal("users or roles have changed during the switch; run it again".to_owned())
 }
 
 fn needs_all_members(error: Error) -> Error {

@@ -1,8 +1,8 @@
 //! Stops a drained etcd, and watches every member until detcd has its addresses.
 
+use super::members::{self, Member};
 use super::operator;
-use super::review::{self, Member};
-use super::steps::{RETRY_INTERVAL, Steps};
+use super::steps::{Drained, RETRY_INTERVAL, Steps, auth_changed, fenced_revision};
 use crate::migrate::gate::Claim;
 use crate::migrate::verify::auth_status;
 use crate::remote::cluster::{Cluster, Endpoints, ZERO};
@@ -17,13 +17,6 @@ use tonic::Streaming;
 
 /// Between two checks that a member is still fenced.
 const CHECK_INTERVAL: Duration = Duration::from_millis(100);
-
-/// The state in which the source must stay.
-#[derive(Clone, Copy, Debug)]
-pub(super) struct Drained {
-    pub(super) revision: i64,
-    pub(super) auth: (bool, Option<u64>),
-}
 
 impl Steps<'_> {
     /// A stopping etcd frees its addresses before it ends its streams, on which it still renews leases. So a stream of ours
@@ -51,9 +44,9 @@ impl Steps<'_> {
 
     pub(super) async fn take_addresses(&mut self, claim: Claim) -> Result<(), Error> {
         let take = async |member: &Member| {
-            let mut stream = review::hold(&member.cluster, claim.gate.attempt).await?;
+            let mut stream = members::hold(&member.cluster, claim.gate.attempt).await?;
             loop {
-                match review::next_result(&mut stream, &member.cluster).await? {
+                match members::next_result(&mut stream, &member.cluster).await? {
                     error if error.is_empty() => return Ok::<_, Error>(stream),
                     error => self.waits_for(format!("member {} of the target: {error}", member.listed.name)),
                 }
@@ -101,19 +94,6 @@ async fn watch_member(source: &Endpoints, member: &Member, claim: Claim, drained
             }
         }
     }
-}
-
-pub(super) async fn fenced_revision(member: &Cluster, claim: Claim) -> Result<i64, Error> {
-    if !claim.has_fenced(member).await? {
-        return Err(Error::Fatal(
-            "something has disarmed the source's fence; suspend any job that disarms alarms".to_owned(),
-        ));
-    }
-    member.revision().await
-}
-
-pub(super) fn auth_changed() -> Error {
-    Error::Fatal("users or roles have changed during the switch; run it again".to_owned())
 }
 
 fn moved_on(member: &Member) -> Error {
