@@ -4,6 +4,7 @@ use crate::disk::Disk;
 use crate::storage::snapshot_file::{self, SnapshotName};
 use detcd_engine::engine::Recovered;
 use detcd_engine::history::{History, Relation};
+use detcd_engine::probe;
 use detcd_engine::wal::repair::Fragments;
 use std::path::Path;
 
@@ -44,7 +45,10 @@ impl OwnHistory {
         let fork = relations().find(|relation| relation.fork_index().is_some());
         match (relations().next_back(), fork) {
             // The last part covers the others, so the manifest that differs is not of this member's log.
-            (Some(Relation::Prefix), Some(_)) if other.last_index() >= self.last_index() => Relation::Unknown,
+            (Some(Relation::Prefix), Some(_)) if other.last_index() >= self.last_index() => {
+                probe!("stray_manifest_met_in_repair");
+                Relation::Unknown
+            }
             (last, fork) => fork.or(last).unwrap_or(Relation::Unknown),
         }
     }

@@ -96,7 +96,7 @@ async fn a_log_in_a_directory_of_its_own_is_found_removed_and_never_mixed_with_a
     for name in ["1.wal", "2.wal"] {
         disk.create(&tmp.join("wal").join(name)).await.unwrap();
     }
-    assert_eq!(files(&elsewhere, ""), ["1.wal", "2.wal"]);
+    assert_eq!(files(&elsewhere, ""), ["1.wal", "2.wal", "owner"]);
     let refused = disk.create_dir(&dir.path().join("other/wal")).await.unwrap_err();
     assert!(refused.to_string().contains("fast/log (--wal-dir) is not empty"), "{refused}");
     disk.remove(&tmp).await.unwrap();
