@@ -3,8 +3,10 @@
 use super::Cluster;
 use crate::clock::simulated_now;
 use detcd_engine::gate::{Gate, Phase};
+use detcd_engine::ids::LeaseId;
 use detcd_engine::request::{AlarmRequest, Reply, Request, Response};
 use madsim::time::{sleep, timeout};
+use std::collections::BTreeSet;
 use std::sync::MutexGuard;
 use std::time::Duration;
 
@@ -50,9 +52,10 @@ impl Cluster {
         gate
     }
 
-    async fn revision_and_leases(&self) -> (i64, Response) {
+    async fn revision_and_leases(&self) -> (i64, BTreeSet<LeaseId>) {
         let Reply { revision, response, .. } = self.administer(Request::LeaseLeases).await;
-        (revision, response)
+        let Response::LeaseLeases(ids) = response else { unreachable!() };
+        (revision, ids.into_iter().collect())
     }
 
     async fn administer(&self, request: Request) -> Reply {
