@@ -40,7 +40,8 @@ stop() {
     systemctl stop "$UNIT"
   else
     [ ! -e "$MANIFEST" ] || mv "$MANIFEST" "$STOPPED_MANIFEST"
-    # If this fails, the kubelet stops the container.
+    # Without crictl, or if it fails, the kubelet stops the container.
+    command -v crictl >/dev/null || return 0
     for container in $(crictl ps --quiet --label "io.kubernetes.pod.name=$POD"); do crictl stop --timeout 0 "$container" || true; done
   fi
 }

@@ -37,7 +37,8 @@ git -C "$root" archive 557aa09f server/dist/helm/detcd | tar -x -C old --strip-c
 
 "$here/images.sh" "$detcd" "$old_detcd" "$go_programs" payload/images
 cp "$programs"/kubernetes/bin/{kubeadm,kubelet,kube-proxy} "$go_programs"/{etcdctl,etcdutl} payload/bin
-cp "$here/guest.sh" payload
+cp "$here/guest.sh" "$root/server/dist/detcd.service" payload
+cp "$detcd" payload/detcd
 
 ip link set lo up
 ip tuntap add tap0 mode tap

@@ -48,8 +48,35 @@ func (n *nodeTest) kubeadm() {
 	k.awaitPod("upstream")
 	stop = k.startAPIServer()
 	k.check()
+
+	report("== cutover and back")
+	k.cutOver()
 	stop()
 	k.removePod()
+}
+
+// cutOver runs under the API server. The node has no crictl, so the kubelet stops etcd.
+func (k *kubeadmCluster) cutOver() {
+	manual := readManual()
+	const flags = " --yes --step-timeout 5m --max-lag 30s"
+	const manifest = "cksum /etc/kubernetes/manifests/etcd.yaml"
+	original := k.node.run(manifest)
+	k.node.run("install /mnt/detcd /usr/bin && cp /mnt/detcd.service /etc/systemd/system && systemctl daemon-reload")
+	k.node.run(manual.block("cutover-shadow") + " && " + manual.block("cutover-trial"))
+	k.eventually("the trial", k.node.succeeds("journalctl --unit detcd-trial | grep lag:"))
+	k.check()
+	k.node.run(manual.block("cutover-switch") + flags)
+	k.becomes("kubectl get pods -n kube-system -o name", "")
+	k.node.run("detcd ctl --endpoints 127.0.0.1:2379 --cacert /etc/kubernetes/pki/etcd/ca.crt " +
+		"--cert /etc/kubernetes/pki/etcd/server.crt --key /etc/kubernetes/pki/etcd/server.key --dial-timeout 1m --command-timeout 1m get a")
+	k.node.run("systemd-run --unit follow " + manual.block("cutover-back-follow"))
+	k.eventually("the replay", k.node.succeeds("journalctl --unit follow | grep lag:"))
+	k.check()
+	k.node.run(manual.block("cutover-back") + flags)
+	k.awaitPod("upstream")
+	k.check()
+	k.expect(k.node, manifest, original)
+	k.node.run("systemctl disable --now detcd")
 }
 
 func (k *kubeadmCluster) configure(repository string) {
