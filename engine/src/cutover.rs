@@ -106,7 +106,7 @@ pub enum Step {
     /// Wait until some etcd serves at the addresses.
     Identify,
     /// Raise this attempt's fence at the wrong cluster that `Restart` has started.
-    FenceStranger,
+    FenceWrongCluster,
     /// Supersede this and any other run, and undo `Close`.
     Cancel,
     /// Disarm the fences that the gate supersedes.
@@ -263,7 +263,7 @@ impl Cutover {
             Outcome::SourceDown if self.direction == Direction::Forward && !self.has_claimed => Step::Recall,
             Outcome::Recalled(record, revision) => self.after_recall(record, revision),
             Outcome::Seen(seen) if !self.accepts(seen) => match self.record {
-                Some(_) => Step::FenceStranger,
+                Some(_) => Step::FenceWrongCluster,
                 None => Step::Done(Verdict::Unfinished),
             },
             Outcome::Seen(_) if self.is_resuming() => Step::Review,
@@ -310,7 +310,7 @@ impl Cutover {
             Step::Release => Step::Recall,
             Step::Cancel if is_forward => Step::Recall,
             Step::Restart => Step::Identify,
-            Step::FenceStranger => Step::Done(Verdict::Unfinished),
+            Step::FenceWrongCluster => Step::Done(Verdict::Unfinished),
             Step::Open | Step::Cancel | Step::Unfence => Step::Forget,
             Step::Forget if self.gate.is_open() == is_forward => Step::Done(Verdict::Switched),
             Step::Forget => Step::Done(Verdict::Aborted),
@@ -325,7 +325,7 @@ impl Cutover {
             Step::Review | Step::Confirm | Step::Claim | Step::CatchUp => Step::Done(Verdict::Refused),
             // A command that fails on one host may have started a quorum. A record that stays is deleted by the next replay.
             Step::Restart | Step::Forget => self.after_success(),
-            Step::Recall | Step::Identify | Step::FenceStranger | Step::Cancel | Step::Unfence => {
+            Step::Recall | Step::Identify | Step::FenceWrongCluster | Step::Cancel | Step::Unfence => {
                 Step::Done(Verdict::Unfinished)
             }
             // If the step was to change the gate, the cancellation either prevents that or finds that it has.

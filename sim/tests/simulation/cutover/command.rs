@@ -105,8 +105,8 @@ impl Command {
             (Step::Stop, _) => self.while_drained(gate, self.stop_etcd(gate)).await,
             (Step::TakeAddresses, _) => self.while_drained(gate, self.take_addresses(gate)).await,
             // A stale directory has the fence of an earlier switch already.
-            (Step::FenceStranger, _) => {
-                assert!(world.state().stale.is_some(), "the right etcd was fenced as a stranger");
+            (Step::FenceWrongCluster, _) => {
+                assert!(world.state().stale.is_some(), "the recorded etcd cluster was fenced as a wrong one");
                 true
             }
             (Step::Unfence, _) => {

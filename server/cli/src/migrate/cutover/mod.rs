@@ -175,7 +175,7 @@ fn description(step: Step) -> &'static str {
         Step::Record(_) => "recording the switch",
         Step::Restart => "starting etcd",
         Step::Identify => "waiting for etcd",
-        Step::FenceStranger => "fencing the wrong cluster",
+        Step::FenceWrongCluster => "fencing the wrong cluster",
         Step::Forget => "deleting the record of the switch",
         Step::CatchUp => "catching up",
         Step::Fence => "fencing the source",

@@ -128,7 +128,7 @@ impl<'a> Steps<'a> {
             Step::Stop => self.stop_source(claim).await,
             Step::TakeAddresses => self.take_addresses(claim).await,
             Step::Restart => self.restart(cutover).await,
-            Step::FenceStranger => claim.fence(self.identified()).await,
+            Step::FenceWrongCluster => claim.fence(self.identified()).await,
             Step::Unfence => self.unfence(claim).await,
             Step::Forget => self.forget(claim).await,
             other => unreachable!("{other:?} sets the gate or ends the run"),
