@@ -8,7 +8,7 @@ use super::renewal;
 use crate::remote::cluster::Cluster;
 use crate::remote::error::Error;
 use detcd_frontend::lease_schedule::LeaseSchedule;
-use detcd_member::pb::MemberUpdateRequest;
+use detcd_member::pb::{LeaseTimeToLiveResponse, MemberUpdateRequest};
 use futures_util::future::join_all;
 use std::time::Duration;
 use tokio::sync::mpsc;
@@ -37,18 +37,22 @@ pub(super) async fn unfence(
         ));
     }
     let mut attempts = 0;
-    while let Some(id) = overdue_lease(target).await? {
-        if attempts == ATTEMPTS_MAX {
+    while let Some(lease) = shortest_lease(target).await?.filter(|lease| lease.ttl <= 0) {
+        // TTLs are whole seconds. After this many attempts, only a negative one shows that a lease is overdue.
+        if attempts == ATTEMPTS_MAX && lease.ttl == 0 {
+            break;
+        } else if attempts == ATTEMPTS_MAX {
             return Err(Error::Fatal(format!(
-                "lease {id:016x} of the target has run out while it was fenced; restart the target's members, which renews \
-                 all leases, and run this again"
+                "lease {:016x} of the target has run out while it was fenced; restart the target's members, which renews \
+                 all leases, and run this again",
+                lease.id
             )));
         }
         append_empty_entry(target).await?;
+        // A renewal of an overdue lease hangs, and holds up the others.
+        _ = granted.send(renewal::RECONNECT);
         attempts += 1;
     }
-    // A renewal of an overdue lease hangs, and holds up the others.
-    _ = granted.send(renewal::RECONNECT);
     if attempts > 0 {
         wait_for_revocations(target).await?;
     }
@@ -56,9 +60,9 @@ pub(super) async fn unfence(
     claim.unfence(target).await
 }
 
-async fn overdue_lease(target: &Cluster) -> Result<Option<i64>, Error> {
+async fn shortest_lease(target: &Cluster) -> Result<Option<LeaseTimeToLiveResponse>, Error> {
     let leases = target.times_to_live(target.lease_ids().await?).await?;
-    Ok(leases.into_iter().find(|lease| lease.ttl <= 0).map(|lease| lease.id))
+    Ok(leases.into_iter().min_by_key(|lease| lease.ttl))
 }
 
 /// Raft replaces a membership change with an empty entry while another one is pending. Unlike a change of leader, this works
