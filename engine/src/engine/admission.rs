@@ -17,12 +17,11 @@ const PUT_COST_BYTES: u64 = 256;
 impl Engine {
     /// `require_leader` is etcd's `hasleader` metadata.
     pub(super) fn admit_caller(&self, require_leader: bool) -> Result<(), RequestError> {
-        let evidence = self.integrity.evidence();
-        if evidence.is_isolated {
+        if self.is_isolated() {
             return Err(RequestError::Corrupt);
         }
         // Clients try another member after this error, and this one may be confirmed within seconds.
-        if evidence.has_diverged {
+        if self.integrity.evidence().has_diverged {
             return Err(RequestError::NoLeader);
         }
         let is_refused = require_leader && !self.cluster.has_leader(self.now, &self.raft);

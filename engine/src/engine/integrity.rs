@@ -50,8 +50,10 @@ impl Engine {
         self.integrity.evidence()
     }
 
+    /// Whether this member serves nothing, because it knows of a second history and no leader can raise the alarm for it.
     pub(super) fn is_isolated(&self) -> bool {
-        self.integrity.evidence().is_isolated
+        let evidence = self.integrity.evidence();
+        evidence.is_isolated || evidence.is_alarm_due && self.raft.leader().is_none()
     }
 
     /// The raised ones. An isolated member adds its own.

@@ -240,7 +240,7 @@ impl Engine {
                 return;
             }
             // The members that a recovery has left behind must not form a quorum while they wait to exit.
-            self.raft.quarantine();
+            self.raft.suspend();
             self.departure.is_unconfirmed = true;
         }
         self.departure.since.get_or_insert(self.now);
@@ -272,6 +272,7 @@ impl Engine {
         // The sender's history may arrive after its report of the removal.
         if self.departure.is_unconfirmed && self.integrity.is_disputed() {
             self.departure = Departure::default();
+            self.raft.resume();
         } else if self.departure.others_know && since.plus_ms(self.config.election_timeout_ms) <= self.now {
             self.departure.is_told = true;
             probe!("member_left");

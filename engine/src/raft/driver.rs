@@ -101,6 +101,8 @@ pub struct Driver {
     /// This member lets the others campaign first.
     is_reluctant: bool,
     is_congested: bool,
+    is_suspended: bool,
+    /// The suspension is final.
     is_quarantined: bool,
     /// Without it, a leader's first entry is empty.
     first_entries: Option<FirstEntries>,
@@ -263,7 +265,7 @@ impl Driver {
     fn step_checked(&mut self, from: MemberId, mut message: RaftMessage) -> Result<(), StepRefused> {
         let kind = message.kind;
         check_shape(self.me, from, &message)?;
-        if self.is_quarantined {
+        if self.is_suspended {
             return Ok(());
         }
         check_here(&self.raw.raft, from, &mut message)?;
@@ -459,7 +461,7 @@ impl Driver {
         if self.me.is_witness() {
             return false;
         }
-        if self.is_quarantined {
+        if self.is_suspended {
             return false;
         }
         let raft = &self.raw.raft;

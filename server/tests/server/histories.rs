@@ -26,13 +26,9 @@ pub(crate) async fn serves(member: &Process) -> bool {
     timeout(Duration::from_secs(3), keys(member)).await.is_ok()
 }
 
-pub(crate) async fn is_isolated(member: &mut Process) {
-    has_marker(member, &["conflict"]).await;
-}
-
 /// Restarts it whenever it exits, as a service manager would.
-async fn has_marker(member: &mut Process, names: &[&str]) {
-    let dir = member.data_dir.join("member");
+pub(crate) async fn is_isolated(member: &mut Process) {
+    let (dir, names) = (member.data_dir.join("member"), ["conflict", "alarm-due"]);
     eventually("the evidence of a fork", || {
         if member.has_ended() {
             member.start();
@@ -95,8 +91,7 @@ async fn real_directories_that_return_after_stale_copies_are_not_overwritten() {
     second.kill();
     swap_with_volume(second);
     second.start();
-    // The stale leader has lost its quorum, and may step down before they meet.
-    has_marker(second, &["conflict", "alarm-due"]).await;
+    is_isolated(second).await;
     stop_all(&mut cluster);
     recover(&cluster.members[0], "quorum").unwrap();
     recover(&cluster.members[1], "quorum").unwrap();
@@ -196,6 +191,29 @@ async fn a_live_majority_does_not_join_a_recovered_member() {
             assert!(!member.has_ended() && replaced(member).is_empty(), "{}", member.log());
             assert_eq!(keys(member).await, KEYS + i64::from(has_later_writes));
         }
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_majority_that_restarts_beside_a_recovered_member_raises_the_alarm_on_both_sides() {
+    let mut cluster = three(&["--auto-rejoin"]).await;
+    cluster.members[2].kill();
+    fill(&cluster.members[0]).await;
+    stop_all(&mut cluster);
+    let [first, second, recovered] = &mut cluster.members[..] else { unreachable!() };
+    recover(recovered, "quorum").unwrap();
+    recovered.start();
+    write(recovered, "other").await;
+    first.start();
+    is_isolated(first).await;
+    assert!(!serves(first).await);
+    assert_eq!((alarms(first).await, alarms(recovered).await), (2, 0));
+    second.start();
+    refuses_reads(recovered).await;
+    for member in [first, second] {
+        refuses_reads(member).await;
+        assert!(replaced(member).is_empty(), "{}", member.log());
+        assert_eq!(keys(member).await, KEYS);
     }
 }
 

@@ -1,6 +1,6 @@
 //! `detcd recover`, and starts after a recovery. The drill runs the same commands on packaged hosts, with real clients.
 
-use crate::histories::{contents, is_isolated, keys};
+use crate::histories::{contents, is_isolated, keys, serves};
 use crate::on_call::{ctl, run};
 use detcd::pb::{MemberListRequest, cluster_client::ClusterClient};
 use detcd_testkit::{Cluster, Process, detcd, eventually, local_range, put};
@@ -183,6 +183,7 @@ async fn a_quorum_recovery_from_a_stale_member_can_be_redone_from_a_newer_one() 
     stale.ready().await;
     best.start();
     is_isolated(best).await;
+    assert!(!serves(best).await);
     stale.has_logged("the cluster has two histories").await;
     best.kill();
     join_by_force(third);

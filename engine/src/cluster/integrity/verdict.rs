@@ -7,7 +7,7 @@ use crate::peer_message::{Claim, Standing};
 pub(super) enum Verdict {
     /// This side continues, because the other one cannot serve or stops itself.
     Continue,
-    /// This side raises the alarm, as soon as it has a quorum.
+    /// This side raises the alarm as soon as it has a quorum, and serves nothing until then.
     Alarm,
     /// This member leaves Raft, so that it keeps its data.
     Isolate,
@@ -32,7 +32,8 @@ pub(super) fn judge(own: &Claim, theirs: &Claim) -> Option<(u64, Verdict)> {
         _ if !is_accepted => Verdict::Continue,
         // The other side is from before this member was added.
         (_, true) if theirs.other == Standing::NeverAdded => Verdict::Continue,
-        (false, true) => Verdict::Isolate,
+        // A history that has removed this member cannot overwrite it. Its own side may be a majority that is between two leaders.
+        (false, true) if theirs.other != Standing::Removed => Verdict::Isolate,
         (_, false) if own.history.has_left_behind(&theirs.history) => Verdict::Continue,
         _ => Verdict::Alarm,
     };
@@ -78,7 +79,7 @@ mod tests {
         let (real, stale) = (&led_by(&[1, 2]), &led_by(&[1, 3]));
         assert_eq!(verdicts((stale, true, Member), (real, false, Member)), Some([Alarm, Isolate]));
         assert_eq!(verdicts((stale, false, Member), (real, false, Member)), Some([Alarm, Alarm]));
-        assert_eq!(verdicts((stale, true, Removed), (real, false, Member)), Some([Alarm, Isolate]));
+        assert_eq!(verdicts((stale, true, Removed), (real, false, Member)), Some([Alarm, Alarm]));
         assert_eq!(verdicts((stale, true, NeverAdded), (real, true, Member)), Some([Alarm, Continue]));
     }
 
@@ -101,7 +102,7 @@ mod tests {
         recovered.recover_at((1000, 9), 1);
         let survivor = (&recovered, true, Removed);
         assert_eq!(verdicts(survivor, (early, false, Member)), None);
-        assert_eq!(verdicts(survivor, (real, false, Member)), Some([Continue, Isolate]));
+        assert_eq!(verdicts(survivor, (real, false, Member)), Some([Continue, Alarm]));
         assert_eq!(verdicts(survivor, (real, true, Member)), Some([Alarm, Alarm]));
         assert_eq!(verdicts(survivor, (early, true, Member)), Some([Alarm, Alarm]));
     }

@@ -18,7 +18,7 @@ impl Driver {
     /// A position in a current leader's log that cannot be in one log with the entries that are committed here.
     pub(crate) fn conflict(&self, from: MemberId, message: &RaftMessage) -> Option<(u64, u64)> {
         let first = match (message.kind, &message.snapshot) {
-            _ if message.term < self.term().max(self.commit_term_min) || self.is_quarantined => return None,
+            _ if message.term < self.term().max(self.commit_term_min) || self.is_suspended => return None,
             (RaftMessageKind::Append, _) => (message.index, message.log_term),
             (RaftMessageKind::Heartbeat, _) if message.commit_term > 0 => {
                 (message.commit, message.commit_term)
@@ -97,7 +97,17 @@ impl Driver {
     /// I28: from now on, this member has no leader, and neither votes, campaigns nor acknowledges.
     pub(crate) fn quarantine(&mut self) {
         self.is_quarantined = true;
+        self.suspend();
+    }
+
+    /// Like `quarantine`, until `resume`.
+    pub(crate) fn suspend(&mut self) {
+        self.is_suspended = true;
         self.raw.raft.become_follower(self.term(), raft::INVALID_ID);
         self.note_role();
+    }
+
+    pub(crate) fn resume(&mut self) {
+        self.is_suspended = self.is_quarantined;
     }
 }

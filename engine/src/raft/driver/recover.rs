@@ -52,6 +52,7 @@ impl Driver {
             failover: None,
             is_reluctant: false,
             is_congested: false,
+            is_suspended: false,
             is_quarantined: false,
             first_entries: None,
             identified_term: 0,
