@@ -110,16 +110,14 @@ impl<'s> Machine<'s> {
 pub(crate) async fn replace_directory(
     settings: &Settings,
     peer_tls: &Arc<Tls>,
-    (cluster, me): (InitialCluster, MemberId),
+    place: (InitialCluster, MemberId),
 ) -> Result<(), Box<dyn Error>> {
     let machine = Machine::new(settings, peer_tls, Owner::of([&settings.server.data_dir]))?;
-    match swap::replace(&machine, &machine.target(), async |swap| swap.create_joining(cluster, me).await)
-        .await?
-    {
-        ((), Some(kept)) => {
+    match swap::rejoin(&machine, &machine.target(), place).await? {
+        Some(kept) => {
             warn!(moved_to = %kept.display(), "set aside the replaced member's data; keep it until you know that the cluster lacks none");
         }
-        ((), None) => {
+        None => {
             warn!("--wal-dir is not empty; keeping its files, and writing the new WAL to a subdirectory")
         }
     }

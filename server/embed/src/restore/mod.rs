@@ -20,10 +20,9 @@ use detcd_engine::storage::budget_for;
 use detcd_flags::Settings;
 use detcd_frontend::standby;
 use detcd_member::config::ServerConfig;
-use detcd_member::disk::durable;
 use detcd_member::disk::real::RealDisk;
 use detcd_member::disk::wal::SEGMENT_BYTES;
-use detcd_member::member::{self, MemberConfig};
+use detcd_member::member::{self, MemberConfig, recover};
 use detcd_member::metrics::Metrics;
 use etcd_wal::EtcdWal;
 use std::fs;
@@ -135,17 +134,19 @@ pub fn finish(
     if values.is_none() {
         status.set_message(format!("writing {}", dir.display()));
     }
-    runtime.block_on(discard_interrupted(&dir))?;
-    runtime.block_on(found(server, (initial_cluster, me), (state, values), seed))?;
-    let notice = match start_as {
-        StartAs::Ordinary => Ok(""),
-        StartAs::Standby => standby::mark(&dir).map(|()| STANDBY_NOTICE),
-        StartAs::Shadow => crate::take_over::mark_released(&dir).map(|()| SHADOW_NOTICE),
+    let create = async || {
+        found(server, (initial_cluster, me), (state, values), seed).await?;
+        let notice = match start_as {
+            StartAs::Ordinary => Ok(""),
+            StartAs::Standby => standby::mark(&dir).map(|()| STANDBY_NOTICE),
+            StartAs::Shadow => crate::take_over::mark_released(&dir).map(|()| SHADOW_NOTICE),
+        };
+        told += notice.map_err(|error| format!("{}: {error}", dir.display()))?;
+        server.wal_dir.iter().try_for_each(|wal_dir| owner.take(wal_dir, true))?;
+        Ok(owner.take_data_dir(&dir)?)
     };
-    told += notice.map_err(|error| format!("{}: {error}", dir.display()))?;
-    server.wal_dir.iter().try_for_each(|wal_dir| owner.take(wal_dir, true))?;
-    owner.take_data_dir(&dir)?;
-    unfinished.commit()?;
+    let disk = RealDisk::start(Metrics::new().disk).map_err(|error| error.to_string())?;
+    runtime.block_on(recover::unfinished::restore(&disk, &dir, create)).map_err(|error| error.to_string())?;
     drop(status);
     told += &format!(
         "restored {} to {}: member {me} of cluster {cluster}, revision {revision}, compacted {compacted}, {versions} \
@@ -154,23 +155,6 @@ pub fn finish(
         dir.display()
     );
     Ok(told)
-}
-
-/// An interrupted restore may have written a whole member. `found` removes it from `member.tmp`.
-async fn discard_interrupted(dir: &Path) -> Result<(), String> {
-    let at = |error: io::Error| format!("{}: {error}", dir.display());
-    if dir.join("member").exists() {
-        // An earlier release ignores the marker.
-        if !member::offline::has_never_started(&RealDisk::start(Metrics::new().disk).map_err(at)?, dir).await
-        {
-            return Err(format!(
-                "a member has started in data directory {}; choose a different --data-dir, or move it away",
-                dir.display()
-            ));
-        }
-        durable::rename(&dir.join("member"), &dir.join("member.tmp")).map_err(at)?;
-    }
-    durable::remove(&dir.join("standby")).map_err(at)
 }
 
 /// The members of the cluster that a snapshot file was saved from.

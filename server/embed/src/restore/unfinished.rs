@@ -1,11 +1,8 @@
-//! Marks a data directory from the beginning of a restore to its end.
-//!
-//! A member that finds no data founds a new cluster, so an interrupted restore must leave something that prevents a start. The
-//! removal of the marker is the restore's commit point.
+//! Creates and locks the [marker](detcd_member::member::recover::unfinished) of a restore before its backup is read.
 
 use crate::owner::Owner;
 use detcd_member::disk::durable;
-use detcd_member::member::recover::swap::RESTORING as MARKER;
+use detcd_member::member::recover::unfinished::MARKER;
 use std::fs::{self, File, TryLockError};
 use std::io;
 use std::path::{Path, PathBuf};
@@ -38,11 +35,6 @@ impl Unfinished {
         }
         owner.take(&path, false).and_then(|()| owner.take(dir, false))?;
         Ok(Unfinished { dir: dir.to_owned(), owner, created, _marker: marker })
-    }
-
-    pub(crate) fn commit(mut self) -> Result<(), String> {
-        self.created.clear();
-        durable::remove(&self.dir.join(MARKER)).map_err(|error| format!("{}: {error}", self.dir.display()))
     }
 }
 

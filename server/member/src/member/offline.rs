@@ -133,12 +133,6 @@ pub async fn fingerprint_of(disk: &dyn Disk, dir: &Path) -> Option<u64> {
     Some(fingerprint(DataDir::peek(disk, dir).await?.incarnation))
 }
 
-/// Whether the directory is as it was created.
-#[doc(hidden)]
-pub async fn has_never_started(disk: &dyn Disk, dir: &Path) -> bool {
-    DataDir::peek(disk, dir).await.is_some_and(|meta| meta.boot == 0)
-}
-
 /// Estimates the memory budget that the directory's last checkpoint needs. It takes no lock and changes nothing.
 #[doc(hidden)]
 pub async fn estimate_budget(disk: &dyn Disk, dir: &Path) -> Option<u64> {

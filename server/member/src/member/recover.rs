@@ -11,6 +11,7 @@ mod join;
 mod quorum;
 mod restore;
 pub mod swap;
+pub mod unfinished;
 
 pub use super::offline::Target;
 pub use restore::{Founding, default_bump};
@@ -118,7 +119,7 @@ impl<'a> Recovery<'a> {
     /// Fails if the directory is unreadable, is another member's, or has a marker that prevents a start.
     pub fn check(&self) -> Result<&'static str, String> {
         if self.is_restoring {
-            return Err(swap::unfinished_restore(&self.target.data_dir));
+            return Err(unfinished::refusal(&self.target.data_dir));
         }
         decide::can_start(&self.target, &self.found)
     }

@@ -131,7 +131,7 @@ impl Cluster {
     }
 
     /// The operator keeps a machine's flags in step with the peer URLs that the cluster has for it.
-    fn bootstrap(&self, process: &Process) -> Bootstrap {
+    pub(super) fn bootstrap(&self, process: &Process) -> Bootstrap {
         let (place, initial) = (process.place, &self.0.initial);
         let mut founders = initial.members.values();
         let founder = founders.find(|member| self.0.network.place_of(member) == Some(place));

@@ -1,4 +1,4 @@
-//! Runs the product's `detcd recover` on a stopped machine, which may fail meanwhile.
+//! Runs the product's commands that change data on a stopped machine, which may fail meanwhile.
 
 use super::Cluster;
 use super::boot::Process;
@@ -9,13 +9,19 @@ use crate::saved_file::SavedFile;
 use detcd_engine::cluster::start;
 use detcd_engine::ids::MemberId;
 use detcd_engine::membership::{InitialCluster, Member, member_id};
+use detcd_engine::probe;
 use futures_util::future::LocalBoxFuture;
 use madsim::time::sleep;
-use server_sim::member::Deps;
-use server_sim::member::recover::{Founding, Host, Outcome, Peer, Progress, Recovery, Target, default_bump};
+use server_sim::disk::{Disk, downgrade};
+use server_sim::member::bootstrap::examine;
+use server_sim::member::recover::{
+    Founding, Host, Outcome, Peer, Progress, Recovery, Target, default_bump, swap, unfinished,
+};
+use server_sim::member::{Deps, found_paged};
 use server_sim::url::Url;
 use std::cell::Cell;
 use std::error::Error;
+use std::future::pending;
 use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
@@ -30,6 +36,12 @@ pub(crate) enum Command<'a> {
     Join,
     Quorum,
     Restore(&'a SavedFile),
+    /// `detcd restore`, with the token of the new cluster.
+    RestoreMember(&'a SavedFile, &'a str),
+    /// `detcd convert`, to this format.
+    Convert(u32),
+    /// What a member with `--auto-rejoin` does before it starts.
+    Rejoin,
 }
 
 /// When a command is killed.
@@ -125,16 +137,26 @@ impl Cluster {
 
 impl SimHost<'_> {
     async fn execute(&self, invocation: Invocation<'_>) -> Result<String, Box<dyn Error>> {
-        let mut recovery = Recovery::open(self, self.target(invocation.omits_peers)).await?;
-        recovery.is_forced = invocation.is_forced;
+        let open = async || {
+            let mut recovery = Recovery::open(self, self.target(invocation.omits_peers)).await?;
+            recovery.is_forced = invocation.is_forced;
+            Ok::<_, Box<dyn Error>>(recovery)
+        };
         match invocation.command {
             Command::Check => {
+                let recovery = open().await?;
                 let found = recovery.found().as_ref().map_err(ToString::to_string)?;
                 Ok(format!("{:020} {:020}", found.term, found.index))
             }
-            Command::Join => recovery.join(JOIN_TIMEOUT).await,
-            Command::Quorum => recovery.quorum().await,
+            Command::Join => open().await?.join(JOIN_TIMEOUT).await,
+            Command::Quorum => open().await?.quorum().await,
+            Command::RestoreMember(file, token) => {
+                self.restore_member(file, token).await.map(|()| String::new())
+            }
+            Command::Convert(format) => self.convert(format).await.map(|()| String::new()),
+            Command::Rejoin => self.rejoin().await.map(|()| String::new()),
             Command::Restore(file) => {
+                let recovery = open().await?;
                 recovery.require_others_stopped().await?;
                 self.restore(&recovery, file).await
             }
@@ -158,6 +180,55 @@ impl SimHost<'_> {
             cluster,
         };
         recovery.restore(founding).await
+    }
+
+    async fn restore_member(&self, file: &SavedFile, token: &str) -> Result<(), Box<dyn Error>> {
+        let (place, dir) = (self.process.place, Path::new(DATA_DIR));
+        // The operator takes the refusal of a directory that is not empty for success.
+        let names = self.cluster.machine(place).names(dir);
+        if !names.is_empty() && !names.iter().any(|name| name == unfinished::MARKER) {
+            return Ok(self.disk.sync_dir(dir).await?);
+        }
+        let urls = self.cluster.0.initial.members.values().map(|member| member.peer_urls.clone());
+        let me = member_id(&self.cluster.founder_at(place).peer_urls, token);
+        let config = self.cluster.config(place, me, InitialCluster::new(token, urls));
+        let (contents, values) = file.paged_contents()?;
+        let state = contents.into_state(&config.initial_cluster)?;
+        self.create_directories()?;
+        let create = async || {
+            let (values, disk) = (&mut values.into_iter().map(Ok), Arc::new(self.disk.clone()));
+            found_paged(config, (state, values), disk, self.seed()).await?;
+            self.interrupt(true);
+            Ok(())
+        };
+        unfinished::restore(&self.disk, dir, create).await
+    }
+
+    async fn convert(&self, format: u32) -> Result<(), Box<dyn Error>> {
+        let (disk, dir) = (&self.deps(None)?.disk, Path::new(DATA_DIR));
+        [false, true].into_iter().for_each(|is_late| self.interrupt(is_late));
+        let converted = match format {
+            1 => downgrade::to_format_1(disk, dir, &|_, _| {}).await,
+            2 => downgrade::to_format_2(disk, dir, &|_, _| {}).await,
+            3 => downgrade::to_format_3(disk, dir).await,
+            _ => downgrade::to_format_4(disk, dir).await,
+        };
+        Ok(converted?)
+    }
+
+    /// Does nothing unless the directory is a removed member's.
+    async fn rejoin(&self) -> Result<(), Box<dyn Error>> {
+        let (dir, process) = (Path::new(DATA_DIR), &self.process);
+        swap::prepare_start(&self.disk, dir).await.map_err(|error| error.to_string())?;
+        let Some(directory @ start::Directory::Removed(_)) = examine(&self.disk, dir).await? else {
+            return Ok(self.disk.sync_dir(dir).await?);
+        };
+        let (bootstrap, deps) = (self.cluster.bootstrap(process), self.deps(None)?);
+        let found = bootstrap.find_place(directory, &deps, |peer| self.cluster.ask(process, peer), pending());
+        let place =
+            found.await.map_err(|refusal| format!("{refusal:?}"))?.ok_or("the directory has changed")?;
+        probe!("rejoin_swapped_a_directory");
+        swap::rejoin(self, &self.target(false), (place.cluster, place.me)).await.map(drop)
     }
 
     fn target(&self, omits_peers: bool) -> Target {
@@ -192,7 +263,7 @@ impl Host for SimHost<'_> {
     }
 
     fn listen(&self) -> Outcome<'_, (Deps, LocalBoxFuture<'_, ()>)> {
-        Box::pin(async { Ok((self.deps(None)?, Box::pin(std::future::pending()) as _)) })
+        Box::pin(async { Ok((self.deps(None)?, Box::pin(pending()) as _)) })
     }
 
     fn probe(&self, url: Url) -> LocalBoxFuture<'_, Peer> {

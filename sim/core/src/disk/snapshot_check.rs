@@ -4,7 +4,7 @@
 use super::faults::is_snapshot;
 use super::{Machine, State};
 use crate::check::Promise;
-use detcd_engine::snapshot::Reader;
+use detcd_engine::snapshot::{MAGIC, Reader};
 use detcd_engine::storage::{FileId, RunReader, ValueFile, named_files};
 use std::error::Error;
 use std::path::Path;
@@ -53,6 +53,12 @@ impl State {
 
     /// Builds the state from a manifest and the files that it names.
     fn check_manifest(&mut self, manifest: &[u8], dir: &Path) -> Result<(), Box<dyn Error>> {
+        // `detcd convert` writes snapshots that hold their values.
+        if manifest.starts_with(&MAGIC) {
+            let mut reader = Reader::new();
+            reader.push(manifest)?;
+            return Ok(reader.finish().map(drop)?);
+        }
         let mut reader = Reader::paged(true);
         reader.push(manifest)?;
         let files = reader.files().cloned().ok_or("it has no file list")?;

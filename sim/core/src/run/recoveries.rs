@@ -1,5 +1,6 @@
 //! The last phase of some runs: an operator recovers a cluster with `detcd recover`, and makes mistakes. The commands run beside
-//! a live quorum, on a stale member, on two members, twice, and with an old backup, and they are killed at any step.
+//! a live quorum, on a stale member, on two members, twice, and with an old backup, and they are killed at any step. So are
+//! `detcd restore`, `detcd convert` and an automatic rejoin.
 
 use super::accidents::Scenario;
 use super::{Run, RunHandles};
@@ -113,15 +114,61 @@ impl Operator {
             let is_forced = !restores
                 && !is_wiped[place]
                 && cluster.recover(place, Command::Check.into()).await != survivor_end;
-            self.succeeds(place, Invocation { is_forced, ..Command::Join.into() }).await?;
+            let is_removed =
+                cluster.machine(place).names(Path::new("/data/member")).contains(&"removed".into());
+            let command = if is_removed && self.run.swarm.rejoins { Command::Rejoin } else { Command::Join };
+            self.succeeds(place, Invocation { is_forced, ..command.into() }).await?;
             self.start(place).await?;
         }
         let expected = match (restores, survivor == stale) {
-            (true, _) => saved_keys,
+            (true, _) => saved_keys.clone(),
             (false, true) => stale_keys,
             (false, false) => all_keys,
         };
-        self.all_serve(revision, &expected).await
+        self.all_serve(revision, &expected).await?;
+        match self.stream.index(3) {
+            0 => self.restores_every_member(&backup, &saved_keys).await,
+            1 => self.converts_every_member().await,
+            _ => Ok(()),
+        }
+    }
+
+    async fn restores_every_member(&mut self, backup: &SavedFile, saved_keys: &Keys) -> Result<(), String> {
+        let places = 0..self.run.cluster.size();
+        places.clone().for_each(|place| self.run.cluster.wipe(place));
+        for place in places.clone() {
+            self.succeeds(place, Command::RestoreMember(backup, "restored").into()).await?;
+        }
+        places.for_each(|place| self.run.cluster.revive(place));
+        self.all_serve(0, saved_keys).await
+    }
+
+    /// This release must start from whatever an interrupted conversion leaves.
+    async fn converts_every_member(&mut self) -> Result<(), String> {
+        let (cluster, (revision, keys)) = (self.run.cluster.clone(), self.read(0).await?);
+        (0..cluster.size()).for_each(|place| _ = cluster.kill(place));
+        for place in 0..cluster.size() {
+            let command = Command::Convert(self.stream.pick(&[1, 2, 3, 4]));
+            for _ in 0..=self.stream.index(2) {
+                let interruption = self.interruption();
+                match cluster.recover(place, Invocation { interruption, ..command.into() }).await {
+                    Some(Err(error)) => return broken(format!("member {place} was not converted: {error}")),
+                    result => probe!("conversion_interrupted", result.is_none()),
+                }
+            }
+            if let Some(Err(error)) = cluster.recover(place, Command::Check.into()).await {
+                return broken(format!("a conversion has left member {place} unreadable: {error}"));
+            }
+        }
+        (0..cluster.size()).for_each(|place| cluster.revive(place));
+        self.all_serve(revision - 1, &keys).await
+    }
+
+    fn interruption(&mut self) -> Option<Interruption> {
+        let is_late = self.stream.happens(600_000);
+        let operations = self.stream.within(0..OPERATIONS_MAX[usize::from(is_late)]);
+        let interruption = Interruption { is_late, operations, loses_power: self.stream.happens(700_000) };
+        self.stream.happens(500_000).then_some(interruption)
     }
 
     async fn errs_beside_a_quorum(&self, place: usize, backup: &SavedFile) -> Result<(), String> {
@@ -183,18 +230,18 @@ impl Operator {
             old.is_empty() || dirs.any(|dir| machine.files(&dir) == old)
         };
         loop {
-            let is_late = self.stream.happens(600_000);
-            let operations = self.stream.within(0..OPERATIONS_MAX[usize::from(is_late)]);
-            let interruption =
-                Interruption { is_late, operations, loses_power: self.stream.happens(700_000) };
-            let interruption = self.stream.happens(500_000).then_some(interruption);
+            let interruption = self.interruption();
             let result = cluster.recover(place, Invocation { interruption, ..invocation }).await;
             let is_started = result.is_some() || self.stream.happens(500_000);
             let would_found = is_started && cluster.would_bootstrap(place).await;
-            let has_begun = || !machine.files(Path::new("/data/recover.tmp")).is_empty();
+            let has_begun = || {
+                let staged = ["/data/recover.tmp", "/data/member.tmp"];
+                staged.iter().any(|dir| !machine.files(Path::new(dir)).is_empty())
+            };
             let needs_member = result.is_some()
                 || !old.is_empty()
-                || matches!(invocation.command, Command::Restore(_)) && has_begun();
+                || matches!(invocation.command, Command::Restore(_) | Command::RestoreMember(..))
+                    && has_begun();
             match result {
                 _ if !is_kept() => return broken(format!("the old files of member {place} are gone")),
                 Some(Err(error)) => return broken(format!("a command failed on member {place}: {error}")),

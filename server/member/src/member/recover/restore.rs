@@ -1,6 +1,6 @@
 //! `detcd recover restore`.
 
-use super::{DRY_RUN, Outcome, Recovery, decide, swap, urls_of};
+use super::{DRY_RUN, Outcome, Recovery, decide, unfinished, urls_of};
 use crate::clock::unix_secs;
 use crate::config::listed;
 use crate::member::StartError;
@@ -67,7 +67,7 @@ impl Recovery<'_> {
             }
             self.replace(async |swap| {
                 if matches!(self.found, Err(StartError::NotBegun { .. })) && !self.is_restoring {
-                    swap::mark_restoring(&*swap.deps()?.disk, &self.target.data_dir).await?;
+                    unfinished::mark(&*swap.deps()?.disk, &self.target.data_dir).await?;
                 }
                 swap.create((cluster, me), (state, values)).await?;
                 swap.verify(me, revision).await

@@ -11,6 +11,7 @@
 //! The commit point is the rename of the successor to `member`. The next start or command undoes a swap that was interrupted before it, and
 //! completes one that was interrupted after it.
 
+use super::unfinished::{self, MARKER as RESTORING};
 use super::{Host, Target};
 use crate::clock::unix_secs;
 use crate::disk::log_dir::RECOVERED_PREFIX;
@@ -30,8 +31,6 @@ use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-/// The marker of an unfinished restore. A member that finds no data would otherwise found a new cluster.
-pub const RESTORING: &str = "restoring";
 /// The marker that holds the leases of a restored member.
 pub const STANDBY: &str = "standby";
 const STAGING: &str = "recover.tmp";
@@ -83,6 +82,15 @@ pub async fn replace<T>(
     swapped
 }
 
+/// `--auto-rejoin`: installs a member that joins with this ID. Returns where the old one is now, if there was one.
+pub async fn rejoin(
+    host: &dyn Host,
+    target: &Target,
+    (cluster, me): (InitialCluster, MemberId),
+) -> Result<Option<PathBuf>, Box<dyn Error>> {
+    Ok(replace(host, target, async |swap| swap.create_joining(cluster, me).await).await?.1)
+}
+
 impl Swap<'_> {
     /// For one operation on the successor.
     pub fn deps(&self) -> Result<Deps, Box<dyn Error>> {
@@ -90,7 +98,11 @@ impl Swap<'_> {
     }
 
     /// Creates a successor that fetches its data from the leader.
-    pub async fn create_joining(&self, cluster: InitialCluster, me: MemberId) -> Result<(), Box<dyn Error>> {
+    pub(super) async fn create_joining(
+        &self,
+        cluster: InitialCluster,
+        me: MemberId,
+    ) -> Result<(), Box<dyn Error>> {
         let state = State::joining(&cluster);
         self.clear().await?;
         self.create((cluster, me), (state, None)).await?;
@@ -189,22 +201,9 @@ pub async fn prepare_start(disk: &dyn Disk, dir: &Path) -> Result<(), Box<dyn Er
         confirm(disk, dir).await?;
     }
     match locate(disk, dir).await {
-        Ok((_, true)) => Err(unfinished_restore(dir).into()),
+        Ok((_, true)) => Err(unfinished::refusal(dir).into()),
         _ => Ok(()),
     }
-}
-
-pub(super) fn unfinished_restore(dir: &Path) -> String {
-    format!(
-        "data directory {} holds an unfinished restore; repeat the restore, or run `detcd recover join` if the cluster runs",
-        dir.display()
-    )
-}
-
-pub(super) async fn mark_restoring(disk: &dyn Disk, dir: &Path) -> Result<(), DiskError> {
-    let path = dir.join(RESTORING);
-    disk.create(&path).await.context("create", &path)?.sync_data().await.context("sync", &path)?;
-    disk.sync_dir(dir).await.context("sync", dir)
 }
 
 /// The data directory that has the member which a start would use, and whether a restore is unfinished. Writes nothing.
@@ -304,7 +303,7 @@ async fn names(disk: &dyn Disk, dir: &Path) -> Result<Vec<String>, DiskError> {
     }
 }
 
-async fn has_member(disk: &dyn Disk, dir: &Path) -> Result<bool, DiskError> {
+pub(super) async fn has_member(disk: &dyn Disk, dir: &Path) -> Result<bool, DiskError> {
     Ok(names(disk, dir).await?.iter().any(|name| name == "member"))
 }
 
@@ -318,7 +317,7 @@ async fn move_member(disk: &dyn Disk, from: &Path, to: &Path) -> Result<(), Disk
     disk.sync_dir(from).await.context("sync", from)
 }
 
-async fn rename(disk: &dyn Disk, from: &Path, to: &Path) -> Result<(), DiskError> {
+pub(super) async fn rename(disk: &dyn Disk, from: &Path, to: &Path) -> Result<(), DiskError> {
     disk.rename(from, to).await.context("rename into place", to)?;
     sync_parent(disk, to).await
 }
