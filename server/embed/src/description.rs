@@ -1,10 +1,12 @@
 //! The flags and the certificates in a member's reports to `detcd doctor`.
 
-use detcd_member::observation::doctor::Describe;
+use crate::running_etcd;
+use detcd_member::observation::doctor::{Describe, OtherListeners};
 use detcd_member::pb::detcdpb::{CertificateExpiry, Configuration, Finding};
-use detcd_member::url::Url;
+use detcd_member::url::{Place, Url};
 use detcd_net::sockets;
 use detcd_net::tls::Tls;
+use std::net::SocketAddr;
 use std::sync::Arc;
 
 #[derive(Debug)]
@@ -30,7 +32,18 @@ impl Describe for Description {
         configuration
     }
 
-    fn other_listeners(&self) -> Vec<String> {
-        sockets::beside(&self.take_over_urls).iter().map(ToString::to_string).collect()
+    fn other_listeners(&self) -> OtherListeners {
+        let taken = &self.take_over_urls;
+        let has_taken_port = |address: &SocketAddr| {
+            taken.iter().any(|url| matches!(url.place, Place::Tcp { port, .. } if port == address.port()))
+        };
+        let (on_taken_ports, others) = sockets::beside(taken).into_iter().partition(has_taken_port);
+        let [mut certain, mut possible]: [Vec<String>; 2] =
+            [on_taken_ports, others].map(|all: Vec<_>| all.iter().map(ToString::to_string).collect());
+        if let Ok(etcd) = running_etcd::configuration(taken) {
+            certain.extend(running_etcd::missed_addresses(&etcd, taken));
+            possible.clear();
+        }
+        OtherListeners { certain, possible }
     }
 }

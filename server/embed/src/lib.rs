@@ -21,6 +21,8 @@ mod reader_threads;
 #[doc(hidden)]
 pub mod recover;
 pub mod restore;
+#[doc(hidden)]
+pub mod running_etcd;
 mod serve;
 mod start_line;
 mod startup;

@@ -31,15 +31,13 @@ pub fn process_at(urls: &[Url]) -> Option<PathBuf> {
     Some(owner(at(&listening(), urls)?.inode)?.0)
 }
 
-/// The addresses that these URLs do not cover, at which their process listens on one of their ports. Without the right to
-/// inspect that process, any process of its user counts.
+/// The addresses that these URLs do not cover, at which their process listens. Without the right to inspect that
+/// process, any process of its user counts.
 pub fn beside(urls: &[Url]) -> Vec<SocketAddr> {
     let (all, covered) = (listening(), Vec::from_iter(urls.iter().flat_map(addresses)));
     let Some(known) = at(&all, urls) else { return Vec::new() };
     let is_missed = |socket: &Listening| {
-        socket.user == known.user
-            && covered.iter().any(|address| address.port() == socket.address.port())
-            && !covered.iter().any(|address| includes(*address, socket.address))
+        socket.user == known.user && !covered.iter().any(|address| includes(*address, socket.address))
     };
     let mut missed = Vec::from_iter(all.into_iter().filter(is_missed));
     if !missed.is_empty()
@@ -122,16 +120,18 @@ mod tests {
     }
 
     #[test]
-    fn a_second_address_on_the_same_port_is_found_until_it_is_covered() {
+    fn a_second_address_is_found_until_it_is_covered() {
         let first = TcpListener::bind("127.0.98.1:0").unwrap();
         let port = first.local_addr().unwrap().port();
         let second = TcpListener::bind(("127.0.98.2", port)).unwrap();
         let [one, other] = [&first, &second].map(|listener| listener.local_addr().unwrap());
         assert_eq!(user_at(&[url(one)]), Some(rustix::process::geteuid().as_raw()));
         assert_eq!(user_at(&[url(format!("127.0.98.3:{port}"))]), None);
-        assert_eq!(beside(&[url(one)]), [other]);
-        assert_eq!(beside(&[url(one), url(other)]), []);
-        assert_eq!(beside(&[url(format!("0.0.0.0:{port}"))]), []);
+        // Other tests of this process listen too.
+        let found = |urls: &[Url]| [one, other].map(|address| beside(urls).contains(&address));
+        assert_eq!(found(&[url(one)]), [false, true]);
+        assert_eq!(found(&[url(one), url(other)]), [false; 2]);
+        assert_eq!(found(&[url(format!("0.0.0.0:{port}"))]), [false; 2]);
     }
 
     #[test]

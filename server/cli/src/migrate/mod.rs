@@ -1,8 +1,10 @@
 //! `detcd migrate` and `detcd verify`. Both are ordinary clients, so either cluster may be etcd or detcd.
 //!
-//! A cluster restored from a backup (the target) follows the cluster that the backup came from (the source). `feed` watches the
-//! source, `replay` repeats each revision at the target, `leases` and `renewal` keep the target's leases equal and alive, `copy_auth`
-//! its users and roles, and `verify` decides whether the target can replace the source. No state is kept between runs: the target's revision is the cursor.
+//! A cluster restored from a backup (the target) follows the cluster that the backup came from (the source). No state is kept
+//! between runs: the target's revision is the cursor.
+//!
+//! `feed` watches the source, and `replay` repeats each revision at the target. `leases`, `renewal` and `copy_auth` keep the
+//! target's leases and users equal. `verify` decides whether the target can replace the source.
 //!
 //! If one cluster is or was a shadow, a run first claims its `gate`. It then reports on the `trial`, or makes the `cutover`.
 

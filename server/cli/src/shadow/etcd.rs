@@ -4,10 +4,9 @@ use crate::env_file;
 use crate::subcommand::option;
 use clap::{Arg, ArgMatches};
 use detcd_embed::lifecycle::read_config_file;
+use detcd_embed::running_etcd;
 use detcd_flags::etcd::{self, Configuration};
 use detcd_member::url::Url;
-use detcd_net::sockets;
-use std::fs;
 use std::path::{Path, PathBuf};
 
 const KUBEADM_MANIFEST: &str = "/etc/kubernetes/manifests/etcd.yaml";
@@ -80,24 +79,7 @@ impl Etcd {
 
     /// Adds what only the running process has, such as the flags and variables in its unit.
     pub(super) fn complete_from_process(&mut self) -> Result<(), String> {
-        let process =
-            sockets::process_at(&self.urls("listen-client-urls")?).ok_or("this user cannot inspect it")?;
-        let words = |name| {
-            let bytes = fs::read(process.join(name)).map_err(|error| error.to_string())?;
-            Ok::<_, String>(Vec::from_iter(
-                String::from_utf8_lossy(&bytes).split_terminator('\0').map(str::to_owned),
-            ))
-        };
-        let assignment =
-            |word: String| word.split_once('=').map(|(name, value)| (name.to_owned(), value.to_owned()));
-        // The process may be in a container.
-        let read_file = |path: &str| match path.strip_prefix('/') {
-            Some(path) => fs::read(process.join("root").join(path)),
-            None => fs::read(process.join("cwd").join(path)),
-        };
-        let (arguments, variables) =
-            (words("cmdline")?.into_iter().skip(1), words("environ")?.into_iter().filter_map(assignment));
-        for (name, value) in etcd::read(arguments, variables, read_file)?.flags {
+        for (name, value) in running_etcd::configuration(&self.urls("listen-client-urls")?)?.flags {
             self.configuration.flags.entry(name).or_insert(value);
         }
         Ok(())

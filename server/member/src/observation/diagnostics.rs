@@ -21,9 +21,18 @@ pub trait Describe: Send + Sync + fmt::Debug {
 
     /// Where the etcd on this host listens, apart from the addresses that this member takes over. It may block.
     #[doc(hidden)]
-    fn other_listeners(&self) -> Vec<String> {
-        Vec::new()
+    fn other_listeners(&self) -> OtherListeners {
+        OtherListeners::default()
     }
+}
+
+/// Addresses that would not move in a cutover.
+#[doc(hidden)]
+#[derive(Debug, Default)]
+pub struct OtherListeners {
+    pub certain: Vec<String>,
+    /// etcd's user listens there, but this member cannot read etcd's settings.
+    pub possible: Vec<String>,
 }
 
 /// Requests a report from another member.

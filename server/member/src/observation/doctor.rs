@@ -11,7 +11,7 @@ mod split;
 #[cfg(test)]
 mod tests;
 
-pub use crate::observation::diagnostics::Describe;
+pub use crate::observation::diagnostics::{Describe, OtherListeners};
 pub use finding::{HEALTH_CHECKS, SAFETY_CHECKS, merge};
 pub(crate) use measure::{INTERVALS_MS, report};
 pub use safety::expiry;

@@ -125,7 +125,7 @@ async fn an_address_that_would_not_move_fails_the_check() {
 async fn an_address_from_the_environment_is_found_on_the_host() {
     let mut host = Host::new().await;
     let (public_url, old) = (host.public_url.clone(), &mut host.clusters[0].members[0]);
-    let other = format!("127.0.0.2:{}", old.client_port());
+    let other = format!("127.0.0.2:{}", free_port());
     old.kill();
     old.remove_flags("--listen-client-urls");
     old.set_variable("ETCD_LISTEN_CLIENT_URLS", format!("{public_url},http://{other}"));

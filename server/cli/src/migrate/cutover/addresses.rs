@@ -4,9 +4,9 @@ use super::members::{Member, Members, hold, next_result};
 use crate::migrate::gate;
 use crate::remote::cluster::Endpoints;
 use crate::remote::error::Error;
+use detcd_embed::running_etcd::missed_addresses;
 use detcd_member::pb::detcdpb::GateRequest;
 use detcd_member::url::Url;
-use detcd_net::sockets::covers;
 use serde_json::Value;
 
 /// A free address later proves that a member of etcd has stopped, but only if that member has the address now.
@@ -41,7 +41,7 @@ pub(super) async fn check_pairs(source: &Endpoints, etcd: &Members, detcd: &Memb
     }
 }
 
-/// etcd reports only its command line, and its neighbour sees only which sockets share a port with the taken ones.
+/// etcd reports only its command line, so its neighbour looks for the rest.
 async fn difference(
     source: &Endpoints,
     etcd: &Members,
@@ -62,11 +62,23 @@ async fn difference(
     let seen = report.member.other_listeners.iter().cloned();
     let mut missed =
         Vec::from_iter(seen.filter(|address| !of_others.iter().any(|url| url.address() == *address)));
-    let configured = listen_urls(source, &old.cluster.url).await;
-    let is_missed = |url: &&Url| !taken.iter().any(|taken| covers(taken, url));
-    missed.extend(configured.iter().filter(is_missed).map(Url::address));
+    let configured = command_line(source, &old.cluster.url).await;
+    missed.extend(missed_addresses(&configured, &taken));
     if let Some(address) = missed.first() {
         return Ok(Some(format!("it also listens at {address}, where its clients would be cut off")));
+    }
+    let listed = etcd.all.iter().flat_map(|member| [&member.listed.peer_ur_ls, &member.listed.client_ur_ls]);
+    let known_ports =
+        Vec::from_iter(parse(listed.flatten()).iter().map(|url| port_of(&url.address()).to_owned()));
+    let mut possible = report.member.possible_listeners.clone();
+    possible.retain(|address| !known_ports.iter().any(|port| port == port_of(address)));
+    if !possible.is_empty() && !configured.flags.contains_key("listen-client-urls") {
+        eprintln!(
+            "warning: {} cannot read etcd's settings, and etcd's user also listens at {}; if etcd serves clients there, they will \
+             be cut off; run `detcd shadow` again, or run detcd as etcd's user",
+            new.listed.name,
+            possible.join(", ")
+        );
     }
     let error = next_result(&mut hold(&new.cluster, report.gate.attempt).await?, &new.cluster).await?;
     Ok(match error {
@@ -76,14 +88,6 @@ async fn difference(
     })
 }
 
-/// Those that are on the member's command line.
-async fn listen_urls(source: &Endpoints, member: &Url) -> Vec<Url> {
-    let flags = command_line(source, member).await.flags;
-    let lists =
-        ["listen-client-urls", "listen-client-http-urls"].into_iter().filter_map(|name| flags.get(name));
-    parse(lists.flat_map(|list| list.split(',')))
-}
-
 /// Empty if the member does not report it, or if a configuration file overrides it.
 pub(super) async fn command_line(endpoints: &Endpoints, member: &Url) -> detcd_flags::etcd::Configuration {
     let body = endpoints.get(member, "/debug/vars").await.unwrap_or_default();
@@ -91,6 +95,10 @@ pub(super) async fn command_line(endpoints: &Endpoints, member: &Url) -> detcd_f
     let words = variables["cmdline"].as_array().into_iter().flatten().skip(1).filter_map(Value::as_str);
     let no_file = |_: &str| Err(std::io::ErrorKind::NotFound.into());
     detcd_flags::etcd::read(words.map(str::to_owned), [], no_file).unwrap_or_default()
+}
+
+fn port_of(address: &str) -> &str {
+    address.rsplit(':').next().unwrap_or_default()
 }
 
 fn parse(texts: impl IntoIterator<Item = impl AsRef<str>>) -> Vec<Url> {

@@ -3,6 +3,7 @@
 use super::{CallMetadata, Service};
 use crate::clock::steady_ms;
 use crate::disk::{Context, DiskError};
+use crate::observation::diagnostics::OtherListeners;
 use crate::pb::detcdpb::{GateRequest, GateResponse, GateValue, HoldAddressesResponse};
 use crate::take_over::{AddressRequest, Addresses};
 use crate::wire::error::status;
@@ -38,7 +39,7 @@ impl Service {
         let other_listeners = if request.lists_listeners {
             self.member.elsewhere(list).await.map_err(status)?
         } else {
-            Vec::new()
+            OtherListeners::default()
         };
         let take_over = self.member.take_over();
         // Either request has brought this member up to date.
@@ -51,7 +52,8 @@ impl Service {
             holds_addresses: matches!(addresses, Addresses::Held | Addresses::Served),
             serves_addresses: addresses == Addresses::Served,
             disk_bytes: if request.measures_disk { self.disk_bytes().await.unwrap_or(0) } else { 0 },
-            other_listeners,
+            other_listeners: other_listeners.certain,
+            possible_listeners: other_listeners.possible,
             takes_password_hashes: true,
         })
     }
