@@ -251,6 +251,11 @@ impl History {
         self.epochs.iter().any(|epoch| epoch.is_chosen && epoch.first_index > index)
     }
 
+    /// Whether a recovery has jumped over this index, so that an entry there is of another history.
+    pub(crate) fn has_skipped(&self, index: u64) -> bool {
+        [index, index + 1].into_iter().all(|index| self.epoch_at(index).is_some_and(|epoch| epoch.is_chosen))
+    }
+
     /// Whether no leader has committed anything since a restore or a recovery.
     pub(crate) fn ends_with_choice(&self) -> bool {
         self.last().is_chosen

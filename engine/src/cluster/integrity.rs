@@ -15,6 +15,7 @@ mod verdict;
 
 use super::TWO_HISTORIES;
 use super::peers::Peers;
+use crate::command::{Command, Proposal, decode_entry};
 use crate::config::Config;
 use crate::effects::Diverged;
 use crate::history::{EpochId, FORK_PREFIX, History, Relation};
@@ -30,6 +31,7 @@ use verdict::Verdict;
 const ISOLATING: &str = "this member keeps its data and serves no requests";
 const ALARMING: &str = "raising the CORRUPT alarm; delete no data directory";
 const CONTINUING: &str = "this member rejects that history, and continues with its own";
+const SEARCHED_ENTRIES_MAX: u64 = 64;
 
 /// I33: what a member has found. The server stores it, and passes it to the next start.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -135,7 +137,27 @@ impl Context<'_> {
     fn claim(&self, other: Standing) -> Claim {
         let history = self.committed_history();
         let has_quorum = self.raft.leader_heard().is_some() && history.position().1 == self.raft.term();
-        Claim { history, has_quorum, other }
+        Claim { history, has_quorum, last_write_index: self.last_write_index(), other }
+    }
+
+    /// An upper bound, because it reads only the last entries.
+    fn last_write_index(&self) -> u64 {
+        let is_housekeeping = |proposal: &Proposal| {
+            matches!(
+                proposal.command,
+                Command::Attributes(_) | Command::AlarmActivate(_) | Command::LeaseRemaining(_)
+            )
+        };
+        let mut index = self.raft.committed();
+        for entry in self.raft.entries_from(index.saturating_sub(SEARCHED_ENTRIES_MAX)).into_iter().rev() {
+            if entry.index == index
+                && (entry.data.is_empty()
+                    || decode_entry(entry.data).is_ok_and(|all| all.iter().all(is_housekeeping)))
+            {
+                index -= 1;
+            }
+        }
+        index
     }
 
     fn response(&self, to: &PeerMessage, is_reply: bool) -> Action {
@@ -311,6 +333,11 @@ impl Integrity {
         None
     }
 
+    /// A witness cannot raise an alarm, but its side needs its vote for that. It must not leave if a recovery lacks its entries.
+    pub(crate) fn on_removed_witness(&mut self, cx: Context<'_>, message: &PeerMessage) {
+        self.actions.push(cx.response(message, true));
+    }
+
     /// A claim needs no more than this member's incarnation, which only those know that it has sent to.
     pub(crate) fn on_claim(
         &mut self,
@@ -320,7 +347,12 @@ impl Integrity {
         is_reply: bool,
     ) {
         let from = message.from;
-        if message.to_incarnation != Some(cx.config.incarnation) || !cx.compares_with(from) {
+        if message.to_incarnation != Some(cx.config.incarnation) || from.is_witness() {
+            return;
+        }
+        if cx.config.member.is_witness() {
+            // Its terms could match by chance, and it does not record which of its entries are committed.
+            self.has_met_fork |= theirs.history.has_skipped(cx.raft.last_index());
             return;
         }
         let own = cx.claim(cx.standing(message));

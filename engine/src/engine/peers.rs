@@ -39,6 +39,9 @@ impl Engine {
             // After a restart, a hash precedes the pre-vote, which may show that the sender must stay.
             let is_answered = !matches!(message.body, PeerBody::Removed | PeerBody::StateHash { .. });
             if self.state.removed().contains(&from) && is_answered {
+                if from.is_witness() && !self.is_witness() {
+                    self.verify(|integrity, cx| integrity.on_removed_witness(cx, &message));
+                }
                 self.send(from, PeerBody::Removed);
             }
             probe!("sender_refused");

@@ -112,18 +112,26 @@ fn from_numbers(numbers: &[u64]) -> Option<Message> {
 /// A claim is no `Message`, because it is also accepted from a sender whose other messages are rejected.
 impl PeerBody {
     pub(crate) fn claim(claim: &Claim, is_reply: bool) -> PeerBody {
-        let head = [CLAIM, is_reply.into(), claim.has_quorum.into(), claim.other as u64];
+        let head =
+            [CLAIM, is_reply.into(), claim.has_quorum.into(), claim.other as u64, claim.last_write_index];
         PeerBody::health(head.into_iter().chain(claim.history.to_numbers()).collect())
     }
 
     /// With whether it is a reply.
     pub(crate) fn as_claim(&self) -> Option<(Claim, bool)> {
         let PeerBody::CancelForward { boot: RESERVED_BOOT, numbers } = self else { return None };
-        let [CLAIM, is_reply, has_quorum, other, ref history @ ..] = numbers[..] else { return None };
+        let [CLAIM, is_reply, has_quorum, other, last_write_index, ref history @ ..] = numbers[..] else {
+            return None;
+        };
         let standings = [Standing::Member, Standing::OtherDirectory, Standing::Removed, Standing::NeverAdded];
         let other = standings.into_iter().find(|standing| *standing as u64 == other)?;
         Some((
-            Claim { history: History::from_numbers(history)?, has_quorum: has_quorum != 0, other },
+            Claim {
+                history: History::from_numbers(history)?,
+                has_quorum: has_quorum != 0,
+                last_write_index,
+                other,
+            },
             is_reply != 0,
         ))
     }

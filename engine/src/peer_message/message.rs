@@ -85,6 +85,8 @@ pub(crate) struct Claim {
     pub(crate) history: History,
     /// It hears a leader, which has committed an entry of its term.
     pub(crate) has_quorum: bool,
+    /// No later entry of the history is a client's.
+    pub(crate) last_write_index: u64,
     /// What this history records of the other member.
     pub(crate) other: Standing,
 }

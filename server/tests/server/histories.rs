@@ -185,8 +185,11 @@ async fn a_live_majority_does_not_join_a_recovered_member() {
         recover(recovered, "quorum --force").unwrap();
         recovered.start();
         refuses_reads(leader).await;
-        refuses_reads(recovered).await;
         sleep(Duration::from_secs(2)).await;
+        match has_later_writes {
+            true => refuses_reads(recovered).await,
+            false => _ = write(recovered, "other").await,
+        }
         for member in [leader, follower] {
             assert!(!member.has_ended() && replaced(member).is_empty(), "{}", member.log());
             assert_eq!(keys(member).await, KEYS + i64::from(has_later_writes));
@@ -215,6 +218,27 @@ async fn a_majority_that_restarts_beside_a_recovered_member_raises_the_alarm_on_
         assert!(replaced(member).is_empty(), "{}", member.log());
         assert_eq!(keys(member).await, KEYS);
     }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_witness_with_later_entries_stays_for_its_side() {
+    let mut cluster = three(&["--auto-rejoin", "--initial-cluster-witness=m3"]).await;
+    let place = cluster.members.iter().position(|member| member.flags.iter().any(|flag| flag == "--name=m3"));
+    cluster.members.swap(2, place.unwrap());
+    cluster.members[0].kill();
+    fill(&cluster.members[1]).await;
+    stop_all(&mut cluster);
+    let [recovered, newer, witness] = &mut cluster.members[..] else { unreachable!() };
+    recover(recovered, "quorum").unwrap();
+    recovered.start();
+    write(recovered, "other").await;
+    witness.start();
+    recovered.has_logged("was removed from this cluster").await;
+    // A removed member leaves after one election timeout.
+    sleep(Duration::from_secs(3)).await;
+    newer.start();
+    refuses_reads(recovered).await;
+    assert_eq!(keys(newer).await, KEYS);
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -28,6 +28,8 @@ pub(super) fn judge(own: &Claim, theirs: &Claim) -> Option<(u64, Verdict)> {
         Standing::OtherDirectory => own.other == Standing::Member && own.has_quorum,
         _ => own.other != Standing::OtherDirectory,
     };
+    // The other side stops itself in any case, so this one need not unless it lacks writes.
+    let has_no_later_writes = theirs.last_write_index < index;
     let verdict = match (own.has_quorum, theirs.has_quorum) {
         _ if !is_accepted => Verdict::Continue,
         // The other side is from before this member was added.
@@ -35,6 +37,9 @@ pub(super) fn judge(own: &Claim, theirs: &Claim) -> Option<(u64, Verdict)> {
         // A history that has removed this member cannot overwrite it. Its own side may be a majority that is between two leaders.
         (false, true) if theirs.other != Standing::Removed => Verdict::Isolate,
         (_, false) if own.history.has_left_behind(&theirs.history) => Verdict::Continue,
+        (true, true) if own.history.has_left_behind(&theirs.history) && has_no_later_writes => {
+            Verdict::Continue
+        }
         _ => Verdict::Alarm,
     };
     Some((index, verdict))
@@ -60,6 +65,7 @@ mod tests {
         let [one, other] = [one, other].map(|(history, has_quorum, other)| Claim {
             history: history.clone(),
             has_quorum,
+            last_write_index: history.last_index(),
             other,
         });
         let (first, second) = (judge(&one, &other), judge(&other, &one));
@@ -104,6 +110,6 @@ mod tests {
         assert_eq!(verdicts(survivor, (early, false, Member)), None);
         assert_eq!(verdicts(survivor, (real, false, Member)), Some([Continue, Alarm]));
         assert_eq!(verdicts(survivor, (real, true, Member)), Some([Alarm, Alarm]));
-        assert_eq!(verdicts(survivor, (early, true, Member)), Some([Alarm, Alarm]));
+        assert_eq!(verdicts(survivor, (early, true, Member)), Some([Continue, Alarm]));
     }
 }
