@@ -98,7 +98,7 @@ pub fn remove(path: &Path) -> io::Result<()> {
     }
 }
 
-fn staging_name(path: &Path) -> PathBuf {
+pub(super) fn staging_name(path: &Path) -> PathBuf {
     let mut name = path.as_os_str().to_owned();
     name.push(".tmp");
     name.into()

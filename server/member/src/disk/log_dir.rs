@@ -38,8 +38,10 @@ pub(super) fn make(dir: &Path, link: &Path) -> io::Result<()> {
         DirBuilder::new().recursive(true).mode(0o700).create(made)?;
     }
     let dir = dir.canonicalize()?;
+    // An interrupted attempt leaves one of these.
+    let own = [dir.join(OWNER), durable::staging_name(&dir.join(OWNER))];
     if let Some(entry) =
-        fs::read_dir(&dir)?.find(|entry| !entry.as_ref().is_ok_and(|entry| entry.file_name() == OWNER))
+        fs::read_dir(&dir)?.find(|entry| !entry.as_ref().is_ok_and(|entry| own.contains(&entry.path())))
     {
         let problem = format!(
             "{} (--wal-dir) is not empty: it contains {}; empty it, use another directory, or run `detcd recover join`",
@@ -232,6 +234,16 @@ mod tests {
         let wal = tempfile::tempdir().unwrap();
         durable::write(&wal.path().join("owner"), b"12 /var/lib/my detcd").unwrap();
         assert_eq!(read_owner(wal.path()), Some((12, "/var/lib/my detcd".into())));
+    }
+
+    #[test]
+    fn a_half_written_owner_file_does_not_block_the_next_attempt() {
+        let root = tempfile::tempdir().unwrap();
+        let wal = root.path().join("separate");
+        fs::create_dir(&wal).unwrap();
+        durable::mark(&durable::staging_name(&wal.join(OWNER))).unwrap();
+        make(&wal, &root.path().join("data/member.tmp/wal")).unwrap();
+        assert_eq!(read_owner(&wal).unwrap().0, 0);
     }
 
     #[test]

@@ -119,7 +119,7 @@ impl<'a> Recovery<'a> {
     /// Fails if the directory is unreadable, is another member's, or has a marker that prevents a start.
     pub fn check(&self) -> Result<&'static str, String> {
         if self.is_restoring {
-            return Err(unfinished::refusal(&self.target.data_dir));
+            return Err(swap::unfinished_restore(&self.target.data_dir));
         }
         decide::can_start(&self.target, &self.found)
     }

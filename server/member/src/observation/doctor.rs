@@ -62,8 +62,9 @@ async fn examine(local: &MemberHandle, member: &Member, interval_ms: u32) -> Exa
     let leader =
         report.as_ref().map_or(local.status().leader.map(|leader| leader.0), |report| Some(report.leader));
     let role = match member {
-        _ if member.id.is_witness() => "witness",
+        // The place that a recovery keeps for a witness has no vote yet.
         _ if member.is_learner => "learner",
+        _ if member.id.is_witness() => "witness",
         _ if leader == Some(member.id.0) => "leader",
         _ => "follower",
     };

@@ -4,6 +4,7 @@ use super::{Peer, Target};
 use crate::config::listed;
 use crate::member::StartError;
 use crate::member::offline::{Comparison, Summary};
+use crate::storage::data_dir::DataDirError;
 use crate::url::Url;
 use detcd_engine::cluster::start::member_at;
 use detcd_engine::membership::{InitialCluster, Member};
@@ -31,6 +32,11 @@ pub(super) fn can_start(
             return Ok(
                 "To join a running cluster, run `detcd recover join`. A new cluster needs only a start.",
             );
+        }
+        Err(StartError::DataDir(DataDirError::Incomplete { missing, .. }))
+            if missing.contains("WAL") && target.wal_dir.is_none() =>
+        {
+            return Err("if the WAL is in another directory, name that with --wal-dir; otherwise see docs/disaster-recovery.md#member-data-loss".into());
         }
         Err(_) => {
             return Err("the member cannot start from this directory alone; see docs/disaster-recovery.md#member-data-loss".into());

@@ -11,7 +11,6 @@
 //! The commit point is the rename of the successor to `member`. The next start or command undoes a swap that was interrupted before it, and
 //! completes one that was interrupted after it.
 
-use super::unfinished::{self, MARKER as RESTORING};
 use super::{Host, Target};
 use crate::clock::unix_secs;
 use crate::disk::log_dir::RECOVERED_PREFIX;
@@ -31,6 +30,8 @@ use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+/// The marker of an unfinished restore.
+pub const RESTORING: &str = "restoring";
 /// The marker that holds the leases of a restored member.
 pub const STANDBY: &str = "standby";
 const STAGING: &str = "recover.tmp";
@@ -201,9 +202,16 @@ pub async fn prepare_start(disk: &dyn Disk, dir: &Path) -> Result<(), Box<dyn Er
         confirm(disk, dir).await?;
     }
     match locate(disk, dir).await {
-        Ok((_, true)) => Err(unfinished::refusal(dir).into()),
+        Ok((_, true)) => Err(unfinished_restore(dir).into()),
         _ => Ok(()),
     }
+}
+
+pub(super) fn unfinished_restore(dir: &Path) -> String {
+    format!(
+        "data directory {} holds an unfinished restore; repeat the restore, or run `detcd recover join` if the cluster runs",
+        dir.display()
+    )
 }
 
 /// The data directory that has the member which a start would use, and whether a restore is unfinished. Writes nothing.

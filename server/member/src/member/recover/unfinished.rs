@@ -9,7 +9,7 @@ use detcd_engine::probe;
 use std::error::Error;
 use std::path::Path;
 
-pub const MARKER: &str = "restoring";
+pub use super::swap::RESTORING as MARKER;
 
 /// The writes of `detcd restore`, in a directory that is empty or has the marker. `create` writes the member, with another disk.
 pub async fn restore(
@@ -31,13 +31,6 @@ pub async fn restore(
     remove(disk, dir, STANDBY).await?;
     create().await?;
     Ok(remove(disk, dir, MARKER).await?)
-}
-
-pub(super) fn refusal(dir: &Path) -> String {
-    format!(
-        "data directory {} holds an unfinished restore; repeat the restore, or run `detcd recover join` if the cluster runs",
-        dir.display()
-    )
 }
 
 pub(super) async fn mark(disk: &dyn Disk, dir: &Path) -> Result<(), DiskError> {

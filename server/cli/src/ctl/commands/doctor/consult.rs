@@ -40,19 +40,28 @@ async fn ask(session: &Session, request: DiagnoseRequest) -> Result<DiagnoseResp
         Ok(Ok(member)) => member,
         Ok(Err(ConnectError::Unreachable(cause))) => return Err(Trouble::Unreachable(cause)),
         Ok(Err(ConnectError::LogIn(status))) if !is_passing(&status) || is_witness(&status) => {
-            return Err(Trouble::Refused(status.into()));
+            return Err(refused(status));
         }
         Ok(Err(ConnectError::LogIn(_))) | Err(_) => return Err(Trouble::NoLogin),
     };
     let limit = Duration::from_millis(request.interval_ms.into()) + GRACE + settings.answer_max;
     match timeout(limit, member.operations.diagnose(request)).await {
         Ok(Ok(response)) => Ok(response.into_inner()),
-        Ok(Err(status)) if !is_passing(&status) || is_witness(&status) => {
-            Err(Trouble::Refused(status.into()))
-        }
+        Ok(Err(status)) if !is_passing(&status) || is_witness(&status) => Err(refused(status)),
         Ok(Err(status)) => Err(Trouble::Unreachable(format!("{}: {}", member.url, reason(&status)))),
         Err(_) => Err(Trouble::Unreachable(format!("{}: no response within {limit:?}", member.url))),
     }
+}
+
+fn refused(status: Status) -> Trouble {
+    let is_corrupt = status.message() == RequestError::Corrupt.to_string();
+    let failure = Failure::from(status);
+    Trouble::Refused(match is_corrupt {
+        true => {
+            failure.hint("this member has met a second history; see docs/disaster-recovery.md#two-histories")
+        }
+        false => failure,
+    })
 }
 
 /// Looks for a more useful cause than a closed or silent connection.
