@@ -34,16 +34,18 @@ impl Describe for Description {
 
     fn other_listeners(&self) -> OtherListeners {
         let taken = &self.take_over_urls;
-        let has_taken_port = |address: &SocketAddr| {
-            taken.iter().any(|url| matches!(url.place, Place::Tcp { port, .. } if port == address.port()))
+        let has_port_of = |urls: &[Url], address: &SocketAddr| {
+            urls.iter().any(|url| matches!(url.place, Place::Tcp { port, .. } if port == address.port()))
         };
-        let (on_taken_ports, others) = sockets::beside(taken).into_iter().partition(has_taken_port);
-        let [mut certain, mut possible]: [Vec<String>; 2] =
-            [on_taken_ports, others].map(|all: Vec<_>| all.iter().map(ToString::to_string).collect());
-        if let Ok(etcd) = running_etcd::configuration(taken) {
-            certain.extend(running_etcd::missed_addresses(&etcd, taken));
-            possible.clear();
-        }
+        // Its file may have changed since etcd started, so the sockets count too.
+        let etcd = running_etcd::configuration(taken).unwrap_or_default();
+        let for_others = running_etcd::urls(&etcd, &["listen-peer-urls", "listen-metrics-urls"]);
+        let (on_taken_ports, mut others): (_, Vec<_>) =
+            sockets::beside(taken).into_iter().partition(|address| has_port_of(taken, address));
+        others.retain(|address| !has_port_of(&for_others, address));
+        let [mut certain, possible]: [Vec<String>; 2] =
+            [on_taken_ports, others].map(|all| all.iter().map(ToString::to_string).collect());
+        certain.extend(running_etcd::missed_addresses(&etcd, taken));
         OtherListeners { certain, possible }
     }
 }

@@ -25,12 +25,16 @@ pub fn configuration(urls: &[Url]) -> Result<Configuration, String> {
     etcd::read(arguments, variables, read_file)
 }
 
+pub(crate) fn urls(configuration: &Configuration, flags: &[&str]) -> Vec<Url> {
+    let texts =
+        flags.iter().filter_map(|name| configuration.flags.get(*name)).flat_map(|list| list.split(','));
+    texts.filter_map(|text| Url::parse(text.trim()).ok()).collect()
+}
+
 /// The client addresses in a configuration that the `taken` ones do not cover.
 pub fn missed_addresses(configuration: &Configuration, taken: &[Url]) -> Vec<String> {
-    let lists = ["listen-client-urls", "listen-client-http-urls"].map(|name| configuration.flags.get(name));
-    let texts = lists.into_iter().flatten().flat_map(|list| list.split(','));
-    let urls = texts.filter_map(|text| Url::parse(text.trim()).ok());
     let is_taken =
         |url: &Url| taken.iter().any(|taken| taken.place == url.place || sockets::covers(taken, url));
-    urls.filter(|url| !is_taken(url)).map(|url| url.address()).collect()
+    let urls = urls(configuration, &["listen-client-urls", "listen-client-http-urls"]);
+    urls.iter().filter(|url| !is_taken(url)).map(Url::address).collect()
 }

@@ -121,7 +121,7 @@ case $command in
     if [ ! -e "$DATA_DIR/member/meta" ] || [ -e "$DATA_DIR/member/addresses-released" ]; then
       fail "detcd does not serve the clients of this host, so etcd keeps its addresses"
     fi
-    [ -n "$CONFIG" ] || fail "etcd's --listen-client-urls are in no known file; see docs/migration.md#without-the-script"
+    [ -n "$CONFIG" ] || fail "etcd's client and metrics addresses are not all in one known file; see docs/migration.md#without-the-script"
     ;;
   # A follower is restarted too, because its configuration may name another directory now.
   follow-host)

@@ -80,6 +80,14 @@ impl Etcd {
     /// Adds what only the running process has, such as the flags and variables in its unit.
     pub(super) fn complete_from_process(&mut self) -> Result<(), String> {
         for (name, value) in running_etcd::configuration(&self.urls("listen-client-urls")?)?.flags {
+            let is_address =
+                ["listen-client-urls", "listen-client-http-urls", "listen-metrics-urls"].contains(&&*name);
+            // The way back edits these in the file.
+            if is_address && self.flag(&name).is_none() && self.file.take().is_some() {
+                eprintln!(
+                    "warning: etcd's --{name} is not in its file, so `cutover follow` cannot move it; put it there and run this again"
+                );
+            }
             self.configuration.flags.entry(name).or_insert(value);
         }
         Ok(())

@@ -31,7 +31,7 @@ pub trait Describe: Send + Sync + fmt::Debug {
 #[derive(Debug, Default)]
 pub struct OtherListeners {
     pub certain: Vec<String>,
-    /// etcd's user listens there, but this member cannot read etcd's settings.
+    /// etcd or its user listens there, for an unknown purpose.
     pub possible: Vec<String>,
 }
 

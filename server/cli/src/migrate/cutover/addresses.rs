@@ -74,8 +74,8 @@ async fn difference(
     possible.retain(|address| !known_ports.iter().any(|port| port == port_of(address)));
     if !possible.is_empty() && !configured.flags.contains_key("listen-client-urls") {
         eprintln!(
-            "warning: {} cannot read etcd's settings, and etcd's user also listens at {}; if etcd serves clients there, they will \
-             be cut off; run `detcd shadow` again, or run detcd as etcd's user",
+            "warning: beside {}, etcd or its user also listens at {}; any clients of etcd there will be cut off, unless you add the \
+             address to --take-over-client-urls",
             new.listed.name,
             possible.join(", ")
         );

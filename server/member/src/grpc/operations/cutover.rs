@@ -3,7 +3,6 @@
 use super::{CallMetadata, Service};
 use crate::clock::steady_ms;
 use crate::disk::{Context, DiskError};
-use crate::observation::diagnostics::OtherListeners;
 use crate::pb::detcdpb::{GateRequest, GateResponse, GateValue, HoldAddressesResponse};
 use crate::take_over::{AddressRequest, Addresses};
 use crate::wire::error::status;
@@ -39,7 +38,7 @@ impl Service {
         let other_listeners = if request.lists_listeners {
             self.member.elsewhere(list).await.map_err(status)?
         } else {
-            OtherListeners::default()
+            Default::default()
         };
         let take_over = self.member.take_over();
         // Either request has brought this member up to date.
