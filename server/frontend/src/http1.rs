@@ -1,5 +1,6 @@
 //! Serves an HTTP/1.1 connection with hyper: sequential requests, the last of which may upgrade it to a WebSocket.
 
+mod half_close;
 mod shared_body;
 mod short_reads;
 
@@ -7,8 +8,10 @@ use crate::acceptor::linger::Linger;
 use crate::http::Site;
 use detcd_net::stream::Stream;
 use detcd_telemetry::audit_log;
+use half_close::{Grace, HalfClose};
 use http::header::CONNECTION;
 use http::{HeaderValue, Request, Response, StatusCode};
+use http_body_util::BodyExt;
 use hyper::body::Incoming;
 use hyper::server::conn::http1;
 use hyper::service::service_fn;
@@ -39,9 +42,10 @@ pub(crate) async fn serve(
     audited: Option<Arc<str>>,
     stop: impl Future<Output = ()>,
 ) {
-    let upgraded = Mutex::new(None);
+    let (upgraded, grace) = (Mutex::new(None), Grace::default());
     let answer = service_fn(|mut request: Request<Incoming>| {
         let (http, audited, upgraded) = (Arc::clone(&http), audited.clone(), &upgraded);
+        let answering = grace.begin(request.uri().path());
         async move {
             let upgrade = hyper::upgrade::on(&mut request);
             request.extensions_mut().insert(remote);
@@ -58,7 +62,12 @@ pub(crate) async fn serve(
             } else if !body.discard_rest().await {
                 response.headers_mut().insert(CONNECTION, HeaderValue::from_static("close"));
             }
-            Ok::<_, Infallible>(response)
+            // Unlike `map_frame`, this keeps the body's length.
+            let keep = move |error| {
+                let _until_the_body_is_dropped = &answering;
+                error
+            };
+            Ok::<_, Infallible>(response.map(|body| body.map_err(keep)))
         }
     });
     let mut settings = http1::Builder::new();
@@ -68,8 +77,8 @@ pub(crate) async fn serve(
         .max_buf_size(HEAD_BYTES_MAX)
         .max_headers(HEADERS_MAX);
     let mut stop = pin!(stop);
-    let mut connection =
-        pin!(settings.serve_connection(TokioIo::new(ShortReads(stream)), answer).with_upgrades());
+    let socket = TokioIo::new(HalfClose::new(ShortReads(stream), grace.clone()));
+    let mut connection = pin!(settings.serve_connection(socket, answer).with_upgrades());
     tokio::select! {
         biased;
         // An error is the client's own: it is gone, or did not speak HTTP, and was told.

@@ -54,6 +54,31 @@ async fn who_says_more_than_is_listened_to_reads_the_answer() {
 }
 
 #[tokio::test]
+async fn a_client_that_closes_its_sending_side_gets_the_whole_response() {
+    let cluster = Cluster::alone(&[]).await;
+    let member = &cluster.members[0];
+    let post = async |path: &str, body: &str| {
+        let mut stream = TcpStream::connect(address(&member.client_url)).await.unwrap();
+        let request =
+            format!("POST {path} HTTP/1.1\r\nHost: a\r\nContent-Length: {}\r\n\r\n{body}", body.len());
+        stream.write_all(request.as_bytes()).await.unwrap();
+        stream.shutdown().await.unwrap();
+        say(stream, "").await
+    };
+    for _ in 0..30 {
+        assert_eq!(post("/v3/kv/put", r#"{"key":"YQ=="}"#).await.status, 200);
+    }
+    let value = "A".repeat(1_000_000);
+    for key in ["Yg==", "Yw==", "ZA==", "ZQ==", "Zg==", "Zw=="] {
+        assert_eq!(post("/v3/kv/put", &format!(r#"{{"key":"{key}","value":"{value}"}}"#)).await.status, 200);
+    }
+    let all = post("/v3/kv/range", r#"{"key":"AA==","range_end":"AA=="}"#).await;
+    assert!(all.body.len() > 6 * value.len() && all.body.ends_with("\r\n0\r\n\r\n"), "{}", all.head);
+    // It looks like a client that has gone, so its watch must end.
+    post("/v3/watch", r#"{"create_request":{"key":"YQ=="}}"#).await;
+}
+
+#[tokio::test]
 async fn a_connection_survives_a_body_whose_end_arrives_late() {
     let cluster = Cluster::alone(&[]).await;
     let mut stream = TcpStream::connect(address(&cluster.members[0].client_url)).await.unwrap();
