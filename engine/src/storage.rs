@@ -32,6 +32,7 @@ mod cleanup;
 mod estimate;
 mod flush;
 mod index_size;
+mod limits;
 mod offline;
 pub mod parity;
 mod receipt;
@@ -63,6 +64,9 @@ pub use estimate::BudgetEstimate;
 pub use flush::{Flush, FlushChunk};
 pub use index_size::{budget_for, full_index_bytes, index_bytes, received_index_bytes, used_index_bytes};
 pub(crate) use index_size::{deletable_keys, deletion_fits, index_exceeds};
+pub use limits::Limits;
+#[doc(hidden)]
+pub use limits::Parts;
 pub use offline::missing_for_entry;
 pub use receipt::Receipt;
 pub use relocate::relocate;
@@ -85,67 +89,4 @@ pub fn snapshot_meta(state: &StateView) -> SnapshotMeta {
 /// The bytes of a chunk that is encoded or copied at once.
 pub(crate) fn chunk_bytes() -> u64 {
     tunable!(StorageChunkBytes, 256 * 1024)
-}
-
-/// Member-local limits of a paged store. None of them affects the result of a command.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[non_exhaustive]
-pub struct Limits {
-    /// A write buffer of this size is flushed. It is also the size of a value file.
-    pub buffer_bytes: u64,
-    /// Above this `index_bytes`, the member raises NOSPACE.
-    pub index_bytes: u64,
-    /// Records of this size also fill the index, which leaves room for the second index that a snapshot builds.
-    records_bytes: u64,
-    /// A large delete may grow the index to this size.
-    index_peak_bytes: u64,
-    /// The most that the server's value cache takes.
-    pub cache_bytes: u64,
-    /// The Raft log in memory. Older entries are read from the WAL.
-    pub log_bytes: u64,
-    /// The whole budget.
-    pub memory_bytes: u64,
-}
-
-impl Limits {
-    /// Divides a member's memory. Released programs rely on half of it for records. The index is full earlier only if it would
-    /// take the cache's share, the last fifth, or the 64 MiB of the program, its connections and the allocator.
-    pub fn of_budget(memory_bytes: u64) -> Limits {
-        const MIB: u64 = 1024 * 1024;
-        let (program_bytes, cache_bytes) =
-            ((memory_bytes / 2).min(64 * MIB), (memory_bytes / 8).min(128 * MIB));
-        let buffer_bytes = tunable!(WriteBufferBytes, (memory_bytes / 64).clamp(1024, 16 * MIB));
-        Limits {
-            buffer_bytes,
-            index_bytes: memory_bytes - (program_bytes + cache_bytes).max(memory_bytes / 5),
-            records_bytes: memory_bytes / 2,
-            index_peak_bytes: memory_bytes - program_bytes.max(memory_bytes / 10),
-            cache_bytes: tunable!(ValueCacheBytes, cache_bytes),
-            // At least two entries of the default maximum size.
-            log_bytes: (2 * buffer_bytes).max(4 * MIB),
-            memory_bytes,
-        }
-    }
-
-    /// The limits of a running member whose budget has changed. Its files and its log keep their sizes.
-    #[must_use]
-    pub fn resized(self, memory_bytes: u64) -> Limits {
-        Limits {
-            buffer_bytes: self.buffer_bytes,
-            log_bytes: self.log_bytes,
-            ..Limits::of_budget(memory_bytes)
-        }
-    }
-
-    /// The memory that the program and an index of this size leave for everything else. A full member must still serve
-    /// the requests that free it, so it is at least a sixteenth of the budget.
-    pub fn spare_bytes(&self, index_bytes: u64) -> u64 {
-        self.index_peak_bytes.saturating_sub(index_bytes).max(self.memory_bytes / 16)
-    }
-}
-
-impl Default for Limits {
-    fn default() -> Limits {
-        Limits::of_budget(u64::MAX)
-    }
 }

@@ -17,7 +17,11 @@ impl Engine {
                 self.backlog.provide(provided);
             }
             StorageEvent::Compared(id, evaluation) => self.costly.slice_ended(id, evaluation),
-            StorageEvent::Resized(limits) => self.limits = limits,
+            StorageEvent::Resized(limits) => {
+                let log_bytes = usize::try_from(limits.log_bytes).unwrap_or(usize::MAX);
+                self.raft.resize_log(log_bytes.min(self.config.log_bytes_max));
+                self.limits = limits;
+            }
             StorageEvent::LogRead(read) => self.raft.provide_log(self.now, read),
             StorageEvent::Flushed(update) => {
                 assert!(self.checkpoints.is_being_written(), "buffers were flushed outside a checkpoint");
@@ -93,7 +97,7 @@ impl Engine {
     /// down first. On a full disk it goes on while there is memory, because later entries may free space.
     pub(super) fn are_buffers_overfull(&self) -> bool {
         let buffered_bytes = self.state.values().buffered_bytes();
-        let lacks_memory = || buffered_bytes > self.limits.spare_bytes(used_index_bytes(&self.state)) / 4 * 3;
+        let lacks_memory = || buffered_bytes > self.limits.unflushed_bytes_max(used_index_bytes(&self.state));
         buffered_bytes > 2 * BUFFERS_MAX * self.limits.buffer_bytes
             && (self.checkpoints.is_being_written() || self.checkpoints.has_failed() && lacks_memory())
     }

@@ -45,7 +45,7 @@ impl Engine {
     }
 
     fn shared_value_bytes(&self) -> u64 {
-        (self.limits.memory_bytes / 16).min(SHARED_BYTES_MAX).max(2 * self.config.request_bytes_max as u64)
+        self.limits.queue_bytes.min(SHARED_BYTES_MAX).max(2 * self.config.request_bytes_max as u64)
     }
 
     /// Queues the deferred commands that fit, and returns whether there were any. A larger one runs alone.

@@ -3,7 +3,10 @@
 //! camel-case names, nulls and unknown fields.
 
 mod integers;
+mod transcode;
 
+use crate::frame::Framed;
+use bytes::Bytes;
 use detcd_member::pb;
 use prost_reflect::{
     DescriptorPool, DeserializeOptions, DynamicMessage, Kind, MessageDescriptor, MethodDescriptor,
@@ -13,6 +16,8 @@ use tonic::Status;
 
 /// A JSON tree can take a hundred times the size of its text, and the client is not authenticated yet.
 const TREE_TEXT_BYTES_MAX: usize = 64 * 1024;
+/// A `DynamicMessage` takes hundreds of bytes for each value, so a text with more of them is encoded without one.
+const TREE_VALUES_MAX: usize = 1024;
 
 /// All messages and services that clients know.
 #[derive(Debug)]
@@ -52,6 +57,15 @@ pub fn message(described: MessageDescriptor, text: &[u8]) -> Result<DynamicMessa
     };
     DynamicMessage::deserialize_with_options(described.clone(), &mut reader, &options)
         .or_else(|error| normalized().ok_or_else(|| Status::invalid_argument(error.to_string())))
+}
+
+/// A message from text, encoded behind its gRPC prefix. It takes memory in proportion to the text.
+#[doc(hidden)]
+pub fn framed(described: &MessageDescriptor, text: &[u8]) -> Result<Bytes, Status> {
+    match text.iter().filter(|byte| matches!(byte, b',' | b'{' | b'[')).count() <= TREE_VALUES_MAX {
+        true => Ok(Framed::whole(&message(described.clone(), text)?)?.first),
+        false => transcode::framed(described, text),
+    }
 }
 
 /// A message as text.

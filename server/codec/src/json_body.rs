@@ -1,7 +1,7 @@
 //! Reads a request body as a sequence of JSON values, one per message. The body is parsed incrementally, with a
 //! size limit per message. A large message waits for memory before the rest of it is read.
 
-use crate::frame::Framed;
+use crate::frame::PREFIX_BYTES;
 use crate::json;
 use crate::request_memory::{Claim, RequestMemory, SMALL_BYTES};
 use bytes::{Bytes, BytesMut};
@@ -9,8 +9,7 @@ use futures_util::future::Either;
 use futures_util::stream;
 use http_body::{Body as _, Frame};
 use http_body_util::StreamBody;
-use prost::Message;
-use prost_reflect::{DynamicMessage, MessageDescriptor};
+use prost_reflect::MessageDescriptor;
 use std::future::poll_fn;
 use std::pin::Pin;
 use std::sync::Arc;
@@ -51,10 +50,8 @@ impl BufferedBytes {
 
     /// Streams cannot wait for memory, so they keep a share that paused uploads cannot take.
     fn has_room_for_streams(&self) -> bool {
-        let bytes_max = self.memory.queued_bytes_max();
-        self.bytes() <= bytes_max
-            || self.stream_bytes.load(Ordering::Relaxed) <= bytes_max / 8
-            || self.memory.has_spare_memory()
+        self.bytes() <= self.memory.queued_bytes_max()
+            || self.memory.has_room_for_text(self.stream_bytes.load(Ordering::Relaxed))
     }
 
     fn update(&self, old: Counted, new: Counted) {
@@ -87,10 +84,6 @@ pub struct Messages {
     is_first: bool,
     /// For the first message.
     claim: Option<Claim>,
-}
-
-fn framed(message: &DynamicMessage) -> Result<Bytes, Status> {
-    Ok(Framed::whole(message)?.first)
 }
 
 /// Where a value ends, found without reading it: the first place where everything that was opened is closed.
@@ -129,7 +122,7 @@ impl Messages {
         match self.next().await? {
             Some(message) => Ok(Some(message)),
             None if is_stream => Ok(None),
-            None => framed(&DynamicMessage::new(self.described.clone())).map(Some),
+            None => self.encoded(b"{}").map(Some),
         }
     }
 
@@ -220,13 +213,13 @@ impl Messages {
     }
 
     fn encoded(&self, text: &[u8]) -> Result<Bytes, Status> {
-        let message = json::message(self.described.clone(), text)?;
-        let (length, max) = (message.encoded_len(), self.limit_bytes);
+        let framed = json::framed(&self.described, text)?;
+        let (length, max) = (framed.len() - PREFIX_BYTES, self.limit_bytes);
         if length > max {
             let text = format!("grpc: received message larger than max ({length} vs. {max})");
             return Err(Status::resource_exhausted(text));
         }
-        framed(&message)
+        Ok(framed)
     }
 
     /// As a body of gRPC: this message, then all others.

@@ -12,7 +12,7 @@ use tracing::{info, warn};
 
 /// A large write is in memory about four times at once while it is replicated. The rest is a margin.
 const COPIES_OF_A_WRITE: u64 = 8;
-const CHECK_INTERVAL: Duration = Duration::from_secs(2);
+const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
 fn budget_bytes(settings: &Settings) -> Option<u64> {
     settings.memory_budget_bytes.or_else(available_memory_bytes)
@@ -52,9 +52,9 @@ pub(crate) async fn follow(member: MemberHandle) {
     let mut previous = None;
     loop {
         tokio::time::sleep(CHECK_INTERVAL).await;
-        let (latest, old_bytes) = (available_memory_bytes(), member.memory().1);
-        // One failed read of a cgroup file would give the host's memory.
-        let is_confirmed = std::mem::replace(&mut previous, latest) == latest;
+        let (latest, old_bytes) = (available_memory_bytes(), member.memory().limits().memory_bytes);
+        // One failed read of a cgroup file would give the host's memory, so an increase must be seen twice.
+        let is_confirmed = std::mem::replace(&mut previous, latest) == latest || latest < Some(old_bytes);
         if let Some(budget_bytes) = latest.filter(|latest| is_confirmed && *latest != old_bytes) {
             info!(budget_bytes, old_bytes, "the available memory has changed; set the memory budget");
             member.set_memory_budget(budget_bytes);

@@ -322,9 +322,8 @@ impl<'a> ClientPorts<'a> {
         let ServerConfig { txn_ops_max, learner_serves_reads, request_bytes_max, .. } = settings.server;
         let service = grpc::service(handle.clone(), ServiceConfig { txn_ops_max, learner_serves_reads });
         let services = Arc::new(Services::of_clients(service, request_bytes_max, &metrics.calls).await);
-        let (account, budget_bytes) = handle.memory();
-        let memory = workers::RequestMemory::within(account, budget_bytes);
-        let spill = Spill::new(settings.server.data_dir.clone(), budget_bytes);
+        let memory = workers::RequestMemory::within(Arc::clone(handle.memory()));
+        let spill = Spill::new(settings.server.data_dir.clone());
         let workers = Workers::start_within(&stopping, memory.clone(), Some(spill))?;
         let others = Arc::new(Others::new(dialer));
         tell_tasks(handle.metrics().registry(), workers.runtimes());

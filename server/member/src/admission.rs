@@ -4,7 +4,7 @@
 //! backlog short, and the writes beyond it wait in a `FairQueue`, where a small one can pass a bulk load. Reads,
 //! keepalives and all other requests are not queued here.
 
-mod queue;
+pub(crate) mod queue;
 #[cfg(test)]
 mod tests;
 mod window;
@@ -36,6 +36,10 @@ pub fn connection<F: Future>(serve: F) -> impl Future<Output = F::Output> {
     CONNECTION.scope(LAST.fetch_add(1, Ordering::Relaxed) + 1, serve)
 }
 
+pub(crate) fn current_connection() -> u64 {
+    CONNECTION.try_with(|number| *number).unwrap_or(0)
+}
+
 #[derive(Debug)]
 pub(crate) struct Admission {
     state: Mutex<State>,
@@ -47,6 +51,8 @@ pub(crate) struct Admission {
 struct State {
     window: Window,
     queue: FairQueue<oneshot::Sender<()>>,
+    /// When a write was last applied.
+    progress_at: Option<Time>,
 }
 
 /// A write's place in the queue, and then in the window. Dropping it gives that up.
@@ -63,7 +69,7 @@ pub(crate) struct Permit<'a> {
 }
 
 impl Admission {
-    /// A write waits for at most `timeout_ms`. The frontend bounds the memory of those that wait.
+    /// A write waits until no other has been applied for `timeout_ms`. The frontend bounds the memory of those that wait.
     pub(crate) fn new(clock: Arc<dyn Clock>, timeout_ms: u64) -> Admission {
         Admission { state: Mutex::default(), clock, timeout_ms }
     }
@@ -80,15 +86,18 @@ impl Admission {
     /// Waits until a write of this size may go to the main loop.
     pub(crate) async fn admit(&self, caller: &Caller, bytes: u64) -> Result<Permit<'_>, RequestError> {
         let (mut permit, admitted) = self.enter(caller, bytes);
-        if let Some(admitted) = admitted {
+        let Some(mut admitted) = admitted else { return Ok(permit) };
+        let mut since = permit.admitted_at;
+        loop {
             tokio::select! {
                 biased;
-                _ = admitted => permit.admitted_at = self.clock.now(),
-                () = self.clock.sleep_until(permit.admitted_at.plus_ms(self.timeout_ms)) => {
-                    return Err(RequestError::Timeout);
+                _ = &mut admitted => break,
+                () = self.clock.sleep_until(since.plus_ms(self.timeout_ms)) => {
+                    since = self.state().progress_at.filter(|at| *at > since).ok_or(RequestError::Timeout)?;
                 }
             }
         }
+        permit.admitted_at = self.clock.now();
         Ok(permit)
     }
 
@@ -100,7 +109,7 @@ impl Admission {
             (None, None)
         } else {
             let user = if let Caller::User(identity) = caller { Some(identity.name.clone()) } else { None };
-            let flow = Flow { user, connection: CONNECTION.try_with(|number| *number).unwrap_or(0) };
+            let flow = Flow { user, connection: current_connection() };
             let (admit, admitted) = oneshot::channel();
             let ticket = state.queue.push(flow, bytes, admit);
             state.admit_waiting();
@@ -132,9 +141,10 @@ impl Permit<'_> {
 
 impl Drop for Permit<'_> {
     fn drop(&mut self) {
-        let latency_ms = self.admission.clock.now().ms_since(self.admitted_at);
-        let mut state = self.admission.state();
+        let now = self.admission.clock.now();
+        let (latency_ms, mut state) = (now.ms_since(self.admitted_at), self.admission.state());
         if self.is_applied {
+            state.progress_at = Some(now);
             let is_limiting = !state.queue.is_empty();
             state.window.observe(self.bytes, latency_ms, self.is_alone, is_limiting);
         }

@@ -386,10 +386,10 @@ impl MemberHandle {
         self.store.damage.version_count()
     }
 
-    /// The account from which large requests reserve memory, and the whole budget.
+    /// The account from which requests reserve memory.
     #[doc(hidden)]
-    pub fn memory(&self) -> (Arc<Account>, u64) {
-        (Arc::clone(&self.store.memory), self.store.limits().memory_bytes)
+    pub fn memory(&self) -> &Arc<Account> {
+        &self.store.memory
     }
 
     /// Changes the memory budget of the running member.
@@ -408,6 +408,7 @@ impl MemberHandle {
     /// The engine's counters and sizes, and the lengths of the main loop's queues. `None` after the member has stopped.
     pub async fn measurements(&self) -> Option<(Measurements, QueueLengths)> {
         self.metrics.storage.waiting_writes.set(self.admission.waiting() as i64);
+        self.metrics.storage.memory_waiters.set(self.memory().waiting() as i64);
         ask(&self.queries, Query::Measurements).await.ok()
     }
 

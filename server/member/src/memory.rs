@@ -1,25 +1,24 @@
 //! The account from which requests and responses reserve memory (docs/storage.md#memory-budget). Not a stable API.
 //!
-//! Its capacity is what the program, the index and the log leave of the budget. A reservation that does not fit waits.
-//! Each [`Use`] has its own queue and may take only a part of the capacity, so that none starves another. A use that holds
-//! nothing may always take one reservation of any size. A request can therefore hold one use while it waits for another.
+//! Its capacity is what the program, the index and the log leave of the budget. A reservation that does not fit waits, and `ledger`
+//! decides for how long. No [`Use`] can starve another, so a request may hold one while it waits for another.
 
-mod queue;
+mod ledger;
 
+use crate::admission::current_connection;
 use detcd_engine::probe;
-use queue::{Queue, Ticket};
+use detcd_engine::storage::{Limits, Parts};
+use ledger::{Ledger, Place};
+use std::future::poll_fn;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard};
-use tokio::sync::oneshot;
-
-/// The parts are taken of at most this much. More would only make queues longer.
-const SHARED_BYTES_MAX: u64 = 3 << 30;
+use std::task::{Context, Poll};
 
 /// What memory is reserved for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Use {
-    /// Large requests, from their arrival until they have been applied.
+    /// Requests, from their arrival until they have been applied.
     Requests,
     /// The records and values that a read sorts or compares, until its client has read them.
     Sorts,
@@ -31,109 +30,61 @@ pub enum Use {
 
 impl Use {
     const ALL: [Use; 4] = [Use::Requests, Use::Sorts, Use::Loads, Use::Responses];
-
-    fn part_bytes(self, capacity_bytes: u64) -> u64 {
-        let eighths = match self {
-            Use::Requests | Use::Sorts => 3,
-            Use::Loads => 2,
-            Use::Responses => 1,
-        };
-        capacity_bytes.min(SHARED_BYTES_MAX) / 8 * eighths
-    }
 }
 
 /// One member's memory for requests and responses.
 #[derive(Debug)]
 pub struct Account {
-    state: Mutex<State>,
+    limits: Mutex<Limits>,
+    ledger: Mutex<Ledger>,
     unreserved_bytes: AtomicU64,
-}
-
-#[derive(Debug, Default)]
-struct State {
-    capacity_bytes: u64,
-    used_bytes: [u64; Use::ALL.len()],
-    queues: [Queue; Use::ALL.len()],
-    read_waits: u64,
-}
-
-impl State {
-    fn try_take(&mut self, purpose: Use, size_bytes: u64, unreserved_bytes: u64) -> bool {
-        let own_bytes = self.used_bytes[purpose as usize];
-        let total_bytes = self.used_bytes.iter().sum::<u64>() + unreserved_bytes;
-        let part_bytes = purpose.part_bytes(self.capacity_bytes);
-        let fits = own_bytes + size_bytes <= part_bytes && total_bytes + size_bytes <= self.capacity_bytes;
-        // Connections and waiting requests can fill the account, and would otherwise be served one at a time.
-        let drains_backlog = purpose == Use::Requests
-            && own_bytes + size_bytes <= part_bytes / 4
-            && total_bytes - unreserved_bytes + size_bytes <= self.capacity_bytes;
-        let is_granted = fits || drains_backlog || own_bytes == 0 && purpose != Use::Responses;
-        self.used_bytes[purpose as usize] += if is_granted { size_bytes } else { 0 };
-        is_granted
-    }
-
-    fn grant_waiting(&mut self, unreserved_bytes: u64) {
-        for purpose in Use::ALL {
-            while let Some((ticket, size_bytes)) = self.queues[purpose as usize].first()
-                && self.try_take(purpose, size_bytes, unreserved_bytes)
-            {
-                let grant = self.queues[purpose as usize].remove(ticket).expect("it is the first");
-                // If the receiver is gone, its reservation is about to return the bytes.
-                _ = grant.send(());
-            }
-        }
-    }
+    read_waits: AtomicU64,
 }
 
 impl Account {
-    pub(crate) fn new(capacity_bytes: u64) -> Arc<Account> {
-        let state = Mutex::new(State { capacity_bytes, ..State::default() });
-        Arc::new(Account { state, unreserved_bytes: AtomicU64::new(0) })
+    pub fn new(limits: Limits, capacity_bytes: u64) -> Arc<Account> {
+        let (ledger, unreserved_bytes, read_waits) = Default::default();
+        let account = Account { limits: Mutex::new(limits), ledger, unreserved_bytes, read_waits };
+        account.set_capacity(capacity_bytes);
+        Arc::new(account)
     }
 
-    /// An account in which requests may take this much.
-    pub fn for_requests(size_bytes: u64) -> Arc<Account> {
-        Account::new(size_bytes.div_ceil(3) * 8)
+    /// The member's current limits. Do not keep them, because the budget can change.
+    pub fn limits(&self) -> Limits {
+        *self.limits.lock().expect("no panic while it is held")
     }
 
-    fn state(&self) -> MutexGuard<'_, State> {
-        self.state.lock().expect("no panic while it is held")
+    pub(crate) fn set_limits(&self, limits: Limits) {
+        *self.limits.lock().expect("no panic while it is held") = limits;
     }
 
-    fn unreserved_bytes(&self) -> u64 {
-        self.unreserved_bytes.load(Ordering::Relaxed)
+    fn ledger(&self) -> MutexGuard<'_, Ledger> {
+        let mut ledger = self.ledger.lock().expect("no panic while it is held");
+        ledger.unreserved_bytes = self.unreserved_bytes.load(Ordering::Relaxed);
+        ledger
     }
 
-    /// Waits until the memory is free. The caller must hold no reservation for the same use.
+    /// Takes the memory, or a place in the queue for it. The caller must hold no reservation for the same use.
+    pub fn ask(self: &Arc<Self>, purpose: Use, size_bytes: u64) -> Reservation {
+        let place = self.ledger().ask(purpose, size_bytes, current_connection());
+        if matches!(place, Place::Queued(_)) && purpose != Use::Requests {
+            probe!("read_waited_for_memory");
+            self.read_waits.fetch_add(1, Ordering::Relaxed);
+        }
+        Reservation { account: Arc::clone(self), purpose, size_bytes, place }
+    }
+
+    /// Like `ask`, and waits until the memory is granted.
     pub async fn reserve(self: &Arc<Self>, purpose: Use, size_bytes: u64) -> Reservation {
-        let mut reservation = Reservation { account: Arc::clone(self), purpose, size_bytes, ticket: None };
-        let granted = {
-            let mut state = self.state();
-            if state.queues[purpose as usize].is_empty()
-                && state.try_take(purpose, size_bytes, self.unreserved_bytes())
-            {
-                return reservation;
-            }
-            probe!("read_waited_for_memory", purpose != Use::Requests);
-            state.read_waits += u64::from(purpose != Use::Requests);
-            let (grant, granted) = oneshot::channel();
-            let may_overtake = purpose == Use::Requests;
-            reservation.ticket = Some(state.queues[purpose as usize].push(size_bytes, may_overtake, grant));
-            granted
-        };
-        granted.await.expect("only a grant or this reservation removes its ticket");
+        let mut reservation = self.ask(purpose, size_bytes);
+        poll_fn(|cx| reservation.poll_granted(cx)).await;
         reservation
     }
 
     /// Reserves memory for a response, if it is free.
     pub(crate) fn try_hold(self: &Arc<Self>, size_bytes: u64) -> Option<Reservation> {
-        let is_granted = self.state().try_take(Use::Responses, size_bytes, self.unreserved_bytes());
-        is_granted.then(|| Reservation {
-            account: Arc::clone(self),
-            purpose: Use::Responses,
-            size_bytes,
-            ticket: None,
-        })
+        let place = Place::Granted(self.ledger().try_take(Use::Responses, size_bytes)?);
+        Some(Reservation { account: Arc::clone(self), purpose: Use::Responses, size_bytes, place })
     }
 
     /// Records a change in memory that is taken without asking, such as the windows of requests that wait.
@@ -141,47 +92,53 @@ impl Account {
         self.unreserved_bytes.fetch_add(new_bytes.wrapping_sub(old_bytes), Ordering::Relaxed);
     }
 
-    /// Whether such memory leaves a third of the account, besides what reads hold, for the requests that it waits for.
+    /// Whether such memory, and that of reads, leaves enough for the requests that it waits for.
     pub fn has_room_for_unreserved(&self) -> bool {
-        let state = self.state();
-        let read_bytes = state.used_bytes.iter().sum::<u64>() - state.used_bytes[Use::Requests as usize];
-        self.unreserved_bytes() + read_bytes <= state.capacity_bytes / 3 * 2
+        let ledger = self.ledger();
+        let read_bytes = ledger.reserved_bytes() - ledger.used_bytes(Use::Requests);
+        ledger.unreserved_bytes + read_bytes <= Parts::of(ledger.capacity_bytes).unreserved_bytes
     }
 
     /// Whether a reservation for this use is waiting.
     pub fn is_contended(&self, purpose: Use) -> bool {
-        !self.state().queues[purpose as usize].is_empty()
+        self.ledger().waiting(purpose) > 0
+    }
+
+    /// The number of requests and reads that wait for memory.
+    pub(crate) fn waiting(&self) -> usize {
+        let ledger = self.ledger();
+        Use::ALL.into_iter().map(|purpose| ledger.waiting(purpose)).sum()
     }
 
     /// The sum of the reservations for this use.
     pub fn used_bytes(&self, purpose: Use) -> u64 {
-        self.state().used_bytes[purpose as usize]
+        self.ledger().used_bytes(purpose)
     }
 
     pub(crate) fn capacity_bytes(&self) -> u64 {
-        self.state().capacity_bytes
+        self.ledger().capacity_bytes
     }
 
     /// What the cache may take.
     pub(crate) fn free_bytes(&self) -> u64 {
-        let state = self.state();
-        state.capacity_bytes.saturating_sub(state.used_bytes.iter().sum::<u64>() + self.unreserved_bytes())
+        let ledger = self.ledger();
+        ledger.capacity_bytes.saturating_sub(ledger.reserved_bytes() + ledger.unreserved_bytes)
     }
 
     /// What each of this many streamed responses may hold without a reservation.
     pub(crate) fn share_bytes(&self, streams: usize) -> u64 {
-        Use::Responses.part_bytes(self.capacity_bytes()) / streams.max(1) as u64
+        self.ledger().part_bytes(Use::Responses) / streams.max(1) as u64
     }
 
     pub(crate) fn set_capacity(&self, capacity_bytes: u64) {
-        let mut state = self.state();
-        state.capacity_bytes = capacity_bytes;
-        state.grant_waiting(self.unreserved_bytes());
+        let mut ledger = self.ledger();
+        ledger.capacity_bytes = capacity_bytes;
+        ledger.grant_waiting();
     }
 
     /// How many reads have had to wait since the last call.
     pub(crate) fn take_read_waits(&self) -> u64 {
-        std::mem::take(&mut self.state().read_waits)
+        self.read_waits.swap(0, Ordering::Relaxed)
     }
 }
 
@@ -191,27 +148,35 @@ pub struct Reservation {
     account: Arc<Account>,
     purpose: Use,
     size_bytes: u64,
-    /// `None` if it never waited.
-    ticket: Option<Ticket>,
+    place: Place,
 }
 
 impl Reservation {
+    /// As of the last poll.
+    pub fn is_granted(&self) -> bool {
+        matches!(self.place, Place::Granted(_))
+    }
+
+    pub fn poll_granted(&mut self, cx: &mut Context<'_>) -> Poll<()> {
+        if let Place::Queued(ticket) = self.place {
+            self.place = self.account.ledger().look(self.purpose, self.size_bytes, ticket, cx.waker());
+            probe!("memory_granted_after_a_wait", self.is_granted());
+        }
+        if self.is_granted() { Poll::Ready(()) } else { Poll::Pending }
+    }
+
     /// Returns all but this much.
     pub(crate) fn shrink_to(&mut self, size_bytes: u64) {
+        assert!(self.is_granted(), "a reservation of {} bytes shrinks while it waits", self.size_bytes);
         let returned_bytes = self.size_bytes.saturating_sub(size_bytes);
         self.size_bytes -= returned_bytes;
-        let mut state = self.account.state();
-        if self.ticket.take().and_then(|ticket| state.queues[self.purpose as usize].remove(ticket)).is_none()
-        {
-            state.used_bytes[self.purpose as usize] -= returned_bytes;
-        }
-        state.grant_waiting(self.account.unreserved_bytes());
+        self.account.ledger().give_back(self.purpose, returned_bytes, self.place);
     }
 }
 
 impl Drop for Reservation {
     fn drop(&mut self) {
-        self.shrink_to(0);
+        self.account.ledger().give_back(self.purpose, self.size_bytes, self.place);
     }
 }
 

@@ -101,7 +101,7 @@ async fn watches_that_resume_together_get_all_events() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[cfg_attr(not(target_os = "linux"), ignore = "reads memory use from /proc")]
-async fn small_writes_wait_outside_the_member() {
+async fn thousands_of_small_writes_wait() {
     let (_machine, cluster) = (crate::MACHINE.write().await, cluster().await);
     let member = &cluster.members[0];
     // The last write waits for all others, so its deadline must allow for a busy host.
@@ -243,6 +243,30 @@ async fn gateway_requests_wait_in_their_sockets() {
         assert!(response.starts_with("HTTP/1.0 200"), "{response}");
     };
     within_budget(member, join_all(streams.into_iter().map(post))).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[cfg_attr(not(target_os = "linux"), ignore = "reads memory use from /proc")]
+async fn json_with_very_many_values_builds_no_tree() {
+    let (_machine, cluster) = (crate::MACHINE.write().await, cluster().await);
+    let member = &cluster.members[0];
+    let post = async |(path, start, item, end): (&str, &str, &str, &str)| {
+        let body = format!("{start}{}{end}", vec![item; 3_400_000 / (item.len() + 1)].join(","));
+        let request = format!("POST {path} HTTP/1.0\r\nContent-Length: {}\r\n\r\n{body}", body.len());
+        let mut stream = TcpStream::connect(member.client_url.trim_start_matches("http://")).await.unwrap();
+        let mut response = String::new();
+        stream.write_all(request.as_bytes()).await.unwrap();
+        stream.read_to_string(&mut response).await.unwrap();
+        response
+    };
+    let puts = ("/v3/kv/txn", r#"{"success":["#, r#"{"request_put":{"key":"YWJj","value":"YWJj"}}"#, "]}");
+    let empty = ("/v3/kv/txn", r#"{"compare":["#, "{}", "]}");
+    let unknown = ("/v3/kv/range", r#"{"key":"YQ==","unknown":["#, "{}", "]}");
+    let wrong = ("/v3/auth/authenticate", r#"{"name":["#, "0", "]}");
+    let responses =
+        within_budget(member, join_all([puts, puts, puts, puts, empty, unknown, wrong].map(post))).await;
+    assert!(responses[..4].iter().all(|text| text.contains("too many operations")), "{responses:?}");
+    assert_eq!(Vec::from_iter(responses[4..].iter().map(|text| &text[9..12])), ["429", "200", "400"]);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

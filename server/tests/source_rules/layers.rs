@@ -53,7 +53,7 @@ const ENGINE: &[Layer] = &[
     ("effects", "time ids release membership mvcc request txn state raft peer_message snapshot watch"),
     (
         "cluster",
-        "time ids key_range membership replacement config mvcc request state raft history peer_message snapshot effects",
+        "time ids key_range membership replacement config mvcc request command state raft history peer_message snapshot effects",
     ),
     ("interface", "ids txn state raft cluster storage input effects"),
     (
@@ -89,7 +89,8 @@ const SERVER: &[Layer] = &[
     ("compaction_hashes", "readers"),
     ("disk", "clock metrics"),
     ("failure", "disk"),
-    ("memory", ""),
+    ("admission", "clock"),
+    ("memory", "admission"),
     ("storage", "clock metrics readers disk memory"),
     ("query", "storage"),
     ("diagnostics", "clock pb timeline activity storage"),
@@ -97,7 +98,6 @@ const SERVER: &[Layer] = &[
     ("background", "clock metrics readers disk failure storage query peer"),
     ("encoded_events", ""),
     ("audit", ""),
-    ("admission", "clock"),
     ("callers", "clock readers audit"),
     ("wire", "url pb encoded_events"),
     ("reads", "clock pb metrics cost readers disk memory storage encoded_events wire"),

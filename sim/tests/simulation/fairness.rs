@@ -2,12 +2,18 @@
 
 use crate::faults::{in_cluster, quiet};
 use detcd_engine::ids::LeaseId;
-use detcd_engine::request::{AuthChange, AuthRequest, PutLease, PutRequest, PutValue, Request};
+use detcd_engine::key_range::KeyRange;
+use detcd_engine::request::{
+    AuthChange, AuthRequest, PutLease, PutRequest, PutValue, RangeRequest, Request, Response, SortOrder,
+    SortTarget,
+};
 use futures_util::future::join_all;
 use madsim::time::{Instant, sleep};
 use server_sim::admission::connection;
 use server_sim::callers::Proof;
 use server_sim::handle::MemberHandle;
+use server_sim::memory::Use;
+use sim_core::disk::OperationKind;
 use sim_core::random::Seed;
 use std::time::Duration;
 
@@ -48,6 +54,47 @@ fn small_and_large_writes_of_other_connections_pass_a_bulk_load() {
             );
         });
     }
+}
+
+#[test]
+fn sorted_reads_wait_for_memory_while_the_budget_changes() {
+    in_cluster(quiet(), |cluster| async move {
+        let _probe = detcd_engine::simulation::require_probe("memory_granted_after_a_wait");
+        let member = cluster.handle(0).expect("it is up");
+        member.set_memory_budget(1 << 20);
+        let (count, key) = (1000_u16, |number: u16| [&[1][..], &number.to_be_bytes()].concat());
+        let write = async |number: u16| {
+            let value = PutValue::Set((!number).to_be_bytes().repeat(100).into());
+            let put = PutRequest {
+                key: key(number).into(),
+                value,
+                lease: PutLease::Set(LeaseId(0)),
+                prev_kv: false,
+            };
+            member.request(Request::Put(put), false).await.expect("no write fails");
+        };
+        for first in (0..count).step_by(50) {
+            join_all((first..first + 50).map(write)).await;
+        }
+        sleep(Duration::from_secs(2)).await;
+        cluster.machine(0).delay("values", OperationKind::Read, Duration::from_millis(5));
+        let read = async |first: u16| {
+            let all = RangeRequest::of(KeyRange::From(key(first).into()));
+            let sorted = RangeRequest { order: SortOrder::Ascend, target: SortTarget::Value, ..all };
+            let reply = member.request(Request::Range(sorted), false).await.expect("it waits");
+            let Response::Range(found) = reply.response else { unreachable!("it is a range") };
+            let keys = found.kvs.iter().map(|found| found.key().to_vec());
+            assert!(keys.eq((first..count).rev().map(key)), "from key {first}");
+        };
+        let resize = async {
+            for size_bytes in [2 << 20, 1 << 20].repeat(10) {
+                sleep(Duration::from_millis(1)).await;
+                member.set_memory_budget(size_bytes);
+            }
+        };
+        tokio::join!(join_all((0..10).map(|step| read(100 * step))), resize);
+        assert_eq!(member.memory().used_bytes(Use::Sorts), 0);
+    });
 }
 
 #[test]

@@ -31,6 +31,11 @@ impl Driver {
         tunable!(BacklogBytes, backlog_bytes).max(self.log_bytes_max)
     }
 
+    /// The log shrinks as further entries are applied.
+    pub(crate) fn resize_log(&mut self, size_bytes: usize) {
+        self.log_bytes_max = size_bytes;
+    }
+
     /// Whether too many entries wait for this member's disk or for apply.
     pub(crate) fn is_backlogged(&self) -> bool {
         let log = self.raw.store();

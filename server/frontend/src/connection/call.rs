@@ -13,6 +13,7 @@ use super::unread::Unread;
 use crate::http::Site;
 use crate::services::{Handler, Services, StreamHandler, UnaryHandler};
 use bytes::Bytes;
+use detcd_codec::request_memory::SMALL_BYTES;
 use detcd_telemetry::metrics::Call;
 use futures_util::future::BoxFuture;
 use futures_util::{StreamExt, stream};
@@ -26,6 +27,8 @@ use std::time::Duration;
 use tokio::time::{Instant, Sleep};
 use tonic::body::Body;
 use tonic::{Code, Status};
+
+const FULL_FRAME_BYTES_MIN: usize = 1024;
 
 /// Serves a call that was accepted. Each kind of call gets a future of its own size, because copying one is a visible cost.
 pub(super) fn serve(
@@ -61,6 +64,7 @@ pub(super) fn serve(
         encoding,
         message_bytes_max: services.message_bytes_max(),
         is_unary: method.is_unary(),
+        may_write: matches!(handler, Some(Handler::Unary(handler)) if handler.may_write()),
         is_peer_log,
     };
     let messages = Messages::new(frames, rules, unread);
@@ -84,7 +88,7 @@ async fn plain(
     mut respond: SendResponse<Bytes>,
 ) {
     let mut deadline = Deadline::new(None);
-    let body = Body::new(PlainBody { frames });
+    let body = Body::new(PlainBody { frames, read_bytes: 0 });
     let work = pin!(async { Ok(http.answer(&request, body, true).await) });
     if let Some(Ok(response)) = deadline.bound(&mut respond, work, |_| None).await
         && let Ok(answer) = Answer::of_http(&mut respond, response)
@@ -117,8 +121,7 @@ async fn answer_unary(
     let work = async {
         let message = poll_fn(|cx| messages.poll_message(cx)).await.unwrap_or_else(no_message)?;
         // The message stays in memory until it has been applied.
-        let claim = messages.take_claim();
-        let _small = (claim.is_none() && handler.may_write()).then(|| messages.count_write(message.len()));
+        let _claim = messages.take_claim();
         // HTTP/2 discards whatever else comes.
         drop(messages);
         call.received(message.len());
@@ -288,6 +291,8 @@ impl Deadline {
 /// What is read of a request that is not gRPC's.
 struct PlainBody {
     frames: Frames,
+    /// Since the last frame that was not full, which probably ended a message.
+    read_bytes: usize,
 }
 
 impl http_body::Body for PlainBody {
@@ -303,6 +308,10 @@ impl http_body::Body for PlainBody {
             None => Poll::Ready(None),
             Some(Err(error)) => Poll::Ready(Some(Err(ended(error)))),
             Some(Ok(data)) => {
+                self.read_bytes =
+                    if data.len() < FULL_FRAME_BYTES_MIN { 0 } else { self.read_bytes + data.len() };
+                let is_wide = self.read_bytes > SMALL_BYTES;
+                self.frames.set_wide(is_wide);
                 let released = self.frames.release(data.len());
                 Poll::Ready(Some(released.map(|()| Frame::data(data)).map_err(ended)))
             }

@@ -45,8 +45,16 @@ pub(super) const ENDED_STREAMS_KEPT: Duration = Duration::from_secs(30);
 /// them ends the connection, since each reset waits in memory for a client that may not be reading.
 pub(super) const FAULTY_STREAMS_MAX: usize = 10_000;
 
-/// Request bytes of one call that the client may send before the call reads them. A small memory budget lowers it.
+/// Request bytes of one call that a peer may send before the call reads them.
 pub(super) const STREAM_WINDOW_BYTES: u32 = 1024 * 1024;
+/// The same for a client. It bounds what a burst of requests can send before the member has seen it.
+pub(super) const IDLE_WINDOW_BYTES: u32 = 64 * 1024;
+/// While a large message is being read, so that a distant client needs one more round trip and not dozens.
+pub(super) const WIDE_WINDOW_BYTES: u32 = 4 * 1024 * 1024;
+/// For that long afterwards too, unless requests wait for memory.
+pub(super) const WIDE_WINDOW_KEPT: Duration = Duration::from_secs(2);
+/// The least, for a connection whose requests wait for memory.
+pub(super) const CROWDED_WINDOW_BYTES: u32 = 4 * 1024;
 /// HTTP/2's largest: what a connection may hold is counted by us (`Unread`), so that one call which
 /// does not read cannot keep the others from being sent.
 pub(super) const CONNECTION_WINDOW_BYTES: u32 = (1 << 31) - 1;

@@ -2,18 +2,18 @@
 //!
 //! The connection calls `begin_turn` once per iteration to move received data into the call's own buffer, which has
 //! no per-frame overhead. Flow control is separate: window capacity is released only for data that the call has
-//! requested, so a call that does not read slows only its own sender. A large unary request is requested only once
+//! requested, so a call that does not read slows only its own sender. A large unary request is read only once
 //! it has a reservation (`detcd_codec::request_memory`).
 
 use super::gzip;
 use super::head::Encoding;
-use super::limits::TURN_BYTES;
+use super::limits::{IDLE_WINDOW_BYTES, TURN_BYTES};
 use super::spill::Spilled;
 use super::stream_window::Frames;
-use super::unread::{Held, Unread};
+use super::unread::{Held, Stage, Unread};
 use bytes::{BufMut, Bytes, BytesMut};
 use detcd_codec::frame::PREFIX_BYTES;
-use detcd_codec::request_memory::{Claim, SMALL_BYTES, SmallWrite};
+use detcd_codec::request_memory::{Claim, RESERVED_BYTES_MIN, SMALL_BYTES};
 use std::sync::{Mutex, MutexGuard};
 use std::task::{Context, Poll, Waker, ready};
 use tonic::Status;
@@ -26,6 +26,8 @@ pub(super) struct Rules {
     pub(super) message_bytes_max: usize,
     /// One message is awaited, and only one: a call without any is refused.
     pub(super) is_unary: bool,
+    /// A small message reserves memory too. That of a read does not, because it can wait for its client to read another.
+    pub(super) may_write: bool,
     /// There are few such streams, and they never stop reading. So each message is read at once, with at most one copy.
     pub(super) is_peer_log: bool,
 }
@@ -50,6 +52,8 @@ pub(super) struct Messages {
     counted: Held,
     /// For the large request that is being received, or was handed over last.
     claim: Option<Box<Claim>>,
+    /// The claim's message has arrived whole.
+    has_arrived: bool,
     /// What has left `copied` while the claim is queued.
     spilled: Option<Box<Spilled>>,
     /// What may still be handed over in the present turn.
@@ -71,6 +75,7 @@ impl Messages {
             unread,
             counted: Held::default(),
             claim: None,
+            has_arrived: false,
             spilled: None,
             turn_left_bytes: TURN_BYTES,
         }
@@ -127,6 +132,7 @@ impl Messages {
         match &found {
             Ok(framed) => {
                 self.has_handed_over = true;
+                self.frames.set_wide(false);
                 self.turn_left_bytes = self.turn_left_bytes.saturating_sub(framed.len());
                 self.release_all_but(self.held_bytes());
             }
@@ -149,11 +155,6 @@ impl Messages {
         let claim = self.claim.take()?;
         self.count();
         Some(claim)
-    }
-
-    /// Counts a write that has no reservation. Reads are not counted, because one can wait for its client to read another.
-    pub(super) fn count_write(&self, message_bytes: usize) -> Option<SmallWrite> {
-        SmallWrite::new(self.unread.memory()?, message_bytes)
     }
 
     /// For a call whose service reads them while the connection adds to them.
@@ -208,7 +209,9 @@ impl Messages {
     /// The next message with its prefix, or `None` if the client has ended without one.
     fn poll_whole(&mut self, cx: &mut Context<'_>) -> Poll<Result<Option<Bytes>, Status>> {
         if let Some(length) = self.next_length()? {
-            ready!(self.poll_memory(cx, length))?;
+            let memory = self.poll_memory(cx, length);
+            self.frames.set_wide(memory.is_ready() && length > IDLE_WINDOW_BYTES as usize);
+            ready!(memory)?;
             let whole_bytes = PREFIX_BYTES + length;
             if self.piece.len() >= whole_bytes {
                 return Poll::Ready(Ok(Some(self.piece.split_to(whole_bytes))));
@@ -258,16 +261,18 @@ impl Messages {
 
     /// A stream's messages do not wait, because its call can stop reading for ever and would then block the queue.
     fn poll_memory(&mut self, cx: &mut Context<'_>, length: usize) -> Poll<Result<(), Status>> {
+        let is_complete = self.held_bytes() >= PREFIX_BYTES + length;
         if self.claim.is_none()
             && self.rules.is_unary
             && let size_bytes = self.inflated_bytes(length)
-            && size_bytes > SMALL_BYTES
+            && (size_bytes > SMALL_BYTES
+                || self.rules.may_write && is_complete && size_bytes >= RESERVED_BYTES_MIN)
             && let Some(memory) = self.unread.memory()
         {
             self.claim = Some(Box::new(Claim::new(memory, size_bytes)));
         }
-        let is_complete = self.held_bytes() >= PREFIX_BYTES + length;
         let Some(claim) = &mut self.claim else { return Poll::Ready(Ok(())) };
+        self.has_arrived |= is_complete || self.has_ended;
         if claim.has_yielded() && !is_complete && self.unread.has_room(0) {
             return Poll::Ready(Ok(()));
         }
@@ -285,9 +290,8 @@ impl Messages {
     }
 
     fn spill_if_needed(&mut self, cx: &mut Context<'_>) {
-        if self.spilled.is_none() && self.held_bytes() > Spilled::KEPT_BYTES_MAX && self.unread.should_spill()
-        {
-            self.spilled = self.unread.spill().map(|spill| Box::new(spill.begin()));
+        if self.spilled.is_none() && self.held_bytes() > Spilled::KEPT_BYTES_MAX {
+            self.spilled = self.unread.begin_spill().map(Box::new);
         }
         if let Some(spilled) = &mut self.spilled {
             self.copied.extend_from_slice(&std::mem::take(&mut self.piece));
@@ -339,6 +343,7 @@ impl Messages {
 
     fn clear(&mut self) {
         self.piece.clear();
+        self.frames.set_wide(false);
         (self.copied, self.claim, self.spilled) = (BytesMut::new(), None, None);
         self.count();
     }
@@ -359,7 +364,12 @@ impl Messages {
         let reserved_bytes = granted_bytes.flatten().map_or(0, |bytes| PREFIX_BYTES + bytes);
         let held = Held {
             bytes: self.held_bytes().saturating_sub(reserved_bytes),
-            is_queued: granted_bytes == Some(None),
+            stage: match (granted_bytes, self.has_arrived) {
+                (None, _) | (Some(Some(_)), true) => Stage::Unreserved,
+                (Some(None), false) => Stage::Queued,
+                (Some(None), true) => Stage::Arrived,
+                (Some(Some(_)), false) => Stage::Receiving,
+            },
             is_spilling: self.spilled.as_ref().is_some_and(|spilled| spilled.is_writing()),
         };
         self.unread.update(std::mem::replace(&mut self.counted, held), held);

@@ -114,7 +114,7 @@ async fn drive(
         pings.await;
         Ended::Client
     })));
-    let (mut calls_open, mut window) = (0_usize, StreamWindow::new(unread.stream_window_bytes()));
+    let (mut calls_open, mut window) = (0_usize, StreamWindow::new(unread.first_window_bytes()));
     let mut idle = pin!(idle_sleep(&limits));
     poll_fn(|cx| {
         // The calls run first, so that the connection writes their responses in the same turn. Otherwise the send buffers of
@@ -154,13 +154,14 @@ async fn drive(
                 calls.push(Either::Right(call.map(|()| Ended::Call)));
                 calls_open += 1;
             }
-            if window.resize(&mut connection, unread.next_window_bytes(window.size_bytes())) {
-                cx.waker().wake_by_ref();
-            }
             // A call that has got input or room has woken this task, but a new one has not.
             if calls_open == calls_before {
                 break;
             }
+        }
+        let is_wide = window.is_wide(cx, || !unread.is_crowded());
+        if window.resize(&mut connection, unread.next_window_bytes(window.size_bytes(), is_wide)) {
+            cx.waker().wake_by_ref();
         }
         match idle.as_mut().as_pin_mut() {
             Some(sleep) if calls_open == 0 => sleep.poll(cx),
@@ -184,7 +185,7 @@ fn idle_sleep(limits: &Limits) -> Option<tokio::time::Sleep> {
 fn settings(limits: &Limits, unread: &Unread) -> h2::server::Builder {
     let mut settings = h2::server::Builder::new();
     settings
-        .initial_window_size(unread.stream_window_bytes())
+        .initial_window_size(unread.first_window_bytes())
         .initial_connection_window_size(CONNECTION_WINDOW_BYTES)
         .max_send_buffer_size(unread.send_buffer_bytes())
         .max_frame_size(limits.frame_bytes_max)

@@ -5,9 +5,10 @@
 
 mod block_file;
 
-use block_file::{BLOCK_BYTES, BlockFile};
+use block_file::BlockFile;
 use bytes::BytesMut;
 use detcd_codec::frame::PREFIX_BYTES;
+use detcd_codec::request_memory::RESERVED_BYTES_MIN;
 use futures_util::FutureExt;
 use std::path::PathBuf;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -23,30 +24,30 @@ type Job = Box<dyn FnOnce(&mut BlockFile) + Send>;
 #[derive(Debug)]
 pub struct Spill {
     dir: PathBuf,
-    size_bytes_max: u64,
     /// The thread starts at the first use, and ends with the last sender.
     jobs: OnceLock<mpsc::Sender<Job>>,
     next_id: AtomicU64,
 }
 
 impl Spill {
-    /// For a member with this data directory and memory budget.
-    pub fn new(dir: PathBuf, budget_bytes: u64) -> Spill {
-        let size_bytes_max = budget_bytes.saturating_mul(8);
-        Spill { dir, size_bytes_max, jobs: OnceLock::new(), next_id: AtomicU64::new(0) }
+    /// For a member with this data directory.
+    pub fn new(dir: PathBuf) -> Spill {
+        Spill { dir, jobs: OnceLock::new(), next_id: AtomicU64::new(0) }
     }
 
-    pub(super) fn begin(&self) -> Spilled {
+    /// The message is not written if the file would exceed `file_bytes_max`.
+    pub(super) fn begin(&self, file_bytes_max: u64) -> Spilled {
         let jobs = self.jobs.get_or_init(|| {
             let (jobs, queue) = mpsc::channel::<Job>();
-            let mut file = BlockFile::new(self.dir.clone(), self.size_bytes_max);
+            let mut file = BlockFile::new(self.dir.clone());
             let run = move || queue.into_iter().for_each(|job| job(&mut file));
             if let Err(error) = thread::Builder::new().name("spill".to_owned()).spawn(run) {
                 tracing::warn!(%error, "cannot start the thread that moves waiting requests to disk");
             }
             jobs
         });
-        Spilled { jobs: jobs.clone(), id: self.next_id.fetch_add(1, Ordering::Relaxed), state: State::Idle }
+        let id = self.next_id.fetch_add(1, Ordering::Relaxed);
+        Spilled { jobs: jobs.clone(), id, file_bytes_max, state: State::Idle }
     }
 }
 
@@ -55,6 +56,7 @@ impl Spill {
 pub(super) struct Spilled {
     jobs: mpsc::Sender<Job>,
     id: u64,
+    file_bytes_max: u64,
     state: State,
 }
 
@@ -73,7 +75,7 @@ enum State {
 
 impl Spilled {
     /// A call keeps up to this much in memory.
-    pub(super) const KEPT_BYTES_MAX: usize = PREFIX_BYTES + BLOCK_BYTES;
+    pub(super) const KEPT_BYTES_MAX: usize = PREFIX_BYTES + RESERVED_BYTES_MIN;
 
     pub(super) fn is_writing(&self) -> bool {
         matches!(self.state, State::Writing { .. })
@@ -111,10 +113,10 @@ impl Spilled {
             && !self.has_failed()
             && buffer.len() > Spilled::KEPT_BYTES_MAX
         {
-            let data = buffer[PREFIX_BYTES..].to_vec();
+            let (data, file_bytes_max) = (buffer[PREFIX_BYTES..].to_vec(), self.file_bytes_max);
             self.state = State::Writing {
                 size_bytes: data.len(),
-                is_written: self.run(move |file, id| file.append(id, &data)),
+                is_written: self.run(move |file, id| file.append(id, &data, file_bytes_max)),
             };
         }
     }
@@ -167,8 +169,9 @@ mod tests {
             let replay = format!("seed {seed}; replay: cargo test -p detcd-frontend interleaved_messages");
             let mut random = Random::new(seed);
             let path = dir.path().join(if seed % 10 == 0 { "missing" } else { "" });
-            let spill = Spill::new(path, 1024 << random.below(8));
-            let begin = || (spill.begin(), BytesMut::zeroed(PREFIX_BYTES), vec![0; PREFIX_BYTES]);
+            let (spill, file_bytes_max) = (Spill::new(path), 8192 << random.below(8));
+            let begin =
+                || (spill.begin(file_bytes_max), BytesMut::zeroed(PREFIX_BYTES), vec![0; PREFIX_BYTES]);
             let mut calls = [(); 4].map(|()| begin());
             for _ in 0..60 {
                 let call = &mut calls[random.below(4) as usize];

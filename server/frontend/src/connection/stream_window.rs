@@ -1,14 +1,19 @@
 //! Changes the flow-control window of all streams of a connection.
 //!
-//! A request that waits for memory holds one window, so a smaller window lets more of them wait.
+//! A request that waits for memory holds one window, so a smaller window lets more of them wait. A large message that is being
+//! read needs a wide one, and h2 cannot widen the window of a single stream.
 
+use super::limits::WIDE_WINDOW_KEPT;
 use bytes::Bytes;
 use h2::server::Connection;
 use h2::{FlowControl, RecvStream};
 use std::collections::BTreeMap;
+use std::pin::Pin;
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::task::{Context, Poll};
 use tokio::io::{AsyncRead, AsyncWrite};
+use tokio::time::{Sleep, sleep};
 
 /// The streams that have released capacity, by ID.
 ///
@@ -30,11 +35,17 @@ pub(super) struct StreamWindow {
     /// The last change was a decrease, and the streams have not been prompted since.
     has_shrunk: bool,
     released: Released,
+    /// The streams that are reading a large message.
+    wide_streams: Arc<AtomicUsize>,
+    was_wide: bool,
+    /// Ends the wide window after the last of them.
+    kept_until: Option<Pin<Box<Sleep>>>,
 }
 
 impl StreamWindow {
     pub(super) fn new(size_bytes: u32) -> StreamWindow {
-        StreamWindow { size_bytes, has_shrunk: false, released: Released::default() }
+        let (has_shrunk, released, wide_streams, was_wide, kept_until) = Default::default();
+        StreamWindow { size_bytes, has_shrunk, released, wide_streams, was_wide, kept_until }
     }
 
     pub(super) fn size_bytes(&self) -> u32 {
@@ -42,7 +53,18 @@ impl StreamWindow {
     }
 
     pub(super) fn frames(&self, stream: RecvStream) -> Frames {
-        Frames { stream, released: self.released.clone(), is_listed: false }
+        let (released, wide_streams) = (self.released.clone(), Arc::clone(&self.wide_streams));
+        Frames { stream, released, wide_streams, is_listed: false, is_wide: false }
+    }
+
+    /// Whether a stream needs a wide window. If it `may_keep` that, also whether one has needed it recently.
+    pub(super) fn is_wide(&mut self, cx: &mut Context<'_>, may_keep: impl FnOnce() -> bool) -> bool {
+        let is_needed = self.wide_streams.load(Ordering::Relaxed) > 0;
+        if std::mem::replace(&mut self.was_wide, is_needed) && !is_needed {
+            self.kept_until = Some(Box::pin(sleep(WIDE_WINDOW_KEPT)));
+        }
+        self.kept_until.take_if(|until| !may_keep() || until.as_mut().poll(cx).is_ready());
+        is_needed || self.kept_until.is_some()
     }
 
     /// Call it after each read from the socket. Returns whether the connection has something to write.
@@ -69,12 +91,21 @@ impl StreamWindow {
 pub(super) struct Frames {
     stream: RecvStream,
     released: Released,
+    wide_streams: Arc<AtomicUsize>,
     is_listed: bool,
+    is_wide: bool,
 }
 
 impl Frames {
     pub(super) fn poll_data(&mut self, cx: &mut Context<'_>) -> Poll<Option<Result<Bytes, h2::Error>>> {
         self.stream.poll_data(cx)
+    }
+
+    /// Says whether this stream is reading a message that exceeds the idle window.
+    pub(super) fn set_wide(&mut self, is_wide: bool) {
+        if std::mem::replace(&mut self.is_wide, is_wide) != is_wide {
+            self.wide_streams.fetch_add(if is_wide { 1 } else { usize::MAX }, Ordering::Relaxed);
+        }
     }
 
     /// Lets the client send this much more. It fails if the stream was reset.
@@ -89,6 +120,7 @@ impl Frames {
 
 impl Drop for Frames {
     fn drop(&mut self) {
+        self.set_wide(false);
         if self.is_listed {
             self.released.lock().remove(&self.stream.stream_id().as_u32());
         }

@@ -1,14 +1,13 @@
 //! Bounds the memory of requests that are incomplete, or that their call has not read, and that have no reservation.
 
-use super::limits::{SEND_BUFFER_BYTES, STREAM_WINDOW_BYTES};
-use super::spill::Spill;
-use detcd_codec::request_memory::{ConnectionMemory, RequestMemory, SMALL_BYTES};
+use super::limits::{
+    CROWDED_WINDOW_BYTES, IDLE_WINDOW_BYTES, SEND_BUFFER_BYTES, STREAM_WINDOW_BYTES, WIDE_WINDOW_BYTES,
+};
+use super::spill::{Spill, Spilled};
+use detcd_codec::request_memory::{CALL_BYTES, ConnectionMemory, RequestMemory, SMALL_BYTES};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use tonic::Status;
-
-/// By how much a stream window shrinks while too many requests wait.
-const WINDOW_DIVISOR: u32 = 16;
 
 /// A byte limit for a group of calls. The call that exceeds it is rejected.
 #[derive(Clone, Debug)]
@@ -17,9 +16,10 @@ pub struct Unread(Arc<Counter>);
 #[derive(Debug, Default)]
 struct Counter {
     bytes: AtomicUsize,
+    /// For all clients together, `memory` has the current limit instead.
     max_bytes: usize,
-    /// The calls that wait for a reservation.
-    queued: AtomicUsize,
+    /// The number of calls at each `Stage` but the first.
+    stages: [AtomicUsize; 4],
     /// The calls that are moving their data to disk.
     spilling: AtomicUsize,
     shared: Option<Unread>,
@@ -30,25 +30,40 @@ struct Counter {
     connection_memory: Option<Arc<ConnectionMemory>>,
 }
 
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(super) enum Stage {
+    #[default]
+    Unreserved,
+    /// It waits for a reservation, and its client for a window.
+    Queued,
+    /// It waits for a reservation, and has arrived whole.
+    Arrived,
+    /// It has a reservation, and is being read.
+    Receiving,
+}
+
 /// What one call holds.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) struct Held {
     pub(super) bytes: usize,
-    /// It waits for a reservation.
-    pub(super) is_queued: bool,
+    pub(super) stage: Stage,
     pub(super) is_spilling: bool,
 }
 
 impl Held {
+    fn is_queued(self) -> bool {
+        matches!(self.stage, Stage::Queued | Stage::Arrived)
+    }
+
     /// A connection's own limit is for calls that do not read. A queued one is waiting for the member.
     fn own_bytes(self) -> usize {
-        if self.is_queued { 0 } else { self.bytes }
+        if self.is_queued() { 0 } else { self.bytes }
     }
 
     /// Small requests are exempt from the shared limit. They are then served while large ones are rejected, and do not
     /// contend for the shared counter.
     fn shared(self) -> Held {
-        let bytes = if self.is_queued { self.bytes } else { self.bytes.saturating_sub(SMALL_BYTES) };
+        let bytes = if self.is_queued() { self.bytes } else { self.bytes.saturating_sub(SMALL_BYTES) };
         Held { bytes, ..Held::default() }
     }
 }
@@ -60,8 +75,7 @@ impl Unread {
 
     /// The limit for all clients, whose large requests wait for `memory`.
     pub(crate) fn within(memory: RequestMemory, spill: Option<Spill>) -> Unread {
-        let max_bytes = memory.queued_bytes_max();
-        Unread(Arc::new(Counter { max_bytes, memory: Some(memory), spill, ..Counter::default() }))
+        Unread(Arc::new(Counter { memory: Some(memory), spill, ..Counter::default() }))
     }
 
     /// A limit for one connection, whose calls also count against this one.
@@ -83,9 +97,19 @@ impl Unread {
         self.0.shared.as_ref().map_or(0, |all| all.0.bytes.load(Ordering::Relaxed))
     }
 
-    /// Whether waiting requests should move to disk.
-    pub(super) fn should_spill(&self) -> bool {
-        self.0.memory.as_ref().is_some_and(|memory| self.shared_bytes() > memory.unspilled_bytes_max())
+    fn calls(&self, stage: Stage) -> usize {
+        self.0.stages[stage as usize].load(Ordering::Relaxed)
+    }
+
+    fn shared_calls(&self, stage: Stage) -> usize {
+        self.0.shared.as_ref().map_or(0, |all| all.calls(stage))
+    }
+
+    /// A place on disk for a waiting request, if those in memory have their share.
+    pub(super) fn begin_spill(&self) -> Option<Spilled> {
+        let memory =
+            self.0.memory.as_ref().filter(|memory| self.shared_bytes() > memory.unspilled_bytes_max())?;
+        Some(self.spill()?.begin(memory.spilled_bytes_max()))
     }
 
     /// Whether slow requests may be read without a reservation, if they hold this much more.
@@ -94,26 +118,36 @@ impl Unread {
     }
 
     /// Whether this connection's socket must not be read for now. One of its calls will wake its task.
+    ///
+    /// HTTP/2 cannot hold back a new stream and its first window. If those have used up all memory, the alternative is to reject them.
     pub(super) fn pauses_reading(&self) -> bool {
-        self.0.spilling.load(Ordering::Relaxed) > 0 || self.memory().is_some_and(|memory| memory.is_ahead())
+        let frees_memory_unread = self.0.spilling.load(Ordering::Relaxed) > 0
+            || self.calls(Stage::Arrived) > 0 && self.calls(Stage::Receiving) == 0;
+        let waiting_bytes = || self.shared_bytes() + CALL_BYTES * self.shared_calls(Stage::Arrived);
+        frees_memory_unread
+            && self.0.memory.as_ref().is_some_and(|memory| !memory.has_room_for_text(waiting_bytes()))
     }
 
-    pub(super) fn stream_window_bytes(&self) -> u32 {
-        self.0.memory.as_ref().map_or(STREAM_WINDOW_BYTES, RequestMemory::stream_window_bytes)
+    pub(super) fn first_window_bytes(&self) -> u32 {
+        if self.0.memory.is_some() { IDLE_WINDOW_BYTES } else { STREAM_WINDOW_BYTES }
     }
 
-    /// The stream window that this connection should have. It shrinks early enough to leave room for what is in transit, and
-    /// grows again once full windows would fit well.
-    pub(super) fn next_window_bytes(&self, current_bytes: u32) -> u32 {
-        let full_bytes = self.stream_window_bytes();
-        let is_crowded = |shared: &Unread| {
-            let quarters = if current_bytes < full_bytes { 2 } else { 3 };
-            shared.0.queued.load(Ordering::Relaxed) * full_bytes as usize > shared.0.max_bytes / 4 * quarters
-        };
-        match self.0.queued.load(Ordering::Relaxed) > 0 && self.0.shared.as_ref().is_some_and(is_crowded) {
-            true => full_bytes / WINDOW_DIVISOR,
-            false => full_bytes,
+    /// Whether a request of any client waits for memory before it is read.
+    pub(super) fn is_crowded(&self) -> bool {
+        self.shared_calls(Stage::Queued) > 0
+    }
+
+    /// The stream window that this connection should have. Each waiting request holds one, so they share what may wait in memory.
+    pub(super) fn next_window_bytes(&self, current_bytes: u32, is_wide: bool) -> u32 {
+        let Some(memory) = &self.0.memory else { return STREAM_WINDOW_BYTES };
+        let wanted_bytes = if is_wide { WIDE_WINDOW_BYTES } else { IDLE_WINDOW_BYTES };
+        if self.calls(Stage::Queued) == 0 {
+            return wanted_bytes;
         }
+        let share_bytes = memory.unspilled_bytes_max() / self.shared_calls(Stage::Queued).max(1);
+        let share_bytes = 1_u32 << share_bytes.clamp(1, 1 << 30).ilog2();
+        // It grows late, so that it does not change with every request.
+        current_bytes.clamp(share_bytes / 2, share_bytes).clamp(CROWDED_WINDOW_BYTES, wanted_bytes)
     }
 
     pub(super) fn send_buffer_bytes(&self) -> usize {
@@ -125,10 +159,11 @@ impl Unread {
         if old == new {
             return;
         }
-        if old.is_queued != new.is_queued {
-            let change = usize::from(new.is_queued).wrapping_sub(old.is_queued.into());
-            for group in [Some(self), self.0.shared.as_ref()].into_iter().flatten() {
-                group.0.queued.fetch_add(change, Ordering::Relaxed);
+        for (stage, change) in [(old.stage, usize::MAX), (new.stage, 1)] {
+            if old.stage != new.stage && stage != Stage::Unreserved {
+                for group in [Some(self), self.0.shared.as_ref()].into_iter().flatten() {
+                    group.0.stages[stage as usize].fetch_add(change, Ordering::Relaxed);
+                }
             }
         }
         if old.is_spilling != new.is_spilling {
@@ -145,17 +180,19 @@ impl Unread {
 
     /// The error for a call that holds this much, if a limit is exceeded.
     pub(super) fn rejection(&self, held: Held) -> Option<Status> {
-        // A request that keeps to the smaller window may wait however many others do.
-        if held.is_queued && held.bytes <= (self.stream_window_bytes() / WINDOW_DIVISOR) as usize {
+        // A request that keeps to the smallest window may wait however many others do. `pauses_reading` bounds whole ones.
+        if held.stage == Stage::Arrived || held.is_queued() && held.bytes <= CROWDED_WINDOW_BYTES as usize {
             return None;
         }
-        let (total, max) = (self.0.bytes.load(Ordering::Relaxed), self.0.max_bytes);
-        let may_borrow =
-            || self.0.shared.is_none() && self.0.memory.as_ref().is_some_and(RequestMemory::has_spare_memory);
-        if total > max && held.own_bytes() > 0 && !may_borrow() {
+        let all = self.0.memory.as_ref().filter(|_| self.0.shared.is_none());
+        let (total, max) = (
+            self.0.bytes.load(Ordering::Relaxed),
+            all.map_or(self.0.max_bytes, RequestMemory::queued_bytes_max),
+        );
+        if total > max && held.own_bytes() > 0 && !all.is_some_and(RequestMemory::has_spare_memory) {
             let mut text =
                 format!("grpc: requests that wait to be read are larger than max ({total} vs. {max})");
-            if self.0.shared.is_none() && self.0.memory.is_some() {
+            if all.is_some() {
                 text.push_str(
                     " and have used the spare memory too; send fewer at once, or raise --memory-budget-bytes",
                 );
@@ -186,24 +223,40 @@ mod tests {
     }
 
     #[test]
-    fn only_connections_with_waiting_requests_get_a_smaller_window() {
-        let (shared, full) = (Unread::new(8 * STREAM_WINDOW_BYTES as usize), STREAM_WINDOW_BYTES);
+    fn the_windows_of_waiting_requests_fit_their_share_and_other_connections_keep_theirs() {
+        let memory = RequestMemory::new(256 << 20);
+        let shared = Unread::within(memory.clone(), None);
         let [bulk, other] = [(); 2].map(|()| shared.share(usize::MAX));
-        let (queued, mut window) = (Held { is_queued: true, ..unread(5) }, full);
-        let mut is_small_after = |old, new| {
-            bulk.update(old, new);
-            window = bulk.next_window_bytes(window);
-            assert_eq!(other.next_window_bytes(full), full);
-            window < full
-        };
-        assert_eq!([(); 7].map(|()| is_small_after(unread(0), queued)).iter().position(|is| *is), Some(6));
-        assert_eq!([(); 3].map(|()| is_small_after(queued, unread(0))), [true, true, false]);
+        let (queued, mut window_bytes) = (Held { stage: Stage::Queued, ..unread(5) }, WIDE_WINDOW_BYTES);
+        for waiting in 1..5000 {
+            bulk.update(unread(0), queued);
+            window_bytes = bulk.next_window_bytes(window_bytes, true);
+            let fits = waiting * window_bytes as usize <= memory.unspilled_bytes_max();
+            assert!(fits || window_bytes == CROWDED_WINDOW_BYTES, "{waiting} windows of {window_bytes}");
+            assert_eq!(other.next_window_bytes(IDLE_WINDOW_BYTES, true), WIDE_WINDOW_BYTES);
+        }
+        (1..5000).for_each(|_| bulk.update(queued, unread(0)));
+        assert_eq!(bulk.next_window_bytes(window_bytes, false), IDLE_WINDOW_BYTES);
+    }
+
+    #[test]
+    fn a_socket_is_read_until_whole_requests_have_used_up_the_memory() {
+        let memory = RequestMemory::new(256 << 20);
+        let shared = Unread::within(memory.clone(), None);
+        let [bulk, other] = [(); 2].map(|()| shared.share(usize::MAX));
+        while memory.has_spare_memory() {
+            assert!(!bulk.pauses_reading());
+            bulk.update(unread(0), Held { stage: Stage::Arrived, ..unread(15_000) });
+        }
+        assert!(bulk.pauses_reading() && !other.pauses_reading());
+        bulk.update(unread(0), Held { stage: Stage::Receiving, ..unread(0) });
+        assert!(!bulk.pauses_reading(), "a request that holds memory must be able to arrive");
     }
 
     #[test]
     fn queued_requests_count_only_against_the_shared_limit() {
         let (connection, queued) =
-            (Unread::new(300_000).share(1000), Held { is_queued: true, ..unread(200_000) });
+            (Unread::new(300_000).share(1000), Held { stage: Stage::Queued, ..unread(200_000) });
         connection.update(unread(0), queued);
         assert!(connection.rejection(queued).is_none());
         connection.update(unread(0), queued);

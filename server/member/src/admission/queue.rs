@@ -2,20 +2,29 @@
 //!
 //! Each item gets a virtual finish time: that of its flow's previous item, or the current virtual time, plus its cost.
 //! Items leave in that order. Every cost is positive, so virtual time reaches each item however many others arrive.
+//!
+//! Users share equally, then the connections of a user, and then the sizes of a connection's items, in steps of up to a quarter. A small item
+//! therefore passes a burst of large ones on its own connection too.
 
 use std::collections::BTreeMap;
 
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct Flow {
+pub(crate) struct Flow {
     /// Without a user, each connection gets a full share.
-    pub(super) user: Option<String>,
-    pub(super) connection: u64,
+    pub(crate) user: Option<String>,
+    pub(crate) connection: u64,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) struct Ticket {
+pub(crate) struct Ticket {
     finish: u128,
     number: u64,
+}
+
+/// The three leading bits of a size.
+fn class_of(bytes: u64) -> u64 {
+    let shift = bytes.ilog2().saturating_sub(2);
+    bytes >> shift << shift
 }
 
 #[derive(Debug)]
@@ -33,10 +42,10 @@ struct Backlog {
 }
 
 #[derive(Debug)]
-pub(super) struct FairQueue<T> {
+pub(crate) struct FairQueue<T> {
     waiting: BTreeMap<Ticket, Waiting<T>>,
-    /// By user, and then by connection.
-    backlogs: BTreeMap<Option<String>, BTreeMap<u64, Backlog>>,
+    /// By user, then by connection, and then by the class of the size.
+    backlogs: BTreeMap<Option<String>, BTreeMap<u64, BTreeMap<u64, Backlog>>>,
     /// The finish time of the last item that left.
     now: u128,
     last_number: u64,
@@ -49,21 +58,22 @@ impl<T> Default for FairQueue<T> {
 }
 
 impl<T> FairQueue<T> {
-    pub(super) fn is_empty(&self) -> bool {
+    pub(crate) fn is_empty(&self) -> bool {
         self.waiting.is_empty()
     }
 
-    pub(super) fn len(&self) -> usize {
+    pub(crate) fn len(&self) -> usize {
         self.waiting.len()
     }
 
-    pub(super) fn push(&mut self, flow: Flow, bytes: u64, item: T) -> Ticket {
+    pub(crate) fn push(&mut self, flow: Flow, bytes: u64, item: T) -> Ticket {
         assert!(bytes > 0, "an item without cost could starve the others");
         let connections = self.backlogs.entry(flow.user.clone()).or_default();
         let active = connections.len() + usize::from(!connections.contains_key(&flow.connection));
-        // A user's connections split that user's share.
-        let cost = u128::from(bytes) * if flow.user.is_some() { active as u128 } else { 1 };
-        let backlog = connections.entry(flow.connection).or_default();
+        let sizes = connections.entry(flow.connection).or_default();
+        let active_sizes = sizes.len() + usize::from(!sizes.contains_key(&class_of(bytes)));
+        let shares = active_sizes * if flow.user.is_some() { active } else { 1 };
+        let (cost, backlog) = (u128::from(bytes) * shares as u128, sizes.entry(class_of(bytes)).or_default());
         backlog.last_finish = backlog.last_finish.max(self.now) + cost;
         backlog.items += 1;
         self.last_number += 1;
@@ -72,20 +82,29 @@ impl<T> FairQueue<T> {
         ticket
     }
 
+    /// The next item and its size.
+    pub(crate) fn first(&self) -> Option<(Ticket, u64)> {
+        self.waiting.first_key_value().map(|(ticket, next)| (*ticket, next.bytes))
+    }
+
     /// Takes the next item if `fits` accepts its size.
-    pub(super) fn pop_if(&mut self, fits: impl FnOnce(u64) -> bool) -> Option<T> {
+    pub(crate) fn pop_if(&mut self, fits: impl FnOnce(u64) -> bool) -> Option<T> {
         let (&ticket, _) = self.waiting.first_key_value().filter(|(_, next)| fits(next.bytes))?;
         self.now = ticket.finish;
         self.remove(ticket)
     }
 
     /// `None` if the item has left already.
-    pub(super) fn remove(&mut self, ticket: Ticket) -> Option<T> {
-        let Waiting { flow, item, .. } = self.waiting.remove(&ticket)?;
+    pub(crate) fn remove(&mut self, ticket: Ticket) -> Option<T> {
+        let Waiting { flow, bytes, item } = self.waiting.remove(&ticket)?;
         let connections = self.backlogs.get_mut(&flow.user).expect("the user has an item");
-        let backlog = connections.get_mut(&flow.connection).expect("the connection has an item");
+        let sizes = connections.get_mut(&flow.connection).expect("the connection has an item");
+        let backlog = sizes.get_mut(&class_of(bytes)).expect("the size has an item");
         backlog.items -= 1;
         if backlog.items == 0 {
+            sizes.remove(&class_of(bytes));
+        }
+        if sizes.is_empty() {
             connections.remove(&flow.connection);
         }
         if connections.is_empty() {

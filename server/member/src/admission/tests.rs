@@ -36,6 +36,17 @@ fn connections_get_equal_bytes_whatever_their_sizes_and_concurrency() {
 }
 
 #[test]
+fn a_write_of_another_size_passes_a_burst_on_its_own_connection() {
+    for (size_bytes, passed_max) in [(100, 0), (7 * KIB, 0), (12 * KIB, 1), (20 * KIB, 2), (150 * KIB, 20)] {
+        let mut queue = FairQueue::default();
+        (0..2000).for_each(|_| _ = queue.push(flow(None, 0), 15 * KIB, false));
+        queue.push(flow(None, 0), size_bytes, true);
+        let passed = std::iter::from_fn(|| queue.pop_if(|_| true)).take_while(|is_own| !is_own).count();
+        assert!(passed <= passed_max, "{size_bytes} bytes wait for {passed} writes");
+    }
+}
+
+#[test]
 fn a_user_gains_nothing_from_more_connections() {
     let mut flows: Vec<_> = (1..20).map(|number| (flow(Some("bulk"), number), KIB, 5)).collect();
     flows.push((flow(Some("other"), 20), KIB, 5));

@@ -1,43 +1,40 @@
+use super::ledger::Lane;
 use super::*;
+use crate::admission::connection;
 use detcd_engine::random::Random;
 use futures_util::FutureExt;
-use futures_util::future::{BoxFuture, MaybeDone, maybe_done};
-use std::pin::Pin;
+use std::task::Waker;
 
-type Asked = MaybeDone<BoxFuture<'static, Reservation>>;
-
-fn ask(account: &Arc<Account>, purpose: Use, size_bytes: u64) -> Asked {
-    let account = Arc::clone(account);
-    maybe_done(async move { account.reserve(purpose, size_bytes).await }.boxed())
+fn account(capacity_bytes: u64) -> Arc<Account> {
+    Account::new(Limits::default(), capacity_bytes)
 }
 
-fn is_granted(asked: &mut Asked) -> bool {
-    Pin::new(asked).now_or_never().is_some()
+fn is_granted(asked: &mut Reservation) -> bool {
+    asked.poll_granted(&mut Context::from_waker(Waker::noop())).is_ready()
 }
 
 #[test]
 fn a_read_waits_until_another_returns_its_memory() {
-    let _probe = detcd_engine::simulation::require_probe("read_waited_for_memory");
-    let account = Account::new(8000);
-    let mut first = account.reserve(Use::Sorts, 2000).now_or_never().unwrap();
-    let mut second = ask(&account, Use::Sorts, 1500);
+    let account = account(8000);
+    let (mut first, mut second) = (account.ask(Use::Sorts, 2000), account.ask(Use::Sorts, 1000));
     assert!(!is_granted(&mut second) && account.is_contended(Use::Sorts));
-    assert!(account.reserve(Use::Requests, 3000).now_or_never().is_some(), "other uses have their own queue");
-    first.shrink_to(1500);
+    assert!(account.ask(Use::Requests, 3000).is_granted(), "other uses have their own queue");
+    first.shrink_to(1250);
     assert!(is_granted(&mut second));
     assert_eq!(
         (account.used_bytes(Use::Sorts), account.free_bytes(), account.take_read_waits()),
-        (3000, 5000, 1)
+        (2250, 5750, 1)
     );
 }
 
 #[test]
 fn unreserved_memory_and_a_lower_capacity_make_reservations_wait() {
-    let account = Account::new(8000);
-    let _first = account.reserve(Use::Requests, 1000).now_or_never().unwrap();
+    let account = account(8000);
+    let _first = account.ask(Use::Requests, 1000);
     account.note_unreserved(0, 6500);
-    let mut second = ask(&account, Use::Requests, 1000);
+    let mut second = account.ask(Use::Requests, 1000);
     assert!(!is_granted(&mut second) && account.try_hold(501).is_none());
+    assert!(account.ask(Use::Requests, 300).is_granted(), "a small one overtakes");
     account.set_capacity(8500);
     assert!(is_granted(&mut second));
     account.note_unreserved(6500, 0);
@@ -45,78 +42,134 @@ fn unreserved_memory_and_a_lower_capacity_make_reservations_wait() {
 }
 
 #[test]
-fn reservations_fit_or_run_alone_and_every_use_makes_progress() {
-    const CAPACITY_BYTES: u64 = 8000;
-    for seed in 0..300 {
-        let replay = format!("seed {seed}; replay: cargo test -p detcd-member reservations_fit");
-        let (mut random, account) = (Random::new(seed), Account::new(CAPACITY_BYTES));
-        let mut all: Vec<(Use, u64, Asked)> = Vec::new();
-        for _ in 0..100 {
-            if all.is_empty() || random.below(5) < 3 {
-                let (purpose, size_bytes) = (Use::ALL[random.below(3) as usize], 1 << random.below(15));
-                all.push((purpose, size_bytes, ask(&account, purpose, size_bytes)));
-            } else {
-                drop(all.remove(random.below(all.len() as u64) as usize));
+fn a_request_of_any_size_passes_larger_ones_that_never_end() {
+    for bulk_bytes in [700, 1000, 15_000, 100_000, 1_000_000, 1 << 30] {
+        let account = account(4 << 20);
+        let _bulk = Vec::from_iter((0..3000).map(|_| account.ask(Use::Requests, bulk_bytes)));
+        let lane_bytes = account.ledger().lane_bytes(Use::Requests, Lane::Overtaking);
+        for size_bytes in (0..20).map(|halvings| bulk_bytes.min(lane_bytes / 2) >> 1 >> halvings) {
+            let is_granted = account.ask(Use::Requests, size_bytes.max(1)).is_granted();
+            assert!(is_granted, "{size_bytes} bytes wait behind requests of {bulk_bytes}");
+        }
+    }
+}
+
+#[test]
+fn a_connection_does_not_wait_for_the_burst_of_another() {
+    let account = account(8000);
+    let ask = |count| {
+        let asks = async { Vec::from_iter((0..count).map(|_| account.ask(Use::Requests, 1000))) };
+        connection(asks).now_or_never().unwrap()
+    };
+    let (mut burst, mut own) = (ask(500), ask(1).remove(0));
+    burst.drain(..2).for_each(drop);
+    assert!(is_granted(&mut own));
+}
+
+/// A model of the account's clients: they arrive, give up, finish, or hold their memory for long.
+struct Clients {
+    random: Random,
+    account: Arc<Account>,
+    /// With the step of each arrival, and whether it reads slowly.
+    all: Vec<(Reservation, u64, bool)>,
+}
+
+impl Clients {
+    fn step(&mut self, step: u64) {
+        let Clients { random, account, all } = self;
+        let mut arrive = |random: &mut Random| {
+            let (purpose, scale) = (Use::ALL[random.below(3) as usize], 1 << random.below(15));
+            let (size_bytes, place) = (1 + random.below(scale), random.below(3));
+            let place = account.ledger().ask(purpose, size_bytes, place);
+            let reservation = Reservation { account: Arc::clone(account), purpose, size_bytes, place };
+            all.push((reservation, step, random.below(8) == 0));
+        };
+        match random.below(20) {
+            0 => account.set_capacity(2000 << random.below(5)),
+            1 => {
+                account.unreserved_bytes.store(random.below(3) * random.below(9000), Ordering::Relaxed);
+                account.ledger().grant_waiting();
             }
-            for purpose in Use::ALL {
-                let own = all.iter_mut().filter(|(own, ..)| *own == purpose);
-                let states =
-                    Vec::from_iter(own.map(|(_, size_bytes, asked)| (is_granted(asked), *size_bytes)));
-                let granted = Vec::from_iter(states.iter().filter(|state| state.0).map(|state| state.1));
-                let used_bytes = granted.iter().sum();
-                assert_eq!(account.used_bytes(purpose), used_bytes, "{replay}");
-                assert!(granted.len() == 1 || used_bytes <= purpose.part_bytes(CAPACITY_BYTES), "{replay}");
-                let is_in_order = states.is_sorted_by_key(|state| !state.0);
-                assert!(is_in_order || purpose == Use::Requests, "overtaken with {replay}");
-                assert_eq!(granted.is_empty(), states.is_empty(), "deadlock with {replay}");
+            2..=12 => arrive(random),
+            _ if all.is_empty() => {}
+            choice => {
+                let place = random.below(all.len() as u64) as usize;
+                let (reservation, _, is_slow) = &all[place];
+                if choice == 13 || reservation.is_granted() && !is_slow {
+                    all.remove(place);
+                }
             }
         }
-        drop(all);
-        assert_eq!(account.free_bytes(), CAPACITY_BYTES, "{replay}");
+    }
+
+    /// Polls every reservation, and returns the lanes that have granted one.
+    fn poll(&mut self, step: u64) -> Vec<(Use, Place)> {
+        let mut granted = Vec::new();
+        for (reservation, arrival, _) in &mut self.all {
+            if (!reservation.is_granted() || *arrival == step) && is_granted(reservation) {
+                granted.push((reservation.purpose, reservation.place));
+            }
+        }
+        granted
+    }
+
+    fn sizes(&self, purpose: Use, is_wanted: impl Fn(Place) -> bool) -> Vec<u64> {
+        let own = self.all.iter().filter(|(own, ..)| own.purpose == purpose && is_wanted(own.place));
+        own.map(|(own, ..)| own.size_bytes).collect()
     }
 }
 
 #[test]
-fn unreserved_memory_leaves_requests_a_quarter_of_their_part() {
-    let account = Account::new(8000);
-    account.note_unreserved(0, 9000);
-    let mut asked = [(); 4].map(|()| ask(&account, Use::Requests, 250));
-    assert_eq!(asked.each_mut().map(is_granted), [true, true, true, false]);
-}
-
-/// The sizes that are granted before a request of `size_bytes`. Each of 100 other connections always has one of `other_bytes` waiting.
-fn granted_before(size_bytes: u64, other_bytes: impl Fn(usize) -> u64) -> Vec<u64> {
-    // Without capacity, one request runs at a time.
-    let account = Account::new(0);
-    let enqueue = |size_bytes| {
-        let mut asked = ask(&account, Use::Requests, size_bytes);
-        is_granted(&mut asked);
-        (size_bytes, asked)
-    };
-    let mut others = Vec::from_iter((0..100).map(|index| enqueue(other_bytes(index))));
-    let ((_, mut own), mut before) = (enqueue(size_bytes), Vec::new());
-    while !is_granted(&mut own) {
-        let running = others.iter_mut().position(|(_, asked)| is_granted(asked)).unwrap();
-        others.push(enqueue(other_bytes(100 + before.len())));
-        before.push(others.remove(running).0);
-        assert!(before.len() < 10_000, "the request starves");
+fn reservations_are_bounded_wait_only_for_memory_and_all_end() {
+    for seed in 0..100 {
+        let replay = format!("seed {seed}; replay: cargo test -p detcd-member reservations_are_bounded");
+        let mut clients = Clients { random: Random::new(seed), account: account(8000), all: Vec::new() };
+        for step in 0..200 {
+            clients.step(step);
+            let (granted, ledger) = (clients.poll(step), clients.account.ledger());
+            let held = |purpose| clients.sizes(purpose, |place| matches!(place, Place::Granted(_)));
+            let held_bytes = Use::ALL.map(|purpose| held(purpose).iter().sum::<u64>());
+            assert_eq!(Use::ALL.map(|purpose| ledger.used_bytes(purpose)), held_bytes, "{replay}");
+            let free_bytes = ledger.capacity_bytes.saturating_sub(held_bytes.iter().sum());
+            for purpose in Use::ALL {
+                let waiting = clients.sizes(purpose, |place| matches!(place, Place::Queued(_)));
+                let [in_turn, overtaking] = [Lane::InTurn, Lane::Overtaking].map(|lane| {
+                    let (sizes, lane_bytes) = (
+                        clients.sizes(purpose, |place| place == Place::Granted(lane)),
+                        ledger.lane_bytes(purpose, lane),
+                    );
+                    // A lower capacity takes nothing back, so the bound holds at each grant.
+                    let is_bounded =
+                        sizes.iter().sum::<u64>() <= lane_bytes || lane == Lane::InTurn && sizes.len() == 1;
+                    assert!(is_bounded || !granted.contains(&(purpose, Place::Granted(lane))), "{replay}");
+                    (sizes.len(), lane_bytes.saturating_sub(sizes.iter().sum()))
+                });
+                let room_bytes = in_turn.1.min(free_bytes.saturating_sub(ledger.unreserved_bytes));
+                let is_needless =
+                    waiting.iter().max().is_some_and(|size| in_turn.0 == 0 || *size <= room_bytes);
+                assert!(!is_needless, "{waiting:?} wait beside free memory with {replay}");
+                let could_overtake =
+                    waiting.iter().any(|size| 2 * size <= overtaking.1 && *size <= free_bytes);
+                assert!(!could_overtake, "{waiting:?} wait behind larger ones with {replay}");
+            }
+        }
+        // Nothing starves, although every reservation that ends is followed by a small one.
+        let (Clients { account, mut all, .. }, mut small) = (clients, Vec::new());
+        for round in 0.. {
+            assert!(round < 5000, "{} reservations starve with {replay}", all.len());
+            let later = Vec::from_iter(all.iter().map(|(own, ..)| account.ask(own.purpose, 300)).take(3));
+            small.retain_mut(|own| !is_granted(own));
+            small.extend(later);
+            all.retain_mut(|(own, ..)| !is_granted(own));
+            if all.is_empty() {
+                break;
+            }
+        }
+        drop(small);
+        assert_eq!(
+            (Use::ALL.map(|purpose| account.used_bytes(purpose)), account.waiting()),
+            ([0; 4], 0),
+            "{replay}"
+        );
     }
-    before
-}
-
-#[test]
-fn a_small_request_overtakes_a_burst_of_large_ones() {
-    assert_eq!(granted_before(50, |_| 1400).len(), 5);
-}
-
-#[test]
-fn a_request_that_is_no_smaller_than_the_others_keeps_its_place() {
-    assert_eq!(granted_before(1400, |_| 1400).len(), 100);
-    assert!(granted_before(1400, |_| 50).len() <= 101);
-}
-
-#[test]
-fn later_requests_at_most_double_the_wait_of_a_large_one() {
-    let before = granted_before(1400, |index| if index < 100 { 1400 } else { 50 });
-    assert!(before.iter().sum::<u64>() <= 2 * 100 * 1400, "{before:?}");
 }

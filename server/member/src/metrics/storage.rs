@@ -9,6 +9,7 @@ pub(crate) struct StorageMetrics {
     pub(crate) index_limit_bytes: IntGauge,
     pub(crate) read_memory_bytes: IntGauge,
     pub(crate) read_memory_waits: IntCounter,
+    pub(crate) memory_waiters: IntGauge,
     pub(crate) waiting_writes: IntGauge,
     pub(crate) admission_wait: Histogram,
     pub(crate) cache_bytes: IntGauge,
@@ -58,6 +59,8 @@ impl StorageMetrics {
                 "detcd_read_memory_waits_total",
                 "Total reads that waited for other reads to release memory.",
             ),
+            memory_waiters: names
+                .gauge("detcd_memory_waiting_requests", "Number of requests and reads that wait for memory."),
             waiting_writes: names.gauge(
                 "detcd_admission_waiting_writes",
                 "Number of writes that wait for admission to the log.",

@@ -28,6 +28,7 @@ use detcd_engine::input::Input;
 use detcd_engine::interface::Event;
 use detcd_engine::membership::Member;
 use detcd_engine::peer_message::{PeerBody, PeerMessage};
+use detcd_engine::storage::Limits;
 use detcd_engine::time::Time;
 use futures_util::stream::{self, BoxStream, StreamExt};
 use pb::{FetchRequest, FetchResponse, SnapshotAck, SnapshotChunk};
@@ -39,9 +40,9 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, oneshot};
 
 /// Of messages that wait for the main loop, all members' together. A member that sends as fast as it can has 4 MiB of
 /// appends on their way; what does not fit is dropped, as where the main loop is behind.
-pub(crate) const WAITING_BYTES_MAX: usize = 64 * 1024 * 1024;
+pub(crate) const WAITING_BYTES_MAX: usize = Limits::PEER_QUEUE_BYTES;
 /// Of pieces of snapshots that wait for their turn: a leader sends one of 256 KiB or of one large value at a time.
-pub(crate) const WAITING_PIECES_BYTES_MAX: usize = 64 * 1024 * 1024;
+pub(crate) const WAITING_PIECES_BYTES_MAX: usize = Limits::PEER_QUEUE_BYTES;
 
 /// How far a frame may exceed `--max-request-bytes`: an entry's layout, and the entries before it in an append.
 const FRAME_OVERHEAD_BYTES: usize = 6 * 1024 * 1024;

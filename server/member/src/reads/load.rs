@@ -181,7 +181,7 @@ impl Source {
     }
 
     fn is_counted(&self, size_bytes: u64) -> bool {
-        size_bytes > RESERVED_BYTES_MIN.min(self.store.limits().memory_bytes / 64)
+        size_bytes > RESERVED_BYTES_MIN.min(self.store.limits().buffer_bytes)
     }
 
     /// Loads the values that a read compares or sorts.

@@ -89,7 +89,6 @@ pub(crate) struct ValueStore {
     pub(crate) device: Arc<dyn Disk>,
     dir: Dir,
     snap_dir: PathBuf,
-    limits: Mutex<Limits>,
     registry: Mutex<Registry>,
     resumable: Mutex<Resumable>,
     /// The `charged_bytes` of the last checkpoint.
@@ -118,14 +117,13 @@ impl ValueStore {
             device: disk.uncached().unwrap_or_else(|| Arc::clone(disk)),
             dir: Dir::beside(snap_dir),
             snap_dir: snap_dir.to_owned(),
-            limits: Mutex::new(limits),
             registry: Mutex::default(),
             resumable: Mutex::default(),
             checkpointed_bytes: AtomicU64::default(),
             index_bytes: AtomicU64::default(),
             damage: Damage::default(),
             stalls: Stalls::default(),
-            memory: Account::new(budget::capacity_bytes(&limits, 0, 0)),
+            memory: Account::new(limits, limits.account_bytes(0, 0)),
             streams: OpenStream::default(),
             repair: OnceLock::new(),
             reserve: Reserve::new(disk, Dir::beside(snap_dir).0, limits.buffer_bytes),
@@ -176,7 +174,7 @@ impl ValueStore {
     }
 
     pub(crate) fn limits(&self) -> Limits {
-        *lock(&self.limits)
+        self.memory.limits()
     }
 
     pub(crate) fn set_repair(&self, repair: Weak<dyn Repair>) {

@@ -4,14 +4,17 @@ use super::http_requests::{address, say};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use detcd::pb;
-use detcd_testkit::raw::{Connection, PUT, framed, framed_bytes, head};
-use detcd_testkit::{Cluster, Process, local_range, put};
+use detcd_testkit::raw::{Connection, PUT, RANGE, framed, framed_bytes, head};
+use detcd_testkit::{Cluster, PATIENCE, Process, local_range, put};
 use flate2::write::GzEncoder;
 use futures_util::future::join_all;
 use prost::Message;
+use rustix::process::Signal;
+use std::future::poll_fn;
 use std::io::Write;
 use tokio::io::AsyncWriteExt;
 use tokio::net::TcpStream;
+use tokio::time::timeout;
 
 const MIB: usize = 1024 * 1024;
 /// About 7 MiB of large requests fit at once.
@@ -59,6 +62,63 @@ async fn compressed_and_json_puts_wait_too() {
     };
     tokio::join!(join_all((0..40).map(gzip)), join_all((0..40).map(json)));
     assert_eq!((count(member).await, member.revision().await), (2, 81));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn smaller_puts_pass_unfinished_uploads_on_their_own_connection() {
+    let cluster = Cluster::alone(&[BUDGET]).await;
+    let mut connection = Connection::to(&cluster.members[0]).await;
+    let (upload, mut calls) = (framed(&put("key/large", vec![7; MIB])), Vec::new());
+    for _ in 0..100 {
+        let mut call = connection.begin(head(PUT)).await;
+        call.send_in_pieces(upload.slice(..1000), 1000).await;
+        calls.push(call);
+    }
+    for value_bytes in [100, 15_000, 20_000, 200_000] {
+        let end = connection.call(head(PUT), framed(&put("key/small", vec![7; value_bytes]))).await;
+        assert_eq!(end.code(), Some(0), "{value_bytes} bytes: {}", end.text());
+    }
+    calls.iter_mut().for_each(|call| call.send.send_data(upload.slice(1000..), true).unwrap());
+    for end in join_all(calls.into_iter().map(|call| call.end())).await {
+        assert_eq!(end.unwrap().code(), Some(0));
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_large_request_gets_a_window_for_all_of_its_rest() {
+    let cluster = Cluster::alone(&[BUDGET]).await;
+    let request = framed(&put("key/large", vec![7; 1_400_000]));
+    let mut call = Connection::to(&cluster.members[0]).await.begin(head(PUT)).await;
+    call.send_in_pieces(request.slice(..1000), 1000).await;
+    // h2's client caps the capacity of a stream at its send buffer.
+    call.send.reserve_capacity(300_000);
+    while call.send.capacity() < 300_000 {
+        let widened = timeout(PATIENCE, poll_fn(|cx| call.send.poll_capacity(cx))).await;
+        widened.expect("the window stays small").unwrap().unwrap();
+    }
+    call.send.send_data(request.slice(1000..), true).unwrap();
+    assert_eq!(call.end().await.unwrap().code(), Some(0));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn reads_continue_on_a_connection_whose_writes_are_stuck() {
+    let cluster = Cluster::of_three(&[BUDGET, "--election-timeout=5000"]).await;
+    let leader = cluster.leader().await;
+    let mut connection = Connection::to(&cluster.members[leader]).await;
+    let followers = || cluster.members.iter().enumerate().filter(|(place, _)| *place != leader);
+    followers().for_each(|(_, member)| member.signal(Signal::STOP));
+    let (request, mut calls) = (framed(&put("key/", vec![7; 15_000])), Vec::new());
+    for _ in 0..2000 {
+        let mut call = connection.begin(head(PUT)).await;
+        call.send.send_data(request.clone(), true).unwrap();
+        calls.push(call.end());
+    }
+    let read = timeout(PATIENCE, connection.call(head(RANGE), framed(&local_range("key/")))).await;
+    assert_eq!(read.expect("the socket is read").code(), Some(0));
+    followers().for_each(|(_, member)| member.signal(Signal::CONT));
+    for end in join_all(calls).await {
+        assert_eq!(end.unwrap().code(), Some(0));
+    }
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -84,7 +84,8 @@ impl Machine {
     }
 
     /// Reads or syncs of files below a directory with this name take this long, until the faults end.
-    pub(crate) fn delay(&self, dir: &'static str, kind: OperationKind, takes: Duration) {
+    #[doc(hidden)]
+    pub fn delay(&self, dir: &'static str, kind: OperationKind, takes: Duration) {
         self.lock().faults.delays.push((dir, kind, takes));
     }
 

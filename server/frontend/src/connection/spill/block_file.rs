@@ -7,7 +7,7 @@ use std::os::unix::fs::FileExt;
 use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
-pub(super) const BLOCK_BYTES: usize = 4096;
+const BLOCK_BYTES: usize = 4096;
 /// Left to the WAL and the values, so that a burst does not fill the disk.
 const FREE_BYTES_MIN: u64 = 256 << 20;
 const WARNING_INTERVAL: Duration = Duration::from_secs(60);
@@ -15,7 +15,6 @@ const WARNING_INTERVAL: Duration = Duration::from_secs(60);
 #[derive(Debug)]
 pub(super) struct BlockFile {
     dir: PathBuf,
-    size_bytes_max: u64,
     file: Option<File>,
     size_bytes: u64,
     free_offsets: Vec<u64>,
@@ -31,14 +30,14 @@ struct Block {
 }
 
 impl BlockFile {
-    pub(super) fn new(dir: PathBuf, size_bytes_max: u64) -> BlockFile {
+    pub(super) fn new(dir: PathBuf) -> BlockFile {
         let (file, size_bytes, free_offsets, strings, warned_at) = Default::default();
-        BlockFile { dir, size_bytes_max, file, size_bytes, free_offsets, strings, warned_at }
+        BlockFile { dir, file, size_bytes, free_offsets, strings, warned_at }
     }
 
     /// Returns whether it has appended the data. If not, the string is unchanged.
-    pub(super) fn append(&mut self, id: u64, data: &[u8]) -> bool {
-        let Err(error) = self.try_append(id, data) else { return true };
+    pub(super) fn append(&mut self, id: u64, data: &[u8], size_bytes_max: u64) -> bool {
+        let Err(error) = self.try_append(id, data, size_bytes_max) else { return true };
         if self.warned_at.is_none_or(|at| at.elapsed() >= WARNING_INTERVAL) {
             self.warned_at = Some(Instant::now());
             tracing::warn!(
@@ -49,7 +48,7 @@ impl BlockFile {
         false
     }
 
-    fn try_append(&mut self, id: u64, data: &[u8]) -> io::Result<()> {
+    fn try_append(&mut self, id: u64, data: &[u8], size_bytes_max: u64) -> io::Result<()> {
         let file = match &mut self.file {
             Some(file) => file,
             none => none.insert(tempfile::tempfile_in(&self.dir)?),
@@ -58,11 +57,8 @@ impl BlockFile {
         let added_bytes = (chunks.len().saturating_sub(self.free_offsets.len()) * BLOCK_BYTES) as u64;
         if added_bytes > 0 {
             let (disk, size_bytes) = (rustix::fs::fstatvfs(&*file)?, self.size_bytes + added_bytes);
-            if size_bytes > self.size_bytes_max {
-                return Err(io::Error::other(format!(
-                    "they exceed the limit of {} bytes",
-                    self.size_bytes_max
-                )));
+            if size_bytes > size_bytes_max {
+                return Err(io::Error::other(format!("they exceed the limit of {size_bytes_max} bytes")));
             } else if disk.f_bavail.saturating_mul(disk.f_frsize) < size_bytes.max(FREE_BYTES_MIN) {
                 return Err(io::Error::other("the disk is nearly full"));
             }
@@ -109,10 +105,14 @@ mod tests {
     #[test]
     fn blocks_are_limited_reused_checked_and_released() {
         let dir = tempfile::tempdir().unwrap();
-        let mut file = BlockFile::new(dir.path().to_owned(), 3 * BLOCK_BYTES as u64);
-        assert!(file.append(1, b"first") && file.append(2, &[2; 5000]) && !file.append(3, b"third"));
+        let (mut file, limit_bytes) = (BlockFile::new(dir.path().to_owned()), 3 * BLOCK_BYTES as u64);
+        assert!(
+            file.append(1, b"first", limit_bytes)
+                && file.append(2, &[2; 5000], limit_bytes)
+                && !file.append(3, b"third", limit_bytes)
+        );
         file.remove(2);
-        assert!(file.append(3, &[3; 6000]));
+        assert!(file.append(3, &[3; 6000], limit_bytes));
         file.file.as_ref().unwrap().write_all_at(b"F", 0).unwrap();
         assert!(file.read(1).is_err() && file.read(3).unwrap() == [3; 6000]);
         assert_eq!(dir.path().read_dir().unwrap().count(), 0);

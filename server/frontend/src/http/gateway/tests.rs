@@ -3,6 +3,8 @@ use super::*;
 use detcd_codec::json::{self, Described};
 use detcd_codec::json_body::{BufferedBytes, Messages};
 use detcd_codec::request_memory::RequestMemory;
+use detcd_engine::storage::Limits;
+use detcd_member::memory::Account;
 use futures_util::future::select_all;
 use futures_util::{FutureExt, StreamExt};
 use http_body_util::BodyExt;
@@ -127,7 +129,7 @@ async fn streams_keep_a_bounded_share_while_other_bodies_fill_the_memory() {
     for _ in 0..3 {
         assert_eq!(open(body(&[&padding, small])).await.unwrap().to_bytes()[5..], [8, 1]);
     }
-    let mut paused = [(); 2].map(|()| open(paused_body(&[&padding])));
+    let mut paused = [(); 5].map(|()| open(paused_body(&[&padding])));
     assert!(paused.iter_mut().all(|stream| stream.now_or_never().is_none()));
     assert_eq!(open(body(&[&padding, small])).await.unwrap_err().code(), tonic::Code::ResourceExhausted);
     assert_eq!(open(body(&[small])).await.unwrap().to_bytes()[5..], [8, 1]);
@@ -135,7 +137,7 @@ async fn streams_keep_a_bounded_share_while_other_bodies_fill_the_memory() {
 
 #[tokio::test]
 async fn paused_uploads_and_streams_block_nothing_while_memory_is_free() {
-    let memory = RequestMemory::within(detcd_member::memory::Account::for_requests(6 << 20), 8 << 20);
+    let memory = RequestMemory::within(Account::new(Limits::of_budget(8 << 20), 16 << 20));
     let (held, padding) = (BufferedBytes::within(memory.clone()), " ".repeat(150_000));
     let upload = async |body| renewals(body, &held).first(false).await;
     let stream = |body| renewals(body, &held).framed_after(None).collect();

@@ -111,7 +111,7 @@ mod tests {
 
     #[tokio::test]
     async fn a_response_waits_for_memory_unless_its_holders_have_stalled() {
-        let lines = Arc::new(WholeLines::within(RequestMemory::new(1 << 20)));
+        let lines = Arc::new(WholeLines::within(RequestMemory::new(8 << 20)));
         let chunks = async || -> Vec<Bytes> {
             let text = stream::iter(["{", "}"].map(|piece| Ok(piece.into()))).boxed();
             Arc::clone(&lines).join(text, 8 << 20).await.unwrap().try_collect().await.unwrap()

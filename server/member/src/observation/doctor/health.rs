@@ -48,8 +48,10 @@ pub(super) fn check(members: &[ExaminedMember]) -> Vec<Finding> {
             disk(member, report),
             cpu(report),
             load(report),
+            memory_waits(report),
             damage(report),
-            lag(report, settled_index),
+            // The indexes of two histories cannot be compared.
+            lag(report, settled_index).filter(|_| !report.has_conflict && !report.has_corrupt_alarm),
         ];
         findings.extend(own.into_iter().flatten().map(|finding| finding.on(&member.name)));
         findings.extend(alarms(report));
@@ -182,6 +184,12 @@ fn load(report: &MemberReport) -> Option<Finding> {
     let who = if client.user.is_empty() { "a client".to_owned() } else { format!("user {:?}", client.user) };
     let cause = format!("{who} at {address} {effect}, in {} requests/s", client.requests_per_second);
     Some(Finding::warning("heavy_client", &cause, REMEDY))
+}
+
+fn memory_waits(report: &MemberReport) -> Option<Finding> {
+    let cause = format!("{} requests wait for memory", report.memory_waiters);
+    let remedy = "send fewer large requests at once (`detcd ctl top` shows the clients), or raise --memory-budget-bytes";
+    (report.memory_waiters > 0).then(|| Finding::warning("overloaded", &cause, remedy))
 }
 
 fn lag(report: &MemberReport, settled_index: u64) -> Option<Finding> {

@@ -158,6 +158,7 @@ async fn sample_metrics(member: &MemberHandle, interval_ms: u64) -> MemberReport
         [&metrics.disk.wal_fsync, &metrics.storage.admission_wait, &metrics.tasks.turn].map(Series::new);
     let (began, busy_secs) = (clock.now(), metrics.tasks.turn.get_sample_sum());
     let (mut delays_us, mut settled_index, mut elapsed_ms) = (Vec::new(), 0, 0);
+    let mut memory_waiters = Vec::new();
     // A little longer than asked, so that even the shortest interval sees a ping.
     while elapsed_ms < interval_ms + 5 * SAMPLE_MS {
         if elapsed_ms <= interval_ms / 2 {
@@ -167,14 +168,17 @@ async fn sample_metrics(member: &MemberHandle, interval_ms: u64) -> MemberReport
         clock.sleep_until(clock.now().plus_ms(SAMPLE_MS)).await;
         delays_us.push(micros(slept).saturating_sub(1000 * SAMPLE_MS + TIMER_US));
         series.iter_mut().chain(links.iter_mut().map(|(_, link)| link)).for_each(Series::sample);
+        memory_waiters.push(member.memory().waiting() as u64);
         elapsed_ms = clock.now().ms_since(began);
     }
     let [fsync, queue, apply] = series.map(|series| timing(series.means_us));
+    memory_waiters.sort_unstable();
     // The mean, because a throttled process is punctual until its quota is used up.
     let typical_us = delays_us.iter().sum::<u64>() / delays_us.len() as u64;
     MemberReport {
         settled_index,
         elapsed_ms,
+        memory_waiters: memory_waiters[memory_waiters.len() / 2],
         fsync,
         queue,
         apply,

@@ -94,6 +94,7 @@ fn each_fault_gets_its_own_finding_and_no_other() {
         ("cpu_starved m1, slow_disk m1", |all| (m1(all).cpu_wait, m1(all).fsync) = (ms(10), ms(70))),
         ("heavy_client m1", |all| m1(all).queue = ms(20)),
         ("heavy_client m1", |all| m1(all).heaviest_client.as_mut().unwrap().evaluation_percent = 50),
+        ("overloaded m1", |all| m1(all).memory_waiters = 1),
         ("overloaded m1", |all| m1(all).main_loop_busy_percent = 80),
         ("lagging_member m1", |all| m1(all).applied_index = 9),
         ("slow_writes m1", |all| m1(all).write = ms(200)),

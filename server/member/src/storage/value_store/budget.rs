@@ -10,19 +10,11 @@ use std::sync::atomic::Ordering;
 
 /// A smaller window would cost more in disk reads than it saves.
 const WINDOW_BYTES_MIN: u64 = 4 * 1024;
-/// Released programs rely on a read being allowed a quarter of the budget, up to this.
-const READ_BYTES_MAX: u64 = 2 << 30;
 const CHUNK_BYTES: usize = 1024 * 1024;
 
 /// Counts as a streamed response until it is dropped.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct OpenStream(Arc<()>);
-
-/// Raft and the write buffers come first, and never wait for the account.
-pub(super) fn capacity_bytes(limits: &Limits, index_bytes: u64, buffered_bytes: u64) -> u64 {
-    let log_bytes = limits.log_bytes + buffered_bytes.max(2 * limits.buffer_bytes);
-    limits.spare_bytes(index_bytes).saturating_sub(log_bytes).max(limits.memory_bytes / 8)
-}
 
 impl ValueStore {
     /// Estimates the budget that a state needs, from the first bytes of its manifest. `None` if a file is unreadable.
@@ -40,15 +32,17 @@ impl ValueStore {
 
     /// Returns the new limits.
     pub(crate) fn set_budget(&self, memory_bytes: u64) -> Limits {
-        let mut limits = lock(&self.limits);
-        *limits = limits.resized(memory_bytes);
-        *limits
+        let limits = self.limits().resized(memory_bytes);
+        self.memory.set_limits(limits);
+        self.memory.set_capacity(limits.account_bytes(self.index_bytes.load(Ordering::Relaxed), 0));
+        self.resize_cache();
+        limits
     }
 
     /// Called about twice a second.
     pub(crate) fn fit_around(&self, state: &State) {
         let (index_bytes, buffered_bytes) = (used_index_bytes(state), state.values().buffered_bytes());
-        self.memory.set_capacity(capacity_bytes(&self.limits(), index_bytes, buffered_bytes));
+        self.memory.set_capacity(self.limits().account_bytes(index_bytes, buffered_bytes));
         self.index_bytes.store(index_bytes, Ordering::Relaxed);
         self.resize_cache();
     }
@@ -56,7 +50,7 @@ impl ValueStore {
     /// Whether a second index of this size exceeds the budget, and would gain much by the release of the first.
     pub(super) fn lacks_room_for_index(&self, size_bytes: u64) -> bool {
         size_bytes > self.memory.capacity_bytes()
-            && self.index_bytes.load(Ordering::Relaxed) > self.limits().memory_bytes / 8
+            && self.index_bytes.load(Ordering::Relaxed) > self.limits().account_bytes_min
     }
 
     /// The cache gives way to reservations.
@@ -70,7 +64,7 @@ impl ValueStore {
 
     /// The most values that one read may hold at once.
     pub(crate) fn read_bytes_max(&self) -> u64 {
-        (self.memory.capacity_bytes() / 4 * 3).max((self.limits().memory_bytes / 4).min(READ_BYTES_MAX))
+        self.limits().read_bytes_max(self.memory.capacity_bytes())
     }
 
     pub(crate) fn open_stream(&self) -> OpenStream {

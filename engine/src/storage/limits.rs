@@ -1,0 +1,177 @@
+//! Divides a member's memory budget. No other code computes a fraction of it (docs/storage.md#memory-budget).
+
+const KIB: u64 = 1024;
+const MIB: u64 = 1024 * KIB;
+const GIB: u64 = 1024 * MIB;
+
+/// Member-local limits of a paged store. None of them affects the result of a command.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Limits {
+    /// A write buffer of this size is flushed. It is also the size of a value file.
+    pub buffer_bytes: u64,
+    /// Above this `index_bytes`, the member raises NOSPACE.
+    pub index_bytes: u64,
+    /// Records of this size also fill the index, which leaves room for the second index that a snapshot builds.
+    pub(super) records_bytes: u64,
+    /// A large delete may grow the index to this size.
+    pub(super) index_peak_bytes: u64,
+    /// The most that the server's value cache takes.
+    pub cache_bytes: u64,
+    /// The Raft log in memory. Older entries are read from the WAL.
+    pub log_bytes: u64,
+    /// The whole budget.
+    pub memory_bytes: u64,
+    /// The disk reserve was sized for buffers of this size when the member started.
+    buffer_bytes_max: u64,
+    /// What a queue of work may always hold, however full the index is.
+    #[doc(hidden)]
+    pub queue_bytes: u64,
+    /// The least capacity of the account for requests and responses.
+    #[doc(hidden)]
+    pub account_bytes_min: u64,
+    /// What the requests that wait, or one read, may always take.
+    #[doc(hidden)]
+    pub guaranteed_bytes: u64,
+}
+
+/// How an account of a certain capacity is divided. The parts overlap, because they are rarely all in use.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Parts {
+    /// For requests, and again for what reads sort or compare.
+    pub work_bytes: u64,
+    /// For values while they are read from disk.
+    pub loads_bytes: u64,
+    /// For values that wait for their clients.
+    pub responses_bytes: u64,
+    /// For memory that is taken without a reservation, together with that of reads.
+    pub unreserved_bytes: u64,
+}
+
+/// What one consumer may take of memory that it shares.
+fn most_of(size_bytes: u64) -> u64 {
+    size_bytes / 4 * 3
+}
+
+impl Limits {
+    /// The messages from peers that wait for the main loop, and again the pieces of snapshots. It must hold the largest frame.
+    #[doc(hidden)]
+    pub const PEER_QUEUE_BYTES: usize = 64 * MIB as usize;
+
+    /// Divides a member's memory. Released programs rely on half of it for records. The index is full earlier only if it would
+    /// take the cache's share, the last fifth, or the 64 MiB of the program, its connections and the allocator.
+    pub fn of_budget(memory_bytes: u64) -> Limits {
+        Limits::with_buffers_up_to(memory_bytes, u64::MAX)
+    }
+
+    fn with_buffers_up_to(memory_bytes: u64, buffer_bytes_max: u64) -> Limits {
+        let (records_bytes, cache_bytes) = (memory_bytes / 2, (memory_bytes / 8).min(128 * MIB));
+        let program_bytes = records_bytes.min(64 * MIB);
+        let buffer_bytes = tunable!(WriteBufferBytes, (memory_bytes / 64).clamp(KIB, 16 * MIB));
+        let buffer_bytes = buffer_bytes.min(buffer_bytes_max);
+        Limits {
+            buffer_bytes,
+            index_bytes: memory_bytes - (program_bytes + cache_bytes).max(memory_bytes / 5),
+            records_bytes,
+            index_peak_bytes: memory_bytes - program_bytes.max(memory_bytes / 10),
+            cache_bytes: tunable!(ValueCacheBytes, cache_bytes),
+            // At least two entries of the default maximum size.
+            log_bytes: (2 * buffer_bytes).max(4 * MIB),
+            memory_bytes,
+            buffer_bytes_max: buffer_bytes,
+            queue_bytes: memory_bytes / 16,
+            account_bytes_min: memory_bytes / 8,
+            guaranteed_bytes: memory_bytes / 4,
+        }
+    }
+
+    /// The limits of a running member whose budget has changed. Its buffers and its log do not outgrow their first sizes.
+    #[must_use]
+    pub fn resized(self, memory_bytes: u64) -> Limits {
+        let buffer_bytes_max = self.buffer_bytes_max;
+        Limits { buffer_bytes_max, ..Limits::with_buffers_up_to(memory_bytes, buffer_bytes_max) }
+    }
+
+    /// The memory that the program and an index of this size leave for everything else. A full member must still serve
+    /// the requests that free it, so it is at least a sixteenth of the budget.
+    pub fn spare_bytes(&self, index_bytes: u64) -> u64 {
+        self.index_peak_bytes.saturating_sub(index_bytes).max(self.queue_bytes)
+    }
+
+    /// What write buffers may take while a full disk keeps them from being flushed.
+    pub(crate) fn unflushed_bytes_max(&self, index_bytes: u64) -> u64 {
+        most_of(self.spare_bytes(index_bytes))
+    }
+
+    /// The capacity of the account. Raft and the write buffers come first, and never wait for it.
+    #[doc(hidden)]
+    pub fn account_bytes(&self, index_bytes: u64, buffered_bytes: u64) -> u64 {
+        let log_bytes = self.log_bytes + buffered_bytes.max(2 * self.buffer_bytes);
+        self.spare_bytes(index_bytes).saturating_sub(log_bytes).max(self.account_bytes_min)
+    }
+
+    /// The most values that one read may hold at once. Released programs rely on the guaranteed part, up to 2 GiB.
+    #[doc(hidden)]
+    pub fn read_bytes_max(&self, account_bytes: u64) -> u64 {
+        most_of(account_bytes).max(self.guaranteed_bytes.min(2 * GIB))
+    }
+
+    /// What one HTTP/2 response may queue for its socket. There can be thousands.
+    #[doc(hidden)]
+    pub fn send_buffer_bytes(&self) -> u64 {
+        if self.memory_bytes < GIB { 16 * KIB } else { 64 * KIB }
+    }
+}
+
+impl Default for Limits {
+    fn default() -> Limits {
+        Limits::of_budget(u64::MAX)
+    }
+}
+
+impl Parts {
+    /// Divides at most 3 GiB. More would only make the queues behind the account longer.
+    pub fn of(account_bytes: u64) -> Parts {
+        let shared_bytes = account_bytes.min(3 * GIB);
+        Parts {
+            work_bytes: shared_bytes / 8 * 3,
+            loads_bytes: shared_bytes / 4,
+            responses_bytes: shared_bytes / 8,
+            unreserved_bytes: account_bytes / 3 * 2,
+        }
+    }
+
+    /// What a part keeps for the reservations that overtake others.
+    pub fn overtaking_bytes(part_bytes: u64) -> u64 {
+        part_bytes / 4
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_index_the_log_the_buffers_and_the_account_fit_together() {
+        for memory_bytes in (0..10).flat_map(|doublings| [128, 192].map(|size| (size * MIB) << doublings)) {
+            let limits = Limits::of_budget(memory_bytes);
+            let held_bytes = |index_bytes| {
+                index_bytes
+                    + limits.log_bytes
+                    + 2 * limits.buffer_bytes
+                    + limits.account_bytes(index_bytes, 0)
+            };
+            assert!(held_bytes(limits.index_bytes) <= memory_bytes, "{limits:?}");
+            assert!(held_bytes(limits.index_bytes / 2) + 64 * MIB <= memory_bytes, "{limits:?}");
+        }
+    }
+
+    #[test]
+    fn a_changed_budget_gives_the_limits_of_a_start_unless_buffers_would_grow() {
+        let (large, small) = (Limits::of_budget(4 * GIB), Limits::of_budget(256 * MIB));
+        assert_eq!(Limits { buffer_bytes_max: small.buffer_bytes, ..large.resized(256 * MIB) }, small);
+        assert_eq!(large.resized(256 * MIB).resized(4 * GIB), large);
+        assert_eq!(small.resized(4 * GIB).buffer_bytes, small.buffer_bytes);
+    }
+}
