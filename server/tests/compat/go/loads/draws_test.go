@@ -44,7 +44,7 @@ func (all clients) each(count int, call func(*clientv3.Client, int) (any, error)
 	return fmt.Sprint(results...), nil
 }
 
-// fill writes the keys in order, so that their revisions are the same on every server.
+// fill writes the keys in order, so that their revisions are in the same order on every server.
 func (all clients) fill(ctx context.Context, keys, valueBytes int) (revision int64, err error) {
 	step := min(128, max(1, mib/(valueBytes+64)))
 	for first := 0; first < keys; first += step {
@@ -74,7 +74,12 @@ func (all clients) contents(ctx context.Context) (string, error) {
 		if err != nil {
 			return nil, err
 		}
-		return fmt.Sprint(response.Header.Revision, digest(0, response.Kvs...)), nil
+		// The bystanders' writes make revisions differ, so the versions count the load's.
+		var versions int64
+		for _, kv := range response.Kvs {
+			versions += kv.Version
+		}
+		return fmt.Sprint(versions, digest(0, response.Kvs...)), nil
 	})
 }
 
@@ -171,7 +176,7 @@ func lists(random *rand.Rand, _ setting) (string, load) {
 			}
 			found := response.Responses[0].GetResponseRange()
 			// The order of ties is unspecified, and all values are equal.
-			first := map[clientv3.SortTarget]any{clientv3.SortByKey: digest(0, found.Kvs...), clientv3.SortByModRevision: found.Kvs[0].ModRevision}
+			first := map[clientv3.SortTarget]any{clientv3.SortByKey: digest(0, found.Kvs...), clientv3.SortByModRevision: found.Kvs[0].ModRevision - revision}
 			return fmt.Sprint(len(found.Kvs), found.Count, found.More, first[target]), nil
 		})
 	}
@@ -225,7 +230,10 @@ func liveWatch(random *rand.Rand, _ setting) (string, load) {
 		for left := writers * writes * keysPerWrite; left > 0 && err == nil; {
 			response := <-responses
 			left, err = left-len(response.Events), errors.Join(response.Err(), ctx.Err())
-			boundaries = append(boundaries, response.Header.Revision, len(response.Events))
+			boundaries = append(boundaries, len(response.Events))
+			for _, event := range response.Events {
+				boundaries = append(boundaries, response.Header.Revision-event.Kv.ModRevision)
+			}
 		}
 		return fmt.Sprint(boundaries...), err
 	}

@@ -2,8 +2,8 @@ package loads
 
 import (
 	"context"
-	"io"
 	"net"
+	"slices"
 	"sync"
 	"time"
 )
@@ -28,19 +28,44 @@ func (d *direction) wait(bytes int) {
 	time.Sleep(time.Until(until))
 }
 
-type pacedWriter struct {
-	io.Writer
-	*direction
+// shape describes a link. The zero value is no link at all.
+type shape struct {
+	// BytesPerSecond applies in each direction. 0 is unlimited.
+	BytesPerSecond int
+	RoundTrip      time.Duration
+	// IsPerConnection gives each connection the whole rate.
+	IsPerConnection bool
 }
 
-func (w pacedWriter) Write(bytes []byte) (int, error) {
-	w.wait(len(bytes))
-	return w.Writer.Write(bytes)
+func (s shape) carry(to, from net.Conn, d *direction) {
+	type packet struct {
+		bytes []byte
+		dueAt time.Time
+	}
+	packets := make(chan packet, 1024)
+	go func() {
+		for p := range packets {
+			time.Sleep(time.Until(p.dueAt))
+			_, _ = to.Write(p.bytes)
+		}
+		_ = to.Close()
+	}()
+	defer close(packets)
+	for buffer := make([]byte, 32<<10); ; {
+		count, err := from.Read(buffer)
+		if err != nil {
+			return
+		}
+		if s.BytesPerSecond > 0 {
+			d.wait(count)
+		}
+		packets <- packet{slices.Clone(buffer[:count]), time.Now().Add(s.RoundTrip / 2)}
+	}
 }
 
-// newLink returns an address that leads to target at this rate, until ctx ends.
-func newLink(ctx context.Context, target string, bytesPerSecond int) (string, error) {
-	if bytesPerSecond == 0 {
+// newLink returns an address that leads to target, until ctx ends.
+func newLink(ctx context.Context, target string, s shape) (string, error) {
+	if s == (shape{}) {
 		return target, nil
 	}
 	listener, err := net.Listen("tcp", "127.0.0.1:0")
@@ -48,11 +73,7 @@ func newLink(ctx context.Context, target string, bytesPerSecond int) (string, er
 		return "", err
 	}
 	context.AfterFunc(ctx, func() { _ = listener.Close() })
-	up, down := &direction{bytesPerSecond: bytesPerSecond}, &direction{bytesPerSecond: bytesPerSecond}
-	carry := func(to, from net.Conn, d *direction) {
-		_, _ = io.Copy(pacedWriter{to, d}, from)
-		_ = to.Close()
-	}
+	var up, down *direction
 	go func() {
 		for {
 			client, err := listener.Accept()
@@ -64,8 +85,11 @@ func newLink(ctx context.Context, target string, bytesPerSecond int) (string, er
 				_ = client.Close()
 				continue
 			}
-			go carry(server, client, up)
-			go carry(client, server, down)
+			if up == nil || s.IsPerConnection {
+				up, down = &direction{bytesPerSecond: s.BytesPerSecond}, &direction{bytesPerSecond: s.BytesPerSecond}
+			}
+			go s.carry(server, client, up)
+			go s.carry(client, server, down)
 		}
 	}()
 	return listener.Addr().String(), nil

@@ -1,6 +1,7 @@
 // Package loads runs random concurrent loads against a control server and against detcd, with the same flags and links.
 //
-// detcd must complete every load within its memory budget. If the control completes it too, their results must be equal.
+// detcd must complete every load within its memory budget, and serve two bystanders meanwhile.
+// If the control completes it too, their results must be equal.
 package loads
 
 import (
@@ -10,6 +11,7 @@ import (
 	"fmt"
 	"math/rand/v2"
 	"os"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -32,8 +34,7 @@ const mib = 1 << 20
 // setting is what a case varies besides its load.
 type setting struct {
 	Members, BudgetBytes, TxnOps, RequestBytes, Connections int
-	// LinkBytesPerSecond is shared by all client connections, in each direction. 0 is unlimited.
-	LinkBytesPerSecond int
+	Clients, Peers                                          shape
 }
 
 func pick[T any](random *rand.Rand, choices ...T) T { return choices[random.IntN(len(choices))] }
@@ -41,9 +42,14 @@ func pick[T any](random *rand.Rand, choices ...T) T { return choices[random.IntN
 func url(offset int) string { return fmt.Sprintf("http://127.0.0.1:%d", *port+offset) }
 
 func start(t *testing.T, program string, s setting, flags []string) []*launch.Process {
-	var peers []string
+	var peers, advertised []string
 	for i := range s.Members {
-		peers = append(peers, fmt.Sprintf("m%d=%s", i, url(3+i)))
+		link, err := newLink(t.Context(), strings.TrimPrefix(url(3+i), "http://"), s.Peers)
+		if err != nil {
+			t.Fatal(err)
+		}
+		advertised = append(advertised, "--initial-advertise-peer-urls=http://"+link)
+		peers = append(peers, fmt.Sprintf("m%d=http://%s", i, link))
 	}
 	// The long election timeout also lengthens the request timeout, for a busy host.
 	flags = append(flags, fmt.Sprint("--max-txn-ops=", s.TxnOps), fmt.Sprint("--max-request-bytes=", s.RequestBytes),
@@ -52,7 +58,7 @@ func start(t *testing.T, program string, s setting, flags []string) []*launch.Pr
 	for i := range s.Members {
 		member, err := launch.Config{
 			Program: program, Name: fmt.Sprint("m", i), DataDir: t.TempDir(), ClientURL: url(i), PeerURL: url(3 + i),
-			InitialCluster: strings.Join(peers, ","), Flags: flags, Log: t.Output(),
+			InitialCluster: strings.Join(peers, ","), Flags: append(slices.Clone(flags), advertised[i]), Log: t.Output(),
 		}.Start()
 		if err != nil {
 			t.Fatal(err)
@@ -79,21 +85,21 @@ func samplePeak(ctx context.Context, members []*launch.Process) (peakBytes int) 
 }
 
 type outcome struct {
-	result    string
-	err       error
-	peakBytes int
+	result            string
+	err, bystanderErr error
+	peakBytes         int
 }
 
 func run(t *testing.T, program string, s setting, work load, flags ...string) (o outcome) {
 	members := start(t, program, s, flags)
 	ctx, cancel := context.WithTimeout(t.Context(), 3*time.Minute)
 	defer cancel()
-	link, err := newLink(ctx, strings.TrimPrefix(url(s.Members-1), "http://"), s.LinkBytesPerSecond)
+	link, err := newLink(ctx, strings.TrimPrefix(url(s.Members-1), "http://"), s.Clients)
 	if err != nil {
 		t.Fatal(err)
 	}
 	var all clients
-	for range s.Connections {
+	for range s.Connections + 1 {
 		client, err := clientv3.New(clientv3.Config{Endpoints: []string{link}, MaxCallSendMsgSize: 1 << 30, Logger: zap.NewNop()})
 		if err != nil {
 			t.Fatal(err)
@@ -106,15 +112,30 @@ func run(t *testing.T, program string, s setting, work load, flags ...string) (o
 			break
 		}
 	}
+	done, stood := make(chan struct{}), make(chan error)
+	for name, client := range map[string]*clientv3.Client{"same": all[0], "other": all[s.Connections]} {
+		b, err := newBystander(ctx, client, name)
+		if err != nil {
+			t.Fatal(err)
+		}
+		go func() {
+			err := b.run(ctx, done)
+			t.Log(b)
+			stood <- err
+		}()
+	}
 	peak, began := make(chan int), time.Now()
 	go func() { peak <- samplePeak(ctx, members) }()
-	o.result, o.err = work(ctx, all)
+	o.result, o.err = work(ctx, all[:s.Connections])
+	took := time.Since(began).Round(time.Millisecond)
+	close(done)
+	o.bystanderErr = errors.Join(<-stood, <-stood)
 	o.err = errors.Join(o.err, ctx.Err())
 	cancel()
 	if o.peakBytes = <-peak; o.peakBytes == 0 {
 		t.Fatal("no memory use was read")
 	}
-	t.Logf("%v, peak %d MiB, error %v", time.Since(began).Round(time.Millisecond), o.peakBytes/mib, o.err)
+	t.Logf("%v, peak %d MiB, error %v, bystanders' errors %v", took, o.peakBytes/mib, o.err, o.bystanderErr)
 	return o
 }
 
@@ -125,7 +146,7 @@ func TestLoads(t *testing.T) {
 			s := setting{
 				Members: pick(random, 1, 1, 3), BudgetBytes: pick(random, 128*mib, 256*mib),
 				TxnOps: pick(random, 128, 4096, 16384), RequestBytes: pick(random, 3*mib/2, 8*mib),
-				Connections: pick(random, 1, 4, 32), LinkBytesPerSecond: pick(random, 0, 0, 12_500_000),
+				Connections: pick(random, 1, 4, 32), Clients: shape{BytesPerSecond: pick(random, 0, 0, 12_500_000)},
 			}
 			description, work := draws[number%uint64(len(draws))](random, s)
 			t.Logf("%s with %+v", description, s)
@@ -139,6 +160,8 @@ func TestLoads(t *testing.T) {
 				t.Error("detcd exceeded its budget")
 			case got.err != nil:
 				t.Error("detcd did not complete the load")
+			case got.bystanderErr != nil:
+				t.Error("a bystander of detcd failed")
 			case expected.err == nil && got.result != expected.result:
 				t.Errorf("detcd: %s\ncontrol: %s", got.result, expected.result)
 			}
