@@ -35,15 +35,11 @@ task etcd_client          main   -      packages
 task clients:embedding    main   both   etcd_client
 task test                 alone  merge  debug
 task harness:build        idle1  -      packages
-task fuzz:build           main   -
 task lint:code            idle1  merge  packages
 task sim:seeds            idle2  both   debug
   size SIM_SEEDS 80 5000
   size SIM_MINUTES 30 120
   size SIM_ALL_PROBES "" yes
-task sim:bugs             idle2  night  debug
-  # At night, random seeds alone must find every seeded bug within its budget.
-  size SEEDED_BUGS bugs mutants
 task clients:suites       main   both   packages go kubernetes $server etcd_client
 task alike                main   both   go debug $server
   size DIFFERENTIAL_REQUESTS 10000 200000
@@ -52,11 +48,14 @@ task migration            main   both   packages go s3 old_etcd debug $server
 task drill                main   both   packages go kubernetes patroni $server
   size DRILL short full
 task harness:tests        main   both   harness:build
-task fuzz:targets         alone  night  fuzz:build
-  size FUZZ_SECONDS 3 600
 task robustness           alone  both   go debug $server
   size ROBUSTNESS_SCENARIOS '(EtcdTrafficDeleteLeases-ClusterOfSize1|Issue15220|Issue15271)' .
   size ROBUSTNESS_ROUNDS 1 9
+task sim:bugs             alone  both   debug
+  # At night, random seeds alone must find every seeded bug within its budget.
+  size SEEDED_BUGS bugs mutants
+task fuzz:targets         alone  both
+  size FUZZ_SECONDS 3 600
 task certificates         main   night  go $server
 task loads                main   night  go $server
   size LOAD_CASES 9 140
@@ -209,6 +208,7 @@ task_alike() {
 task_loads() {
   check "concurrent loads complete within the memory budget, with etcd's results" \
     "$bin/loads.test" -detcd "$detcd" -control "$bin/etcd" -seed "$seed" -cases "$LOAD_CASES"
+  check "bystanders over fast, slow and distant links" "$bin/loads.test" -test.v -test.run TestLinks -detcd "$detcd" -compare "$bin/etcd"
 }
 
 migration_suites() {
@@ -235,16 +235,12 @@ task_robustness() {
 task_sim_seeds() { check "$SIM_SEEDS seeds, each twice" .ci/sim seeds "$target/debug/detcd-sim" "$SIM_SEEDS" "$SIM_MINUTES"; }
 
 task_sim_bugs() {
-  check "every seeded bug is found" "$target/debug/detcd-sim" "$SEEDED_BUGS"
-  check "the exhaustive model finds its seeded bugs" .ci/sim model "$target"
+  check "every seeded bug is found" by_minute 36 "$target/debug/detcd-sim" "$SEEDED_BUGS"
+  check "the exhaustive model finds its seeded bugs" by_minute 42 .ci/sim model "$target"
 }
 
-task_fuzz_build() { building "the fuzz targets, with clippy" .ci/fuzz test "$target" --no-run; }
-
-task_fuzz_targets() {
-  check "the corpus and the large inputs" .ci/fuzz test "$target"
-  check "$FUZZ_SECONDS s of each target" .ci/fuzz run "$target" "$FUZZ_SECONDS"
-}
+fuzz() { .ci/fuzz test "$target" && .ci/fuzz run "$target" "$FUZZ_SECONDS"; }
+task_fuzz_targets() { check "the corpus, the large inputs, and $FUZZ_SECONDS s of each target" by_minute 40 fuzz; }
 
 task_lint_format() {
   check "rustfmt" cargo fmt --all --check
