@@ -114,11 +114,7 @@ impl Operator {
             let is_forced = !restores
                 && !is_wiped[place]
                 && cluster.recover(place, Command::Check.into()).await != survivor_end;
-            let is_removed =
-                cluster.machine(place).names(Path::new("/data/member")).contains(&"removed".into());
-            let command = if is_removed && self.run.swarm.rejoins { Command::Rejoin } else { Command::Join };
-            self.succeeds(place, Invocation { is_forced, ..command.into() }).await?;
-            self.start(place).await?;
+            self.joins(place, is_forced).await?;
         }
         let expected = match (restores, survivor == stale) {
             (true, _) => saved_keys.clone(),
@@ -126,8 +122,20 @@ impl Operator {
             (false, false) => all_keys,
         };
         self.all_serve(revision, &expected).await?;
+        self.runs_another_command(&backup, &saved_keys).await
+    }
+
+    async fn joins(&mut self, place: usize, is_forced: bool) -> Result<(), String> {
+        let is_removed =
+            self.run.cluster.machine(place).names(Path::new("/data/member")).contains(&"removed".into());
+        let command = if is_removed && self.run.swarm.rejoins { Command::Rejoin } else { Command::Join };
+        self.succeeds(place, Invocation { is_forced, ..command.into() }).await?;
+        self.start(place).await
+    }
+
+    async fn runs_another_command(&mut self, backup: &SavedFile, saved_keys: &Keys) -> Result<(), String> {
         match self.stream.index(3) {
-            0 => self.restores_every_member(&backup, &saved_keys).await,
+            0 => self.restores_every_member(backup, saved_keys).await,
             1 => self.converts_every_member().await,
             _ => Ok(()),
         }
