@@ -37,11 +37,10 @@ fn starvation_ms(report: &MemberReport) -> u64 {
 
 pub(super) fn check(members: &[ExaminedMember]) -> Vec<Finding> {
     let mut findings = availability(members);
-    let settled_index = reports(members)
-        .filter(|(_, report)| !report.has_conflict)
-        .map(|(_, report)| report.settled_index)
-        .max()
-        .unwrap_or(0);
+    let settled_index = reports(members).map(|(_, report)| report.settled_index).max().unwrap_or(0);
+    // Their indexes cannot be compared.
+    let may_have_two_histories =
+        reports(members).any(|(_, report)| report.has_conflict || report.has_corrupt_alarm);
     for (index, (member, report)) in reports(members).enumerate() {
         let own = [
             conflict(report),
@@ -50,8 +49,7 @@ pub(super) fn check(members: &[ExaminedMember]) -> Vec<Finding> {
             load(report),
             memory_waits(report),
             damage(report),
-            // The indexes of two histories cannot be compared.
-            lag(report, settled_index).filter(|_| !report.has_conflict && !report.has_corrupt_alarm),
+            lag(report, settled_index).filter(|_| !may_have_two_histories),
         ];
         findings.extend(own.into_iter().flatten().map(|finding| finding.on(&member.name)));
         findings.extend(alarms(report));
