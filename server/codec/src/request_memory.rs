@@ -62,7 +62,7 @@ impl RequestMemory {
         self.account.note_unreserved(GROWTH_FACTOR * old_bytes as u64, GROWTH_FACTOR * new_bytes as u64);
     }
 
-    /// Records a change in the capacity of the gateway's buffers that have no reservation.
+    /// Records a change in other memory without a reservation, such as the capacity of the gateway's buffers.
     pub fn note_text(&self, old_bytes: usize, new_bytes: usize) {
         self.account.note_unreserved(old_bytes as u64, new_bytes as u64);
     }

@@ -126,6 +126,7 @@ impl Messages {
                 // A piece from HTTP/2 would keep the whole buffer of its read alive.
                 self.copy_piece();
                 self.reader = Some(cx.waker().clone());
+                self.count();
                 return Poll::Pending;
             }
         };
@@ -365,6 +366,7 @@ impl Messages {
         let held = Held {
             bytes: self.held_bytes().saturating_sub(reserved_bytes),
             stage: match (granted_bytes, self.has_arrived) {
+                (None, _) if self.rules.is_unary && self.reader.is_some() => Stage::Opened,
                 (None, _) | (Some(Some(_)), true) => Stage::Unreserved,
                 (Some(None), false) => Stage::Queued,
                 (Some(None), true) => Stage::Arrived,

@@ -19,7 +19,7 @@ struct Counter {
     /// For all clients together, `memory` has the current limit instead.
     max_bytes: usize,
     /// The number of calls at each `Stage` but the first.
-    stages: [AtomicUsize; 4],
+    stages: [AtomicUsize; 5],
     /// The calls that are moving their data to disk.
     spilling: AtomicUsize,
     shared: Option<Unread>,
@@ -34,6 +34,8 @@ struct Counter {
 pub(super) enum Stage {
     #[default]
     Unreserved,
+    /// Its request has yet to arrive. A client may open all its calls before it sends any.
+    Opened,
     /// It waits for a reservation, and its client for a window.
     Queued,
     /// It waits for a reservation, and has arrived whole.
@@ -123,7 +125,8 @@ impl Unread {
     pub(super) fn pauses_reading(&self) -> bool {
         let frees_memory_unread = self.0.spilling.load(Ordering::Relaxed) > 0
             || self.calls(Stage::Arrived) > 0 && self.calls(Stage::Receiving) == 0;
-        let waiting_bytes = || self.shared_bytes() + CALL_BYTES * self.shared_calls(Stage::Arrived);
+        let waiting_calls = || self.shared_calls(Stage::Opened) + self.shared_calls(Stage::Arrived);
+        let waiting_bytes = || self.shared_bytes() + CALL_BYTES * waiting_calls();
         frees_memory_unread
             && self.0.memory.as_ref().is_some_and(|memory| !memory.has_room_for_text(waiting_bytes()))
     }
@@ -165,6 +168,10 @@ impl Unread {
                     group.0.stages[stage as usize].fetch_add(change, Ordering::Relaxed);
                 }
             }
+        }
+        let opened_bytes = |held: Held| if held.stage == Stage::Opened { CALL_BYTES } else { 0 };
+        if let Some(memory) = self.0.memory.as_ref().filter(|_| opened_bytes(old) != opened_bytes(new)) {
+            memory.note_text(opened_bytes(old), opened_bytes(new));
         }
         if old.is_spilling != new.is_spilling {
             let change = usize::from(new.is_spilling).wrapping_sub(old.is_spilling.into());

@@ -69,14 +69,19 @@ impl<S: AsyncRead + Unpin> AsyncRead for HalfClose<S> {
         buffer: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
         let filled_bytes = buffer.filled().len();
-        ready!(Pin::new(&mut self.socket).poll_read(cx, buffer))?;
+        let read = ready!(Pin::new(&mut self.socket).poll_read(cx, buffer));
+        let has_ended = match &read {
+            Ok(()) => buffer.filled().len() == filled_bytes,
+            // A TLS client has sent no close_notify.
+            Err(error) => error.kind() == io::ErrorKind::UnexpectedEof,
+        };
         let grace_ms = if self.is_blocked { GRACE_MS } else { self.grace.0.load(Ordering::Relaxed) };
-        if buffer.filled().len() == filled_bytes && grace_ms > 0 {
+        if has_ended && grace_ms > 0 {
             let ends_at =
                 self.ends_at.get_or_insert_with(|| Box::pin(sleep(Duration::from_millis(grace_ms))));
             ready!(ends_at.as_mut().poll(cx));
         }
-        Poll::Ready(Ok(()))
+        Poll::Ready(read)
     }
 }
 

@@ -31,7 +31,12 @@ impl Text {
         let mut encoder = Encoder::new(output.clone(), framed.message_bytes());
         let first = framed.first.slice(PREFIX_BYTES..);
         let Some(rest) = framed.rest else {
-            return Ok(Text::Whole(json::text(&DynamicMessage::decode(output, first).map_err(undecodable)?)));
+            // The tree of a response to thousands of operations would take a hundred times its size.
+            let text = match first.len() <= PART_BYTES {
+                true => DynamicMessage::decode(output, first).map(|message| json::text(&message)),
+                false => first.chunks(PART_BYTES).map(|part| encoder.push(first.slice_ref(part))).collect(),
+            };
+            return text.map(Text::Whole).map_err(undecodable);
         };
         let pieces = stream::iter([Ok(first)]).chain(rest.into_pieces()).and_then(async |mut piece| {
             // Other clients share this thread.
