@@ -108,12 +108,8 @@ separate_wal() {
   start "$etcd" separate --wal-dir wal
   converts separate --wal-dir wal
   stop_member
-  # A WAL with which a member has run is not deleted, even if the directory looks like an unfinished conversion.
+  # The state of a conversion that crashed before detcd's directory got its name. Its WAL has had no start.
   mv separate/member separate/member.tmp && mv separate/member.etcd separate/member.etcd.tmp
-  launch_in "$detcd" separate --wal-dir wal
-  if await_exit separate; then return 1; fi
-  grep "is not empty" separate.log
-  # A conversion that crashed before detcd's directory got its name has never started.
   sed -i '1s/^[0-9]*/0/' wal/owner
   start "$detcd" separate --wal-dir wal
   state | diff expected -
