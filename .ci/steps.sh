@@ -234,10 +234,9 @@ task_robustness() {
 # The debug build, because a release build takes longer than it saves.
 task_sim_seeds() { check "$SIM_SEEDS seeds, each twice" .ci/sim seeds "$target/debug/detcd-sim" "$SIM_SEEDS" "$SIM_MINUTES"; }
 
-task_sim_bugs() {
-  check "every seeded bug is found" by_minute 36 "$target/debug/detcd-sim" "$SEEDED_BUGS"
-  check "the exhaustive model finds its seeded bugs" by_minute 42 .ci/sim model "$target"
-}
+# The model is built from the sources that the simulator has patched.
+seeded_bugs() { "$target/debug/detcd-sim" "$SEEDED_BUGS" && .ci/sim model "$target"; }
+task_sim_bugs() { check "the simulator and the exhaustive model find every seeded bug" by_minute 36 seeded_bugs; }
 
 fuzz() { .ci/fuzz test "$target" && .ci/fuzz run "$target" "$FUZZ_SECONDS"; }
 task_fuzz_targets() { check "the corpus, the large inputs, and $FUZZ_SECONDS s of each target" by_minute 40 fuzz; }
