@@ -239,7 +239,7 @@ seeded_bugs() { "$target/debug/detcd-sim" "$SEEDED_BUGS" && .ci/sim model "$targ
 task_sim_bugs() { check "the simulator and the exhaustive model find every seeded bug" by_minute 36 seeded_bugs; }
 
 fuzz() { .ci/fuzz test "$target" && .ci/fuzz run "$target" "$FUZZ_SECONDS"; }
-task_fuzz_targets() { check "the corpus, the large inputs, and $FUZZ_SECONDS s of each target" by_minute 40 fuzz; }
+task_fuzz_targets() { check "the corpus, the large inputs, and $FUZZ_SECONDS s of each target" by_minute 37 fuzz; }
 
 task_lint_format() {
   check "rustfmt" cargo fmt --all --check

@@ -113,11 +113,16 @@ func run(t *testing.T, program string, s setting, work load, flags ...string) (o
 		}
 	}
 	done, stood := make(chan struct{}), make(chan error)
+	var bystanders []*bystander
 	for name, client := range map[string]*clientv3.Client{"same": all[0], "other": all[s.Connections]} {
 		b, err := newBystander(ctx, client, name)
 		if err != nil {
 			t.Fatal(err)
 		}
+		bystanders = append(bystanders, b)
+	}
+	// They start with the load, because an earlier request would warm its connection up.
+	for _, b := range bystanders {
 		go func() {
 			err := b.run(ctx, done)
 			t.Log(b)
