@@ -7,6 +7,7 @@ use detcd_engine::request::{
     AuthChange, AuthRequest, PutLease, PutRequest, PutValue, RangeRequest, Request, Response, SortOrder,
     SortTarget,
 };
+use detcd_engine::simulation::require_probe;
 use futures_util::future::join_all;
 use madsim::time::{Instant, sleep};
 use server_sim::admission::connection;
@@ -59,7 +60,7 @@ fn small_and_large_writes_of_other_connections_pass_a_bulk_load() {
 #[test]
 fn sorted_reads_wait_for_memory_while_the_budget_changes() {
     in_cluster(quiet(), |cluster| async move {
-        let _probe = detcd_engine::simulation::require_probe("memory_granted_after_a_wait");
+        let _probes = [require_probe("read_waited_for_memory"), require_probe("memory_granted_after_a_wait")];
         let member = cluster.handle(0).expect("it is up");
         member.set_memory_budget(1 << 20);
         let (count, key) = (1000_u16, |number: u16| [&[1][..], &number.to_be_bytes()].concat());
