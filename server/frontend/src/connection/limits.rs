@@ -49,8 +49,9 @@ pub(super) const FAULTY_STREAMS_MAX: usize = 10_000;
 pub(super) const STREAM_WINDOW_BYTES: u32 = 1024 * 1024;
 /// The same for a client. It bounds what a burst of requests can send before the member has seen it.
 pub(super) const IDLE_WINDOW_BYTES: u32 = 64 * 1024;
-/// While a large message is being read, so that a distant client needs one more round trip and not dozens.
-pub(super) const WIDE_WINDOW_BYTES: u32 = 4 * 1024 * 1024;
+/// While a large message is being read, so that a distant client needs a few round trips and not dozens. It applies to
+/// streams that do not read too, which a larger one would bring to the connection's limit sooner than released programs expect.
+pub(super) const WIDE_WINDOW_BYTES: u32 = 1024 * 1024;
 /// For that long afterwards too, unless requests wait for memory.
 pub(super) const WIDE_WINDOW_KEPT: Duration = Duration::from_secs(2);
 /// The least, for a connection whose requests wait for memory.

@@ -85,7 +85,7 @@ async fn smaller_puts_pass_unfinished_uploads_on_their_own_connection() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_large_request_gets_a_window_for_all_of_its_rest() {
+async fn a_large_request_gets_a_wide_window() {
     let cluster = Cluster::alone(&[BUDGET]).await;
     let request = framed(&put("key/large", vec![7; 1_400_000]));
     let mut call = Connection::to(&cluster.members[0]).await.begin(head(PUT)).await;
