@@ -41,6 +41,7 @@ use crate::clock::BoxFuture;
 use std::any::Any;
 use std::fmt;
 use std::io;
+use std::ops::Range;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
@@ -122,6 +123,11 @@ pub trait Disk: Send + Sync + fmt::Debug {
     ) -> BoxFuture<'static, io::Result<()>> {
         Box::pin(std::future::ready(Ok(())))
     }
+    /// A hash of the identities, lengths and change times of files and directories. `None` if one of them is unknown.
+    #[doc(hidden)]
+    fn stamp(&self, _paths: Vec<PathBuf>) -> BoxFuture<'static, Option<u64>> {
+        Box::pin(std::future::ready(None))
+    }
     /// The space that is available for new files in a directory, if that is known.
     fn free_bytes(&self, _dir: &Path) -> BoxFuture<'static, io::Result<Option<u64>>> {
         Box::pin(std::future::ready(Ok(None)))
@@ -174,6 +180,10 @@ pub trait File: Send + Sync + fmt::Debug {
             }
         })
     }
+    /// Writes zeros over a preallocated range that has never been written, so that a later sync there changes no file system metadata.
+    /// A hint: it may be ignored, and so are its errors.
+    #[doc(hidden)]
+    fn initialize(&self, _range: Range<u64>) {}
     /// Gives an empty file this length, of zeros, and the space for it.
     fn preallocate(&self, length: u64) -> BoxFuture<'static, io::Result<()>>;
     /// How long it is.

@@ -17,8 +17,10 @@ use crate::metrics::{DiskMetrics, FileKind};
 use rustix::buffer::spare_capacity;
 use rustix::io::Errno;
 use std::fs;
+use std::hash::{DefaultHasher, Hash, Hasher};
 use std::io;
-use std::os::unix::fs::{DirBuilderExt, FileExt, OpenOptionsExt};
+use std::ops::Range;
+use std::os::unix::fs::{DirBuilderExt, FileExt, MetadataExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, OnceLock, PoisonError, mpsc};
@@ -41,12 +43,12 @@ const READ_THREADS: usize = 8;
 /// Each thread is started when it is first needed, with the number of its queued jobs.
 type ReadPool = [(OnceLock<Worker>, Arc<AtomicUsize>); READ_THREADS];
 
-/// Shared by all calls that are queued or in flight. Once nobody has a share: the lock is given back, and after
-/// that, in the order of the pair, its end is told.
+/// Shared by all operations that are queued or in flight. Dropping the last reference releases the directory lock, and then
+/// notifies `close`.
 #[derive(Debug, Default)]
 struct InUse(OnceLock<(DirLock, oneshot::Sender<()>)>);
 
-/// Where a call gets its share; `None` once the disk is closed.
+/// Tracks operations in flight. `None` after the disk is closed.
 #[derive(Clone, Debug)]
 struct Usage(Arc<Mutex<Option<Arc<InUse>>>>);
 
@@ -369,6 +371,18 @@ impl Disk for RealDisk {
         })
     }
 
+    fn stamp(&self, paths: Vec<PathBuf>) -> BoxFuture<'static, Option<u64>> {
+        let stamp = self.directories.run(move || {
+            let mut hasher = DefaultHasher::new();
+            for path in paths {
+                let found = fs::metadata(path)?;
+                (found.dev(), found.ino(), found.len(), found.ctime(), found.ctime_nsec()).hash(&mut hasher);
+            }
+            Ok(hasher.finish())
+        });
+        Box::pin(async move { stamp.await.ok() })
+    }
+
     fn close(&self, lock: DirLock) -> BoxFuture<'static, ()> {
         // Closed before: there is nothing left to wait for.
         let Some(last_use) = self.directories.usage.end() else {
@@ -511,6 +525,19 @@ impl File for RealFile {
                 Err(error) => Err(error.into()),
             }
         })
+    }
+
+    /// One page at a time, because Linux would cache a larger write in a large folio, and dirty all of it for each later record.
+    fn initialize(&self, range: Range<u64>) {
+        const PAGE: [u8; 4096] = [0; 4096];
+        if self.open.syncs {
+            drop(self.run(move |open| {
+                range.clone().step_by(PAGE.len()).try_for_each(|offset| {
+                    open.file
+                        .write_all_at(&PAGE[..(range.end - offset).min(PAGE.len() as u64) as usize], offset)
+                })
+            }));
+        }
     }
 
     fn length(&self) -> BoxFuture<'static, io::Result<u64>> {

@@ -280,6 +280,15 @@ impl File for SimFile {
         })
     }
 
+    /// Zeros change nothing where they are allowed, so this checks only that no record is in the range.
+    fn initialize(&self, range: std::ops::Range<u64>) {
+        if let Ok(image) = self.disk.machine.lock().file(self.volume, self.inode) {
+            let found = image.read(place(range.start), place(range.end - range.start));
+            let has_record = found.windows(4).any(|bytes| bytes == b"dRec");
+            assert!(!has_record, "zeros would overwrite a record in {range:?} of {}", self.path.display());
+        }
+    }
+
     fn sync_data(&self) -> BoxFuture<'static, io::Result<()>> {
         let mut state = self.disk.machine.lock();
         match state.admits(self.disk.boot) {

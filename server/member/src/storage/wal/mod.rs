@@ -13,6 +13,7 @@ mod marker;
 mod recover;
 mod replace;
 mod reread;
+mod zero_ahead;
 
 pub(crate) use catch_up::WalReader;
 pub(crate) use marker::{Markers, missing_end};
@@ -37,6 +38,7 @@ use std::collections::VecDeque;
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use zero_ahead::ZeroAhead;
 
 /// The size of a segment, unless a test wants smaller ones.
 pub const SEGMENT_BYTES: u64 = 64 * 1024 * 1024;
@@ -88,6 +90,7 @@ pub struct Wal {
     durable_bytes: u64,
     /// Whether a closing record, or the header, is the last thing in the newest segment.
     is_closed: bool,
+    zero_ahead: ZeroAhead,
     tail: LogTail,
     /// The file of the next segment, empty, with room for it.
     next: Option<Arc<dyn File>>,
@@ -126,6 +129,7 @@ impl Wal {
             chain,
             durable_bytes,
             is_closed,
+            zero_ahead: ZeroAhead::default(),
             tail,
             next,
         })
@@ -346,6 +350,9 @@ impl Wal {
         synced.context("sync", &self.path)?;
         self.spans.extend(self.chain, self.segments.back().expect("a log has a segment").highest_index);
         (self.chain, self.durable_bytes, self.is_closed) = (chain, end, closes);
+        if let Some(range) = self.zero_ahead.after(offset..chain.end_offset(), self.length) {
+            self.file.initialize(range);
+        }
         Ok(())
     }
 
@@ -370,7 +377,7 @@ impl Wal {
         let number = before.number + 1;
         let header = header(&self.config, number, self.chain.checksum(), self.tail, length);
         (self.path, self.chain) = begin_segment(&*self.disk, &self.config, &*file, &header).await?;
-        (self.file, self.length) = (file, length);
+        (self.file, self.length, self.zero_ahead) = (file, length, ZeroAhead::default());
         (self.durable_bytes, self.is_closed) = (self.chain.end_offset(), true);
         self.segments.push_back(Segment { number, ..before });
         self.spans.begin_segment(number, self.chain, before.highest_index);

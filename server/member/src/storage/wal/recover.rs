@@ -207,6 +207,7 @@ async fn open_segments(
         length,
         chain,
         durable_bytes,
+        zero_ahead: Default::default(),
         is_closed,
         tail,
         next,
