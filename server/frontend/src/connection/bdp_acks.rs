@@ -11,7 +11,7 @@ use tokio::time::{Instant, Sleep, sleep_until};
 
 /// A PING frame with the ACK flag, and the payload that grpc-go uses for this purpose.
 pub(super) const BDP_ACK: [u8; 17] = [0, 0, 8, 6, 1, 0, 0, 0, 0, 2, 4, 16, 16, 9, 14, 7, 7];
-const INTERVAL: Duration = Duration::from_secs(1);
+const INTERVAL: Duration = Duration::from_secs(5);
 /// Writing this much ends the interval, so that the window still grows during a large response.
 const INTERVAL_BYTES: usize = 16 * 1024;
 
