@@ -9,6 +9,9 @@ use crate::membership::MemberAttributes;
 use crate::request::RequestError;
 use crate::time::Time;
 
+/// The longest sleep of a member at rest. Periodic work that has no deadline of its own runs this often.
+const RESTING_MS: u64 = 1000;
+
 impl Engine {
     pub(super) fn run_timers(&mut self) {
         self.note_late_heartbeat();
@@ -75,7 +78,7 @@ impl Engine {
 
     /// The earliest deadline.
     pub(super) fn next_timer(&self) -> Time {
-        let tick = self.raft.next_tick_at();
+        let tick = if self.is_at_rest() { self.now.plus_ms(RESTING_MS) } else { self.raft.next_tick_at() };
         let others = [
             self.raft.next_failover_at(),
             self.backlog.next_at(),
@@ -87,6 +90,16 @@ impl Engine {
             self.leadership.transfer_until,
         ];
         others.into_iter().flatten().fold(tick, Time::min).max(self.now)
+    }
+
+    /// Whether this is a cluster's only member, with no write in progress. Its ticks would then send nothing and detect nothing.
+    fn is_at_rest(&self) -> bool {
+        self.state.members().len() == 1
+            && self.leadership.committed_in_term
+            && self.raft.is_leader()
+            && self.state.applied().0 == self.raft.last_index()
+            && self.pending.len() == 0
+            && self.standby.is_none()
     }
 
     /// Chooses among etcd's timeout errors.

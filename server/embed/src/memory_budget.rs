@@ -7,12 +7,10 @@ use detcd_member::handle::MemberHandle;
 use detcd_member::member::offline;
 use detcd_member::metrics::Metrics;
 use detcd_net::resources::available_memory_bytes;
-use std::time::Duration;
 use tracing::{info, warn};
 
 /// A large write is in memory about four times at once while it is replicated. The rest is a margin.
 const COPIES_OF_A_WRITE: u64 = 8;
-const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
 fn budget_bytes(settings: &Settings) -> Option<u64> {
     settings.memory_budget_bytes.or_else(available_memory_bytes)
@@ -47,11 +45,10 @@ pub(crate) fn choose(settings: &Settings) -> Option<u64> {
     budget_bytes
 }
 
-/// Keeps the budget at the available memory. It never returns.
-pub(crate) async fn follow(member: MemberHandle) {
+/// Each call of the result sets the budget to the available memory.
+pub(crate) fn follower(member: MemberHandle) -> impl FnMut() {
     let mut previous = None;
-    loop {
-        tokio::time::sleep(CHECK_INTERVAL).await;
+    move || {
         let (latest, old_bytes) = (available_memory_bytes(), member.memory().limits().memory_bytes);
         // One failed read of a cgroup file would give the host's memory, so an increase must be seen twice.
         let is_confirmed = std::mem::replace(&mut previous, latest) == latest || latest < Some(old_bytes);

@@ -154,15 +154,15 @@ where
     let ((stop_clients, stopping), (stop_peers, peers_stopping)) =
         (watch::channel(false), watch::channel(false));
     let sides = [&encryption.clients, &encryption.peers].map(Arc::clone);
-    for tls in sides.clone() {
-        tokio::spawn(tls.keep_current());
-    }
-    register_certificates(handle.metrics().registry(), sides);
+    sides.iter().for_each(|tls| tls.log_warnings());
+    register_certificates(handle.metrics().registry(), sides.clone());
+    let mut budget = settings.memory_budget_bytes.is_none().then(|| memory_budget::follower(handle.clone()));
     // Dropping the set ends the task, which would otherwise keep an embedded member's memory.
     let mut following = JoinSet::new();
-    if settings.memory_budget_bytes.is_none() {
-        following.spawn(memory_budget::follow(handle.clone()));
-    }
+    following.spawn(detcd_net::reload::every_second(move || {
+        sides.iter().for_each(|tls| tls.look());
+        budget.iter_mut().for_each(|follow| follow());
+    }));
     let (traces, exporter) = settings.traces.as_ref().map(traces::start).unzip();
     let metrics = Arc::new(ServingMetrics::new(
         handle.metrics().registry(),

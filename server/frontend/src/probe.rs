@@ -7,22 +7,21 @@ use detcd_engine::request::{Call, RequestError};
 use detcd_member::callers::Proof;
 use detcd_member::grpc::Service;
 use detcd_member::handle::MemberHandle;
-use std::sync::Weak;
-use std::time::Duration;
+use std::sync::{Arc, Weak};
 use tonic_health::ServingStatus;
 use tonic_health::server::HealthReporter;
-
-const REPORT_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Makes the gRPC health service report `NOT_SERVING` while the member cannot serve, so that proxies avoid it.
 pub(crate) async fn report_health(service: Weak<Service>, health: HealthReporter) {
     let mut could_serve = true;
-    while let Some(can_serve) = service.upgrade().map(|service| service.member().health().can_serve()) {
+    let check =
+        |service: Arc<Service>| (service.member().health().can_serve(), service.member().next_second());
+    while let Some((can_serve, next_second)) = service.upgrade().map(check) {
         if std::mem::replace(&mut could_serve, can_serve) != can_serve {
             let status = if can_serve { ServingStatus::Serving } else { ServingStatus::NotServing };
             health.set_service_status("", status).await;
         }
-        tokio::time::sleep(REPORT_INTERVAL).await;
+        next_second.await;
     }
 }
 

@@ -24,6 +24,11 @@ pub trait Clock: Send + Sync + fmt::Debug {
     }
 }
 
+/// The next multiple of an interval. Periodic tasks that sleep until then share one wake-up.
+pub(crate) fn next_multiple(now: Time, interval_ms: u64) -> Time {
+    now.plus_ms(interval_ms - now.as_ms() % interval_ms)
+}
+
 /// Seconds since 1970, by the machine's calendar. It may be wrong, and go back: nothing is measured by it.
 pub fn unix_secs() -> u64 {
     unix_ms().cast_unsigned() / 1000
@@ -79,9 +84,11 @@ impl Clock for RealClock {
     }
 
     fn sleep_until(&self, when: Time) -> BoxFuture<'static, ()> {
-        // From the start in full precision: from `now`, which is rounded down, a sleep could end a millisecond early.
-        let left = Duration::from_millis(when.as_ms()).saturating_sub(self.start.elapsed());
-        Box::pin(tokio::time::sleep(left))
+        // Not from `now`, which is rounded down: a sleep could end a millisecond early.
+        match self.start.checked_add(Duration::from_millis(when.as_ms())) {
+            Some(end) => Box::pin(tokio::time::sleep_until(end.into())),
+            None => Box::pin(std::future::pending()),
+        }
     }
 
     /// Even a sleep of zero waits for the timer's next tick, which takes longer than a slice.

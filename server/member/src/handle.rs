@@ -16,7 +16,7 @@ pub(crate) use watch_stream::{QueuedResponse, WatchCall};
 use crate::admission::{Admission, write_bytes};
 use crate::audit::Audited;
 use crate::callers::{Callers, Proof};
-use crate::clock::{Clock, Stopwatch};
+use crate::clock::{BoxFuture, Clock, Stopwatch, next_multiple};
 use crate::compaction_hashes::CompactionHashes;
 use crate::memory::Account;
 use crate::metrics::{Kind, Metrics};
@@ -219,6 +219,12 @@ impl MemberHandle {
         // The engine learns of damage a turn after the client whose read has failed.
         health.is_damaged = self.damaged_values() > 0;
         health
+    }
+
+    /// Ends at the member's next whole second, when its other periodic tasks wake too.
+    #[doc(hidden)]
+    pub fn next_second(&self) -> BoxFuture<'static, ()> {
+        self.clock.sleep_until(next_multiple(self.clock.now(), 1000))
     }
 
     /// Adds NOSPACE while puts are rejected for lack of disk space. That alarm is not replicated, so it ends by itself.

@@ -23,7 +23,7 @@ mod watch_output;
 use crate::background::Background;
 use crate::background::log_task::{LogJob, TakenSnapshot};
 use crate::callers::Callers;
-use crate::clock::{Clock, Stopwatch};
+use crate::clock::{Clock, Stopwatch, next_multiple};
 use crate::compaction_hashes::CompactionHashes;
 use crate::failure::MemberError;
 use crate::handle::{Flags, QueuedResponse, RequestCall, WatchCall};
@@ -269,7 +269,7 @@ impl MainLoop {
     }
 
     fn set_wake_at(&mut self, requested: Option<Time>) {
-        let latest = self.clock.now().plus_ms(IDLE_MS);
+        let latest = next_multiple(self.clock.now(), IDLE_MS);
         self.wake_at = requested.map_or(latest, |requested| requested.min(latest));
     }
 }

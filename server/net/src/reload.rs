@@ -3,8 +3,10 @@
 //! Files are polled, not watched, because Kubernetes updates them by swapping a symlink to another directory. If
 //! the new files are invalid, the previous value stays in use and one warning is logged per change.
 
+use std::convert::Infallible;
 use std::fmt;
 use std::path::{Path, PathBuf};
+use std::sync::mpsc::{self, RecvTimeoutError};
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::{Duration, SystemTime};
 use tracing::{info, warn};
@@ -110,12 +112,22 @@ impl<T, E> fmt::Debug for FromFiles<T, E> {
 
 /// Calls `reload` once per interval, on a thread that may block.
 pub async fn poll<T: Send + Sync + 'static>(owner: Arc<T>, reload: fn(&T)) {
-    loop {
-        tokio::time::sleep(LOOK_AGAIN).await;
-        let owner = Arc::clone(&owner);
-        // The panic hook reports a panic.
-        _ = tokio::task::spawn_blocking(move || reload(&owner)).await;
+    every_second(move || reload(&owner)).await;
+}
+
+/// Calls `work` for as long as this future exists. It has its own thread, which costs one wake-up where a blocking task costs three.
+#[doc(hidden)]
+pub async fn every_second(mut work: impl FnMut() + Send + 'static) {
+    let (_running, dropped) = mpsc::channel::<Infallible>();
+    let repeat = move || {
+        while dropped.recv_timeout(LOOK_AGAIN) == Err(RecvTimeoutError::Timeout) {
+            work();
+        }
+    };
+    if let Err(error) = std::thread::Builder::new().name("reload".to_owned()).spawn(repeat) {
+        warn!(%error, "cannot start a thread, so changed certificates and limits need a restart");
     }
+    std::future::pending().await
 }
 
 fn stamps(files: &[PathBuf]) -> Vec<Stamp> {

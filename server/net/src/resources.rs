@@ -3,6 +3,7 @@
 //! A member that cannot open its next WAL segment must exit, so connections never get the last descriptors.
 
 use rustix::process::{Resource, getrlimit};
+use std::io::Read;
 use std::path::Path;
 use std::sync::LazyLock;
 use tracing::{info, warn};
@@ -88,7 +89,12 @@ impl ConnectionLimits {
 
 /// The lower of the cgroup's memory limit and the host's memory.
 pub fn available_memory_bytes() -> Option<u64> {
-    let read = |path| std::fs::read_to_string(path).unwrap_or_default();
+    // Files in /proc report no size, so `fs::read_to_string` would read them in many small pieces.
+    let read = |path| {
+        let mut text = String::with_capacity(4096);
+        _ = std::fs::File::open(path).and_then(|mut file| file.read_to_string(&mut text));
+        text
+    };
     let limit_bytes = memory_limit_bytes(&read("/proc/self/cgroup"), Path::new("/sys/fs/cgroup"));
     #[cfg(not(target_os = "macos"))]
     let host_bytes = host_memory_bytes(&read("/proc/meminfo"));
@@ -112,8 +118,11 @@ fn memory_limit_bytes(groups: &str, mount: &Path) -> Option<u64> {
     let limits = groups.lines().filter_map(|line| {
         let (controller, group) = line.split_once(':')?.1.split_once(":/")?;
         // Above memory.high the kernel throttles the process until it nearly stops.
-        let files: &[&str] =
-            if controller.is_empty() { &["memory.max", "memory.high"] } else { &["memory.limit_in_bytes"] };
+        let files: &[&str] = match controller {
+            "" => &["memory.max", "memory.high"],
+            _ if controller.split(',').any(|name| name == "memory") => &["memory.limit_in_bytes"],
+            _ => &[],
+        };
         let paths = Path::new(group)
             .ancestors()
             .flat_map(|group| files.iter().map(move |file| mount.join(controller).join(group).join(file)));

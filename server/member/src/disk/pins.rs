@@ -8,18 +8,32 @@ use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, PoisonError};
 
-/// The descriptor keeps the inode's number from being reused.
-type Pin = (PathBuf, Arc<File>);
+#[derive(Debug)]
+struct Pin {
+    dir: PathBuf,
+    identity: (u64, u64),
+    /// Keeps the inode's number from being reused.
+    _opened: File,
+}
+
+fn identity(found: fs::Metadata) -> (u64, u64) {
+    (found.dev(), found.ino())
+}
 
 #[derive(Clone, Debug, Default)]
-pub(super) struct Pins(Arc<Mutex<Vec<Pin>>>);
+pub(super) struct Pins(Arc<Mutex<Vec<Arc<Pin>>>>);
 
 impl Pins {
     /// A later call for the same path only checks it.
     pub(super) fn add(&self, dir: &Path) -> io::Result<()> {
         self.check(dir)?;
-        if self.nearest(dir).is_none_or(|(pinned, _)| pinned != dir) {
-            let pin = (dir.to_owned(), Arc::new(File::open(dir)?));
+        if self.nearest(dir).is_none_or(|pin| pin.dir != dir) {
+            let opened = File::open(dir)?;
+            let pin = Arc::new(Pin {
+                dir: dir.to_owned(),
+                identity: identity(opened.metadata()?),
+                _opened: opened,
+            });
             self.0.lock().unwrap_or_else(PoisonError::into_inner).push(pin);
         }
         Ok(())
@@ -27,10 +41,9 @@ impl Pins {
 
     /// Checks only the nearest pin, so that a WAL on its own disk does not wait for the other one.
     pub(super) fn check(&self, path: &Path) -> io::Result<()> {
-        let Some((dir, opened)) = self.nearest(path) else { return Ok(()) };
-        let identity = |found: fs::Metadata| (found.dev(), found.ino());
-        let cause = match fs::metadata(&dir).map(identity) {
-            Ok(found) if found == identity(opened.metadata()?) => return Ok(()),
+        let Some(pin) = self.nearest(path) else { return Ok(()) };
+        let cause = match fs::metadata(&pin.dir).map(identity) {
+            Ok(found) if found == pin.identity => return Ok(()),
             Ok(_) => "another is in its place".to_owned(),
             Err(error) if error.kind() == io::ErrorKind::NotFound => error.to_string(),
             Err(error) => return Err(error),
@@ -39,15 +52,15 @@ impl Pins {
         Err(io::Error::other(format!(
             "{} is no longer the directory that this member opened: {cause}; check its volume (see \
              docs/disaster-recovery.md#volumes-and-disk-images)",
-            dir.display()
+            pin.dir.display()
         )))
     }
 
-    fn nearest(&self, path: &Path) -> Option<Pin> {
+    fn nearest(&self, path: &Path) -> Option<Arc<Pin>> {
         let pins = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         pins.iter()
-            .filter(|(dir, _)| path.starts_with(dir))
-            .max_by_key(|(dir, _)| dir.as_os_str().len())
+            .filter(|pin| path.starts_with(&pin.dir))
+            .max_by_key(|pin| pin.dir.as_os_str().len())
             .cloned()
     }
 }

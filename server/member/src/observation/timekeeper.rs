@@ -1,7 +1,7 @@
 //! Observes the cluster's revision once a second, and keeps the timeline in a file.
 
 use crate::callers::Proof;
-use crate::clock::{steady_ms, unix_ms};
+use crate::clock::{next_multiple, steady_ms, unix_ms};
 use crate::disk::Disk;
 use crate::handle::MemberHandle;
 use crate::observation::timeline::{BYTES_MAX, NAME, Timeline};
@@ -54,10 +54,8 @@ impl Timekeeper {
         while !self.observe().await {
             clock.sleep_until(clock.now().plus_ms(FIRST_RETRY_MS)).await;
         }
-        let mut observe_at = clock.now().plus_ms(OBSERVE_MS);
         loop {
-            clock.sleep_until(observe_at).await;
-            observe_at = clock.now().plus_ms(OBSERVE_MS);
+            clock.sleep_until(next_multiple(clock.now(), OBSERVE_MS)).await;
             self.observe().await;
             let current = Some((self.member.status().revision, self.member.diagnostics.timeline().backup_ms));
             if current != saved && clock.now() >= save_at {

@@ -7,6 +7,7 @@
 //! A member without a peer also writes a checkpoint at its first start and at each stop, so that neither one manifest nor the WAL
 //! is the only copy of anything.
 
+use crate::clock::next_multiple;
 use crate::disk::DiskError;
 use crate::handle::MemberHandle;
 use crate::storage::at_rest::FilesAtRest;
@@ -73,10 +74,16 @@ impl MissingFiles {
             tracing::info!("an index run has no current parity file; writing a new index");
             self.member.report(StorageEvent::IndexCorrupt);
         }
+        // The stamps before the last two checks, if they passed. One is not enough, because timestamps can be as coarse as a second.
+        let mut passed = [None; 2];
         loop {
-            // The member's own writes decide whether it can go on with its disk, and the scrub reports the error.
-            _ = self.check().await;
-            self.pause(CHECK_INTERVAL_MS).await;
+            let stamp = self.files.stamp().await;
+            if stamp.is_none() || passed != [stamp; 2] {
+                // The member's own writes decide whether it can go on with its disk, and the scrub reports the error.
+                let is_whole = self.check().await.unwrap_or(false);
+                passed = [passed[1], stamp.filter(|_| is_whole)];
+            }
+            self.member.clock.sleep_until(next_multiple(self.member.clock.now(), CHECK_INTERVAL_MS)).await;
         }
     }
 

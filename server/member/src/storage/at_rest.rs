@@ -6,7 +6,7 @@
 use super::data_dir::{Meta, repair_meta};
 use super::snapshot_file::{self, READ_BYTES, SnapshotName};
 use super::wal::{WalConfig, WalReader, segment_numbers, segment_path};
-use crate::clock::Clock;
+use crate::clock::{Clock, next_multiple};
 use crate::disk::{Context, Disk, DiskError, File};
 use detcd_engine::snapshot::SnapshotCheck;
 use detcd_engine::wal::{ExpectedSegment, SegmentReader};
@@ -48,14 +48,25 @@ impl FilesAtRest {
     #[doc(hidden)]
     pub async fn moved(self) -> DiskError {
         loop {
-            self.clock.sleep_until(self.clock.now().plus_ms(PATH_CHECK_INTERVAL_MS)).await;
+            self.clock.sleep_until(next_multiple(self.clock.now(), PATH_CHECK_INTERVAL_MS)).await;
             // With `--wal-dir`, a copy of the member's directory leads to the same WAL.
-            for dir in self.wal.dir.ancestors().take(2) {
-                if let Err(error) = self.disk.pin(dir).await.context("use", dir) {
+            let checks = self.wal.dir.ancestors().take(2).map(|dir| (dir, self.disk.pin(dir)));
+            // Both are queued before the first is awaited, so the disk's thread wakes once.
+            for (dir, check) in Vec::from_iter(checks) {
+                if let Err(error) = check.await.context("use", dir) {
                     return error;
                 }
             }
         }
+    }
+
+    /// Changes when a file is added, removed or replaced, and when `meta` or the newest segment is written.
+    pub(crate) async fn stamp(&self) -> Option<u64> {
+        let (member, newest) = (self.member_dir(), *self.wal_reader.segments().end());
+        let dirs = [member.join("values"), self.snap.clone(), self.wal.dir.clone()];
+        self.disk
+            .stamp([&dirs[..], &[member.join("meta"), segment_path(&self.wal.dir, newest)]].concat())
+            .await
     }
 
     /// Lists the snapshots, and those that are missing. A member removes one only after it has written two newer ones.

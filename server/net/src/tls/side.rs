@@ -112,7 +112,9 @@ impl Tls {
         }
     }
 
-    fn log_warnings(&self) {
+    /// Logs what is questionable about the certificates.
+    #[doc(hidden)]
+    pub fn log_warnings(&self) {
         self.warnings().iter().for_each(|warning| warn!("{warning}"));
     }
 
