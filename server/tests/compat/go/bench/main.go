@@ -9,6 +9,7 @@ import (
 	"regexp"
 	"slices"
 	"strings"
+	"time"
 )
 
 var (
@@ -16,18 +17,20 @@ var (
 	etcdPath  = flag.String("etcd", "", "program built from ../peer, or from ../etcd with -tls; without it, there are no ratios")
 	loadPath  = flag.String("benchmark", "benchmark", "etcd's load generator, go.etcd.io/etcd/v3/tools/benchmark")
 	dataDir   = flag.String("dir", ".", "parent of the temporary data directories; must be on a disk")
-	rounds    = flag.Int("rounds", 3, "interleaved rounds of the fault and write workloads; the tables have their medians")
+	rounds    = flag.Int("rounds", 3, "interleaved rounds of the ordinary day, and of the fault and write workloads; the tables have their medians")
 	cpuRounds = flag.Int("cpu-rounds", 9, "short rounds of the CPU workloads; six or more give 95% confidence intervals")
 	floorPath = flag.String("floor", "", "release build of the example echo, for the CPU workloads")
 	only      = flag.String("only", "", "regular expression that selects workloads by name")
 	chartPath = flag.String("chart", "", "file for an SVG chart of the CPU ratios, or of -soak")
 	firstPort = flag.Int("port", 23790, "first of 40 free loopback ports")
-	usesTLS   = flag.Bool("tls", false, "mutual TLS for clients and peers, in the CPU and large workloads")
+	usesTLS   = flag.Bool("tls", false, "mutual TLS for clients and peers, in the ordinary day and the CPU and large workloads")
+
+	ordinaryTime = flag.Duration("ordinary-time", 10*time.Second, "length of each round of the ordinary day")
 
 	soakTime  = flag.Duration("soak", 0, "instead of the other workloads, run kube-apiserver from PATH for this long, with faults; needs 20 ports")
 	soakNodes = flag.Int("nodes", 400, "nodes of -soak")
 
-	baselinePath    = flag.String("baseline", "", "another build of detcd, for the CPU and large workloads")
+	baselinePath    = flag.String("baseline", "", "another build of detcd, for the ordinary day and the CPU and large workloads")
 	largeKeys       = flag.Int("keys", 10_000_000, "keys of the large workload")
 	largeMegabytes  = flag.Int("megabytes", 5000, "objects of the large workload, in MB; the disk needs four times as much")
 	throttlePercent = flag.Int("throttle", 0, "repeat the large write workloads with this percentage of a core for the main loop; needs root, and four cores or DETCD_CORES")
@@ -53,6 +56,7 @@ func main() {
 	if *baselinePath != "" {
 		withBaseline = append(withBaseline, server{name: "baseline", path: *baselinePath})
 	}
+	compareOrdinaryDay(withBaseline, filter)
 	compareCPU(withBaseline, filter)
 	compareLarge(withBaseline, filter)
 	if *usesTLS {
