@@ -7,7 +7,8 @@
 //!
 //! # When what is left is recorded
 //!
-//! * Granted or renewed by this leader: when half the TTL has gone by without a renewal.
+//! * Granted or renewed by this leader: once its holder is late, because a renewal after a checkpoint must wait for the disk.
+//!   The holder is late when a quarter of the TTL is left, or half of the least that was left at any of its renewals.
 //! * Not renewed since this leader was elected: after five election timeouts. A cluster whose leaders last at
 //!   least that long makes progress towards the end of every abandoned lease. (At least an election timeout and a
 //!   second: less would, with the extra election timeout and rounding, record no less than what was there.)
@@ -46,6 +47,8 @@ struct Deadline {
     /// Invariant: not after `end_at`, unless the lease is expiring; `None` only while its end is
     /// proposed and not applied.
     end_filed_at: Option<Time>,
+    /// The holder is late when this much is left.
+    late_ms: u64,
     /// What is left should be recorded here.
     checkpoint_at: Time,
     /// Invariant: not after `checkpoint_at`.
@@ -92,7 +95,7 @@ impl Deadlines {
         self.is_leading = true;
     }
 
-    /// This member leads no more: its deadlines are another leader's to decide.
+    /// Clears all deadlines when this member loses leadership.
     pub fn demote(&mut self) {
         *self = Deadlines::default();
     }
@@ -103,7 +106,7 @@ impl Deadlines {
             return;
         }
         let (id, ttl_ms) = (grant.lease, ms(ttl_secs));
-        let deadline = Deadline::new(grant, ttl_ms, now.plus_ms(ttl_ms), now.plus_ms(ttl_ms / 2));
+        let deadline = Deadline::new(grant, ttl_ms, now.plus_ms(ttl_ms), now.plus_ms(ttl_ms - ttl_ms / 4));
         self.ends.extend(deadline.end_filed_at.map(|at| (at, id)));
         self.checkpoints.extend(deadline.checkpoint_filed_at.map(|at| (at, id)));
         let before = self.leases.insert(id, deadline);
@@ -124,9 +127,10 @@ impl Deadlines {
         }
         let ttl_ms = ms(ttl_secs);
         deadline.ttl_ms = ttl_ms;
+        deadline.late_ms = deadline.late_ms.min(deadline.end_at.ms_since(now) / 2);
         // A deadline never comes closer: a lease just taken over has an election timeout more than its TTL.
         deadline.end_at = deadline.end_at.max(now.plus_ms(ttl_ms));
-        deadline.checkpoint_at = now.plus_ms(ttl_ms / 2);
+        deadline.checkpoint_at = now.plus_ms(ttl_ms.saturating_sub(deadline.late_ms));
         deadline.is_recorded = false;
         deadline.is_clearing = false;
         self.file_checkpoint(id);
@@ -199,7 +203,7 @@ impl Deadlines {
     pub(crate) fn release(&mut self, id: LeaseId, now: Time) {
         let Some(deadline) = self.leases.get_mut(&id).filter(|deadline| deadline.is_held) else { return };
         (deadline.end_at, deadline.is_held) = (now.plus_ms(deadline.ttl_ms), false);
-        deadline.checkpoint_at = now.plus_ms(deadline.ttl_ms / 2);
+        deadline.checkpoint_at = now.plus_ms(deadline.ttl_ms.saturating_sub(deadline.late_ms));
         self.file_checkpoint(id);
     }
 
@@ -303,6 +307,7 @@ impl Deadline {
             ttl_ms,
             end_at,
             end_filed_at: Some(end_at),
+            late_ms: ttl_ms / 4,
             checkpoint_at,
             checkpoint_filed_at: (checkpoint_at < end_at).then_some(checkpoint_at),
             is_expiring: false,

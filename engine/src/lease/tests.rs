@@ -218,3 +218,17 @@ fn a_new_leader_replicates_what_is_left_a_little_later_and_not_all_at_once() {
     assert_eq!(first_checkpoint_ms(1_000), 5_000);
     assert_eq!(first_checkpoint_ms(100), 1_100);
 }
+
+#[test]
+fn a_holder_that_keeps_its_pace_causes_no_checkpoint_after_its_first_renewal() {
+    for (interval_ms, expected) in [(3_333, 0), (5_020, 0), (7_400, 0), (9_000, 2), (9_900, 2)] {
+        let (mut lessor, mut deadlines, mut checkpoints) = (Lessor::default(), Deadlines::new(), 0);
+        deadlines.promote(Time::ZERO, ELECTION_TIMEOUT_MS, &lessor);
+        deadlines.granted(lessor.grant(LeaseId(1), 10).unwrap(), 10, Time::ZERO);
+        for now_ms in 1..100_000 {
+            checkpoints += deadlines.take_checkpoints(Time::from_ms(now_ms), 1).len();
+            assert!(now_ms % interval_ms != 0 || deadlines.renewed(LeaseId(1), 10, Time::from_ms(now_ms)));
+        }
+        assert_eq!(checkpoints, expected, "every {interval_ms} ms");
+    }
+}
