@@ -12,7 +12,7 @@ use detcd_codec::sniff::{self, Rewound, Version};
 use detcd_member::clock::{Clock, RealClock};
 use detcd_member::line_limit::LineLimit;
 use detcd_net::stream::{Socket, Stream};
-use detcd_net::tls::{Tls, check_address, common_name, reason};
+use detcd_net::tls::{NameFilter, Tls, check_address, common_name, reason};
 use http::HeaderValue;
 use rustls::server::Acceptor;
 use std::io;
@@ -125,18 +125,18 @@ impl Handshake {
         tls: &Tls,
         socket: Rewound<Socket>,
         remote: Option<SocketAddr>,
-    ) -> Result<Option<tokio_rustls::server::TlsStream<Rewound<Socket>>>, Rejected> {
+    ) -> Result<Option<tokio_rustls::server::TlsStream<NameFilter<Rewound<Socket>>>>, Rejected> {
         let rejected = |server_name: Option<String>, error: io::Error| Rejected {
             server_name: server_name.unwrap_or_default(),
             reason: reason(&error),
         };
-        let hello = match LazyConfigAcceptor::new(Acceptor::default(), socket).await {
+        let hello = match LazyConfigAcceptor::new(Acceptor::default(), NameFilter::new(socket)).await {
             Ok(hello) => hello,
             Err(error) if error.kind() == io::ErrorKind::UnexpectedEof => return Ok(None),
             Err(error) => return Err(rejected(None, error)),
         };
         let server_name = hello.client_hello().server_name().map(str::to_owned);
-        let config = tls.server().expect("a port with TLS has a certificate");
+        let config = tls.server_for(&hello.io).expect("a port with TLS has a certificate");
         let stream = hello.into_stream(config).await.map_err(|error| rejected(server_name.clone(), error))?;
         if tls.checks_address()
             && let Some([leaf, ..]) = stream.get_ref().1.peer_certificates()

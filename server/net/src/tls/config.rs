@@ -1,6 +1,7 @@
 //! Builds rustls' configurations from the settings and the loaded files.
 
 use super::files::Revoked;
+use super::server_name;
 use super::verifier::Verifier;
 use super::x509::Roots;
 use super::{TlsError, cipher_suites};
@@ -23,6 +24,8 @@ static SYSTEM_ROOTS: LazyLock<Vec<CertificateDer<'static>>> =
 pub(super) struct Configs {
     /// `None` without a certificate.
     pub(super) server: Option<Arc<ServerConfig>>,
+    /// For clients whose server name was hidden from rustls.
+    pub(super) server_without_name: Option<Arc<ServerConfig>>,
     /// An error if no server could be verified.
     pub(super) client: Result<Arc<ClientConfig>, String>,
     /// The certificate that this side presents when it connects.
@@ -52,6 +55,7 @@ impl Loaded<'_> {
         Ok(Configs {
             own: self.client_pair.clone().or_else(|| self.pair.clone()),
             server: self.server(&provider)?,
+            server_without_name: self.server(&Arc::new(server_name::restoring(&provider)))?,
             client,
         })
     }

@@ -49,7 +49,8 @@ fn blocks<T: PemObject>(bytes: &[u8]) -> Result<Vec<T>, String> {
     // etcd accepts OpenSSL's other labels, and trailing white space.
     let text =
         text.replace(" TRUSTED CERTIFICATE-", " CERTIFICATE-").replace(" X509 CERTIFICATE-", " CERTIFICATE-");
-    let text: String = text.lines().flat_map(|line| [line.trim_ascii_end(), "\n"]).collect();
+    let text: String =
+        text.lines().flat_map(|line| [without_key_type(line.trim_ascii_end()), "\n"]).collect();
     let blocks = T::pem_slice_iter(text.as_bytes()).collect::<Result<Vec<T>, _>>();
     let cause = match blocks {
         Ok(blocks) if !blocks.is_empty() => return Ok(blocks),
@@ -59,6 +60,18 @@ fn blocks<T: PemObject>(bytes: &[u8]) -> Result<Vec<T>, String> {
         Err(_) => "a PEM block is malformed",
     };
     Err(cause.to_owned())
+}
+
+/// Go accepts any label that ends in `PRIVATE KEY`, such as `ED25519 PRIVATE KEY`.
+fn without_key_type(line: &str) -> &str {
+    if !line.ends_with(" PRIVATE KEY-----") || line.contains("ENCRYPTED") {
+        return line;
+    }
+    match line.split(' ').next() {
+        Some("-----BEGIN") => "-----BEGIN PRIVATE KEY-----",
+        Some("-----END") => "-----END PRIVATE KEY-----",
+        _ => line,
+    }
 }
 
 /// At least one certificate, all well formed.

@@ -16,6 +16,7 @@ mod files;
 mod peer_address;
 mod reason;
 mod self_signed;
+mod server_name;
 mod side;
 mod sources;
 mod verifier;
@@ -27,6 +28,8 @@ pub use error::TlsError;
 pub use peer_address::check_address;
 pub use reason::{readable, reason};
 pub use self_signed::self_signed;
+#[doc(hidden)]
+pub use server_name::NameFilter;
 pub use side::Tls;
 
 #[cfg(test)]

@@ -18,8 +18,8 @@ pub fn reason(error: &io::Error) -> String {
             format!("invalid peer certificate: {cause}")
         }
         Some(Error::PeerMisbehaved(PeerMisbehaved::ServerNameMustContainOneHostName)) => {
-            "the client's TLS server name (SNI) is not a valid host name, probably because it includes a port; set the \
-             client's server name to the host alone, or upgrade the client"
+            "the client's TLS server name (SNI) is not a valid host name, and its hello spans several records; set the \
+             client's server name to the host alone"
                 .to_owned()
         }
         _ => error.to_string(),

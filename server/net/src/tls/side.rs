@@ -3,6 +3,7 @@
 use super::common_name::{all_names, is_of_witness};
 use super::config::Configs;
 use super::expiry::Expiry;
+use super::server_name::NameFilter;
 use super::sources::Sources;
 use super::{TlsError, cipher_suites};
 use crate::reload::poll;
@@ -33,6 +34,12 @@ impl Tls {
     /// For a handshake with one that connects; `None` without a certificate.
     pub fn server(&self) -> Option<Arc<ServerConfig>> {
         self.configs().server.clone()
+    }
+
+    /// Like `server`, for the connection whose first record this filter has read.
+    #[doc(hidden)]
+    pub fn server_for<S>(&self, filter: &NameFilter<S>) -> Option<Arc<ServerConfig>> {
+        if filter.has_hidden_name() { self.configs().server_without_name.clone() } else { self.server() }
     }
 
     /// For a handshake with one to whom we connect.

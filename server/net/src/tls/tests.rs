@@ -268,6 +268,17 @@ fn self_signed_certificate_names_every_kind_of_host() {
     );
 }
 
+#[tokio::test]
+async fn a_key_is_read_whatever_type_its_label_names() {
+    let site = Site::new();
+    let key = site.server.certificate.clone().unwrap().key;
+    let text = std::fs::read_to_string(&key).unwrap();
+    for label in ["ED25519 PRIVATE KEY", "ECDSA PRIVATE KEY", "RSA PRIVATE KEY"] {
+        std::fs::write(&key, text.replace("PRIVATE KEY", label)).unwrap();
+        assert_eq!(between(site.server.clone(), site.client(None)).await, Ok(()), "{label}");
+    }
+}
+
 #[test]
 fn a_file_that_cannot_be_used_is_named() {
     let site = Site::new();

@@ -64,7 +64,7 @@ macro_rules! handshake_signatures {
             leaf: &CertificateDer<'_>,
             signed: &DigitallySignedStruct,
         ) -> Result<HandshakeSignatureValid, Error> {
-            x509::verify_tls12(message, parse(leaf)?.public_key(), signed)
+            x509::verify_tls12(&super::server_name::restored(message), parse(leaf)?.public_key(), signed)
         }
 
         fn verify_tls13_signature(

@@ -26,6 +26,13 @@ for option in --http1.1 --http2 "--tls-max 1.2" --tlsv1.3; do
   read -ra options <<<"$option"
   is "curl $option is served" '{"health":"true","reason":""}' "$(health "$url" "${identity[@]}" "${options[@]}")"
 done
+# `ffdhe2048` makes the server ask for a second hello.
+for option in -tls1_2 -tls1_3 "-tls1_3 -groups ffdhe2048:P-256"; do
+  read -ra options <<<"$option"
+  is "a server name with a port is served with $option" '{"health":"true","reason":""}' "$(printf 'GET /health HTTP/1.0\r\n\r\n' |
+    timeout 10 openssl s_client -quiet -connect "${url#*//}" -servername "${url#*//}" -cert "$pki/client.crt" -key "$pki/client.key" \
+      "${options[@]}" 2>/dev/null | tail -n 1)"
+done
 succeeds "curl without a certificate is rejected" fails health "$url"
 succeeds "TLS 1.1 is rejected" fails health "$url" "${identity[@]}" --tls-max 1.1
 succeeds "plaintext is rejected" fails health "http://${url#*//}"

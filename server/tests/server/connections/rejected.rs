@@ -1,10 +1,10 @@
-//! Clients that etcd accepts and that h2 or rustls reject. The log must say what to do.
+//! Clients that etcd accepts and that h2 or rustls reject. They are served, or the log says what to do.
 
 use super::http_requests::address;
 use detcd_testkit::Cluster;
 use rustls::{ClientConfig, ClientConnection, RootCertStore};
 use std::sync::Arc;
-use tokio::io::AsyncWriteExt;
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 
 #[tokio::test]
@@ -29,7 +29,7 @@ async fn the_authority_of_clientv3_3_5_0_is_logged() {
 }
 
 #[tokio::test]
-async fn a_server_name_with_a_port_is_logged() {
+async fn a_server_name_with_a_port_gets_a_server_hello() {
     let (cluster, url) = super::tls::with_tls_and_without(&["--auto-tls".to_owned()]).await;
     let provider = Arc::new(rustls::crypto::aws_lc_rs::default_provider());
     let config = ClientConfig::builder_with_provider(provider).with_safe_default_protocol_versions().unwrap();
@@ -41,5 +41,12 @@ async fn a_server_name_with_a_port_is_logged() {
     hello[offset + "localhost".len()] = b':';
     let mut client = TcpStream::connect(address(&url)).await.unwrap();
     client.write_all(&hello).await.unwrap();
-    cluster.members[0].has_logged("set the client's server name to the host alone").await;
+    let mut start = [0; 6];
+    client.read_exact(&mut start).await.unwrap();
+    assert_eq!(
+        (start[0], start[5]),
+        (22, 2),
+        "a handshake record with a ServerHello: {}",
+        cluster.members[0].log_end()
+    );
 }
