@@ -29,8 +29,10 @@ mod measurements;
 mod membership;
 mod peers;
 mod pending;
+mod pressure;
 mod proposals;
 mod queries;
+mod quota;
 mod raft_output;
 mod read_state;
 mod reads;
@@ -75,7 +77,9 @@ use leadership::Leadership;
 use leases::WaitingForClear;
 use membership::Departure;
 use pending::Pending;
+use pressure::Space;
 use proposals::Proposals;
+use quota::Quota;
 use reads::Reads;
 use retention::CatchUpLimit;
 use standby::Standby;
@@ -140,8 +144,8 @@ pub struct Engine {
     compactions_in_flight: Vec<i64>,
     /// Snapshots that Raft has not yet accepted or rejected, with their positions in `Effects::received`.
     received: Vec<(usize, ReceivedSnapshot)>,
-    /// A write through another member exceeded this member's quota, and NOSPACE is not raised yet.
-    needs_quota_alarm: bool,
+    quota: Quota,
+    space: Space,
     integrity: Integrity,
     leadership: Leadership,
     cluster: Coordinator,
@@ -174,8 +178,6 @@ struct Backoff {
     membership: Time,
     /// Checking for lost forwarded proposals.
     forwards: Time,
-    /// Proposing the NOSPACE alarm.
-    quota: Time,
     /// Proposing a step of a member's replacement.
     replacement: Time,
 }
@@ -236,7 +238,8 @@ impl Engine {
             physical_compactions: Vec::new(),
             compactions_in_flight: Vec::new(),
             received: Vec::new(),
-            needs_quota_alarm: false,
+            quota: Quota::default(),
+            space: Space::default(),
             integrity: Integrity::default(),
             leadership: Leadership::default(),
             cluster: Coordinator::new(&config, setup.leader_priority),
@@ -257,6 +260,7 @@ impl Engine {
             config,
         };
         engine.cluster.peers.set_members(engine.state.members());
+        engine.space.compacts_on_pressure = setup.compacts_on_pressure;
         engine.proposals.last_number = setup.numbers_offset;
         engine.reads.last_attempt += setup.numbers_offset;
         engine.note_departure();
@@ -311,7 +315,11 @@ impl Engine {
         self.depart();
         self.note_newer_cluster();
         let has_resumed = self.resume_value_reads();
-        let is_busy = is_compacting || has_watch_work || has_resumed || self.should_propose_more();
+        let is_busy = is_compacting
+            || has_watch_work
+            || has_resumed
+            || self.should_propose_more()
+            || self.should_forward_more();
         self.effects.wake_at = Some(if is_busy { self.now } else { self.next_timer() });
         self.request_storage_jobs();
         self.coordinate(Coordinator::announce_full_disk);
@@ -326,6 +334,8 @@ impl Engine {
             handover: self.handover.take(),
             rejection: self.rejection.take(),
             is_index_full: self.is_index_full(),
+            pressure: self.space.output.take(),
+            own_alarms: self.state.own_alarms.iter().copied().collect(),
             deletable_keys: self.deletable_keys.take(),
             has_more_work: is_compacting || has_watch_work,
             is_on_standby: self.standby.is_some(),

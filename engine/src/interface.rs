@@ -27,6 +27,8 @@ pub struct Setup {
     pub is_on_standby: bool,
     /// Checkpoints that are due at once, for example to replace files of an older format.
     pub checkpoints_wanted: u8,
+    /// `--compact-on-pressure`.
+    pub compacts_on_pressure: bool,
     /// `--leader-priority`.
     pub leader_priority: u64,
     /// Where this process begins to number its commands and reads: random, and below `Setup::NUMBERS_OFFSET_END`. An old disk image
@@ -108,6 +110,8 @@ pub struct Survey {
     pub oldest_catch_up_read: Option<u64>,
     /// The value files and index runs that no view uses, in ascending order.
     pub unused_files: Vec<u64>,
+    /// The disk space that value files had or could take at the last checkpoint, if that is known.
+    pub disk_bytes: Option<u64>,
 }
 
 /// What the server must do after a turn. The records in `effects` may be stubs (see [`crate::storage`]).
@@ -134,6 +138,10 @@ pub struct Output {
     pub rejection: Option<Rejection>,
     /// Whether the index exceeds `Limits::index_bytes`, so that writes raise NOSPACE.
     pub is_index_full: bool,
+    /// This member has proposed a compaction in this turn, to make room.
+    pub pressure: Option<Pressure>,
+    /// The members whose NOSPACE alarms will clear themselves.
+    pub own_alarms: Vec<MemberId>,
     /// A delete was rejected in this turn, because the memory budget has room only for this many deletions.
     pub deletable_keys: Option<u64>,
     /// Whether a compaction or a watcher's catch-up has more slices to run. The next turn should then begin without a pause.
@@ -142,6 +150,18 @@ pub struct Output {
     pub is_on_standby: bool,
     /// The witness has just refused its vote, because this member lacks entries.
     pub is_stale: bool,
+}
+
+/// A compaction by `--compact-on-pressure`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Pressure {
+    /// The oldest revision that stays.
+    pub revision: i64,
+    /// What is nearly used up: "quota", "memory budget" or "disk".
+    pub limit: &'static str,
+    /// A watcher still needed an older revision.
+    pub overtakes_watcher: bool,
 }
 
 /// Storage work that the engine requests.

@@ -71,6 +71,7 @@ pub(crate) mod section {
     pub(crate) const SORTED_ENTRIES: u8 = 8;
     pub(super) const STUBS: u8 = 9;
     pub(super) const HISTORY: u8 = 10;
+    pub(super) const OWN_ALARMS: u8 = 11;
 }
 
 /// Why some bytes are not a snapshot. Nothing of it is used then.

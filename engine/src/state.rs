@@ -48,6 +48,8 @@ pub struct State {
     /// The leases that the store's index runs describe. Not replicated.
     pub(crate) flushed_leases: LeaseView,
     pub(crate) alarms: BTreeSet<Alarm>,
+    /// The members whose NOSPACE alarm is known to be their own and no operator's. It follows from the log, but is not in the hash.
+    pub(crate) own_alarms: BTreeSet<MemberId>,
     pub(crate) gate: Gate,
     pub(crate) members: BTreeMap<MemberId, Member>,
     /// Members that are gone. Their ids never come back, and nothing that they say counts.
@@ -71,6 +73,7 @@ pub struct StateView {
     pub(crate) leases: LeaseView,
     pub(crate) flushed_leases: LeaseView,
     pub(crate) alarms: BTreeSet<Alarm>,
+    pub(crate) own_alarms: BTreeSet<MemberId>,
     pub(crate) gate: Gate,
     pub(crate) members: BTreeMap<MemberId, Member>,
     pub(crate) removed: BTreeSet<MemberId>,
@@ -157,6 +160,7 @@ impl State {
             leases: Lessor::default(),
             flushed_leases: LeaseView::default(),
             alarms: BTreeSet::new(),
+            own_alarms: BTreeSet::new(),
             gate: Gate::default(),
             members: cluster.members.clone(),
             removed: BTreeSet::new(),
@@ -231,6 +235,7 @@ impl State {
     #[doc(hidden)]
     pub fn forget_history(&mut self) {
         self.history = History::ending_at(self.applied);
+        self.own_alarms.clear();
     }
 
     /// The cluster it belongs to.
@@ -290,6 +295,7 @@ impl State {
             leases: self.leases.view(),
             flushed_leases: self.flushed_leases.clone(),
             alarms: self.alarms.clone(),
+            own_alarms: self.own_alarms.clone(),
             gate: self.gate,
             members: self.members.clone(),
             removed: self.removed.clone(),

@@ -63,7 +63,7 @@ pub use cleanup::{
 pub use estimate::BudgetEstimate;
 pub use flush::{Flush, FlushChunk};
 pub use index_size::{budget_for, full_index_bytes, index_bytes, received_index_bytes, used_index_bytes};
-pub(crate) use index_size::{deletable_keys, deletion_fits, index_exceeds};
+pub(crate) use index_size::{deletable_keys, deletion_fits, index_bytes_at, index_exceeds, is_small};
 pub use limits::Limits;
 #[doc(hidden)]
 pub use limits::Parts;

@@ -92,6 +92,10 @@ pub(crate) struct Condition {
     pub(crate) has_checkpoint_room: bool,
     /// Writes wait for the checkpoint in progress.
     pub(crate) are_buffers_full: bool,
+    /// NOSPACE is raised, but this member is well below its limits.
+    pub(crate) has_clear_room: bool,
+    /// The first revision that a lagging watcher of this member needs.
+    pub(crate) needed_revision: Option<i64>,
     /// Some values cannot be read.
     pub(crate) is_damaged: bool,
     /// Commits depend on the witness. A leader keeps its predecessor's verdict until it has its own.
@@ -113,6 +117,8 @@ impl Condition {
             has_log_room: true,
             has_checkpoint_room: true,
             are_buffers_full: false,
+            has_clear_room: false,
+            needed_revision: None,
             is_damaged: false,
             is_degraded: false,
             is_stale: false,

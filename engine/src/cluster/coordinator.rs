@@ -6,6 +6,7 @@
 use super::condition::{Condition, DiskWork, Health};
 use super::link::Link;
 use super::peers::Peers;
+use super::role::Role;
 use super::succession::{Evidence, Handover, Succession};
 use super::timing::Timing;
 use crate::config::Config;
@@ -210,6 +211,11 @@ impl Coordinator {
             leader_term: if raft.is_leader() { raft.term() } else { 0 },
             all_support_witness: self.all_support_witness(raft),
             is_degraded: self.condition.is_degraded,
+            needed_revision: self
+                .needed_revision(now, raft)
+                .into_iter()
+                .chain(self.condition.needed_revision)
+                .min(),
         };
         if raft.is_leader() {
             self.leader_probe = probe;
@@ -285,7 +291,29 @@ impl Coordinator {
             priority: self.succession.priority,
             unreachable: unreachable.map(|(member, _)| member).collect(),
             boot: Some(self.boot),
+            has_clear_room: self.condition.has_clear_room,
+            needed_revision: self.condition.needed_revision,
         }
+    }
+
+    /// The first revision that a watcher of another member needed at its last report.
+    pub(crate) fn needed_revision(&self, now: Time, raft: &Driver) -> Option<i64> {
+        if !raft.is_leader() {
+            return self.leader_probe.needed_revision;
+        }
+        let alive = self.peers.iter().filter(|(member, _)| self.peers.is_alive(now, *member));
+        alive.filter_map(|(_, peer)| peer.report.as_ref()?.needed_revision).min()
+    }
+
+    /// For a leader. A member that is down counts only if it has raised the alarm, so that no other can keep writes blocked.
+    pub(crate) fn all_have_room(&self, now: Time, raisers: &BTreeSet<MemberId>) -> bool {
+        self.condition.has_clear_room
+            && self.peers.with_role(Role::holds_data).all(|(member, peer)| {
+                match self.peers.is_silent(now, member) {
+                    true => !raisers.contains(&member),
+                    false => peer.report.as_ref().is_some_and(|report| report.has_clear_room),
+                }
+            })
     }
 
     /// Whether a write would need a member whose disk is full. What is left of its WAL must be kept for deletes.

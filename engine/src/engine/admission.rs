@@ -3,7 +3,8 @@
 //! They depend on flags, which differ between members, so they cannot run at apply. `state::apply` has the replicated checks.
 
 use super::Engine;
-use crate::command::{COMMAND_BYTES_MAX, Command, Proposal, decode, etcd_size};
+use super::quota::no_space;
+use crate::command::{COMMAND_BYTES_MAX, Command, decode, etcd_size};
 use crate::request::{Alarm, AlarmKind, LeaseGrantRequest, LeaseId, PutValue, RequestError, Txn, TxnOp};
 use crate::state::grows;
 use crate::storage::{deletable_keys, deletion_fits};
@@ -55,7 +56,10 @@ impl Engine {
         let has_room = !self.is_over_quota(cost(command));
         probe!("index_exceeded_memory_budget", self.is_index_full());
         probe!("quota_exceeded", !has_room);
-        Ok((!has_room).then_some(Alarm { kind: AlarmKind::NoSpace, member: self.config.member }))
+        if !has_room {
+            self.quota.rejected_bytes = cost(command);
+        }
+        Ok((!has_room).then_some(no_space(self.config.member)))
     }
 
     pub(super) fn is_out_of_space(&self) -> bool {
@@ -64,32 +68,11 @@ impl Engine {
             || self.cluster.is_quorum_full(&self.raft)
     }
 
-    /// Called for each applied command. Writes through other members bypass `admit_growth`, and their quota may be larger.
-    pub(super) fn note_growth(&mut self, proposal: &Proposal, is_ok: bool) {
-        if !self.is_over_quota(0) || self.state.has_alarm(AlarmKind::NoSpace) {
-            self.needs_quota_alarm = false;
-        } else if is_ok && proposal.id.member != self.config.member && grows(&proposal.command) {
-            self.needs_quota_alarm = true;
-        }
-    }
-
-    fn is_over_quota(&self, added_bytes: u64) -> bool {
-        let (store, is_over) = (&self.state.mvcc, |bytes: u64| bytes + added_bytes > self.config.quota_bytes);
-        // The first comparison is implied by the second. It saves two tree lookups for every write.
-        (is_over(store.kept.bytes) && is_over(store.charged().bytes)) || self.is_index_full()
-    }
-
-    /// Proposes NOSPACE until it is raised. This runs on a timer and not during apply, so that replaying an excess that was
-    /// since resolved raises nothing.
-    pub(super) fn enforce_quota(&mut self) {
-        let is_exceeded = self.needs_quota_alarm && self.is_over_quota(0);
-        if is_exceeded && self.raft.leader().is_some() && self.now >= self.backoff.quota {
-            self.backoff.quota = self.now.plus_ms(self.config.election_timeout_ms);
-            self.propose_own(Command::AlarmActivate(Alarm {
-                kind: AlarmKind::NoSpace,
-                member: self.config.member,
-            }));
-        }
+    /// Whether `admit_growth` would fail for a reason that a compaction or a disarm through another member may have just removed.
+    pub(super) fn seems_full(&self, command: &Command) -> bool {
+        grows(command)
+            && !self.is_out_of_space()
+            && (self.state.has_alarm(AlarmKind::NoSpace) || self.is_over_quota(cost(command)))
     }
 
     /// Chooses the ID if the client has not, and raises the TTL to the minimum for this member's election timeout.

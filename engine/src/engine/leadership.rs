@@ -98,6 +98,7 @@ impl Engine {
                 WaitingRead::Member { from, attempt } => self.answer_read_index(from, attempt, None),
                 WaitingRead::Lease(asker, ..) => self.tell_about_lease(asker, Err(RequestError::NotLeader)),
                 WaitingRead::Query(..)
+                | WaitingRead::Write(..)
                 | WaitingRead::Leases(_)
                 | WaitingRead::Members(_)
                 | WaitingRead::Alarms(..)

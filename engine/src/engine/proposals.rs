@@ -6,6 +6,7 @@
 use super::Engine;
 use super::admission::admit_size;
 use super::pending::WaitsFor;
+use super::reads::WaitingRead;
 use super::value_reads::COUNTED_BYTES_MIN;
 use crate::command::{Caller, Command, Encoded, EntryBuilder, Proposal, encode};
 use crate::ids::{CommandId, MemberId, RequestId};
@@ -143,8 +144,16 @@ impl Proposals {
 }
 
 impl Engine {
-    /// Proposes or forwards a client's command.
+    /// Proposes or forwards a client's command. NOSPACE is a result like any other, so it needs a state that is current.
     pub(super) fn propose_request(&mut self, id: RequestId, caller: Caller, command: Command) {
+        if self.seems_full(&command) && self.raft.leader().is_some() {
+            self.read(id, caller, WaitingRead::Write(id, Box::new(command)));
+        } else {
+            self.propose_now(id, caller, command);
+        }
+    }
+
+    pub(super) fn propose_now(&mut self, id: RequestId, caller: Caller, command: Command) {
         match self.state.read_bytes(&caller, &command) {
             ..COUNTED_BYTES_MIN => {
                 let until = self.now.plus_ms(self.config.request_timeout_ms);
@@ -247,6 +256,11 @@ impl Engine {
         !self.leadership.committed_in_term && !self.backlog.is_empty()
             || self.raft.is_backlogged()
             || self.are_buffers_full() && self.checkpoints.is_being_written()
+    }
+
+    /// Whether commands were queued after this turn's forward.
+    pub(super) fn should_forward_more(&self) -> bool {
+        self.proposals.len() > 0 && !self.raft.is_leader() && self.raft.leader().is_some()
     }
 
     /// Whether the next entry need not wait for anything to happen.

@@ -10,6 +10,7 @@
 
 use super::{Engine, queries};
 use crate::cluster::TWO_HISTORIES;
+use crate::command::Command;
 use crate::effects::ReadQuery;
 use crate::ids::{LeaseId, MemberId, RequestId};
 use crate::peer_message::{LeaseRequest, Message, PeerBody};
@@ -38,6 +39,8 @@ pub(super) struct Reads {
 pub(super) enum WaitingRead {
     /// A client's Range or read-only Txn.
     Query(RequestId, ReadQuery),
+    /// A client's write, for which this member had no room when it came.
+    Write(RequestId, Box<Command>),
     /// A client's LeaseLeases.
     Leases(RequestId),
     /// A client's MemberList.
@@ -171,6 +174,7 @@ fn is_for_leader(read: &WaitingRead) -> bool {
     match read {
         WaitingRead::Lease(..) | WaitingRead::Member { .. } => true,
         WaitingRead::Query(..)
+        | WaitingRead::Write(..)
         | WaitingRead::Leases(_)
         | WaitingRead::Members(_)
         | WaitingRead::Alarms(..)
@@ -345,6 +349,13 @@ impl Engine {
                     Ok(()) if self.pending.finish(id) => self.hand_out(id, query),
                     Ok(()) => {}
                     Err(refusal) => self.reply(id, Err(refusal)),
+                }
+            }
+            WaitingRead::Write(id, command) => {
+                if let Some(caller) = self.pending.reader(id)
+                    && self.pending.finish(id)
+                {
+                    self.propose_now(id, caller, *command);
                 }
             }
             WaitingRead::Leases(id) => {

@@ -48,6 +48,7 @@ impl Engine {
         self.raft.wal_truncated(survey.wal_removed_index);
         self.cluster.condition.note_catch_up_read(self.now, survey.oldest_catch_up_read);
         self.update_retention();
+        self.space.disk_bytes = survey.disk_bytes;
         self.jobs.extend(self.scheduler.begin_collection(self.now, survey.unused_files).map(Job::Collect));
     }
 
@@ -80,7 +81,7 @@ impl Engine {
 
     /// Whether the index has outgrown its share of the memory budget.
     pub(super) fn is_index_full(&self) -> bool {
-        self.state.values().is_paged() && index_exceeds(&self.state, &self.limits)
+        self.state.values().is_paged() && index_exceeds(&self.state, &self.limits, self.charged_from())
     }
 
     /// Whether flushes have fallen so far behind that the write buffers would exceed the memory budget.

@@ -13,6 +13,7 @@ mod memory;
 mod parse;
 mod script;
 mod slices;
+mod space;
 mod words;
 
 use cluster::Cluster;

@@ -27,6 +27,7 @@ impl Engine {
             let progress = (self.raft.term(), self.state.window.latest(self.config.member));
             self.cluster.condition.note_forwards(self.now, is_waiting, progress);
         }
+        self.measure_space();
         self.coordinate(Coordinator::tick);
         self.raft.tick(self.now);
         self.note_leadership();
@@ -44,6 +45,8 @@ impl Engine {
         self.repeat_forwards();
         self.publish_attributes();
         self.enforce_quota();
+        self.disarm_own_alarms();
+        self.relieve_pressure();
         self.lower_version();
         self.continue_replacements();
         self.ask_whether_removed();

@@ -116,14 +116,18 @@ impl Store {
         self.kept.bytes
     }
 
-    /// The versions that count towards the quota and the memory budget.
+    /// The versions that a compaction at this revision would keep, and those of them that count towards the quota and the memory budget.
     ///
-    /// The tombstones of the compacted revision do not. Only a later compaction removes them, and that needs a later
+    /// The tombstones of the compacted revision do not count. Only a later compaction removes them, and that needs a later
     /// revision, so they must not prevent writes.
-    pub(crate) fn charged(&self) -> Total {
-        let mut charged = self.kept;
-        charged.subtract(self.current.transient());
-        charged
+    pub(crate) fn totals_at(&self, revision: i64) -> [Total; 2] {
+        let (history, compacted, mut kept) = (&self.current.history, self.compacted_revision(), self.kept);
+        if revision > compacted {
+            kept.subtract(history.forgotten(compacted, revision));
+        }
+        let mut charged = kept;
+        charged.subtract(history.transient_at(revision.max(compacted)));
+        [kept, charged]
     }
 
     /// The keys that are packed on this member, and their `Total::resident_bytes`.

@@ -35,6 +35,7 @@ impl From<Message> for PeerBody {
                 probe.all_support_witness.into(),
                 probe.is_degraded.into(),
                 probe.protocol.0,
+                probe.needed_revision.unwrap_or(0).cast_unsigned(),
             ],
             Message::Report(report) => {
                 let Report { is_full, is_stalled, is_resting, has_good_links, is_damaged, .. } = report;
@@ -45,7 +46,10 @@ impl From<Message> for PeerBody {
                 numbers.extend(flags.map(u64::from));
                 numbers.extend([report.priority, report.protocol.0, report.unreachable.len() as u64]);
                 numbers.extend(report.unreachable.iter().map(|member| member.0));
-                numbers.extend(report.boot.map(u64::from));
+                if let Some(boot) = report.boot {
+                    let needed_revision = report.needed_revision.unwrap_or(0).cast_unsigned();
+                    numbers.extend([boot.into(), report.has_clear_room.into(), needed_revision]);
+                }
                 numbers
             }
             Message::StandbyHolding(released) => {
@@ -72,6 +76,7 @@ impl Message {
 fn from_numbers(numbers: &[u64]) -> Option<Message> {
     let number = |place: usize| numbers.get(place).copied().unwrap_or(0);
     let flag = |place: usize| number(place) != 0;
+    let revision = |place: usize| i64::try_from(number(place)).ok().filter(|revision| *revision > 0);
     let list = |place: usize| numbers.iter().skip(place + 1).take(number(place) as usize).copied();
     // Release c29e6e2c sends no level.
     let protocol =
@@ -86,6 +91,7 @@ fn from_numbers(numbers: &[u64]) -> Option<Message> {
             all_support_witness: flag(6),
             is_degraded: flag(7),
             protocol: protocol(8, numbers.len() > 6),
+            needed_revision: revision(9),
         }),
         [REPORT, probed_at_ms, wal, checkpoint, load, catch_up, _, _, _, _, ..] => Message::Report(Report {
             probed_at: Time::from_ms(probed_at_ms),
@@ -99,6 +105,8 @@ fn from_numbers(numbers: &[u64]) -> Option<Message> {
             protocol: protocol(13, flag(11)),
             unreachable: list(14).map(MemberId).collect(),
             boot: numbers.get(15 + list(14).len()).and_then(|boot| u32::try_from(*boot).ok()),
+            has_clear_room: flag(16 + list(14).len()),
+            needed_revision: revision(17 + list(14).len()),
         }),
         [STANDBY_HOLDING, ref released @ ..] => {
             Message::StandbyHolding(released.iter().map(|id| LeaseId(id.cast_signed())).collect())
@@ -213,12 +221,23 @@ mod tests {
 
     #[test]
     fn later_fields_are_appended_and_unknown_ones_ignored() {
-        let (protocol, unreachable) = (Protocol::CURRENT, vec![MemberId(5), MemberId(6)]);
+        let (protocol, unreachable, needed_revision) =
+            (Protocol::CURRENT, vec![MemberId(5), MemberId(6)], Some(40));
         for (message, numbers) in [
-            (Message::Probe(Probe { protocol, ..Probe::default() }), &[1, 0, 0, 0, 0, 0, 0, 0, 2][..]),
             (
-                Message::Report(Report { protocol, unreachable, boot: Some(7), ..Report::default() }),
-                &[2, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 1, 0, 2, 2, 5, 6, 7],
+                Message::Probe(Probe { protocol, needed_revision, ..Probe::default() }),
+                &[1, 0, 0, 0, 0, 0, 0, 0, 2, 40][..],
+            ),
+            (
+                Message::Report(Report {
+                    protocol,
+                    unreachable,
+                    boot: Some(7),
+                    has_clear_room: true,
+                    needed_revision,
+                    ..Report::default()
+                }),
+                &[2, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 1, 0, 2, 2, 5, 6, 7, 1, 40],
             ),
         ] {
             assert_eq!(PeerBody::from(message.clone()), carried(numbers));

@@ -51,6 +51,8 @@ pub(crate) struct Probe {
     pub(crate) leader_term: u64,
     pub(crate) all_support_witness: bool,
     pub(crate) is_degraded: bool,
+    /// The first revision that a lagging watcher of any member needs.
+    pub(crate) needed_revision: Option<i64>,
 }
 
 /// How well a member could lead.
@@ -76,6 +78,10 @@ pub(crate) struct Report {
     pub(crate) unreachable: Vec<MemberId>,
     /// Its boot count, from release 0.1.1 on.
     pub(crate) boot: Option<u32>,
+    /// NOSPACE is raised, but it is well below its limits. Releases before 0.1.2 never say so.
+    pub(crate) has_clear_room: bool,
+    /// The first revision that one of its lagging watchers needs.
+    pub(crate) needed_revision: Option<i64>,
 }
 
 /// What one member tells another about itself.

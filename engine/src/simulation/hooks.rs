@@ -78,6 +78,10 @@ pub enum Tunable {
     LogReadBytes,
     /// The WAL that is retained for members that are behind.
     RetainedWalBytes,
+    /// How long all members must have room before a NOSPACE alarm clears itself.
+    AlarmClearMs,
+    /// The highest revision of a compaction on pressure. The checkers must have seen the history that it removes.
+    CompactedRevisionMax,
     /// How long the WAL task is preempted after it has sent vote requests. The shipped value is 0.
     WalPreemptionMs,
 }

@@ -19,7 +19,7 @@ use crate::mvcc::{
 };
 use crate::raft::SnapshotMeta;
 use crate::release::{Release, read_release};
-use crate::request::Alarm;
+use crate::request::{Alarm, AlarmKind};
 use crate::state::State;
 use bytes::Bytes;
 use std::collections::{BTreeMap, BTreeSet};
@@ -79,6 +79,7 @@ struct Header {
     compacted_revision: i64,
     lease_grants: u64,
     alarms: BTreeSet<Alarm>,
+    own_alarms: BTreeSet<MemberId>,
     members: BTreeMap<MemberId, Member>,
     removed: BTreeSet<MemberId>,
     version: Release,
@@ -201,6 +202,7 @@ impl Reader {
             flushed_leases,
             gate: header.alarms.iter().find_map(|alarm| Gate::of_alarm(*alarm)).unwrap_or_default(),
             alarms: header.alarms.into_iter().filter(|alarm| Gate::of_alarm(*alarm).is_none()).collect(),
+            own_alarms: header.own_alarms,
             members: header.members,
             removed: header.removed,
             version: header.version,
@@ -239,6 +241,7 @@ impl Reader {
             section::STUBS => self.read_stubs(payload),
             section::FILES => FileList::decode(payload).map(|files| self.files = Some(files)),
             section::HISTORY if self.files.is_some() => self.read_history(bytes),
+            section::OWN_ALARMS if self.files.is_some() => self.read_own_alarms(payload),
             section::END => read_end(payload).map(|end| self.end = Some(end)),
             other => return Err(format!("unknown section kind {other}")),
         };
@@ -253,6 +256,16 @@ impl Reader {
         }
         header.history = history;
         Ok(())
+    }
+
+    fn read_own_alarms(&mut self, mut from: Decoder) -> Result<(), DecodeError> {
+        let (members, header) = (read_member_ids(&mut from)?, self.header.as_mut().expect("it comes first"));
+        if !members.iter().all(|&member| header.alarms.contains(&Alarm { kind: AlarmKind::NoSpace, member }))
+        {
+            return Err(from.error("own alarms", "one is not among the header's alarms"));
+        }
+        header.own_alarms = members.into_iter().collect();
+        from.finish("own alarms")
     }
 
     fn read_stubs(&mut self, mut from: Decoder) -> Result<(), DecodeError> {
@@ -336,6 +349,7 @@ fn read_header(mut from: Decoder) -> Result<Header, DecodeError> {
         compacted_revision: from.i64("compacted revision")?,
         lease_grants: read_counter(&mut from, "lease grants")?,
         alarms: read_alarms(&mut from)?,
+        own_alarms: BTreeSet::new(),
         members: read_members(&mut from)?,
         removed: read_member_ids(&mut from)?.into_iter().collect(),
         version: read_version(&mut from)?,

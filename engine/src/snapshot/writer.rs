@@ -152,6 +152,11 @@ impl Writer {
                     if !self.state.history.is_only_position() {
                         put_section(&mut out, &mut self.crc, section::HISTORY, &self.state.history.encode());
                     }
+                    if !self.state.own_alarms.is_empty() {
+                        let mut members = Vec::new();
+                        put_removed(&mut members, &self.state.own_alarms);
+                        put_section(&mut out, &mut self.crc, section::OWN_ALARMS, &members);
+                    }
                 }
                 Some(out)
             }

@@ -118,7 +118,23 @@ impl State {
         let Proposal { caller, command, .. } = proposal;
         let rejection = self.refused_by_alarm(command).or_else(|| self.authorize(caller, command).err());
         let rejection = rejection.or((!self.passes_gate(caller, command)).then_some(Gate::REJECTION));
+        if rejection.is_none() {
+            self.note_alarm_origin(caller, command);
+        }
         Some(Progress::new(rejection))
+    }
+
+    /// I39: an alarm is a member's own only if no operator has raised it since it was last disarmed.
+    fn note_alarm_origin(&mut self, caller: &Caller, command: &Command) {
+        let (Command::AlarmActivate(alarm) | Command::AlarmDeactivate(alarm)) = command else { return };
+        if alarm.kind != AlarmKind::NoSpace {
+            return;
+        }
+        if matches!(command, Command::AlarmDeactivate(_)) || *caller != Caller::Member {
+            self.own_alarms.remove(&alarm.member);
+        } else if !self.alarms.contains(alarm) {
+            self.own_alarms.insert(alarm.member);
+        }
     }
 
     /// Continues an admitted command. Returns `None` if it is suspended because it has deleted `keys_left` keys. The

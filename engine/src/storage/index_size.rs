@@ -24,8 +24,13 @@ const SMALL_DELETE_KEYS: u64 = 4096;
 /// The tombstones of the compacted revision count half, and always leave a quarter of the limit, because only a compaction
 /// after another write removes them.
 pub fn index_bytes(state: &State, limits: &Limits) -> u64 {
+    index_bytes_at(state, limits, state.mvcc.compacted_revision())
+}
+
+/// `index_bytes` after a compaction at this revision, before that has packed any key.
+pub(crate) fn index_bytes_at(state: &State, limits: &Limits, revision: i64) -> u64 {
     let [all_bytes, charged_bytes] =
-        [state.mvcc.kept, state.mvcc.charged()].map(|total| charge(state, &total, limits));
+        state.mvcc.totals_at(revision).map(|total| charge(state, &total, limits));
     charged_bytes + ((all_bytes - charged_bytes) / 2).min(limits.index_bytes / 4 * 3)
 }
 
@@ -48,7 +53,7 @@ pub fn received_index_bytes(reader: &Reader) -> u64 {
 
 /// The smallest memory budget, in whole MiB, within which a paged state accepts writes.
 pub fn budget_for(state: &State) -> u64 {
-    smallest_budget(|limits| !index_exceeds(state, limits))
+    smallest_budget(|limits| !index_exceeds(state, limits, state.mvcc.compacted_revision()))
 }
 
 pub(super) fn smallest_budget(fits: impl Fn(&Limits) -> bool) -> u64 {
@@ -60,9 +65,9 @@ pub(super) fn smallest_budget(fits: impl Fn(&Limits) -> bool) -> u64 {
     high_mib << 20
 }
 
-/// Whether `index_bytes` is above the limit.
-pub(crate) fn index_exceeds(state: &State, limits: &Limits) -> bool {
-    !is_small(state, limits) && index_bytes(state, limits) > limits.index_bytes
+/// Whether `index_bytes_at` is above the limit.
+pub(crate) fn index_exceeds(state: &State, limits: &Limits, revision: i64) -> bool {
+    !is_small(state, limits) && index_bytes_at(state, limits, revision) > limits.index_bytes
 }
 
 /// Whether the budget has room for the tombstones of a command, and for the keys that it unpacks.
@@ -94,7 +99,7 @@ fn packing_saves_bytes(state: &State) -> u64 {
 }
 
 /// No charge and no delete can more than double the full size. This saves tree lookups in every turn and for every write.
-fn is_small(state: &State, limits: &Limits) -> bool {
+pub(crate) fn is_small(state: &State, limits: &Limits) -> bool {
     full_index_bytes(state) <= limits.index_bytes / 2
 }
 

@@ -4,11 +4,14 @@
 //! thousand watchers that resume together read history once. After the slice all their cursors stand at its end,
 //! but those whose streams ran full: they keep the revision they could not be sent, and wait for room.
 
-use super::hub::{Hub, is_window_full};
+use super::fan_out::FanOut;
+use super::gathered::{is_window_full, size_bytes};
+use super::hub::Hub;
 use super::large_revision::{LargeRevision, slice_changes};
 use super::range_map::Slot;
 use super::watcher::Position;
 use crate::mvcc::{RecordRef, Store};
+use std::collections::BTreeMap;
 
 /// Slices read in one `pump`: a few milliseconds, so that nobody who is up to date notices.
 const SLICES_PER_PUMP: usize = 4;
@@ -34,15 +37,73 @@ impl Hub {
                 self.begin_large_revision(from, false, store);
                 continue;
             }
-            for (slot, cursor) in self.fan_out(&window, Position::CatchingUp, store) {
-                self.place(slot, cursor);
-                // `place` may find room again for nobody: only draining makes room.
-                assert_eq!(self.watcher_mut(slot).position, Position::Blocked, "room came from nowhere");
-            }
-            let served: Vec<Slot> = self.catching_up.range(..(end, Slot(0))).map(|(_, slot)| *slot).collect();
-            served.into_iter().for_each(|slot| self.place(slot, end));
+            self.serve_slice(&window, end, store);
         }
         !self.catching_up.is_empty()
+    }
+
+    /// Moves the cursors before `end` to there, and sends the responses that are full or reach the store's revision.
+    fn serve_slice(&mut self, window: &[RecordRef], end: i64, store: &Store) {
+        let is_last = end > self.revision || self.gathered.is_full();
+        let mut matches = self.matches(window, Position::CatchingUp);
+        matches.retain(|(slot, positions)| {
+            let records = || positions.iter().map(|at| &window[*at as usize]);
+            let is_whole = self.gathered.first_revision(*slot).is_none()
+                && (is_last || is_window_full(positions.len(), records().map(size_bytes).sum()));
+            if !is_whole {
+                self.gathered.extend(*slot, records().cloned());
+            }
+            is_whole
+        });
+        let due =
+            self.cursors_before(end).filter(|slot| is_last || self.gathered.fills_response(*slot)).collect();
+        self.send_gathered(due, store);
+        for (slot, cursor) in self.fan_out(FanOut::new(window, store, self.fragment_bytes), matches) {
+            self.block(slot, cursor);
+        }
+        Vec::from_iter(self.cursors_before(end)).into_iter().for_each(|slot| self.place(slot, end));
+    }
+
+    /// Sends what these watchers have gathered. Those with the same changes share one batch.
+    fn send_gathered(&mut self, slots: Vec<Slot>, store: &Store) {
+        let mut groups = BTreeMap::<Vec<(i64, u32)>, (Vec<RecordRef>, Vec<Slot>)>::new();
+        for slot in slots {
+            let records = self.gathered.take(slot);
+            match records.first() {
+                None => {}
+                // I8
+                Some(first) if first.mod_revision() < store.compacted_revision() => {
+                    self.cancel_compacted(slot, store)
+                }
+                Some(_) => {
+                    let positions = records.iter().map(RecordRef::position).collect();
+                    groups.entry(positions).or_insert((records, Vec::new())).1.push(slot);
+                }
+            }
+        }
+        for (records, slots) in groups.into_values() {
+            probe!("gathered_changes_sent");
+            let all = Vec::from_iter((0..).take(records.len()));
+            let matches = slots.into_iter().map(|slot| (slot, all.clone())).collect();
+            let shared = FanOut::new(&records, store, self.fragment_bytes).with_gaps();
+            for (slot, unsent) in self.fan_out(shared, matches) {
+                // The current slice is read again.
+                let cursor = self.watcher_mut(slot).next_revision.max(unsent);
+                let kept = records.iter().filter(|record| (unsent..cursor).contains(&record.mod_revision()));
+                self.gathered.extend(slot, kept.cloned());
+                self.block(slot, cursor);
+            }
+        }
+    }
+
+    /// For a watcher whose stream has just had no room.
+    fn block(&mut self, slot: Slot, cursor: i64) {
+        self.place(slot, cursor);
+        assert_eq!(self.watcher_mut(slot).position, Position::Blocked, "only draining makes room");
+    }
+
+    fn cursors_before(&self, revision: i64) -> impl Iterator<Item = Slot> {
+        self.catching_up.range(..(revision, Slot(0))).map(|(_, slot)| *slot)
     }
 
     /// Whether the watchers that were up to date still wait for a published revision. Apply waits too, so that no
@@ -72,6 +133,11 @@ impl Hub {
             self.large = Some(large);
             return true;
         }
+        let is_last = large.revision == self.revision;
+        let is_due = |slot: &Slot| {
+            is_last || self.watchers[slot.0 as usize].as_ref().is_some_and(|it| large.has_events(it))
+        };
+        self.send_gathered(self.waiting_for(large.revision).filter(is_due).collect(), store);
         for slot in self.waiting_for(large.revision).collect::<Vec<_>>() {
             let watcher = self.watchers[slot.0 as usize].as_ref().expect("a lagging watcher exists");
             // Otherwise the revision is prepared again.
@@ -86,8 +152,7 @@ impl Hub {
     /// Ends the watchers whose next revision is compacted away. One that stands exactly at the compacted revision
     /// goes on: the changes of that revision are kept, tombstones included.
     fn cancel_compacted_watchers(&mut self, store: &Store) {
-        let lost: Vec<Slot> =
-            self.catching_up.range(..(store.compacted_revision(), Slot(0))).map(|(_, slot)| *slot).collect();
+        let lost: Vec<Slot> = self.cursors_before(store.compacted_revision()).collect();
         probe!("watcher_cancelled_by_compaction", !lost.is_empty());
         lost.into_iter().for_each(|slot| self.cancel_compacted(slot, store));
     }
@@ -109,7 +174,7 @@ fn slice(store: &Store, from: i64) -> (Vec<RecordRef>, i64) {
             window.truncate(revision_start);
             return (window, record.mod_revision());
         }
-        bytes += record.key().len() + record.value_bytes();
+        bytes += size_bytes(record);
         window.push(RecordRef::clone(record));
     }
     (window, store.revision() + 1)

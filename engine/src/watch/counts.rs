@@ -59,11 +59,19 @@ impl Hub {
     /// How many of the published revisions were not looked at yet for the watcher that is furthest behind. Takes time for each
     /// whose stream has no room.
     pub fn lag_revisions(&self) -> u64 {
+        self.oldest_unsent_revision()
+            .map_or(0, |revision| (self.revision + 1 - revision).max(0).unsigned_abs())
+    }
+
+    /// The first revision that a lagging watcher still needs.
+    pub(crate) fn oldest_unsent_revision(&self) -> Option<i64> {
         let blocked = self.streams.values().flat_map(|stream| &stream.blocked);
         let cursors = blocked.map(|slot| {
             self.watchers[slot.0 as usize].as_ref().expect("a blocked slot is taken").next_revision
         });
-        let furthest = cursors.chain(self.catching_up.first().map(|(cursor, _)| *cursor)).min();
-        furthest.map_or(0, |cursor| (self.revision + 1 - cursor).max(0).unsigned_abs())
+        cursors
+            .chain(self.catching_up.first().map(|(cursor, _)| *cursor))
+            .chain(self.gathered.oldest_revision())
+            .min()
     }
 }

@@ -42,13 +42,30 @@ pub(super) struct FanOut<'a> {
     window: &'a [RecordRef],
     store: &'a Store,
     fragment_bytes: usize,
+    /// The window has all changes between its first and its last.
+    is_contiguous: bool,
     /// By whether previous values are in it; then by positions in the window.
     cuts: [BTreeMap<Vec<u32>, Cut>; 2],
 }
 
 impl<'a> FanOut<'a> {
     pub(super) fn new(window: &'a [RecordRef], store: &'a Store, fragment_bytes: usize) -> FanOut<'a> {
-        FanOut { window, store, fragment_bytes, cuts: [BTreeMap::new(), BTreeMap::new()] }
+        FanOut {
+            window,
+            store,
+            fragment_bytes,
+            is_contiguous: true,
+            cuts: [BTreeMap::new(), BTreeMap::new()],
+        }
+    }
+
+    /// For a window that has only some of the changes in its stretch of history.
+    pub(super) fn with_gaps(self) -> FanOut<'a> {
+        FanOut { is_contiguous: false, ..self }
+    }
+
+    pub(super) fn last_revision(&self) -> i64 {
+        self.window.last().map_or(0, RecordRef::mod_revision)
     }
 
     /// The batch of the changes at these positions, made and appended to `batches` if this is the first to ask,
@@ -76,7 +93,7 @@ impl<'a> FanOut<'a> {
     fn events(&self, positions: &[u32], prev_kv: bool) -> Vec<Event> {
         let records = positions.iter().map(|at| &self.window[*at as usize]);
         // Reading the history is many times faster than looking up each key, unless most of it is skipped.
-        let is_dense = prev_kv && positions.len() * DENSE_FACTOR >= self.window.len();
+        let is_dense = prev_kv && self.is_contiguous && positions.len() * DENSE_FACTOR >= self.window.len();
         let mut history = is_dense.then(|| self.store.current().superseded_from(self.window[0].position()));
         let event = |record: &RecordRef| {
             let at = record.position();

@@ -9,6 +9,7 @@
 //! or in its stream's `blocked`.
 
 use super::fan_out::{FanOut, Part, by_watcher};
+use super::gathered::{Gathered, is_window_full, size_bytes};
 use super::large_revision::{LargeRevision, slice_changes};
 use super::range_map::{RangeMap, Slot, next_random};
 use super::stream::Stream;
@@ -19,19 +20,9 @@ use crate::time::Time;
 use crate::watch::{EventRange, WatchEffects, WatchResponse};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// Published changes are fanned out when there are so many, even before `pump`: a window's responses are counted
-/// against the streams' room only once it is full.
-pub(super) const WINDOW_RECORDS_MAX: usize = 1_000;
-/// As `WINDOW_RECORDS_MAX`, in bytes of keys and values.
-const WINDOW_BYTES_MAX: usize = 1024 * 1024;
 /// Making this many watchers lag takes as long as a slice of a large revision, so the more there are, the larger a revision
 /// must be for slicing to shorten the pause.
 const REWINDS_PER_SLICE: usize = 1024;
-
-pub(super) fn is_window_full(records: usize, bytes: usize) -> bool {
-    records >= tunable!(WatchWindowRecords, WINDOW_RECORDS_MAX)
-        || bytes >= tunable!(WatchWindowBytes, WINDOW_BYTES_MAX)
-}
 
 /// All watchers of this member. Member-local: neither replicated nor persisted.
 #[derive(Debug)]
@@ -48,6 +39,7 @@ pub struct Hub {
     pub(super) lagging: RangeMap,
     /// Lagging watchers whose streams have room, the one furthest behind first.
     pub(super) catching_up: BTreeSet<(i64, Slot)>,
+    pub(super) gathered: Gathered,
     pub(super) progress_due: BTreeSet<(Time, Slot)>,
     /// Published and not yet fanned out.
     window: Vec<RecordRef>,
@@ -77,6 +69,7 @@ impl Hub {
             synced,
             lagging,
             catching_up: BTreeSet::new(),
+            gathered: Gathered::default(),
             progress_due: BTreeSet::new(),
             window: Vec::new(),
             window_bytes: 0,
@@ -111,8 +104,7 @@ impl Hub {
             }
             return;
         }
-        self.window_bytes +=
-            changes.iter().map(|record| record.key().len() + record.value_bytes()).sum::<usize>();
+        self.window_bytes += changes.iter().map(size_bytes).sum::<usize>();
         self.window.extend_from_slice(changes);
         if is_window_full(self.window.len(), self.window_bytes) {
             self.fan_out_window(store);
@@ -191,19 +183,14 @@ impl Hub {
         }
         let window = std::mem::take(&mut self.window);
         self.window_bytes = 0;
-        for (slot, cursor) in self.fan_out(&window, Position::Synced, store) {
+        let matches = self.matches(&window, Position::Synced);
+        for (slot, cursor) in self.fan_out(FanOut::new(&window, store, self.fragment_bytes), matches) {
             self.place(slot, cursor);
         }
     }
 
-    /// Sends the watchers of one position what they want of a window. Returns those whose streams had no room, with
-    /// the first revision that each was not sent.
-    pub(super) fn fan_out(
-        &mut self,
-        window: &[RecordRef],
-        position: Position,
-        store: &Store,
-    ) -> Vec<(Slot, i64)> {
+    /// The watchers of one position that want changes of a window, each with the positions of those.
+    pub(super) fn matches(&self, window: &[RecordRef], position: Position) -> Vec<(Slot, Vec<u32>)> {
         let map = if position == Position::Synced { &self.synced } else { &self.lagging };
         let mut pairs = Vec::new();
         for (at, record) in (0u32..).zip(window) {
@@ -214,9 +201,17 @@ impl Hub {
                 }
             });
         }
-        let mut shared = FanOut::new(window, store, self.fragment_bytes);
-        let (mut stopped, through) = (Vec::new(), window.last().map_or(0, RecordRef::mod_revision));
-        for (slot, positions) in by_watcher(pairs) {
+        by_watcher(pairs)
+    }
+
+    /// Sends watchers their changes of a window. Returns those whose streams had no room, with the first revision that each was not sent.
+    pub(super) fn fan_out(
+        &mut self,
+        mut shared: FanOut<'_>,
+        matches: Vec<(Slot, Vec<u32>)>,
+    ) -> Vec<(Slot, i64)> {
+        let (mut stopped, through) = (Vec::new(), shared.last_revision());
+        for (slot, positions) in matches {
             let watcher = self.watchers[slot.0 as usize].as_mut().expect("a mapped slot is taken");
             let (prev_kv, fragment) = (watcher.prev_kv, watcher.fragment);
             let (batch, parts) = shared.batch(&positions, prev_kv, fragment, &mut self.ready.batches);
@@ -227,8 +222,8 @@ impl Hub {
 
     /// Sends a watcher parts of a batch. If its stream fills up, returns the first revision that was not sent.
     ///
-    /// The watcher has no other events up to the revision `through`. A header never runs ahead of the events, because some
-    /// clients resume from it, or take a repeated one for a restart of the cluster.
+    /// The watcher has no other events up to the revision `through`. As in etcd, a watcher that reads history gets the store's revision in
+    /// every header. For the others, a header never runs ahead of the events.
     pub(super) fn send_parts(
         &mut self,
         slot: Slot,
@@ -246,10 +241,14 @@ impl Hub {
             }
             let is_last = parts.last() == Some(part);
             let last_event = &self.ready.batches[batch].events[part.end - 1];
-            let (id, revision) =
-                (watcher.id, if is_last { through } else { last_event.record.mod_revision() });
+            let revision = match watcher.position {
+                Position::Synced if is_last => through,
+                Position::Synced => last_event.record.mod_revision(),
+                Position::CatchingUp | Position::Blocked => self.revision,
+            };
             let events = EventRange { batch, first: part.first, end: part.end };
-            let response = WatchResponse::Events { id, revision, events, fragment: part.fragment };
+            let response =
+                WatchResponse::Events { id: watcher.id, revision, events, fragment: part.fragment };
             stream.outstanding_bytes += part.bytes;
             self.ready.responses.push((watcher.stream, response));
             watcher.progress.iter_mut().for_each(|clock| clock.sent_event = true);
@@ -267,6 +266,12 @@ impl Hub {
         assert!(cursor >= before, "watcher {} goes back to {cursor} from {before}", watcher.id.0);
         watcher.next_revision = cursor;
         watcher.position = if cursor > self.revision {
+            assert_eq!(
+                self.gathered.first_revision(slot),
+                None,
+                "watcher {} has unsent events",
+                watcher.id.0
+            );
             Position::Synced
         } else if stream.has_room(self.fragment_bytes) {
             Position::CatchingUp
@@ -303,6 +308,7 @@ impl Hub {
 
     pub(super) fn remove(&mut self, slot: Slot) {
         self.displace(slot);
+        self.gathered.take(slot);
         let watcher = self.watchers[slot.0 as usize].take().expect("displaced just now");
         if let Some(clock) = watcher.progress {
             self.progress_due.remove(&(clock.due_at, slot));

@@ -117,6 +117,13 @@ impl LargeRevision {
         compacted >= self.revision && compacted != self.compacted_revision
     }
 
+    /// Only valid before the first `parts_for`.
+    pub(super) fn has_events(&self, watcher: &Watcher) -> bool {
+        self.by_interest
+            .get(&Interest::of(watcher))
+            .is_some_and(|group| !self.groups[group.0 as usize].events.is_empty())
+    }
+
     /// A watcher's batch, which is appended to `batches` when it is first needed, and its parts. There are no parts if
     /// it has no events. `None` for a watcher that came later, with another interest.
     pub(super) fn parts_for(

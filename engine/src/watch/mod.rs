@@ -9,7 +9,7 @@
 //!
 //! * **Ordered**: a cursor only goes forward, and a stream's responses leave in the order they were made.
 //! * **Unique**: nothing below the cursor is sent, and sending moves it.
-//! * **Reliable**: nothing but sending moves it past an event; if compaction overtakes it, the watcher ends and says so.
+//! * **Reliable**: it passes an event only to send it, or to gather it for the next response; if compaction overtakes it, the watcher ends and says so.
 //! * **Atomic**: windows, slices and responses hold whole revisions; only a watcher that takes fragments sees parts.
 //! * **Resumable**: a new watcher with a past start is a cursor like any other.
 //! * **Bookmarkable**: progress goes through the same queue as events and speaks only of what was sent.
@@ -17,6 +17,7 @@
 mod catch_up;
 mod counts;
 mod fan_out;
+mod gathered;
 mod hub;
 mod input;
 mod large_revision;

@@ -68,7 +68,7 @@ pub enum WatchResponse<E> {
     Events {
         /// Its id.
         id: WatchId,
-        /// Not below any of the events, and below every later revision that the watcher is sent.
+        /// Not below any of the events. It is the store's revision if the watcher reads history.
         revision: i64,
         /// At least one.
         events: E,

@@ -68,6 +68,7 @@ pub(crate) async fn start(
     if !is_empty || is_granted && has_wal {
         return Box::pin(replace_directory(settings, dialer.tls(), (cluster, me))).await.map(|()| None);
     }
+    crate::root_password::mark_first_start(settings)?;
     let config = MemberConfig {
         engine: Config { member: me, cluster: cluster.id, ..config.engine() },
         data_dir: config.data_dir.clone(),

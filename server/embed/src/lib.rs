@@ -21,6 +21,7 @@ mod reader_threads;
 #[doc(hidden)]
 pub mod recover;
 pub mod restore;
+mod root_password;
 #[doc(hidden)]
 pub mod running_etcd;
 mod serve;

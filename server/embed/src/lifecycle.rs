@@ -94,6 +94,13 @@ impl Launch {
         )
         .await?;
         let handle = member.handle();
+        let secure = match crate::root_password::prepare(&settings, member.handle()) {
+            Ok(secure) => secure,
+            Err(error) => {
+                member.stop().await;
+                return Err(error.into());
+            }
+        };
         let sides = [&encryption.clients, &encryption.peers].map(Arc::clone);
         let take_over_urls = settings.take_over_urls();
         doctor::attach(
@@ -117,7 +124,7 @@ impl Launch {
             tokio::spawn(supervise(member, fault, rejoins, stop_requested, tell_removed, tell_failure));
         let started = Started {
             removed,
-            ready: wait_until_ready(handle.clone()),
+            ready: wait_until_ready(handle.clone()).then(|()| Box::pin(secure)),
             handle,
             peer_service,
             dialer,

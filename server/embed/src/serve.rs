@@ -343,6 +343,7 @@ impl<'a> ClientPorts<'a> {
         let slots = Arc::new(Semaphore::new(connections_max));
         self.accept(clients, if http.is_empty() { Traffic::All } else { Traffic::Grpc }, &slots);
         self.accept(http, Traffic::Http, &slots);
+        info!(service = "", status = "SERVING", "grpc service status changed");
         slots
     }
 

@@ -84,6 +84,7 @@ fn member_options(settings: &Settings, may_restart: bool) -> Options {
     options.catch_up_entries =
         settings.flags_given.contains("snapshot-catchup-entries").then_some(settings.catchup_entries);
     options.leader_priority = settings.leader_priority;
+    options.compacts_on_pressure = settings.compacts_on_pressure;
     options.is_on_standby = detcd_frontend::standby::is_marked(&settings.server.data_dir);
     options
 }

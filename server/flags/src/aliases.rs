@@ -1,5 +1,6 @@
 //! Flag names that etcd 3.7 dropped or has long ignored. Existing manifests still use them.
 
+use super::removed::{self, Removed};
 use super::table::{self, Flag};
 
 /// What a name stands for.
@@ -11,10 +12,12 @@ pub(super) enum Meant {
     Gate(&'static str),
     /// Nothing, for a long time.
     Ignored,
+    Removed(&'static Removed),
 }
 
 /// Flags of 3.6 that have since lost their prefix.
-pub(crate) const EXPERIMENTAL: [&str; 18] = [
+pub(crate) const EXPERIMENTAL: [&str; 19] = [
+    "backend-bbolt-freelist-type",
     "bootstrap-defrag-threshold-megabytes",
     "compact-hash-check-time",
     "compaction-batch-limit",
@@ -72,6 +75,9 @@ pub(super) fn meant(name: &str) -> Option<Meant> {
     if let Some((_, gate)) = GATED.iter().find(|(old, _)| *old == name) {
         return Some(Meant::Gate(gate));
     }
+    if let Some(flag) = removed::FLAGS.iter().find(|flag| flag.name == name) {
+        return Some(Meant::Removed(flag));
+    }
     let short = name.strip_prefix("experimental-").filter(|short| EXPERIMENTAL.contains(short));
     match short {
         Some(short) => table::find(short).map(Meant::Flag),
@@ -83,6 +89,6 @@ pub(super) fn meant(name: &str) -> Option<Meant> {
 pub(super) fn names() -> impl Iterator<Item = String> {
     let gated = GATED.iter().map(|(name, _)| (*name).to_owned());
     let experimental = EXPERIMENTAL.iter().map(|name| format!("experimental-{name}"));
-    let ignored = IGNORED.iter().map(|name| (*name).to_owned());
+    let ignored = IGNORED.into_iter().chain(removed::FLAGS.iter().map(|flag| flag.name)).map(str::to_owned);
     table::settable().map(|flag| flag.name.to_owned()).chain(gated).chain(experimental).chain(ignored)
 }

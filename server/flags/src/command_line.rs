@@ -89,6 +89,7 @@ impl CommandLine {
             Meant::Flag(flag) => flag.form,
             Meant::Gate(_) => Form::Boolean,
             Meant::Ignored => Form::Text,
+            Meant::Removed(flag) => flag.form,
         };
         if let Err(expected) = form.check(&given.text) {
             self.problems.push(given.wrong(form, &expected));
@@ -108,6 +109,7 @@ impl CommandLine {
 fn is_boolean(meant: Meant) -> bool {
     match meant {
         Meant::Flag(flag) => flag.form == Form::Boolean,
+        Meant::Removed(flag) => flag.form == Form::Boolean,
         Meant::Gate(_) | Meant::Ignored => true,
     }
 }

@@ -24,9 +24,10 @@ pub fn read(
     read_file: impl FnOnce(&str) -> io::Result<Vec<u8>>,
 ) -> Result<Configuration, String> {
     let (mut arguments, mut known, mut unknown) = (arguments.into_iter().peekable(), Vec::new(), Vec::new());
+    let is_unknown = |name: &str| matches!(aliases::meant(name), None | Some(aliases::Meant::Removed(_)));
     while let Some(argument) = arguments.next() {
         let name = after_dashes(&argument).map(|flag| flag.split_once('=').map_or(flag, |(name, _)| name));
-        match name.filter(|name| name.starts_with(char::is_alphabetic) && aliases::meant(name).is_none()) {
+        match name.filter(|name| name.starts_with(char::is_alphabetic) && is_unknown(name)) {
             None => known.push(argument),
             Some(name) => {
                 unknown.push(format!("--{name}"));
@@ -45,6 +46,7 @@ pub fn read(
         | super::Notice::PassedOver(super::PassedOver::Unknown { key: name, .. }) => Some(name),
         _ => None,
     }));
+    unknown.extend(values.removed.into_iter().map(|(name, _)| name));
     let works = |name: &str| table::find(name).is_some_and(|flag| flag.kind == Kind::Works);
     let flags = values
         .flags

@@ -95,8 +95,14 @@ impl Walk<'_> {
             Meant::Flag(flag) => flag.form,
             Meant::Gate(_) => Form::Boolean,
             Meant::Ignored => Form::Text,
+            Meant::Removed(flag) => flag.form,
         };
         let text = match text_of(form, &entry.value) {
+            // Releases have ignored these keys, whatever their values.
+            Err(_) if matches!(meant, Meant::Removed(_)) => match &entry.value {
+                Value::Scalar(scalar) => scalar.text.clone(),
+                _ => return,
+            },
             Ok(Some(text)) => text,
             Ok(None) => return,
             Err(expected) => return self.wrong(entry.line, key, &expected, &entry.value),

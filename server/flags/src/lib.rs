@@ -26,6 +26,7 @@ mod nearest;
 mod notice;
 mod problem;
 mod reading;
+mod removed;
 mod review;
 mod rules;
 mod settings;
@@ -54,6 +55,8 @@ use values::{Given, Origin, Values};
 
 /// The most bytes of a configuration file that are looked at; a longer one is refused.
 pub const CONFIG_FILE_BYTES_MAX: usize = yaml::FILE_BYTES_MAX;
+
+const ROOT_PASSWORD_FLAGS: [&str; 2] = ["root-password", "root-password-file"];
 
 /// What the command line asks for.
 #[derive(Debug, PartialEq)]
@@ -137,7 +140,7 @@ fn gather(
 fn from_file(
     given: Given,
     line: &Values,
-    environment: std::collections::BTreeMap<String, String>,
+    mut environment: std::collections::BTreeMap<String, String>,
     read_file: impl FnOnce(&str) -> io::Result<Vec<u8>>,
     problems: &mut Vec<Problem>,
 ) -> (Values, Vec<Notice>) {
@@ -150,7 +153,20 @@ fn from_file(
         }
     };
     problems.append(&mut contents.problems);
-    let beside = line.flags.values().chain(line.gates.values()).filter(|other| other.name != "config-file");
+    // Ignoring a root password would leave the cluster open.
+    for name in ROOT_PASSWORD_FLAGS {
+        let variable = values::variable(name);
+        let from_variable = environment.remove(&variable).map(|text| Given {
+            name: name.to_owned(),
+            text,
+            origin: Origin::Variable(variable),
+        });
+        if let Some(given) = line.flags.get(name).cloned().or(from_variable) {
+            contents.values.flags.entry(name).or_insert(given);
+        }
+    }
+    let is_ignored = |name: &str| name != "config-file" && !ROOT_PASSWORD_FLAGS.contains(&name);
+    let beside = line.flags.values().chain(line.gates.values()).filter(|other| is_ignored(&other.name));
     let mut ignored: Vec<String> = beside.map(|other| format!("--{}", other.name)).collect();
     ignored.extend(environment.into_keys().filter(|variable| environment::is_a_flags(variable)));
     let mut notices = vec![Notice::OnlyTheFile { path, ignored }];

@@ -61,7 +61,7 @@ const MEGABYTES_DEFAULT: u64 = 100;
 pub(super) fn read(reading: &mut Reading<'_>) -> LogSettings {
     match reading.values.text("logger") {
         "zap" => {}
-        "capnslog" => reading.contradiction("--logger=capnslog is removed in v3.5"),
+        "capnslog" => reading.contradiction("--logger=capnslog is removed in v3.5; use --logger=zap"),
         other => reading.contradiction(format!("unknown logger option {other:?}; expected zap")),
     }
     let level = match reading.values.text("log-level") {

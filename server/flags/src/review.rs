@@ -99,7 +99,7 @@ impl Settings {
     }
 
     /// Where these differ, the cluster's behavior depends on which member leads or is asked.
-    fn cluster_flags(&self) -> [(&'static str, String); 11] {
+    fn cluster_flags(&self) -> [(&'static str, String); 12] {
         let server = &self.server;
         let retention = match server.auto_compaction {
             AutoCompaction::Off => "off".to_owned(),
@@ -115,6 +115,7 @@ impl Settings {
             ("auth-token", tokens.to_owned()),
             ("auto-compaction-retention", retention),
             ("client-cert-auth", self.client_tls.settings.client_cert_auth.to_string()),
+            ("compact-on-pressure", self.compacts_on_pressure.to_string()),
             ("election-timeout", server.election_timeout_ms.to_string()),
             ("heartbeat-interval", server.heartbeat_interval_ms.to_string()),
             ("max-learners", server.change_rules.learners_max.to_string()),

@@ -15,6 +15,7 @@ use super::trace_settings::{self, TraceSettings};
 use super::values::{Values, is_available};
 use detcd_engine::config::AutoCompaction;
 use detcd_engine::membership::ChangeRules;
+use detcd_engine::request::Secret;
 use detcd_member::config::{InitialClusterState, ServerConfig};
 use detcd_member::url::Url;
 use std::collections::{BTreeMap, BTreeSet};
@@ -87,6 +88,15 @@ pub struct Settings {
     pub initial_witness: Option<String>,
     /// `--leader-priority`.
     pub leader_priority: u64,
+    /// `--compact-on-pressure`.
+    #[doc(hidden)]
+    pub compacts_on_pressure: bool,
+    /// `--root-password`.
+    #[doc(hidden)]
+    pub root_password: Option<Secret>,
+    /// `--root-password-file`.
+    #[doc(hidden)]
+    pub root_password_file: Option<PathBuf>,
     /// All gates of `--feature-gates`.
     pub gates: Vec<GateState>,
     /// `--snapshot-catchup-entries`. It applies only if it is in `flags_given`.
@@ -127,10 +137,7 @@ pub(super) fn settings(values: &Values) -> Result<Settings, Refusal> {
     let peer_tls = reading.peer_tls(&server.listen_peer_urls);
     let access = reading.access();
     let auth = reading.auth();
-    let self_signed_years = u32::try_from(values.number("self-signed-cert-validity")).unwrap_or(u32::MAX);
-    if self_signed_years == 0 && (client_tls.is_automatic || peer_tls.is_automatic) {
-        reading.contradiction("selfSignedCertValidity is invalid,it should be greater than 0");
-    }
+    let self_signed_years = reading.self_signed_years(client_tls.is_automatic || peer_tls.is_automatic);
     let log = log_settings::read(&mut reading);
     let traces = trace_settings::read(&mut reading);
     reading.unavailable();
@@ -140,6 +147,7 @@ pub(super) fn settings(values: &Values) -> Result<Settings, Refusal> {
     notices.extend(unused_certificate("peer", &peer_tls, &server.listen_peer_urls));
     let gates = values.gates();
     let interval_ms = |flag| duration::parse_ms(values.text(flag)).unwrap_or(0);
+    let given = |flag| Some(values.text(flag)).filter(|text| !text.is_empty());
     let (local_address, without) = local_address(&gates, &server.initial_advertise_peer_urls);
     notices.extend(without);
     notices.extend(odd_values(values));
@@ -171,9 +179,11 @@ pub(super) fn settings(values: &Values) -> Result<Settings, Refusal> {
         memory_budget_bytes: u64::try_from(values.number("memory-budget-bytes")).ok().filter(|it| *it > 0),
         is_strict_bootstrap: is_strict_bootstrap(values),
         rejoins: values.boolean("auto-rejoin"),
-        initial_witness: Some(values.text("initial-cluster-witness").to_owned())
-            .filter(|name| !name.is_empty()),
+        initial_witness: given("initial-cluster-witness").map(str::to_owned),
         leader_priority: u64::try_from(values.number("leader-priority")).unwrap_or(0),
+        compacts_on_pressure: values.boolean("compact-on-pressure"),
+        root_password: given("root-password").map(|text| Secret::new(text.to_owned())),
+        root_password_file: given("root-password-file").map(PathBuf::from),
         is_survivor: values.boolean("force-new-cluster"),
         gates,
         catchup_entries: u64::try_from(values.number("snapshot-catchup-entries")).unwrap_or(0),
@@ -256,6 +266,14 @@ impl Reading<'_> {
             },
             name,
         }
+    }
+
+    fn self_signed_years(&mut self, is_used: bool) -> u32 {
+        let years = u32::try_from(self.values.number("self-signed-cert-validity")).unwrap_or(u32::MAX);
+        if years == 0 && is_used {
+            self.contradiction("selfSignedCertValidity is invalid,it should be greater than 0");
+        }
+        years
     }
 
     /// URLs to listen on, of a flag that need not be given.
@@ -344,6 +362,9 @@ impl Reading<'_> {
     fn notices(&self) -> Vec<Notice> {
         let mut notices: Vec<Notice> =
             self.values.ignored.iter().cloned().map(Notice::NoLongerSupported).collect();
+        notices.extend(
+            self.values.removed.iter().cloned().map(|(name, why)| Notice::MeansNothing { name, why }),
+        );
         for (name, given) in &self.values.flags {
             let flag = table::find(name).expect("a flag of the table");
             notices.extend(rules::deprecation(given, &format!("--{name}")).map(Notice::Deprecated));

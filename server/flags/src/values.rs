@@ -31,6 +31,8 @@ pub(crate) struct Values {
     pub gates: BTreeMap<&'static str, Given>,
     /// Names that etcd ignores, too, each once.
     pub ignored: Vec<String>,
+    /// Variables and keys that ask for a removed feature, with its replacement.
+    pub removed: Vec<(String, &'static str)>,
 }
 
 /// Of a value that is wrong, no more than this is repeated.
@@ -127,6 +129,20 @@ impl Values {
             Meant::Flag(flag) => (&mut self.flags, flag.name, flag.form, format!("--{}", flag.name)),
             Meant::Gate(gate) => {
                 (&mut self.gates, gate, Form::Boolean, format!("--feature-gates={gate}=..."))
+            }
+            Meant::Removed(flag) => {
+                let Some(instead) = flag.instead_of(&given.text) else {
+                    return self.add(Meant::Ignored, given);
+                };
+                // Releases have started with such a variable or key, so it stays a warning.
+                if given.origin == Origin::CommandLine {
+                    return Err(Problem::usage(format!(
+                        "{} is no longer supported: {instead}",
+                        given.named()
+                    )));
+                }
+                self.removed.push((given.named(), instead));
+                return Ok(());
             }
             Meant::Ignored => {
                 if !self.ignored.contains(&given.name) {

@@ -19,6 +19,8 @@ pub(crate) async fn report_health(service: Weak<Service>, health: HealthReporter
     while let Some((can_serve, next_second)) = service.upgrade().map(check) {
         if std::mem::replace(&mut could_serve, can_serve) != can_serve {
             let status = if can_serve { ServingStatus::Serving } else { ServingStatus::NotServing };
+            let name = if can_serve { "SERVING" } else { "NOT_SERVING" };
+            tracing::info!(service = "", status = name, "grpc service status changed");
             health.set_service_status("", status).await;
         }
         next_second.await;

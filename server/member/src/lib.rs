@@ -35,6 +35,8 @@ pub mod recipes;
 mod released;
 mod repair;
 mod replies;
+#[doc(hidden)]
+pub mod root_password;
 mod storage;
 #[doc(hidden)]
 pub mod take_over;

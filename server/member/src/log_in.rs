@@ -61,6 +61,14 @@ async fn token(member: &MemberHandle, name: String, password: String) -> Result<
     Err(RequestError::AuthOldRevision)
 }
 
+/// Checks a password without a login, and without counting a failure towards a lockout.
+pub(crate) async fn verify(member: &MemberHandle, name: &str, password: &str) -> bool {
+    let Ok(known) = ask(member, PasswordOf(name.to_owned())).await else { return false };
+    let password = password.to_owned();
+    on_a_thread(member, move |callers| callers.passwords().matches(&password, &known.response.hash)).await
+        == Ok(true)
+}
+
 /// The hash of a new password.
 ///
 /// # Errors
@@ -80,6 +88,6 @@ async fn on_a_thread<T: Send + 'static>(
     done.await.map_err(|_| RequestError::Stopped)
 }
 
-async fn ask<C: Call>(member: &MemberHandle, call: C) -> Result<Reply<C::Response>, RequestError> {
+pub(crate) async fn ask<C: Call>(member: &MemberHandle, call: C) -> Result<Reply<C::Response>, RequestError> {
     member.request(call.into_request(), false).await.map(Reply::to::<C>)
 }

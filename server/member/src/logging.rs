@@ -5,6 +5,7 @@ mod elections;
 mod health;
 mod membership;
 mod releases;
+mod space;
 
 pub(crate) use membership::MembershipLog;
 
@@ -23,6 +24,7 @@ use detcd_engine::time::Time;
 use elections::ElectionLog;
 use health::HealthLog;
 use releases::ReleaseLog;
+use space::SpaceLog;
 use std::path::Path;
 use std::time::Duration;
 
@@ -34,6 +36,7 @@ pub(crate) struct Logs {
     health: HealthLog,
     membership: MembershipLog,
     releases: ReleaseLog,
+    space: SpaceLog,
     refusals: LineLimit,
     /// A fork may be reported only once, right after another refusal.
     forks: LineLimit,
@@ -50,6 +53,7 @@ impl Logs {
             health: HealthLog::new(wal_dir),
             membership: MembershipLog::new(cluster, me, state.members().clone()),
             releases: ReleaseLog::new(cluster, me, state.cluster_version()),
+            space: SpaceLog::default(),
             refusals: LineLimit::new(),
             forks: LineLimit::new(),
             slow_turns: LineLimit::new(),
@@ -64,6 +68,7 @@ impl Logs {
         let effects = &output.effects;
         self.elections.note(status, effects, now);
         self.releases.note(status);
+        self.space.note(now, output, status);
         self.health.note(output, now, metrics);
         effects.members.iter().for_each(|members| self.membership.note(members));
         effects.compactions.iter().for_each(|step| self.compactions.note(step, now, metrics));
@@ -83,7 +88,7 @@ impl Logs {
             tracing::error!(
                 limit_bytes = storage.index_limit_bytes.get(),
                 "the key index exceeds its share of the memory budget, so writes raise NOSPACE; delete keys and compact, \
-                 revoke leases, or raise --memory-budget-bytes, and then disarm the alarm"
+                 revoke leases, or raise --memory-budget-bytes"
             );
         }
         self.is_index_full = output.is_index_full;

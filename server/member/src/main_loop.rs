@@ -264,6 +264,7 @@ impl MainLoop {
             wal_removed_index: self.outlets.wal.removed_index(),
             oldest_catch_up_read: self.outlets.wal.pending.oldest(),
             unused_files: self.outlets.store.unused(),
+            disk_bytes: self.outlets.store.reserve.capacity_bytes(),
         };
         self.engine.handle(now, StorageEvent::Surveyed(survey).into());
     }

@@ -58,7 +58,7 @@ async fn a_watcher_that_keeps_up_gets_one_response_for_each_revision() {
 }
 
 #[tokio::test]
-async fn history_is_sent_in_batches_whose_headers_do_not_run_ahead() {
+async fn history_has_the_current_revision_in_its_headers_and_only_its_own_events_split_it() {
     let cluster = Cluster::alone(&[]).await;
     let (member, mut kv) = (&cluster.members[0], cluster.members[0].kv());
     for _ in 0..2 {
@@ -70,8 +70,10 @@ async fn history_is_sent_in_batches_whose_headers_do_not_run_ahead() {
     for key in ["k", "other"] {
         kv.put(put(key, "")).await.unwrap();
     }
-    let mut watcher = watch(member, 1).await;
-    let (header, revisions) = next(&mut watcher).await;
-    assert!(revisions == [2, 3] && (3..13).contains(&header), "{revisions:?} with header {header}");
-    assert_eq!(next(&mut watcher).await, (14, vec![13]));
+    assert_eq!(next(&mut watch(member, 1).await).await, (14, vec![2, 3, 13]));
+
+    join_all((0..1001).map(async |_| kv.clone().put(put("k", "")).await.unwrap())).await;
+    let mut watcher = watch(member, 15).await;
+    assert_eq!(next(&mut watcher).await, (1015, Vec::from_iter(15..1015)));
+    assert_eq!(next(&mut watcher).await, (1015, vec![1015]));
 }

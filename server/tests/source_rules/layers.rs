@@ -93,7 +93,7 @@ const SERVER: &[Layer] = &[
     ("memory", "admission"),
     ("storage", "clock metrics readers disk memory"),
     ("query", "storage"),
-    ("diagnostics", "clock pb timeline activity storage"),
+    ("diagnostics", "clock line_limit pb timeline activity storage"),
     ("peer", "clock url config line_limit metrics readers disk failure storage query"),
     ("background", "clock metrics readers disk failure storage query peer"),
     ("encoded_events", ""),

@@ -35,6 +35,8 @@ impl Case {
             skips_pre_votes: false,
             witness: false,
             rejoins: false,
+            compacts_on_pressure: false,
+            clears_alarms_soon: false,
             priorities: Vec::new(),
             older_peer: None,
             small_sizes: Vec::new(),

@@ -67,6 +67,7 @@ struct Inner {
     skips_pre_votes: bool,
     has_witness: bool,
     rejoins: bool,
+    compacts_on_pressure: bool,
     limits_catch_up: bool,
     memory_budget_bytes: Option<u64>,
     /// Replace the drawn ones.
@@ -289,6 +290,7 @@ impl Cluster {
             skips_pre_votes: swarm.skips_pre_votes,
             has_witness: swarm.has_witness(),
             rejoins: swarm.rejoins,
+            compacts_on_pressure: swarm.compacts_on_pressure,
             limits_catch_up: swarm.limits_catch_up(),
             memory_budget_bytes: swarm.memory_budget_bytes(),
             sizes: OnceLock::new(),

@@ -15,6 +15,7 @@ mod lasting_fault;
 mod leader_churn;
 mod live_member;
 mod loss;
+mod pressure;
 mod priority;
 mod readiness;
 mod recoveries;
@@ -145,6 +146,7 @@ pub(crate) async fn execute(case: Case, trace: Trace, handles: RunHandles) -> Re
     }
     let (event_log, phase) = (EventLog::default(), Phase::default());
     let run = Run { swarm, cluster, history, event_log, phase, trace };
+    run.start_space_features();
     let readers = run.start_readers();
     let (mut watchers, mut clients) = run.start_clients(calls_max);
     if let Some(links) = run.cluster.links() {

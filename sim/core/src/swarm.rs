@@ -47,6 +47,12 @@ pub struct Swarm {
     /// `--auto-rejoin`.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub rejoins: bool,
+    /// `--compact-on-pressure`.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub compacts_on_pressure: bool,
+    /// A NOSPACE alarm clears itself within the time of a run.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub clears_alarms_soon: bool,
     /// Each member's `--leader-priority`; 0 for those that are not listed.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub priorities: Vec<u64>,
@@ -123,6 +129,8 @@ impl Swarm {
             scrub_interval_ms: seed.stream("swarm/scrub").pick(&[0, 0, 700, 4000]),
             witness,
             rejoins: seed.stream("swarm/rejoins").happens(400_000),
+            compacts_on_pressure: seed.stream("swarm/pressure").happens(400_000),
+            clears_alarms_soon: seed.stream("swarm/alarms").happens(500_000),
             priorities: priorities(seed, members),
             older_peer: older_peer(seed, members),
             small_sizes,

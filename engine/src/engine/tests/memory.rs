@@ -28,7 +28,7 @@ fn resize(cluster: &mut Cluster, id: u64, memory_bytes: u64) {
     cluster.node(id).member.handle(now, StorageEvent::Resized(Limits::of_budget(memory_bytes)).into());
 }
 
-fn run(cluster: &mut Cluster, id: u64, request: Request) -> String {
+pub(super) fn run(cluster: &mut Cluster, id: u64, request: Request) -> String {
     cluster.out.clear();
     cluster.ask(id, false, request);
     cluster.pass(50, None).unwrap();

@@ -5,7 +5,7 @@ use crate::key_range::KeyRange;
 use crate::mvcc::{RecordRef, Store};
 use crate::time::Time;
 use crate::watch::WatchEffects;
-use crate::watch::hub::WINDOW_RECORDS_MAX;
+use crate::watch::gathered::WINDOW_RECORDS_MAX;
 use crate::watch::large_revision::slice_changes;
 use crate::watch::response::RESPONSE_BYTES;
 use crate::watch::{Event, Hub, WatchResponse};

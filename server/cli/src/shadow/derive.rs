@@ -13,7 +13,7 @@ const KEPT_BELOW: &str =
 const SCRIPT: &str = include_str!("cutover.sh");
 
 /// Flags that begin like this describe etcd's own files, identity or first start.
-const NOT_COPIED: [&str; 11] = [
+const NOT_COPIED: [&str; 12] = [
     "advertise-",
     "config-file",
     "data-dir",
@@ -24,6 +24,7 @@ const NOT_COPIED: [&str; 11] = [
     "listen-",
     "log-outputs",
     "logger",
+    "root-password",
     "wal-dir",
 ];
 

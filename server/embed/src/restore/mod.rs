@@ -34,6 +34,8 @@ pub use take_over::take_over;
 #[doc(hidden)]
 pub use unfinished::Unfinished;
 
+const REUSED_REVISIONS_WARNING: &str = "warning: clients that have seen later revisions get no watch events until the cluster \
+     reaches those again; restart them, or restore with --bump-revision=1000000000 --mark-compacted\n";
 const STANDBY_NOTICE: &str = "the cluster will start on standby: a restored lease does not expire until a client uses it, \
                               or for 30 minutes; `detcd restore --standby=false` disables that\n";
 
@@ -148,6 +150,9 @@ pub fn finish(
     let disk = RealDisk::start(Metrics::new().disk).map_err(|error| error.to_string())?;
     runtime.block_on(recover::unfinished::restore(&disk, &dir, create)).map_err(|error| error.to_string())?;
     drop(status);
+    if bump_revision == 0 && start_as != StartAs::Shadow {
+        told += REUSED_REVISIONS_WARNING;
+    }
     told += &format!(
         "restored {} to {}: member {me} of cluster {cluster}, revision {revision}, compacted {compacted}, {versions} \
          versions, {leases} leases",

@@ -2,7 +2,8 @@
 
 use super::{Flag, Form, means_nothing, not_built, works};
 
-const NO_DISCOVERY_V2: &str = "v2 discovery (removed in etcd 3.7)";
+const NO_DISCOVERY_V2: &str =
+    "v2 discovery (removed in etcd 3.7; use --discovery-token and --discovery-endpoints)";
 
 pub(super) const FLAGS: &[Flag] = &[
     works(
@@ -134,6 +135,12 @@ pub(super) const FLAGS: &[Flag] = &[
         Form::Text,
         "periodic",
         "Unit of --auto-compaction-retention: periodic (time) or revision",
+    ),
+    works(
+        "compact-on-pressure",
+        Form::Boolean,
+        "false",
+        "Compact the oldest history before it fills the quota, the memory budget or the disk",
     ),
     means_nothing(
         "v2-deprecation",

@@ -111,6 +111,13 @@ pub(super) const AUTH: &[Flag] = &[
     ),
     works("auth-token-ttl", number("seconds"), "300", "Lifetime of a simple token in seconds"),
     works(
+        "root-password",
+        Form::Secret,
+        "",
+        "Enable authentication in a new cluster, with this password for the root user",
+    ),
+    works("root-password-file", Form::Text, "", "File with the value of --root-password"),
+    works(
         "auth-lockout",
         Form::Duration,
         "0s",

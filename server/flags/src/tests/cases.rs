@@ -103,6 +103,6 @@ fn variables_of_kubernetes_services_and_of_images_do_no_harm() {
         ("ETCD_NAME", "etcd-0"),
     ];
     let settings = run(&[], &environment).unwrap();
-    assert_eq!((settings.server.name.as_str(), settings.notices.len()), ("etcd-0", 3));
-    assert!(!format!("{:?}", settings.notices).contains("hush"));
+    assert_eq!((settings.server.name.as_str(), settings.notices.len()), ("etcd-0", 2));
+    assert!(!format!("{settings:?}").contains("hush"));
 }

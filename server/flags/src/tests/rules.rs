@@ -110,7 +110,10 @@ fn a_member_that_joins_must_be_listed_and_is_reached_where_the_cluster_says() {
 fn what_is_not_there_is_refused_but_for_its_default() {
     for (argument, text) in [
         ("--auth-token=other", "--auth-token: invalid auth options: unknown token type \"other\""),
-        ("--discovery=x", "v2 discovery (removed in etcd 3.7) is not available in this release"),
+        (
+            "--discovery=x",
+            "v2 discovery (removed in etcd 3.7; use --discovery-token and --discovery-endpoints)",
+        ),
     ] {
         refused(&[argument], 1, text);
     }

@@ -25,7 +25,9 @@ pub use remote_console::RemoteConsole;
 use crate::standby::{self, Standby};
 use bytes::Bytes;
 use detcd_flags::Access;
+use detcd_member::clock::{Clock, RealClock};
 use detcd_member::handle::MemberHandle;
+use detcd_member::line_limit::LineLimit;
 use detcd_telemetry::metrics::{self, ServingMetrics};
 use http::HeaderValue;
 use http::request::Parts;
@@ -77,6 +79,7 @@ pub struct Http {
     /// For `--console`, which lives on the gateway.
     console: Option<Arc<Others>>,
     standby: Option<Arc<Standby>>,
+    v2_requests: (RealClock, LineLimit),
 }
 
 /// Which of a member's paths.
@@ -98,7 +101,17 @@ impl Http {
         metrics: Arc<ServingMetrics>,
         gateway: Option<Gateway>,
     ) -> Http {
-        Http { paths, access, member, metrics, gateway, has_profiles: false, console: None, standby: None }
+        Http {
+            paths,
+            access,
+            member,
+            metrics,
+            gateway,
+            has_profiles: false,
+            console: None,
+            standby: None,
+            v2_requests: (RealClock::start(), LineLimit::new()),
+        }
     }
 
     /// With profiles of the process, if so.
@@ -180,6 +193,7 @@ impl Http {
                 404,
                 "the console is not served on this address; run `detcd console`, or see docs/monitoring.md#web-console",
             ),
+            (Paths::Clients, _) if path == "/v2" || path.starts_with("/v2/") => self.reject_v2(),
             (Paths::Clients, "/debug/vars") => vars::vars(&self.member, request),
             (Paths::Peers, "/downgrade/enabled") => releases::is_downgraded(&self.member, request).await,
             (Paths::Peers, "/members") => members::members(&self.member, request).await,
@@ -198,6 +212,15 @@ impl Http {
             }
             (Paths::Peers, _) => reply::not_found(),
         }
+    }
+
+    fn reject_v2(&self) -> Response<Bytes> {
+        const CAUSE: &str = "the v2 API was removed in etcd 3.6, and detcd does not serve it; configure the client for the v3 API \
+             (in Patroni, `etcd3` instead of `etcd`)";
+        if let Some(left_out) = self.v2_requests.1.due(self.v2_requests.0.now()) {
+            tracing::warn!(left_out, "rejected a request to /v2/: {CAUSE}");
+        }
+        reply::error(404, CAUSE)
     }
 }
 

@@ -151,6 +151,13 @@ impl Callers {
         changes.into_iter().for_each(|change| simple.change(now, change));
     }
 
+    /// `None` unless the proof is a valid simple token.
+    pub(crate) fn hold(self: &Arc<Self>, proof: &Proof) -> Option<HeldToken> {
+        let Proof::Token(token) = proof else { return None };
+        let is_held = lock(&self.simple).hold(self.clock.now(), token);
+        is_held.then(|| HeldToken(Arc::clone(self), token.clone()))
+    }
+
     /// The log index that this member must have applied before it can know this proof: a simple token names it.
     pub(crate) fn index_of(&self, proof: &Proof) -> Option<u64> {
         match proof {
@@ -196,6 +203,16 @@ impl Callers {
             Some(signed) => signed.sign(identity),
             None => Ok(format!("{letters}.{index}")),
         }
+    }
+}
+
+/// Keeps the simple token of an open stream from expiring.
+#[derive(Debug)]
+pub(crate) struct HeldToken(Arc<Callers>, Secret);
+
+impl Drop for HeldToken {
+    fn drop(&mut self) {
+        lock(&self.0.simple).release(self.0.clock.now(), &self.1);
     }
 }
 

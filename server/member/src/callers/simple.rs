@@ -1,5 +1,6 @@
 //! Simple tokens: an unguessable random string and the log index at which every member learned of it. These are bearer
-//! tokens. Each member expires a token a fixed time after its last use there, by its own clock.
+//! tokens. Each member expires a token a fixed time after its last use there, by its own clock. An open stream is a
+//! use, because its client cannot send another token on it.
 
 use detcd_engine::request::Secret;
 use detcd_engine::state::TokenChange;
@@ -20,6 +21,13 @@ pub(super) struct SimpleTokens {
 struct Token {
     user: String,
     until: Time,
+    streams: usize,
+}
+
+impl Token {
+    fn is_valid(&self, now: Time) -> bool {
+        self.streams > 0 || self.until > now
+    }
 }
 
 impl fmt::Debug for SimpleTokens {
@@ -37,22 +45,37 @@ impl SimpleTokens {
         match change {
             TokenChange::Issued { user, token } => {
                 if now >= self.sweep_at {
-                    self.by_token.retain(|_, token| token.until > now);
+                    self.by_token.retain(|_, token| token.is_valid(now));
                     self.sweep_at = now.plus_ms(SWEEP_MS);
                 }
                 let until = now.plus_ms(self.ttl_ms);
-                self.by_token.insert(token.expose().to_vec(), Token { user, until });
+                self.by_token.insert(token.expose().to_vec(), Token { user, until, streams: 0 });
             }
             TokenChange::OfUserVoid(user) => self.by_token.retain(|_, token| token.user != user),
             TokenChange::AllVoid => self.by_token.clear(),
         }
     }
 
-    /// Whose it is; it is good for as long again from now.
+    /// Also renews the token.
     pub(super) fn user_of(&mut self, now: Time, token: &Secret) -> Option<String> {
-        let found = self.by_token.get_mut(token.expose().as_ref()).filter(|token| token.until > now)?;
+        self.renew(now, token).map(|found| found.user.clone())
+    }
+
+    /// Keeps a valid token from expiring until `release`. Returns whether it was valid.
+    pub(super) fn hold(&mut self, now: Time, token: &Secret) -> bool {
+        self.renew(now, token).map(|found| found.streams += 1).is_some()
+    }
+
+    pub(super) fn release(&mut self, now: Time, token: &Secret) {
+        if let Some(found) = self.renew(now, token) {
+            found.streams = found.streams.saturating_sub(1);
+        }
+    }
+
+    fn renew(&mut self, now: Time, token: &Secret) -> Option<&mut Token> {
+        let found = self.by_token.get_mut(token.expose().as_ref()).filter(|token| token.is_valid(now))?;
         found.until = now.plus_ms(self.ttl_ms);
-        Some(found.user.clone())
+        Some(found)
     }
 }
 
@@ -84,6 +107,24 @@ mod tests {
         assert_eq!(tokens.user_of(at(2_998), &secret), None);
         tokens.change(at(4_000), issued("bob", "b.2"));
         assert_eq!(format!("{tokens:?}"), "1 simple tokens");
+    }
+
+    #[test]
+    fn a_held_token_expires_only_after_its_last_stream_but_can_be_revoked() {
+        let (mut tokens, at) = (SimpleTokens::new(1_000), Time::from_ms);
+        let [alice, bob, carol] = ["a.1", "b.2", "c.3"].map(Secret::new);
+        for (user, token) in [("alice", "a.1"), ("bob", "b.2"), ("carol", "c.3")] {
+            tokens.change(at(0), issued(user, token));
+        }
+        assert!([&alice, &alice, &bob].iter().all(|token| tokens.hold(at(999), token)));
+        assert!(!tokens.hold(at(1_000), &carol), "it has expired");
+        tokens.release(at(2_000), &alice);
+        tokens.change(at(9_000), issued("dave", "d.4"));
+        tokens.change(at(9_000), TokenChange::OfUserVoid("bob".to_owned()));
+        assert_eq!([&alice, &bob].map(|token| tokens.user_of(at(9_000), token).is_some()), [true, false]);
+        tokens.release(at(20_000), &alice);
+        assert!(tokens.user_of(at(20_999), &alice).is_some());
+        assert_eq!(tokens.user_of(at(21_999), &alice), None);
     }
 
     #[test]

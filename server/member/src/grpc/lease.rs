@@ -2,6 +2,7 @@
 
 use super::renewals::renewals;
 use super::{CallMetadata, Service};
+use crate::callers::Proof;
 use crate::handle::WatchStream;
 use crate::pb;
 use crate::reads::{Outgoing, StreamedResponse};
@@ -11,7 +12,7 @@ use detcd_engine::request::{LeaseId, LeaseKeepAlive, LeaseLeases, LeaseRevoke, R
 use detcd_engine::watch::WatchResponse;
 use futures_util::{StreamExt, stream};
 use std::pin::Pin;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use tokio_stream::Stream;
 use tonic::metadata::MetadataMap;
 use tonic::{Request, Response, Status, Streaming};
@@ -46,10 +47,20 @@ impl Service {
         let metadata = self.call_metadata(metadata)?;
         let leader_watch = metadata.require_leader.then(|| self.member.open_watch(true));
         let service = Arc::clone(&self);
+        // It is taken after a renewal, because this member may not have applied the login yet.
+        let token = matches!(metadata.proof, Proof::Token(_)).then(|| Arc::new(OnceLock::new()));
         let renew = move |id| {
-            let (service, metadata) = (Arc::clone(&service), metadata.clone());
+            let (service, metadata, token) = (Arc::clone(&service), metadata.clone(), token.clone());
             // Boxed, because the future is moved several times.
-            Box::pin(async move { keep_alive(&service, metadata, id).await })
+            Box::pin(async move {
+                let unheld =
+                    token.filter(|token| token.get().is_none()).map(|token| (token, metadata.proof.clone()));
+                let response = keep_alive(&service, metadata, id).await?;
+                if let Some((token, proof)) = unheld {
+                    token.get_or_init(|| service.member.callers.hold(&proof));
+                }
+                Ok(response)
+            })
         };
         let requests = Box::pin(requests.map(|request| Ok(LeaseId(request?.id))));
         let open = KeepAlives { service: self, leader_watch, responses: Box::pin(renewals(requests, renew)) };

@@ -4,13 +4,17 @@
 //! event costs one wake-up. Watches continue if the client half-closes the stream.
 
 use super::Service;
+use crate::callers::Proof;
 use crate::encoded_events::EncodedEvents;
 use crate::handle::WatchStream;
 use crate::observation::activity::WatchRegistration;
 use crate::pb;
 use crate::reads::{Events, Items, Outgoing, ReadError, StreamedResponse, revocable};
 use crate::wire::watch;
+use detcd_engine::request::Reply;
+use detcd_engine::request::Request::MemberList;
 use detcd_engine::watch::WatchResponse;
+use detcd_engine::watch::{WatchCreate, WatchInput};
 use futures_util::stream::{self, BoxStream};
 use futures_util::{StreamExt, TryStreamExt};
 use tonic::metadata::MetadataMap;
@@ -22,6 +26,7 @@ struct OpenStream {
     service: Service,
     member: WatchStream,
     client: Requests,
+    address: String,
     client_half_closed: bool,
     _registration: WatchRegistration,
 }
@@ -43,12 +48,13 @@ impl Service {
         let member = self.handle_for(&call).on_behalf_of(call.proof);
         member.heard_of_caller().await;
         let member = member.open_watch(call.require_leader);
-        let client = (address, self.user_name(metadata).unwrap_or_default());
+        let client = (address.clone(), self.user_name(metadata).unwrap_or_default());
         let open = Box::new(OpenStream {
             service: self.clone(),
             _registration: self.activity().register_watch(member.id(), client),
             member,
             client: requests,
+            address,
             client_half_closed: false,
         });
         let responses = stream::try_unfold(open, async |mut open| Ok(Some((open.next().await?, open))));
@@ -84,6 +90,7 @@ impl OpenStream {
                 asked = self.client.next(), if !self.client_half_closed => match asked {
                     Some(request) => {
                         if let Some(input) = watch::watch_request(request.map_err(canceled)?) {
+                            self.check_start(&input);
                             self.member.send(input);
                         }
                         if let Some(response) = self.member.try_next() {
@@ -96,6 +103,33 @@ impl OpenStream {
             }
         };
         Ok(outgoing(&self.service, response?).await?)
+    }
+
+    /// Logs a watch that starts beyond the cluster's next revision, as those of clients do that outlive a restore.
+    fn check_start(&self, input: &WatchInput) {
+        let WatchInput::Create(WatchCreate { start_revision, .. }) = *input else { return };
+        let member = &self.service.member;
+        if start_revision <= member.status().revision.saturating_add(1) {
+            return;
+        }
+        let Some(left_out) = member.diagnostics.future_watches.due(member.clock.now()) else { return };
+        let (member, remote_addr) =
+            (member.on_behalf_of(Proof::OfTheProcess).for_migration(), self.address.clone());
+        tokio::spawn(async move {
+            // This member may only be behind.
+            if let Ok(Reply { revision, .. }) = member.request(MemberList { linearizable: true }, true).await
+                && start_revision > revision.saturating_add(1)
+            {
+                tracing::warn!(
+                    start_revision,
+                    revision,
+                    remote_addr,
+                    left_out,
+                    "a watch starts at a future revision, and gets no events until then; if this cluster was restored, restart \
+                     the client, or restore with --bump-revision and --mark-compacted"
+                );
+            }
+        });
     }
 }
 

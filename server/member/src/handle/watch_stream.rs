@@ -2,7 +2,7 @@
 
 use super::{MemberHandle, Origin};
 use crate::audit;
-use crate::callers::{Callers, Proof};
+use crate::callers::{Callers, HeldToken, Proof};
 use crate::encoded_events::EncodedEvents;
 use crate::metrics::RequestMetrics;
 use crate::reads::{Events, QueuedEvents, ReadError, event_count};
@@ -75,6 +75,7 @@ pub struct WatchStream {
     callers: Arc<Callers>,
     /// The client's credentials, which are checked again for each watcher.
     proof: Proof,
+    _token: Option<HeldToken>,
     origin: Origin,
     status: watch::Receiver<Status>,
 }
@@ -224,6 +225,7 @@ impl MemberHandle {
             drained_bytes: 0,
             creates: AtomicUsize::new(0),
             metrics,
+            _token: callers.hold(&proof),
             callers,
             proof,
             origin: self.origin,

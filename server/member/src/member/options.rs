@@ -25,6 +25,9 @@ pub struct Options {
     /// `--leader-priority`.
     #[doc(hidden)]
     pub leader_priority: u64,
+    /// `--compact-on-pressure`.
+    #[doc(hidden)]
+    pub compacts_on_pressure: bool,
     /// The host starts the member again after a `MemberError::planned_restart`.
     #[doc(hidden)]
     pub may_restart: bool,
@@ -42,6 +45,7 @@ impl Options {
         setup.catch_up_commands_max = self.catch_up_entries;
         setup.is_on_standby = self.is_on_standby;
         setup.leader_priority = self.leader_priority;
+        setup.compacts_on_pressure = self.compacts_on_pressure;
         setup
     }
 

@@ -47,6 +47,7 @@ pub(crate) struct Diagnostics {
     pub(crate) peers: OnceLock<Weak<dyn Consult>>,
     pub(crate) host: OnceLock<(Box<dyn Describe>, FilesAtRest)>,
     timeline: Mutex<Timeline>,
+    pub(crate) future_watches: crate::line_limit::LineLimit,
 }
 
 impl Diagnostics {

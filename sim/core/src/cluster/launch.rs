@@ -190,6 +190,7 @@ impl Cluster {
         options.memory_budget_bytes = self.memory_budget_bytes();
         options.is_on_standby = self.0.is_on_standby.load(Ordering::Relaxed);
         options.may_restart = true;
+        options.compacts_on_pressure = self.0.compacts_on_pressure;
         options.leader_priority = self.slot(place).priority;
         options
     }

@@ -91,6 +91,7 @@ fn cluster(swarm: &Swarm) -> String {
         (swarm.busy_turn_us > 0, "; slow turns of the main loop"),
         (swarm.has_witness(), "; the last member is a witness"),
         (swarm.skips_pre_votes, "; no pre-votes"),
+        (swarm.compacts_on_pressure, "; compaction on pressure"),
         (swarm.scrub_interval_ms > 0, "; scrubbing on"),
         (!swarm.plan.liveness.rest.is_empty(), "; a minority stays failed for a while"),
     ] {

@@ -2,7 +2,7 @@
 //! one batch, a snapshot after every command.
 //!
 //! Not varied: automatic compaction. Nothing may be compacted that the event log has not seen (`check::event_log`);
-//! clients compact instead (`workload::compactions`).
+//! clients compact instead (`workload::compactions`), and so does `--compact-on-pressure` (`run::pressure`).
 
 use crate::random::Stream;
 use detcd_engine::config::Config;

@@ -123,7 +123,7 @@ fn alarms(report: &MemberReport) -> Option<Finding> {
     } else if report.has_nospace_alarm {
         (
             "NOSPACE: the quota or the memory budget was reached, and puts are rejected",
-            "delete keys and compact, or raise the limit; then run `detcd ctl alarm disarm`",
+            "delete keys and compact, or raise the limit; a member's own alarm then clears within a minute or two, and `detcd ctl alarm disarm` clears any",
         )
     } else {
         return None;

@@ -57,6 +57,9 @@ fn auth(members: &[ExaminedMember], newest: &MemberReport) -> Option<Finding> {
 
 /// Clients such as Kubernetes compact by themselves, so the flag alone decides nothing.
 fn compaction(members: &[ExaminedMember], newest: &MemberReport) -> Option<Finding> {
+    if configurations(members).any(|(_, configuration)| compacts_on_pressure(configuration)) {
+        return None;
+    }
     let is_automatic = configurations(members).any(|(_, configuration)| configuration.has_auto_compaction);
     let history_bytes = newest.used_bytes.saturating_sub(newest.live_bytes);
     let cause = if newest.quota_bytes > 0 && history_bytes > newest.quota_bytes / 2 {
@@ -70,8 +73,12 @@ fn compaction(members: &[ExaminedMember], newest: &MemberReport) -> Option<Findi
     Some(Finding::warning(
         "compaction",
         &cause,
-        &format!("{action} --auto-compaction-retention on all members"),
+        &format!("{action} --auto-compaction-retention on all members, or set --compact-on-pressure"),
     ))
+}
+
+fn compacts_on_pressure(configuration: &Configuration) -> bool {
+    configuration.cluster_flags.get("compact-on-pressure").is_some_and(|value| value == "true")
 }
 
 fn trial(members: &[ExaminedMember]) -> Option<Finding> {
@@ -85,7 +92,14 @@ fn trial(members: &[ExaminedMember]) -> Option<Finding> {
 }
 
 fn headroom(report: &MemberReport, is_witness: bool) -> [Option<Finding>; 3] {
-    let share = |check, what, used_bytes: u64, limit_bytes, flag| {
+    // History then fills the limits by design, and is assumed to take the same share of both.
+    let is_history_free =
+        report.configuration.as_ref().is_some_and(compacts_on_pressure) && !report.is_shadow;
+    let share = |check, what, mut used_bytes: u64, limit_bytes, flag| {
+        if is_history_free {
+            used_bytes = (u128::from(used_bytes) * u128::from(report.live_bytes)
+                / u128::from(report.used_bytes.max(1))) as u64;
+        }
         let percent = used_bytes.saturating_mul(100).checked_div(limit_bytes)?;
         let cause = format!("{what} {percent}% of the limit of {}", size(limit_bytes));
         let remedy =
@@ -96,7 +110,7 @@ fn headroom(report: &MemberReport, is_witness: bool) -> [Option<Finding>; 3] {
     [
         share(
             "quota",
-            "keys and their history use",
+            if is_history_free { "live keys use" } else { "keys and their history use" },
             report.used_bytes,
             report.quota_bytes,
             "--quota-backend-bytes",

@@ -18,6 +18,8 @@ use tokio::sync::{Mutex, MutexGuard};
 const PREFIX: &str = "reserve-";
 /// No reserve is kept while this much, and four times the reserve, is free.
 const ROOMY_BYTES: u64 = 1 << 30;
+/// The WAL varies by this much between checkpoints.
+const WAL_GROWTH_BYTES: u64 = 2 * crate::storage::wal::SEGMENT_BYTES;
 const FILES_MAX: u64 = 1024;
 
 #[derive(Debug)]
@@ -30,6 +32,8 @@ pub(crate) struct Reserve {
     wanted: AtomicU64,
     user: Mutex<()>,
     is_disk_full: AtomicBool,
+    /// `u64::MAX` while it is unknown.
+    capacity_bytes: AtomicU64,
 }
 
 /// Keeps the space free until it is dropped.
@@ -38,7 +42,16 @@ pub(crate) type Released<'a> = MutexGuard<'a, ()>;
 impl Reserve {
     pub(super) fn new(disk: &Arc<dyn Disk>, dir: PathBuf, file_bytes: u64) -> Reserve {
         let (held, wanted, user, is_disk_full) = Default::default();
-        Reserve { disk: Arc::clone(disk), dir, file_bytes, held, wanted, user, is_disk_full }
+        Reserve {
+            disk: Arc::clone(disk),
+            dir,
+            file_bytes,
+            held,
+            wanted,
+            user,
+            is_disk_full,
+            capacity_bytes: AtomicU64::new(u64::MAX),
+        }
     }
 
     fn path(&self, number: u64) -> PathBuf {
@@ -69,6 +82,10 @@ impl Reserve {
     pub(crate) async fn size_for(&self, state: &StateView) -> Result<(), DiskError> {
         let mut needed_bytes = reserve_bytes(state, self.file_bytes);
         let free_bytes = self.disk.free_bytes(&self.dir).await.context("measure", &self.dir)?;
+        let files_bytes: u64 = state.store().values().files().map(|(_, data_bytes)| data_bytes).sum();
+        let capacity_bytes = free_bytes
+            .map(|free_bytes| free_bytes.saturating_add(files_bytes).saturating_sub(WAL_GROWTH_BYTES));
+        self.capacity_bytes.store(capacity_bytes.unwrap_or(u64::MAX), Ordering::Relaxed);
         let is_filling = free_bytes.is_some_and(|free_bytes| free_bytes < ROOMY_BYTES + 4 * needed_bytes);
         if is_filling {
             needed_bytes += self.manifest_bytes().await;
@@ -132,6 +149,11 @@ impl Reserve {
             self.held.store(number, Ordering::Relaxed);
         }
         Ok(())
+    }
+
+    /// The space that value files had or could take at the last `size_for`.
+    pub(crate) fn capacity_bytes(&self) -> Option<u64> {
+        Some(self.capacity_bytes.load(Ordering::Relaxed)).filter(|bytes| *bytes != u64::MAX)
     }
 
     pub(crate) fn held_bytes(&self) -> u64 {

@@ -1,0 +1,149 @@
+//! `--compact-on-pressure`: compacts the oldest history before it fills the quota, the memory budget or the disk.
+//!
+//! Each limit leaves a *room* for history beside the live keys, and the thresholds are percentages of it. So they work alike however
+//! large the live keys are. Every member acts on its own limits, and history never raises NOSPACE there.
+
+use super::Engine;
+use crate::command::Command;
+use crate::interface::Pressure;
+use crate::request::AlarmKind;
+use crate::storage::{index_bytes_at, is_small};
+use crate::time::Time;
+
+/// A compaction begins above this percentage, and aims at `TARGET_PERCENT` but spares what watchers need.
+const HIGH_PERCENT: u64 = 80;
+const TARGET_PERCENT: u64 = 70;
+/// Above this one it returns to `HIGH_PERCENT` regardless.
+const CRITICAL_PERCENT: u64 = 90;
+/// Followers begin this much later, so that members with equal limits do not all propose. No compaction frees less.
+const STEP_PERCENT: u64 = 5;
+
+#[derive(Clone, Copy, Debug)]
+enum Limit {
+    Quota,
+    Memory,
+    Disk,
+}
+
+/// What one limit leaves for history.
+#[derive(Clone, Copy, Debug)]
+struct Room {
+    limit: Limit,
+    /// What no compaction can free.
+    live_bytes: u64,
+    history_bytes_max: u64,
+}
+
+#[derive(Debug, Default)]
+pub(super) struct Space {
+    pub(super) compacts_on_pressure: bool,
+    /// `Survey::disk_bytes`.
+    pub(super) disk_bytes: Option<u64>,
+    /// The last compaction that this member has proposed, and when it counts as lost.
+    proposed: (i64, Time),
+    pub(super) output: Option<Pressure>,
+}
+
+impl Engine {
+    /// The oldest revision whose history counts towards the quota and the memory budget.
+    pub(super) fn charged_from(&self) -> i64 {
+        if self.can_compact() { self.state.mvcc.revision() } else { self.state.mvcc.compacted_revision() }
+    }
+
+    /// Apply rejects a compaction during a cutover, and under a CORRUPT alarm.
+    fn can_compact(&self) -> bool {
+        self.space.compacts_on_pressure
+            && self.state.gate.is_open()
+            && !self.state.has_alarm(AlarmKind::Corrupt)
+    }
+
+    pub(super) fn relieve_pressure(&mut self) {
+        let (compacted, (proposed, lost_at)) = (self.state.mvcc.compacted_revision(), self.space.proposed);
+        if !self.can_compact() || self.raft.leader().is_none() || compacted < proposed && self.now < lost_at {
+            return;
+        }
+        let rooms = [Limit::Quota, Limit::Memory, Limit::Disk].map(|limit| self.room(limit));
+        let pressures = rooms.into_iter().flatten().filter_map(|room| self.pressure(room));
+        let Some(mut pressure) = pressures.max_by_key(|pressure| pressure.revision) else { return };
+        pressure.revision = pressure.revision.min(tunable!(CompactedRevisionMax, i64::MAX));
+        if pressure.revision > compacted.max(0) {
+            probe!("compacted_on_pressure");
+            self.space.proposed = (pressure.revision, self.now.plus_ms(self.config.election_timeout_ms));
+            self.space.output = Some(pressure);
+            self.propose_own(Command::Compact(pressure.revision));
+        }
+    }
+
+    fn pressure(&self, room: Room) -> Option<Pressure> {
+        let (compacted, delay) =
+            (self.state.mvcc.compacted_revision(), if self.raft.is_leader() { 0 } else { STEP_PERCENT });
+        if !self.exceeds(room, compacted, HIGH_PERCENT + delay) {
+            return None;
+        }
+        // An event's previous value is in the revision before it.
+        let needed = self
+            .watches
+            .oldest_unsent_revision()
+            .into_iter()
+            .chain(self.cluster.needed_revision(self.now, &self.raft));
+        let spared =
+            needed.filter(|revision| *revision >= compacted).min().map_or(i64::MAX, |revision| revision - 1);
+        let mut revision = self.first_within(room, TARGET_PERCENT).min(spared);
+        if self.exceeds(room, compacted, CRITICAL_PERCENT + delay) {
+            revision = revision.max(self.first_within(room, HIGH_PERCENT));
+        } else if self.exceeds(room, revision, HIGH_PERCENT - STEP_PERCENT) {
+            return None;
+        }
+        let limit = match room.limit {
+            Limit::Quota => "quota",
+            Limit::Memory => "memory budget",
+            Limit::Disk => "disk",
+        };
+        Some(Pressure { revision, limit, overtakes_watcher: revision - 1 > spared })
+    }
+
+    /// `None` if the limit is far, or if the live keys alone exceed it. A mistyped limit must not cost history for nothing.
+    fn room(&self, limit: Limit) -> Option<Room> {
+        let (kept_bytes, is_paged) = (self.state.mvcc.state_bytes(), self.state.values().is_paged());
+        let disk_bytes = if self.cluster.condition.is_full() { Some(0) } else { self.space.disk_bytes };
+        let limit_bytes = match limit {
+            Limit::Quota => Some(self.config.quota_bytes).filter(|quota_bytes| kept_bytes > quota_bytes / 2),
+            Limit::Memory => {
+                Some(self.limits.index_bytes).filter(|_| is_paged && !is_small(&self.state, &self.limits))
+            }
+            Limit::Disk => disk_bytes.filter(|disk_bytes| is_paged && kept_bytes > disk_bytes / 4),
+        }?;
+        let live_bytes = self.used_bytes(limit, self.state.mvcc.revision());
+        let history_bytes_max = match limit {
+            Limit::Quota | Limit::Memory => limit_bytes.checked_sub(live_bytes)?,
+            // Files settle at 1.5 times their contents, and freed history takes a while to leave them. Less than a file frees nothing.
+            Limit::Disk => {
+                (limit_bytes.saturating_sub(live_bytes / 2 * 3) / 2).max(2 * self.limits.buffer_bytes)
+            }
+        };
+        Some(Room { limit, live_bytes, history_bytes_max })
+    }
+
+    /// After a compaction at this revision.
+    fn used_bytes(&self, limit: Limit, revision: i64) -> u64 {
+        match limit {
+            Limit::Quota | Limit::Disk => self.state.mvcc.totals_at(revision)[1].bytes,
+            Limit::Memory => index_bytes_at(&self.state, &self.limits, revision),
+        }
+    }
+
+    fn exceeds(&self, room: Room, revision: i64, percent: u64) -> bool {
+        let history_bytes = self.used_bytes(room.limit, revision).saturating_sub(room.live_bytes);
+        u128::from(history_bytes) * 100 > u128::from(room.history_bytes_max) * u128::from(percent)
+    }
+
+    /// The oldest revision at which a compaction leaves at most this percentage.
+    fn first_within(&self, room: Room, percent: u64) -> i64 {
+        let (mut too_old, mut enough) = (self.state.mvcc.compacted_revision(), self.state.mvcc.revision());
+        while enough - too_old > 1 {
+            let middle = too_old.midpoint(enough);
+            *if self.exceeds(room, middle, percent) { &mut too_old } else { &mut enough } = middle;
+        }
+        enough
+    }
+}
