@@ -34,6 +34,7 @@ mod odd_flags;
 mod on_call;
 mod ports;
 mod proxies;
+mod real_programs;
 mod recover;
 mod releases;
 mod restore;

@@ -15,6 +15,7 @@ pub(super) const COMMAND: Command = Command {
   source <(etcdctl completion zsh)           # in ~/.zshrc, after compinit
   etcdctl completion fish | source           # in ~/.config/fish/config.fish
   etcdctl completion powershell | Out-String | Invoke-Expression",
+    flags: &[super::flag::Flag::switch("no-descriptions", "Ignored")],
     does: Does::Work(|call| Box::pin(async move { completion(&call) })),
     ..PLAIN
 };

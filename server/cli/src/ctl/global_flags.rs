@@ -74,6 +74,11 @@ pub(super) fn set_by_variables(
         let Some(flag) = flags.iter().copied().find(|flag| variable(flag) == *name) else {
             if !OTHERS.contains(&name.as_str()) {
                 told.push(format!("{name} is ignored: it does not correspond to a global flag"));
+            } else if name == "ETCDCTL_API" && value == b"2" {
+                told.push(
+                    "ETCDCTL_API=2 is ignored: this command uses the v3 API, whose keys are separate"
+                        .to_owned(),
+                );
             }
             continue;
         };

@@ -20,6 +20,7 @@ mod completion;
 mod failure;
 mod flag;
 mod formats;
+mod former;
 mod global_flags;
 mod go_format;
 mod go_parse;
@@ -85,10 +86,8 @@ pub(crate) fn command_named(word: &str) -> Option<&'static str> {
 fn run(program: &'static str, root: &'static Command, words: Vec<Word>, seed: u64) -> Result<(), Failure> {
     let Found { path, words, unknown } = find(root, words);
     let command = path.last();
-    // Below the root, etcdctl prints help and succeeds.
-    if (path.0.len() == 1 || command.is_extension)
-        && let Some(unknown) = unknown
-    {
+    // Below the root, etcdctl prints help and succeeds, which a script takes for success.
+    if let Some(unknown) = unknown {
         return Err(unknown_command(format!("{program} {}", path.names()).trim_end(), command, &unknown));
     }
     let given = match parse(words, path.flags()) {
@@ -113,6 +112,9 @@ fn unknown_command(program: &str, root: &Command, word: &[u8]) -> Failure {
     let word = String::from_utf8_lossy(word);
     let text = format!("unknown command {} for {program:?}", go_format::quoted(word.as_bytes()));
     let close = detcd_flags::nearest(&word, root.commands().map(|command| command.name));
+    if let Some(hint) = former::command(&word).filter(|_| root.name.is_empty()) {
+        return Failure::error(text).hint(hint);
+    }
     let hint = close.map_or_else(
         || format!("run `{program} {}help` to list the commands", if root.is_extension { "--" } else { "" }),
         |name| format!("did you mean {name:?}?"),
@@ -123,5 +125,5 @@ fn unknown_command(program: &str, root: &Command, word: &[u8]) -> Failure {
 /// The usage goes where the error goes.
 fn wrong_use(program: &str, path: &Path, text: String) -> Failure {
     eprintln!("Error: {text}\n{}", help::usage(program, path));
-    Failure::silent(path.last().usage_code)
+    Failure::silent(path.last().usage_code).hint(former::flag(&text).unwrap_or_default())
 }

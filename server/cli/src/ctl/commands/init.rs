@@ -128,6 +128,7 @@ impl Plan {
             "strict-bootstrap: true\n".to_owned(),
             line("auto-compaction-mode", "periodic"),
             line("auto-compaction-retention", "24h"),
+            "compact-on-pressure: true\n".to_owned(),
         ];
         let witness = self.members.iter().find(|member| member.is_witness);
         lines.extend(witness.map(|witness| line("initial-cluster-witness", &witness.name)));

@@ -15,6 +15,11 @@ pub(in crate::ctl) const DEFRAG: Command = Command {
     name: "defrag",
     takes: "[flags]",
     about: "Reclaim unused storage on members",
+    flags: &[crate::ctl::flag::Flag::text(
+        "data-dir",
+        "",
+        "Instead, do as `etcdutl defrag` for this directory",
+    )],
     shared_flags: &[CLUSTER],
     does: Does::Work(|call| Box::pin(defrag(call))),
     ..PLAIN
@@ -30,6 +35,9 @@ pub(in crate::ctl) const MOVE_LEADER: Command = Command {
 };
 
 async fn defrag(mut call: Call) -> Result<(), Failure> {
+    if !call.given.text("data-dir").is_empty() {
+        return super::offline::defragment(call).await;
+    }
     let mut session = Session::open(&mut call).await?;
     let mut is_done = true;
     for endpoint in endpoints(&call, &mut session).await? {

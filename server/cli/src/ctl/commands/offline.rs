@@ -32,23 +32,24 @@ const RESTORE_FLAGS: &[Flag] = &[
 pub(in crate::ctl) const SNAPSHOT: Command = Command {
     name: "snapshot",
     about: "Inspect and restore snapshot files",
-    does: Does::Choose(&[
-        &Command {
-            name: "restore",
-            takes: "[flags] FILE",
-            about: "Create the data directory of a member of a new cluster, like `detcd restore`",
-            flags: RESTORE_FLAGS,
-            does: Does::Work(|call| Box::pin(restore(call))),
-            ..PLAIN
-        },
-        &Command {
-            name: "status",
-            takes: "FILE",
-            about: "Print a snapshot's hash, revision, key count, size and version",
-            does: Does::Work(|call| Box::pin(status(call))),
-            ..PLAIN
-        },
-    ]),
+    does: Does::Choose(&[&RESTORE, &STATUS]),
+    ..PLAIN
+};
+
+pub(super) const RESTORE: Command = Command {
+    name: "restore",
+    takes: "[flags] FILE",
+    about: "Create the data directory of a member of a new cluster, like `detcd restore`",
+    flags: RESTORE_FLAGS,
+    does: Does::Work(|call| Box::pin(restore(call))),
+    ..PLAIN
+};
+
+pub(super) const STATUS: Command = Command {
+    name: "status",
+    takes: "FILE",
+    about: "Print a snapshot's hash, revision, key count, size and version",
+    does: Does::Work(|call| Box::pin(status(call))),
     ..PLAIN
 };
 
@@ -88,7 +89,7 @@ pub(in crate::ctl) const MIGRATE: Command = Command {
     ..PLAIN
 };
 
-async fn defragment(call: Call) -> Result<(), Failure> {
+pub(super) async fn defragment(call: Call) -> Result<(), Failure> {
     let dir = PathBuf::from(call.given.text("data-dir"));
     if !call.given.has("data-dir") {
         return Err(Failure::error(r#"required flag(s) "data-dir" not set"#));
@@ -97,7 +98,8 @@ async fn defragment(call: Call) -> Result<(), Failure> {
         return Err(Failure::error(format!(
             "Failed to defragment etcd data[{}] (not a detcd data directory)",
             dir.display()
-        )));
+        ))
+        .hint("for a directory of etcd, use etcd's own `etcdutl defrag`"));
     }
     eprintln!("finished defragmenting directory {}: nothing to do", dir.display());
     Ok(())

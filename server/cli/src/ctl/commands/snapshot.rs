@@ -18,15 +18,20 @@ const SECTOR_BYTES: u64 = 512;
 
 pub(in crate::ctl) const COMMAND: Command = Command {
     name: "snapshot",
-    about: "Back up a running member",
-    does: Does::Choose(&[&Command {
-        name: "save",
-        takes: "FILE",
-        about: "Save a snapshot to a file",
-        details: "Inspect it with `detcd util snapshot status FILE`, and restore it with `detcd restore FILE`.",
-        does: Does::Work(|call| Box::pin(save(call))),
-        ..PLAIN
-    }]),
+    about: "Back up a running member, and inspect or restore the file",
+    does: Does::Choose(&[
+        &Command {
+            name: "save",
+            takes: "FILE",
+            about: "Save a snapshot to a file",
+            details: "Inspect it with `detcd util snapshot status FILE`, and restore it with `detcd restore FILE`.",
+            does: Does::Work(|call| Box::pin(save(call))),
+            ..PLAIN
+        },
+        // etcdctl had these up to 3.5.
+        &Command { is_extension: true, ..super::offline::RESTORE },
+        &Command { is_extension: true, ..super::offline::STATUS },
+    ]),
     ..PLAIN
 };
 
