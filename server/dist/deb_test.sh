@@ -126,8 +126,11 @@ done
 [ -d "$root/var/lib/detcd/member/wal" ] || fail "the data is gone"
 [ -f "$root/etc/default/detcd" ] || fail "the settings are gone"
 
-begin "install again: the member goes on with its data"
+begin "install again: the member goes on with its data, and only the first installation sets defaults"
+grep -qx ETCD_COMPACT_ON_PRESSURE=true "$root/etc/default/detcd-initial" || fail "the first installation set no defaults"
+rm "$root/etc/default/detcd-initial"
 packages --install "/mnt/${member##*/}" "/mnt/${names##*/}"
+[ ! -e "$root/etc/default/detcd-initial" ] || fail "a later installation changed the defaults"
 start_member
 is "get" hello "$(etcdctl get greeting --print-value-only)"
 stop_member

@@ -97,9 +97,7 @@ mod tests {
     #[test]
     fn the_defaults_are_those_of_the_unit() {
         let unit = include_str!("../../../dist/detcd.service");
-        let expected = format!(
-            "=ETCD_DATA_DIR={SERVICE_DATA_DIR}\nEnvironment=ETCD_NAME=%m\nEnvironmentFile=-{SERVICE_FILE}\n"
-        );
-        assert!(unit.contains(&expected));
+        assert!(unit.contains(&format!("=ETCD_DATA_DIR={SERVICE_DATA_DIR}\nEnvironment=ETCD_NAME=%m\n")));
+        assert!(unit.contains(&format!("\nEnvironmentFile=-{SERVICE_FILE}\nExecStart=")));
     }
 }

@@ -21,6 +21,15 @@ initialClusterState: new
 # A member that has lost its volume rejoins the cluster under a new ID (--auto-rejoin).
 autoRejoin: true
 
+# Compact the oldest history before it fills the quota, the memory limit or the volume (--compact-on-pressure). With null, `helm install`
+# turns it on and an upgrade keeps the release's setting. Tools that only render the chart cannot tell them apart, so set it there.
+compactOnPressure: null
+
+auth:
+  # A Secret with the root user's password. A new cluster then enables authentication before it serves; an existing one is unchanged.
+  secretName: ""
+  passwordKey: password
+
 # After an upgrade or a rollback, a Job restarts the outdated members in a safe order. Without it, delete the pods yourself.
 automaticRollout: true
 # The Job fails if the rollout takes longer.

@@ -345,6 +345,37 @@ func TestServiceMonitor(t *testing.T) {
 	}
 }
 
+func variable(all release, name string) core.EnvVar {
+	for _, variable := range all.members.Spec.Template.Spec.Containers[0].Env {
+		if variable.Name == name {
+			return variable
+		}
+	}
+	return core.EnvVar{}
+}
+
+func TestOnlyAnInstallationTurnsCompactionOnPressureOn(t *testing.T) {
+	for _, c := range []struct {
+		text      string
+		isInstall bool
+		want      string
+	}{{"", true, "true"}, {"", false, ""}, {"compactOnPressure: false", true, ""}, {"compactOnPressure: true", false, "true"}} {
+		if got := variable(manifests(t, c.text, c.isInstall), "ETCD_COMPACT_ON_PRESSURE").Value; got != c.want {
+			t.Errorf("%+v: got %q", c, got)
+		}
+	}
+}
+
+func TestTheRootPasswordComesFromTheSecret(t *testing.T) {
+	if found := variable(install(t, ""), "ETCD_ROOT_PASSWORD"); found.Name != "" {
+		t.Errorf("set without a Secret: %v", found)
+	}
+	source := variable(install(t, "auth: {secretName: root}"), "ETCD_ROOT_PASSWORD").ValueFrom.SecretKeyRef
+	if source.Name != "root" || source.Key != "password" || source.Optional != nil {
+		t.Errorf("got %v", source)
+	}
+}
+
 func TestMisspelledValuesAreRefused(t *testing.T) {
 	for _, text := range []string{"replicas: 5", "replicaCount: 0", "backup: {keep: all}", "tls: {clients: {secret: a}}"} {
 		if _, err := rendered(t, text, true); err == nil {

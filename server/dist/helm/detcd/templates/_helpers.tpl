@@ -69,6 +69,13 @@ helm.sh/chart: {{ printf "%s-%s" .Chart.Name .Chart.Version }}
 {{- and (ne (toString .Values.autoRejoin) "false") (gt (int .Values.replicaCount) 1) -}}
 {{- end -}}
 
+{{/* "true" or nothing. The ConfigMap remembers it for upgrades. */}}
+{{- define "detcd.compactsOnPressure" -}}
+{{- $installed := lookup "v1" "ConfigMap" .Release.Namespace (printf "%s-first-start" (include "detcd.name" .)) -}}
+{{- $default := or .Release.IsInstall (eq (dig "data" "compact-on-pressure" "" $installed) "true") -}}
+{{- if ternary .Values.compactOnPressure $default (kindIs "bool" .Values.compactOnPressure) }}true{{ end -}}
+{{- end -}}
+
 {{/* A member's flags. They need the variables POD_NAME, INITIAL_CLUSTER and INITIAL_CLUSTER_STATE. */}}
 {{- define "detcd.flags" -}}
 - --name=$(POD_NAME)

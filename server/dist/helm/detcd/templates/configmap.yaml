@@ -10,3 +10,4 @@ data:
   initial-cluster: {{ include "detcd.initialCluster" . | quote }}
   initial-cluster-state: {{ .Values.initialClusterState }}
   auto-rejoin: {{ include "detcd.autoRejoin" . | quote }}
+  compact-on-pressure: {{ include "detcd.compactsOnPressure" . | default "false" | quote }}

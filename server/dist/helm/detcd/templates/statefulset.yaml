@@ -87,6 +87,17 @@ spec:
                 configMapKeyRef:
                   name: {{ $name }}-first-start
                   key: auto-rejoin
+            {{- if include "detcd.compactsOnPressure" . }}
+            - name: ETCD_COMPACT_ON_PRESSURE
+              value: "true"
+            {{- end }}
+            {{- with (.Values.auth | default dict).secretName }}
+            - name: ETCD_ROOT_PASSWORD
+              valueFrom:
+                secretKeyRef:
+                  name: {{ . }}
+                  key: {{ $.Values.auth.passwordKey | default "password" }}
+            {{- end }}
             {{- if $clientTls }}
             # For `kubectl exec {{ $name }}-0 -- etcdctl`.
             - name: ETCDCTL_ENDPOINTS
