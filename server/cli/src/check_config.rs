@@ -15,6 +15,7 @@ pub(crate) async fn run(mut settings: Settings) -> ExitCode {
     if !settings.server.data_dir.join("member").exists() {
         peer_urls::match_advertised(&mut settings.server, Duration::ZERO).await;
         errors.extend(discovery::check(&settings).err().map(|error| error.to_string()));
+        errors.extend(detcd_embed::check_first_start(&settings).err());
     } else {
         warnings.extend(memory_budget::check_directory(&settings).await);
     }

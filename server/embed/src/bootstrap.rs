@@ -31,6 +31,20 @@ const NO_PEER_RESPONDS: &str = "cannot fetch cluster info from peer urls: could 
 const NO_CLUSTER_TO_TAKE_OVER: &str = "the data directory is empty, and a member with --take-over-client-urls never founds a cluster; \
      start the other members of --initial-cluster, or run `detcd recover join` (docs/disaster-recovery.md)";
 
+/// Checks the settings that matter only to a member without data.
+pub fn check_first_start(settings: &Settings) -> Result<(), String> {
+    // etcd, too, ignores the setting once the directory has a member's data.
+    if settings.is_v2_proxy {
+        return Err("the settings ask for etcd's v2 proxy (ETCD_PROXY, or the key `proxy`), whose clients must not get a store of \
+                    their own; run `detcd gateway` or `detcd grpc-proxy`, or remove the setting to start a member"
+            .to_owned());
+    }
+    if settings.server.initial_cluster_state == InitialClusterState::New {
+        crate::root_password::read(settings)?;
+    }
+    Ok(())
+}
+
 /// Starts the member in a new directory. `None` if the directory has changed, and must be examined again.
 pub(crate) async fn start(
     settings: &Settings,
@@ -40,6 +54,9 @@ pub(crate) async fn start(
     listeners: &[Bound],
 ) -> Result<Option<Member>, Box<dyn Error>> {
     let is_empty = directory == Directory::Empty;
+    if is_empty {
+        check_first_start(settings)?;
+    }
     let config = &if is_empty { discover(settings, dialer).await? } else { settings.server.clone() };
     let mut bootstrap = bootstrap(settings, config);
     // It would serve an empty cluster at the production addresses.

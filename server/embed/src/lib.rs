@@ -31,4 +31,6 @@ mod startup;
 pub mod status_line;
 mod take_over;
 
+#[doc(hidden)]
+pub use bootstrap::check_first_start;
 pub use cluster::{Builder, Certificates, Cluster, Error, Member};

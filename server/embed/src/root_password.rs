@@ -18,7 +18,7 @@ const PASSWORD_BYTES_MAX: usize = 72;
 const RETRY: Duration = Duration::from_millis(100);
 
 /// As in Bitnami's image, the file takes precedence and its final line breaks do not count.
-fn read(settings: &Settings) -> Result<Option<String>, String> {
+pub(crate) fn read(settings: &Settings) -> Result<Option<String>, String> {
     let (source, password) = match (&settings.root_password_file, &settings.root_password) {
         (Some(path), _) => {
             let (source, mut text) = (format!("--root-password-file {}", path.display()), String::new());
@@ -60,6 +60,13 @@ pub(crate) fn prepare(
         }
         password => password?,
     };
+    if let (Some(marker), None) = (&marker, &password) {
+        return Err(format!(
+            "the first start was interrupted before it had enabled authentication; set ETCD_ROOT_PASSWORD (--root-password) again, \
+             or remove {} to serve without it",
+            marker.display()
+        ));
+    }
     Ok(async move {
         if let Some(marker) = marker {
             if let Some(password) = password.as_ref().filter(|_| !member.member_id().is_witness()) {

@@ -3,6 +3,7 @@
 //! Messages never include a value, because the environment holds tokens and passwords.
 
 use super::aliases;
+use super::notice::Notice;
 use super::problem::Problem;
 use super::values::{Given, Origin, Values, setting_named, variable};
 use std::collections::BTreeMap;
@@ -10,10 +11,20 @@ use std::collections::BTreeMap;
 /// Variables that other programs of etcd's read, or that say something about the process.
 const NOT_FLAGS: [&str; 2] = ["ETCD_VERSION", "ETCD_UNSUPPORTED_ARCH"];
 
+pub(super) const ROOT_PASSWORD_FLAGS: [&str; 2] = ["root-password", "root-password-file"];
+
 /// The variables that set something or look like it. An empty one is none.
 pub(super) fn relevant(environment: impl IntoIterator<Item = (String, String)>) -> BTreeMap<String, String> {
     let is_set = |(name, value): &(String, String)| name.starts_with("ETCD_") && !value.is_empty();
     environment.into_iter().filter(is_set).collect()
+}
+
+/// Compose makes an empty variable of one that its own environment lacks.
+pub(super) fn empty_passwords(environment: &[(String, String)]) -> Vec<Notice> {
+    let why = "it is empty, so it does not enable authentication; set it or remove it";
+    let empty = ROOT_PASSWORD_FLAGS.map(variable).into_iter();
+    let empty = empty.filter(|name| environment.contains(&(name.clone(), String::new())));
+    empty.map(|name| Notice::MeansNothing { name, why }).collect()
 }
 
 /// Adds what the environment sets, and returns what is wrong with it and the names of variables that are no flag's. A

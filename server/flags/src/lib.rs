@@ -50,13 +50,12 @@ pub use tls_settings::{Access, Allowed, KeyPair, SideTls, TlsSettings, Versions}
 pub use trace_settings::TraceSettings;
 
 use detcd_member::wire::maintenance::ETCD_VERSION;
+use environment::ROOT_PASSWORD_FLAGS;
 use std::io;
 use values::{Given, Origin, Values};
 
 /// The most bytes of a configuration file that are looked at; a longer one is refused.
 pub const CONFIG_FILE_BYTES_MAX: usize = yaml::FILE_BYTES_MAX;
-
-const ROOT_PASSWORD_FLAGS: [&str; 2] = ["root-password", "root-password-file"];
 
 /// What the command line asks for.
 #[derive(Debug, PartialEq)]
@@ -85,7 +84,12 @@ pub fn parse(
     }
     let (wants_check, wants_print) = (line.wants_check, line.wants_print);
     let mut problems = line.problems;
+    let environment = Vec::from_iter(environment);
+    let empty_passwords = environment::empty_passwords(&environment);
     let (values, mut notices) = gather(line.values, environment, read_file, &mut problems);
+    if ROOT_PASSWORD_FLAGS.iter().all(|name| values.text(name).is_empty()) {
+        notices.extend(empty_passwords);
+    }
     match settings::settings(&values) {
         Ok(mut settings) if problems.is_empty() => {
             notices.append(&mut settings.notices);

@@ -21,6 +21,7 @@ const fn of_proxy(name: &'static str) -> Removed {
 }
 
 pub(super) const FLAGS: &[Removed] = &[
+    removed("ca-file", Form::Text, "", "use --trusted-ca-file"),
     removed("debug", Form::Boolean, "false", "use --log-level=debug"),
     removed("enable-v2", Form::Boolean, "false", V3_API),
     removed("experimental-enable-v2v3", Form::Text, "", V3_API),
@@ -32,6 +33,7 @@ pub(super) const FLAGS: &[Removed] = &[
         "false",
         "to downgrade, use `detcd ctl downgrade`",
     ),
+    removed("peer-ca-file", Form::Text, "", "use --peer-trusted-ca-file"),
     removed("proxy", Form::Text, "off", "run `detcd gateway` or `detcd grpc-proxy`"),
     of_proxy("proxy-dial-timeout"),
     of_proxy("proxy-failure-wait"),

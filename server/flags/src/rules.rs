@@ -115,7 +115,7 @@ fn first_members(reading: &mut Reading<'_>) {
     }
     if reading.values.text("discovery-fallback") == "proxy" {
         reading.contradiction(
-            "v2 proxy is deprecated, and --discovery-fallback can't be configured as \"proxy\"",
+            "v2 proxy is deprecated, and --discovery-fallback can't be configured as \"proxy\"; use \"exit\", or remove the flag",
         );
     }
 }

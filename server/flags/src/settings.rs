@@ -97,6 +97,9 @@ pub struct Settings {
     /// `--root-password-file`.
     #[doc(hidden)]
     pub root_password_file: Option<PathBuf>,
+    /// `ETCD_PROXY`, or the key `proxy`, asks for etcd's v2 proxy.
+    #[doc(hidden)]
+    pub is_v2_proxy: bool,
     /// All gates of `--feature-gates`.
     pub gates: Vec<GateState>,
     /// `--snapshot-catchup-entries`. It applies only if it is in `flags_given`.
@@ -184,6 +187,7 @@ pub(super) fn settings(values: &Values) -> Result<Settings, Refusal> {
         compacts_on_pressure: values.boolean("compact-on-pressure"),
         root_password: given("root-password").map(|text| Secret::new(text.to_owned())),
         root_password_file: given("root-password-file").map(PathBuf::from),
+        is_v2_proxy: values.is_v2_proxy,
         is_survivor: values.boolean("force-new-cluster"),
         gates,
         catchup_entries: u64::try_from(values.number("snapshot-catchup-entries")).unwrap_or(0),

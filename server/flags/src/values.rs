@@ -33,6 +33,8 @@ pub(crate) struct Values {
     pub ignored: Vec<String>,
     /// Variables and keys that ask for a removed feature, with its replacement.
     pub removed: Vec<(String, &'static str)>,
+    /// Whether one of them asks for the v2 proxy.
+    pub is_v2_proxy: bool,
 }
 
 /// Of a value that is wrong, no more than this is repeated.
@@ -141,6 +143,7 @@ impl Values {
                         given.named()
                     )));
                 }
+                self.is_v2_proxy |= flag.name == "proxy" && matches!(given.text.as_str(), "on" | "readonly");
                 self.removed.push((given.named(), instead));
                 return Ok(());
             }

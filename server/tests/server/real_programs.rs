@@ -114,6 +114,30 @@ async fn a_missing_password_file_prevents_a_first_start() {
 }
 
 #[tokio::test]
+async fn an_interrupted_first_start_does_not_resume_without_its_password() {
+    let mut cluster = Cluster::of(1, &[]);
+    std::fs::create_dir_all(&cluster.members[0].data_dir).unwrap();
+    std::fs::write(cluster.members[0].data_dir.join("enable-auth"), "").unwrap();
+    cluster.start_all();
+    assert_eq!(cluster.members[0].ended().await.code(), Some(1));
+    assert!(cluster.members[0].log().contains("set ETCD_ROOT_PASSWORD"));
+}
+
+#[test]
+fn variables_that_cannot_do_their_job_are_reported() {
+    let dir = tempfile::tempdir().unwrap();
+    for (name, value, is_valid, remedy) in [
+        ("ETCD_PROXY", "on", false, "detcd grpc-proxy"),
+        ("ETCD_ROOT_PASSWORD_FILE", "/none", false, "provide the file"),
+        ("ETCD_ROOT_PASSWORD", "", true, "does not enable authentication"),
+    ] {
+        let ended = output(detcd().env(name, value).args(["--check-config", "--data-dir"]).arg(dir.path()));
+        let text = String::from_utf8([ended.stdout, ended.stderr].concat()).unwrap();
+        assert!(ended.status.success() == is_valid && text.contains(remedy), "{name}: {text}");
+    }
+}
+
+#[tokio::test]
 async fn an_open_watch_stream_keeps_its_token_until_the_password_changes() {
     let mut cluster = Cluster::of(1, &["--root-password=old", "--auth-token-ttl=2", "--bcrypt-cost=4"]);
     cluster.start_all();
@@ -163,6 +187,8 @@ fn removed_flags_and_commands_fail_and_name_their_replacements() {
         ("ctl cluster-health", "endpoint health"),
         ("ctl migrate --data-dir d", "detcd migrate"),
         ("ctl --ca-file a member list", "--cacert"),
+        ("ctl get a -o json", "--write-out"),
+        ("ctl role remove a", "role delete"),
         ("ctl snapshot stats a", "\"status\""),
         ("ctl defrag --data-dir /none", "etcdutl defrag"),
         ("util backup --data-dir d", "snapshot save"),

@@ -2,9 +2,12 @@
 
 const USE_SNAPSHOT: &str = "back up with `etcdctl snapshot save FILE`, or `detcd backup`";
 
-/// For an unknown command.
-pub(super) fn command(name: &str) -> Option<String> {
+/// For an unknown command. `parent` is empty at the top level.
+pub(super) fn command(parent: &str, name: &str) -> Option<String> {
     let instead = match name {
+        "remove" if parent == "role" => "role delete",
+        "remove" if parent == "user" => "user delete",
+        _ if !parent.is_empty() => return None,
         "backup" => return Some(USE_SNAPSHOT.to_owned()),
         "check" | "migrate" => {
             return Some("detcd has no v2 store; move v3 data with `detcd migrate`".to_owned());
@@ -23,17 +26,18 @@ pub(super) fn command(name: &str) -> Option<String> {
 
 /// For the error of an unknown flag.
 pub(super) fn flag(error: &str) -> Option<String> {
-    let instead = match error.strip_prefix("unknown flag: --")? {
+    let short = || error.strip_prefix("unknown shorthand flag: '")?.get(..1);
+    let instead = match error.strip_prefix("unknown flag: --").or_else(short)? {
         "ca-file" => "--cacert",
         "cert-file" => "--cert",
         "key-file" => "--key",
-        "endpoint" | "peers" | "no-sync" => "--endpoints",
-        "output" => "--write-out",
+        "C" | "endpoint" | "peers" | "no-sync" => "--endpoints",
+        "o" | "output" => "--write-out",
         "recursive" => "--prefix",
         "timeout" => "--dial-timeout",
         "total-timeout" => "--command-timeout",
         "ttl" => "--lease",
-        "username" => "--user",
+        "u" | "username" => "--user",
         "version" => "the command `version`",
         _ => return None,
     };

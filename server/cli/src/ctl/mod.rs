@@ -112,7 +112,7 @@ fn unknown_command(program: &str, root: &Command, word: &[u8]) -> Failure {
     let word = String::from_utf8_lossy(word);
     let text = format!("unknown command {} for {program:?}", go_format::quoted(word.as_bytes()));
     let close = detcd_flags::nearest(&word, root.commands().map(|command| command.name));
-    if let Some(hint) = former::command(&word).filter(|_| root.name.is_empty()) {
+    if let Some(hint) = former::command(root.name, &word) {
         return Failure::error(text).hint(hint);
     }
     let hint = close.map_or_else(

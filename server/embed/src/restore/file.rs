@@ -27,7 +27,7 @@ const SECTOR_BYTES: u64 = 512;
 const LIKE_PLACEHOLDER: &str =
     "like member/snap/db of a detcd member, which holds no data; make backups with `etcdctl snapshot save`";
 /// The remedy for a corrupt file.
-const NEXT_STEP: &str = "nothing was written; restore a different backup, or save a new snapshot";
+const NEXT_STEP: &str = "nothing was written; use a different backup, or save a new snapshot";
 /// etcd's tool opens a file to write in it, and leaves the checksum as it was.
 const REWRITTEN: &str = "if `etcdutl hashkv` was run on the file, it invalidated the checksum: pass --skip-hash-check \
                          (`detcd util hashkv` does not modify files)";
