@@ -146,7 +146,9 @@ impl Proposals {
 impl Engine {
     /// Proposes or forwards a client's command. NOSPACE is a result like any other, so it needs a state that is current.
     pub(super) fn propose_request(&mut self, id: RequestId, caller: Caller, command: Command) {
-        if self.seems_full(&command) && self.raft.leader().is_some() {
+        // An only member has applied everything that was acknowledged.
+        let is_current = self.state.members().len() == 1 && self.state.applied().0 == self.raft.committed();
+        if !is_current && self.seems_full(&command) && self.raft.leader().is_some() {
             self.read(id, caller, WaitingRead::Write(id, Box::new(command)));
         } else {
             self.propose_now(id, caller, command);

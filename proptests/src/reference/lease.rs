@@ -102,6 +102,8 @@ pub struct Deadline {
     again_ms: u64,
     /// A remaining time is recorded, or on its way.
     pub is_recorded: bool,
+    /// The holder is late when this much is left: a quarter of the TTL, or half of the least that was left at a renewal.
+    late_ms: u64,
     /// It is on its way to have its record cleared.
     is_clearing: bool,
 }
@@ -152,8 +154,9 @@ impl Deadlines {
         else {
             return false;
         };
+        deadline.late_ms = deadline.late_ms.min(deadline.end_ms.saturating_sub(now_ms) / 2);
         deadline.end_ms = deadline.end_ms.max(now_ms.saturating_add(deadline.ttl_ms));
-        deadline.checkpoint_ms = now_ms.saturating_add(deadline.ttl_ms / 2);
+        deadline.checkpoint_ms = now_ms.saturating_add(deadline.ttl_ms - deadline.late_ms);
         deadline.is_recorded = false;
         deadline.is_clearing = false;
         true
@@ -255,7 +258,8 @@ impl Deadline {
             number: lease.number,
             ttl_ms,
             end_ms: now_ms.saturating_add(ttl_ms),
-            checkpoint_ms: now_ms.saturating_add(ttl_ms / 2),
+            checkpoint_ms: now_ms.saturating_add(ttl_ms - ttl_ms / 4),
+            late_ms: ttl_ms / 4,
             is_proposed: false,
             is_expiring: false,
             again_ms: 0,

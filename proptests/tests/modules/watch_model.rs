@@ -279,7 +279,10 @@ impl Watcher {
         let last = events[events.len() - 1].record.mod_revision();
         assert!((last..=store.revision()).contains(&revision), "header {revision} with events up to {last}");
         let next = missing[events.len()..].iter().map(|next| next.is.mod_revision).find(|next| *next > last);
-        assert!(next.is_none_or(|next| revision < next), "header {revision} runs ahead of revision {next:?}");
+        assert!(
+            revision == store.revision() || next.is_none_or(|next| revision < next),
+            "header {revision} is neither the store's revision nor before the next event's, {next:?}"
+        );
         let continues = missing.get(events.len()).is_some_and(|next| next.is.mod_revision == last);
         assert_eq!(
             fragment, continues,

@@ -113,6 +113,7 @@ const SERVER: &[Layer] = &[
     ("doctor", "clock pb storage diagnostics callers handle"),
     ("repair", "clock line_limit pb readers disk failure storage diagnostics peer callers handle doctor"),
     ("log_in", "readers callers handle"),
+    ("root_password", "callers handle log_in"),
     ("recipes", "wire handle"),
     (
         "grpc",

@@ -273,9 +273,10 @@ async fn a_key_is_read_whatever_type_its_label_names() {
     let site = Site::new();
     let key = site.server.certificate.clone().unwrap().key;
     let text = std::fs::read_to_string(&key).unwrap();
+    let client = site.client(Some(&site.authority.issue("client", &["localhost"], 2)));
     for label in ["ED25519 PRIVATE KEY", "ECDSA PRIVATE KEY", "RSA PRIVATE KEY"] {
         std::fs::write(&key, text.replace("PRIVATE KEY", label)).unwrap();
-        assert_eq!(between(site.server.clone(), site.client(None)).await, Ok(()), "{label}");
+        assert_eq!(between(site.server.clone(), client.clone()).await, Ok(()), "{label}");
     }
 }
 

@@ -44,7 +44,7 @@ async fn every_bdp_ping_is_acknowledged_without_other_traffic() {
     client.write_all(PREFACE).await.unwrap();
     let ping = |flags| [0, 0, 8, 6, flags, 0, 0, 0, 0, 2, 4, 16, 16, 9, 14, 7, 7];
     let began = std::time::Instant::now();
-    for _ in 0..2 {
+    for _ in 0..3 {
         client.write_all(&ping(0)).await.unwrap();
         let mut frames = Vec::new();
         while !frames.ends_with(&ping(1)) {
