@@ -11,7 +11,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
 /// bcrypt looks at no more of a password. A longer one is refused rather than cut, as in etcd.
-const PASSWORD_BYTES_MAX: usize = 72;
+pub(crate) const PASSWORD_BYTES_MAX: usize = 72;
 /// Bounds the memory of the passwords that wait for a thread. It is the limit of all other requests too.
 const WAITING_MAX: usize = 100_000;
 /// What the letters of tokens are drawn from: etcd's.

@@ -2,6 +2,7 @@
 //!
 //! That takes several log entries, so a marker that precedes the member's files makes an interrupted first start resume.
 
+use crate::passwords::PASSWORD_BYTES_MAX;
 use detcd_flags::Settings;
 use detcd_member::config::InitialClusterState;
 use detcd_member::disk::durable;
@@ -13,8 +14,6 @@ use std::time::Duration;
 use tracing::{info, warn};
 
 const MARKER: &str = "enable-auth";
-/// bcrypt's limit.
-const PASSWORD_BYTES_MAX: usize = 72;
 const RETRY: Duration = Duration::from_millis(100);
 
 /// As in Bitnami's image, the file takes precedence and its final line breaks do not count.
