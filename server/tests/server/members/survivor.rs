@@ -94,14 +94,14 @@ async fn the_member_that_is_left_goes_on_with_all_data_and_grows_again() {
     assert_eq!(cluster.members[1].kv().range(local_range("key")).await.unwrap().into_inner().count, 52);
 }
 
-/// A majority of the old cluster comes back, whatever the operator was told. Both hear that they were removed, and end.
+/// They return one at a time. Together they could elect a leader before they reach the survivor, which `histories` tests.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_others_are_refused_once_they_come_back() {
     let (mut cluster, mut others) = lost_quorum().await;
     let member = &mut cluster.members[0];
     survive(member).await;
-    others.iter_mut().for_each(Process::start);
     for lost in &mut others {
+        lost.start();
         assert_eq!(lost.ended().await.code(), Some(0));
         assert!(
             lost.log().contains("the member has been permanently removed from the cluster"),
