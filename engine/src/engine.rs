@@ -352,7 +352,10 @@ impl Engine {
                 self.on_request(id, require_leader, caller, request);
             }
             Input::Abandon(id) => self.proposals.cancel(self.pending.forget(id)),
-            Input::Peer(message) => self.on_peer(message),
+            Input::Peer(message) => {
+                self.run_deferred_ticks();
+                self.on_peer(message);
+            }
             Input::PeerUnreachable(member) => self.raft.report_unreachable(member),
             Input::SnapshotSent { to, delivered } => {
                 self.cluster.on_snapshot_sent(self.now, to, delivered);

@@ -89,7 +89,7 @@ impl Coordinator {
         if now < raft.next_tick_at() {
             return;
         }
-        let late_ms = now.ms_since(raft.next_tick_at());
+        let late_ms = raft.tick_delay_ms(now);
         if late_ms >= self.timing.stall_ms {
             self.peers.listening_since = now;
         }
@@ -110,9 +110,14 @@ impl Coordinator {
         self.update_reluctance(now);
         if raft.is_leader() {
             self.check_as_leader(now, raft, is_punctual);
-        } else if now < self.measures_links_until {
+        } else if self.is_measuring_links(now) {
             self.send_probes(now, raft, false, is_punctual);
         }
+    }
+
+    /// Whether this follower measures its links, which needs punctual ticks.
+    pub(crate) fn is_measuring_links(&self, now: Time) -> bool {
+        now < self.measures_links_until
     }
 
     fn update_reluctance(&mut self, now: Time) {
@@ -235,7 +240,7 @@ impl Coordinator {
             self.condition.is_degraded = probe.is_degraded;
             self.actions.push(Action::RetainAfter(probe.needed_after));
             if probe.wants_links {
-                if now >= self.measures_links_until {
+                if !self.is_measuring_links(now) {
                     self.peers.iter_mut().for_each(|(_, peer)| peer.link = Link::default());
                 }
                 self.measures_links_until = now.plus_ms(self.timing.measuring_ms);
@@ -277,7 +282,7 @@ impl Coordinator {
     }
 
     fn report(&self, now: Time, probed_at: Time) -> Report {
-        let is_measuring = now < self.measures_links_until;
+        let is_measuring = self.is_measuring_links(now);
         let unreachable = self.peers.iter().filter(|(_, peer)| is_measuring && peer.link.is_dead());
         Report {
             probed_at,

@@ -20,17 +20,9 @@ impl Engine {
             // A staged copy would replace the corrupt state.
             !self.backlog.is_staging() && self.state.mvcc.flip_bit(at)
         });
-        if self.now >= self.raft.next_tick_at() {
-            let is_waiting = self.raft.leader().is_some_and(|leader| leader != self.config.member)
-                && self.backlog.is_empty()
-                && self.pending.has_writes();
-            let progress = (self.raft.term(), self.state.window.latest(self.config.member));
-            self.cluster.condition.note_forwards(self.now, is_waiting, progress);
-        }
         self.measure_space();
-        self.coordinate(Coordinator::tick);
-        self.raft.tick(self.now);
-        self.note_leadership();
+        self.run_deferred_ticks();
+        self.tick();
         while let Some(late) = self.pending.take_expired(self.now) {
             probe!("client_timed_out_without_leader", self.raft.leader().is_none());
             let error = late.refusal().unwrap_or_else(|| self.timeout_error(&late));
@@ -69,6 +61,26 @@ impl Engine {
         }
     }
 
+    pub(super) fn run_deferred_ticks(&mut self) {
+        while self.raft.has_deferred_tick(self.now) {
+            self.tick();
+        }
+    }
+
+    /// Runs the next tick, if it is due.
+    fn tick(&mut self) {
+        if self.now >= self.raft.next_tick_at() {
+            let is_waiting = self.raft.leader().is_some_and(|leader| leader != self.config.member)
+                && self.backlog.is_empty()
+                && self.pending.has_writes();
+            let progress = (self.raft.term(), self.state.window.latest(self.config.member));
+            self.cluster.condition.note_forwards(self.now, is_waiting, progress);
+        }
+        self.coordinate(Coordinator::tick);
+        self.raft.tick(self.now);
+        self.note_leadership();
+    }
+
     /// Counts a gap of more than two heartbeat intervals, as etcd does.
     fn note_late_heartbeat(&mut self) {
         if self.now.ms_since(self.raft.next_tick_at()) > self.config.heartbeat_interval_ms
@@ -80,8 +92,14 @@ impl Engine {
     }
 
     /// The earliest deadline.
-    pub(super) fn next_timer(&self) -> Time {
-        let tick = if self.is_at_rest() { self.now.plus_ms(RESTING_MS) } else { self.raft.next_tick_at() };
+    pub(super) fn next_timer(&mut self) -> Time {
+        let tick = if self.is_at_rest() {
+            self.now.plus_ms(RESTING_MS)
+        } else if self.cluster.is_measuring_links(self.now) {
+            self.raft.next_tick_at()
+        } else {
+            self.raft.defer_ticks()
+        };
         let others = [
             self.raft.next_failover_at(),
             self.backlog.next_at(),

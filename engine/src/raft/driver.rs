@@ -67,6 +67,8 @@ const VOTE_DOUBLINGS_MAX: u64 = 6;
 /// Repeating more than this at every health check would congest a link that is merely slow.
 const RESENT_ENTRIES_MAX: u64 = 64;
 const RESENT_BYTES_MAX: usize = 16 * 1024;
+/// How many ticks a follower may defer after a message from its leader.
+const DEFERRED_TICKS_MAX: usize = 2;
 
 /// A read that waits for a quorum's confirmation. Never used twice by one boot of a member: raft-rs matches heartbeat
 /// answers with reads by it, and a late answer to an old read must not confirm a new one (etcd-io/raft #397).
@@ -119,6 +121,8 @@ pub struct Driver {
     pinned: Pinned,
     witnesses: Witnesses,
     next_tick_at: Time,
+    /// Ticks up to this time are not late. See `defer_ticks`.
+    deferred_until: Time,
     /// In order of id.
     in_flight: VecDeque<InFlight>,
     last_persist: PersistId,
@@ -166,16 +170,38 @@ impl Driver {
         self.next_tick_at
     }
 
-    /// Time has passed. At most one tick a call, however late it comes: a member that was paused must not believe
-    /// that it heard nobody for many timeouts (docs/raft-rs-hazards.md#ticks-after-a-pause).
+    /// Returns when `tick` must be called at the latest. A follower that has just heard its leader cannot time out in the next
+    /// few ticks, so it needs no timer for them: it runs them when the next heartbeat wakes it.
+    pub(crate) fn defer_ticks(&mut self) -> Time {
+        if self.is_leader() || self.leader().is_none() || self.raw.raft.election_elapsed > 0 {
+            return self.next_tick_at;
+        }
+        // A witness forgets its leader two ticks before the timeout.
+        let ticks = DEFERRED_TICKS_MAX.min(self.election_ticks.saturating_sub(3));
+        self.deferred_until = self.next_tick_at.plus_ms(ticks as u64 * self.heartbeat_interval_ms);
+        self.deferred_until
+    }
+
+    /// Whether a deferred tick is due. It must run before the next message, or it would count as silence after that message.
+    pub(crate) fn has_deferred_tick(&self, now: Time) -> bool {
+        self.next_tick_at <= now.min(self.deferred_until)
+    }
+
+    /// How long the next tick is overdue, not counting its deferral.
+    pub(crate) fn tick_delay_ms(&self, now: Time) -> u64 {
+        now.ms_since(self.next_tick_at.max(self.deferred_until))
+    }
+
+    /// Runs at most one tick. A member that was paused skips the ticks that it missed, so that it does not mistake the
+    /// pause for its leader's silence (docs/raft-rs-hazards.md#ticks-after-a-pause).
     pub fn tick(&mut self, now: Time) {
         self.run_failover(now);
         if now < self.next_tick_at {
             return;
         }
-        let interval = self.heartbeat_interval_ms;
-        probe!("paused_member_ticked_once", now.ms_since(self.next_tick_at) >= 10 * interval);
-        self.next_tick_at = match now.ms_since(self.next_tick_at) >= interval {
+        let (interval, delay_ms) = (self.heartbeat_interval_ms, self.tick_delay_ms(now));
+        probe!("paused_member_ticked_once", delay_ms >= 10 * interval);
+        self.next_tick_at = match delay_ms >= interval {
             true => now.plus_ms(interval),
             false => self.next_tick_at.plus_ms(interval),
         };

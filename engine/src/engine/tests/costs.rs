@@ -28,3 +28,15 @@ fn the_requests_of_one_turn_share_their_messages_and_writes() {
         }
     }
 }
+
+#[test]
+fn an_idle_follower_is_woken_only_by_its_leader() {
+    let mut cluster = cluster(3);
+    let follower = leader(&mut cluster) % 3 + 1;
+    let interval_ms = cluster.engine(follower).config.heartbeat_interval_ms;
+    for _ in 0..300 {
+        cluster.pass(10, None).unwrap();
+        let wake_at = cluster.node(follower).member.wake_at.unwrap();
+        assert!(wake_at.ms_since(cluster.now) >= interval_ms, "at {:?}: {wake_at:?}", cluster.now);
+    }
+}

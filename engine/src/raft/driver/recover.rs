@@ -63,6 +63,7 @@ impl Driver {
             pinned: Pinned::default(),
             witnesses: Witnesses::default(),
             next_tick_at: now.plus_ms(config.heartbeat_interval_ms),
+            deferred_until: Time::ZERO,
             in_flight: VecDeque::new(),
             last_persist: PersistId(0),
             persisted_term: found.term,
