@@ -1,6 +1,6 @@
 //! The main loop's queues, and the limits on what one turn takes from them.
 
-use crate::clock::Clock;
+use crate::clock::{BoxFuture, Clock};
 use crate::handle::{RequestCall, WatchCall};
 use crate::peer::Delivered;
 use crate::query::{Query, QueueLengths};
@@ -27,7 +27,7 @@ pub(crate) struct Inboxes {
 }
 
 /// The batch of one turn. It is reused, to avoid allocations.
-#[derive(Debug, Default)]
+#[derive(Default)]
 pub(super) struct Turn {
     pub(super) events: Vec<Event>,
     pub(super) peers: Vec<Delivered>,
@@ -36,6 +36,8 @@ pub(super) struct Turn {
     pub(super) queries: Vec<Query>,
     /// The previous turn left work, so this one does not wait for a timer.
     pub(super) is_continuation: bool,
+    /// A timer that has not fired, and its deadline. Most turns keep the deadline, and a new timer is expensive.
+    timer: Option<(Time, BoxFuture<'static, ()>)>,
 }
 
 impl Turn {
@@ -49,10 +51,16 @@ impl Inboxes {
     /// Waits for input or for `wake_at`, and fills `turn`. Returns false when the member stops.
     pub(super) async fn wait(&mut self, turn: &mut Turn, clock: &dyn Clock, wake_at: Time) -> bool {
         let Inboxes { events, peers, watches, requests, queries, stop } = self;
-        // Creating and dropping a timer is expensive, so a busy loop avoids it.
         let is_idle = events.is_empty() && peers.is_empty() && watches.is_empty() && requests.is_empty();
         if is_idle || clock.now() >= wake_at {
-            let sleep = if turn.is_continuation { clock.yield_now() } else { clock.sleep_until(wake_at) };
+            let sleep = async {
+                if turn.is_continuation {
+                    return clock.yield_now().await;
+                }
+                turn.timer.take_if(|(deadline, _)| *deadline != wake_at);
+                turn.timer.get_or_insert_with(|| (wake_at, clock.sleep_until(wake_at))).1.as_mut().await;
+                turn.timer = None;
+            };
             tokio::select! {
                 biased;
                 _ = stop => return false,

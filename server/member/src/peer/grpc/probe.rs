@@ -3,7 +3,7 @@
 
 use super::link::cause;
 use super::{Dial, FRAME_BYTES_MAX, PeerService};
-use crate::clock::Stopwatch;
+use crate::clock::{Stopwatch, next_multiple};
 use crate::peer::PeerInbox;
 use crate::peer::pb::probe_client::ProbeClient;
 use crate::peer::pb::probe_server::Probe;
@@ -122,7 +122,7 @@ impl Prober {
                 }
                 Err(error) => return error,
             }
-            clock.sleep_until(clock.now().plus_ms(PING_INTERVAL_MS)).await;
+            clock.sleep_until(next_multiple(clock.now(), PING_INTERVAL_MS)).await;
         }
     }
 
