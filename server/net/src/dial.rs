@@ -4,12 +4,11 @@ use crate::encoded_call;
 use crate::stream::Socket;
 use crate::tcp::{self, Deadline};
 use crate::tls::{Tls, is_of_witness, readable, reason};
-use bytes::Bytes;
 use detcd_member::clock::BoxFuture;
 use detcd_member::pb::AuthenticateRequest;
 use detcd_member::pb::auth_client::AuthClient;
 use detcd_member::peer::WITNESS_NAME;
-use detcd_member::peer::grpc::{Dial, FrameCall, FrameResponses, dial_error};
+use detcd_member::peer::grpc::{Dial, FrameBatches, FrameCall, FrameResponses, dial_error};
 use detcd_member::url::{Place, Url};
 use http::Uri;
 use http::uri::Authority;
@@ -24,7 +23,6 @@ use tokio::io::AsyncReadExt;
 use tokio::net::UnixStream;
 use tokio_rustls::TlsConnector;
 use tokio_rustls::client::TlsStream;
-use tokio_stream::wrappers::ReceiverStream;
 use tokio_util::either::Either;
 use tonic::Status;
 use tonic::metadata::{Ascii, MetadataValue};
@@ -116,7 +114,7 @@ impl Dial for DialPeers {
         &self,
         channel: Channel,
         call: FrameCall,
-        batches: ReceiverStream<Bytes>,
+        batches: FrameBatches,
     ) -> BoxFuture<'static, Result<FrameResponses, Status>> {
         Box::pin(encoded_call::send_frames(channel, call, batches))
     }

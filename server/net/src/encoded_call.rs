@@ -1,14 +1,12 @@
 //! Makes a streaming gRPC call whose request messages are already encoded, so that tonic does not copy them.
 
-use bytes::Bytes;
-use detcd_member::peer::grpc::{FrameCall, FrameResponses};
+use detcd_member::peer::grpc::{FrameBatches, FrameCall, FrameResponses};
 use detcd_member::peer::pb::control_client::ControlClient;
 use detcd_member::peer::pb::peer_client::PeerClient;
 use futures_util::{StreamExt, stream};
 use http_body::Frame;
 use http_body_util::StreamBody;
 use std::convert::Infallible;
-use tokio_stream::wrappers::ReceiverStream;
 use tonic::Status;
 use tonic::body::Body;
 use tonic::transport::Channel;
@@ -18,7 +16,7 @@ use tower::ServiceExt;
 pub(crate) async fn send_frames(
     channel: Channel,
     call: FrameCall,
-    batches: ReceiverStream<Bytes>,
+    batches: FrameBatches,
 ) -> Result<FrameResponses, Status> {
     let mut body =
         Some(Body::new(StreamBody::new(batches.map(|batch| Ok::<_, Infallible>(Frame::data(batch))))));

@@ -15,7 +15,7 @@ mod sending;
 #[doc(hidden)]
 pub use {
     field_count::check_field_count,
-    frame_writer::{FrameCall, FrameResponses},
+    frame_writer::{FrameBatches, FrameCall, FrameResponses},
     repair::StartingService,
 };
 
@@ -29,12 +29,12 @@ use super::{Donor, Fetched, Inspection, PeerInbox, Transport};
 use crate::clock::{BoxFuture, Clock};
 use crate::metrics::PeerMetrics;
 use crate::peer::certificates::Certificate;
-use bytes::Bytes;
 use control::Router;
 use detcd_engine::frame::FrameError;
 use detcd_engine::ids::{Incarnation, MemberId};
 use detcd_engine::membership::Member;
 use detcd_engine::peer_message::PeerMessage;
+use frame_writer::Outbox;
 use futures_util::stream::{BoxStream, StreamExt, TryStreamExt};
 use link::{Link, cause};
 use parts::Parts;
@@ -51,7 +51,6 @@ use std::time::Duration;
 use tokio::runtime::Handle;
 use tokio::sync::mpsc;
 use tokio::task::JoinHandle;
-use tokio_stream::wrappers::ReceiverStream;
 use tonic::transport::{Channel, Endpoint};
 use tonic::{Request, Response, Status, Streaming};
 
@@ -102,14 +101,13 @@ pub trait Dial: Send + Sync + fmt::Debug {
     fn response_timeout(&self) -> Duration {
         2 * CONNECT_TIMEOUT
     }
-    /// Makes the call of a frame stream. Each batch has whole `Frame` messages with their gRPC prefixes. The server's dialer
-    /// sends them as they are, which the simulator's tonic cannot.
+    /// Makes the call of a frame stream. The server's dialer sends the batches as they are, which the simulator's tonic cannot.
     #[doc(hidden)]
     fn send_frames(
         &self,
         channel: Channel,
         call: FrameCall,
-        batches: ReceiverStream<Bytes>,
+        batches: FrameBatches,
     ) -> BoxFuture<'static, Result<FrameResponses, Status>> {
         Box::pin(frame_writer::send_decoded(channel, call, batches))
     }
@@ -234,7 +232,7 @@ impl GrpcTransport {
             urls: urls.clone(),
             clock: Arc::clone(&self.clock),
             metrics: Arc::clone(&self.metrics),
-            messages,
+            messages: Outbox::new(messages),
         };
         Outgoing {
             urls,
@@ -261,7 +259,12 @@ impl GrpcTransport {
             let (queue, messages) = mpsc::channel(STRANGER_QUEUE_MESSAGES);
             queue.try_send(message).expect("there is room for one");
             strangers.insert(to, queue);
-            self.spawn(tell_stranger(urls, messages, self.prober(to, inbox), Arc::clone(&self.clock)));
+            self.spawn(tell_stranger(
+                urls,
+                Outbox::new(messages),
+                self.prober(to, inbox),
+                Arc::clone(&self.clock),
+            ));
         }
     }
 }

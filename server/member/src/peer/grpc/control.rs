@@ -3,7 +3,7 @@
 //! It is an optimization: while it is not open, these messages travel with the log. Raft tolerates the reordering.
 //! The connection also carries the pings, whose round-trip time would otherwise include the wait behind log entries.
 
-use super::frame_writer::{FrameCall, FrameWriter};
+use super::frame_writer::{FrameCall, Outbox};
 use super::probe::Prober;
 use super::{PeerService, QUEUE_MESSAGES, RETRY_MS};
 use crate::peer::pb::control_server::Control;
@@ -30,13 +30,16 @@ pub(super) struct Router {
 
 /// Sends them.
 pub(super) struct Lane {
-    messages: mpsc::Receiver<PeerMessage>,
+    messages: Outbox,
     is_open: Arc<AtomicBool>,
 }
 
 pub(super) fn channel() -> (Router, Lane) {
     let ((queue, messages), is_open) = (mpsc::channel(QUEUE_MESSAGES), Arc::default());
-    (Router { queue, is_open: Arc::clone(&is_open), commit: 0 }, Lane { messages, is_open })
+    (
+        Router { queue, is_open: Arc::clone(&is_open), commit: 0 },
+        Lane { messages: Outbox::new(messages), is_open },
+    )
 }
 
 impl Router {
@@ -66,14 +69,19 @@ impl Router {
 impl Lane {
     /// Keeps the connection open. Returns if it goes silent and a new one times out too, which means that the URL no longer
     /// reaches the peer. Call `close` after dropping the future.
-    pub(super) async fn run(&mut self, prober: &Prober, url: &str, sent: impl Fn(usize)) -> io::Error {
+    pub(super) async fn run(
+        &mut self,
+        prober: &Prober,
+        url: &str,
+        sent: impl Fn(usize) + Clone + Send + 'static,
+    ) -> io::Error {
         let (inbox, mut went_silent) = (&prober.inbox, false);
         loop {
             let connected = if went_silent { prober.recheck(url).await } else { prober.connect(url).await };
             went_silent = match connected {
                 Ok(channel) => {
                     let send = async {
-                        let ended = self.send(channel.clone(), prober, &sent).await;
+                        let ended = self.send(channel.clone(), prober, sent.clone()).await;
                         if ended.is_err_and(|status| status.code() == Code::Unimplemented) {
                             // An older release. Upgrading it closes the connection.
                             pending::<()>().await;
@@ -97,18 +105,23 @@ impl Lane {
 
     pub(super) fn close(&mut self) {
         self.is_open.store(false, Ordering::Relaxed);
-        while self.messages.try_recv().is_ok() {}
+        self.messages.clear();
     }
 
-    async fn send(&mut self, channel: Channel, prober: &Prober, sent: impl Fn(usize)) -> Result<(), Status> {
-        let (writer, batches) = FrameWriter::new(&prober.inbox);
+    async fn send(
+        &mut self,
+        channel: Channel,
+        prober: &Prober,
+        sent: impl Fn(usize) + Send + 'static,
+    ) -> Result<(), Status> {
+        let (writer, batches) = self.messages.open(&prober.inbox, sent);
         let opened = prober.dialer.send_frames(channel, FrameCall::Control, batches).await?;
         let Some(mut responses) = opened else { return Ok(()) };
         self.is_open.store(true, Ordering::Relaxed);
         tokio::select! {
             biased;
             ended = responses.message() => ended.map(drop),
-            () = writer.send_all(&mut self.messages, sent) => Ok(()),
+            () = writer.ended() => Ok(()),
         }
     }
 }

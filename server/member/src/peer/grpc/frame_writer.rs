@@ -1,7 +1,8 @@
 //! Writes the request body of a frame stream.
 //!
 //! tonic's encoder would copy each frame, into a buffer that keeps the size of the largest one while the stream is open.
-//! So frames are encoded in place, as `Frame` messages that any gRPC server can decode.
+//! So frames are encoded in place, as `Frame` messages that any gRPC server can decode. That happens when the connection asks for
+//! more data; until then, a message shares its entries with the log.
 
 use super::{FRAME_BYTES_MAX, parts};
 use crate::peer::PeerInbox;
@@ -10,18 +11,20 @@ use crate::peer::pb::peer_client::PeerClient;
 use crate::peer::pb::{Done, Frame};
 use bytes::{Buf, BufMut, Bytes};
 use detcd_engine::frame;
-use detcd_engine::ids::ClusterId;
 use detcd_engine::peer_message::PeerMessage;
-use futures_util::{StreamExt, stream};
+use futures_util::stream::{self, BoxStream};
+use futures_util::{FutureExt, Stream, StreamExt};
 use prost::Message;
+use std::convert::Infallible;
+use std::fmt;
 use std::mem::take;
-use tokio::sync::mpsc;
-use tokio_stream::wrappers::ReceiverStream;
+use std::pin::Pin;
+use std::sync::{Arc, Mutex, MutexGuard};
+use std::task::{Context, Poll, ready};
+use tokio::sync::{mpsc, oneshot};
 use tonic::transport::Channel;
 use tonic::{Request, Status, Streaming};
 
-/// Encoded batches that wait for the connection. Until a message is encoded, it shares its entries with the log.
-const QUEUED_BATCHES: usize = 2;
 /// A batch takes waiting messages until it has this size.
 const BATCH_BYTES: usize = 32 * 1024;
 /// gRPC's compression flag and message length.
@@ -45,41 +48,89 @@ pub enum FrameCall {
 /// `None` if the call has ended.
 pub type FrameResponses = Option<Streaming<Done>>;
 
-/// Dropping it ends the request body.
-pub(super) struct FrameWriter {
-    batches: mpsc::Sender<Bytes>,
-    cluster: ClusterId,
-    /// This member's, until the first frame has carried them.
-    urls: Vec<String>,
+/// The request body of a frame stream. Each item has whole `Frame` messages with their gRPC prefixes.
+pub struct FrameBatches(BoxStream<'static, Bytes>);
+
+impl Stream for FrameBatches {
+    type Item = Bytes;
+
+    fn poll_next(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Bytes>> {
+        self.0.poll_next_unpin(cx)
+    }
 }
 
+impl fmt::Debug for FrameBatches {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("FrameBatches").finish_non_exhaustive()
+    }
+}
+
+/// The messages to one peer. It outlasts the calls, whose request bodies read it in turn.
+pub(super) struct Outbox(Arc<Mutex<mpsc::Receiver<PeerMessage>>>);
+
+/// Dropping it ends the request body.
+pub(super) struct FrameWriter(oneshot::Sender<Infallible>);
+
 impl FrameWriter {
-    /// Also returns the batches for `Dial::send_frames`.
-    pub(super) fn new(inbox: &PeerInbox) -> (FrameWriter, ReceiverStream<Bytes>) {
-        let (batches, queue) = mpsc::channel(QUEUED_BATCHES);
-        (FrameWriter { batches, cluster: inbox.cluster(), urls: inbox.addresses.own() }, queue.into())
+    /// Waits until the queue or the call has ended.
+    pub(super) async fn ended(mut self) {
+        self.0.closed().await;
+    }
+}
+
+impl Outbox {
+    pub(super) fn new(messages: mpsc::Receiver<PeerMessage>) -> Outbox {
+        Outbox(Arc::new(Mutex::new(messages)))
     }
 
-    /// Sends until the queue or the call ends. `sent` gets the size of each frame.
-    pub(super) async fn send_all(mut self, queue: &mut mpsc::Receiver<PeerMessage>, sent: impl Fn(usize)) {
-        let mut messages = Vec::new();
-        while let Ok(slot) = self.batches.reserve().await
-            && let Some(first) = queue.recv().await
-        {
-            let (mut size_bytes, mut next) = (0, Some(first));
+    pub(super) fn is_closed(&self) -> bool {
+        lock(&self.0).is_closed()
+    }
+
+    /// Discards the waiting messages, and returns their number.
+    pub(super) fn clear(&self) -> usize {
+        let mut queue = lock(&self.0);
+        std::iter::from_fn(|| queue.try_recv().ok()).count()
+    }
+
+    /// Returns a body for `Dial::send_frames`. `sent` gets the size of each frame.
+    pub(super) fn open(
+        &self,
+        inbox: &PeerInbox,
+        sent: impl Fn(usize) + Send + 'static,
+    ) -> (FrameWriter, FrameBatches) {
+        let (queue, cluster, mut urls) = (Arc::clone(&self.0), inbox.cluster(), inbox.addresses.own());
+        let ((writer, mut writer_dropped), mut messages) = (oneshot::channel(), Vec::new());
+        let batches = stream::poll_fn(move |cx| {
+            let mut queue = lock(&queue);
+            // Checked under the lock, so that a body that has ended cannot replace its successor's waker.
+            let mut next = match writer_dropped.poll_unpin(cx) {
+                Poll::Ready(_) => None,
+                Poll::Pending => ready!(queue.poll_recv(cx)),
+            };
+            if next.is_none() {
+                writer_dropped.close();
+                return Poll::Ready(None);
+            }
+            let mut size_bytes = 0;
             while let Some(message) = next {
                 size_bytes += HEADER_BYTES + frame::size_hint(&message);
                 messages.push(message);
                 next = if size_bytes < BATCH_BYTES { queue.try_recv().ok() } else { None };
             }
+            drop(queue);
             let mut batch = Vec::with_capacity(size_bytes);
             for message in messages.drain(..) {
-                let encode = |out: &mut Vec<u8>| frame::append(out, &message, self.cluster);
-                sent(append(&mut batch, take(&mut self.urls), encode));
+                sent(append(&mut batch, take(&mut urls), |out| frame::append(out, &message, cluster)));
             }
-            slot.send(batch.into());
-        }
+            Poll::Ready(Some(batch.into()))
+        });
+        (FrameWriter(writer), FrameBatches(batches.fuse().boxed()))
     }
+}
+
+fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().expect("no panic while it is held")
 }
 
 /// Appends the gRPC messages for the frame that `encode` writes, and returns the frame's size.
@@ -119,7 +170,7 @@ fn put_prefix(out: &mut impl BufMut, message_bytes: usize) {
 pub(super) async fn send_decoded(
     channel: Channel,
     call: FrameCall,
-    batches: ReceiverStream<Bytes>,
+    batches: FrameBatches,
 ) -> Result<FrameResponses, Status> {
     let request = Request::new(batches.map(decode_batch).flat_map(stream::iter));
     match call {

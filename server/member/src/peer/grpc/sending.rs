@@ -2,17 +2,15 @@
 
 use super::control::Lane;
 use super::fallback;
-use super::frame_writer::{FrameCall, FrameWriter};
+use super::frame_writer::{FrameCall, Outbox};
 use super::link::{Link, cause};
 use super::probe::Prober;
 use crate::clock::Clock;
 use crate::metrics::PeerMetrics;
 use crate::peer::race::first_success;
-use detcd_engine::peer_message::PeerMessage;
 use std::error::Error;
 use std::mem::take;
 use std::sync::Arc;
-use tokio::sync::mpsc;
 use tonic::Status;
 use tonic::transport::Channel;
 
@@ -33,7 +31,7 @@ pub(super) struct PeerStream {
     pub(super) urls: Vec<String>,
     pub(super) clock: Arc<dyn Clock>,
     pub(super) metrics: Arc<PeerMetrics>,
-    pub(super) messages: mpsc::Receiver<PeerMessage>,
+    pub(super) messages: Outbox,
     pub(super) control: Lane,
 }
 
@@ -88,7 +86,7 @@ impl PeerStream {
                 backoff_ms = (backoff_ms * 2).min(BACKOFF_MS_MAX);
             }
             // Queued messages are stale by now, and Raft sends newer ones.
-            while self.messages.try_recv().is_ok() {
+            for _ in 0..self.messages.clear() {
                 self.metrics.not_sent(&self.label);
             }
         }
@@ -129,18 +127,18 @@ impl PeerStream {
         let Prober { inbox, peer, dialer } = &self.prober;
         self.link.set_bulk(dialer.dial_lazily(url).ok_or_else(|| format!("invalid peer URL {url}")));
         let receiving = fallback::receive(channel.clone(), &self.prober, &self.link);
-        let (writer, batches) = FrameWriter::new(inbox);
+        let (metrics, label) = (Arc::clone(&self.metrics), self.label.clone());
+        let sent = move |bytes| metrics.sent(&label, bytes);
+        let (writer, batches) = self.messages.open(inbox, sent.clone());
         let mut call = dialer.send_frames(channel, FrameCall::Log, batches);
-        let (messages, metrics, label) = (&mut self.messages, &self.metrics, &self.label);
-        let control = self.control.run(&self.prober, url, |bytes| metrics.sent(label, bytes));
-        metrics.connected(inbox.me, *peer);
-        let forward = writer.send_all(messages, |bytes| metrics.sent(label, bytes));
+        let control = self.control.run(&self.prober, url, sent);
+        self.metrics.connected(inbox.me, *peer);
         let ended = tokio::select! {
             biased;
             ended = &mut call => Ended::of(ended.map(drop)),
             ended = receiving => Ended::of(ended),
             silence = control => Ended { cause: silence.to_string(), was_closed: false },
-            () = forward => {
+            () = writer.ended() => {
                 // The other side ends the call once it has read all.
                 tokio::select! {
                     biased;
@@ -158,18 +156,18 @@ impl PeerStream {
 /// Sends messages to a non-member for a short time: either it becomes a member, or there is little to send.
 pub(super) async fn tell_stranger(
     urls: Vec<String>,
-    mut messages: mpsc::Receiver<PeerMessage>,
+    messages: Outbox,
     prober: Prober,
     clock: Arc<dyn Clock>,
 ) {
     let inbox = &prober.inbox;
     let telling = async {
         let Some(channel) = prober.connect_any(&urls).await else { return };
-        let (writer, batches) = FrameWriter::new(inbox);
+        let (writer, batches) = messages.open(inbox, drop);
         tokio::select! {
             biased;
             _ = prober.dialer.send_frames(channel, FrameCall::Log, batches) => {}
-            () = writer.send_all(&mut messages, drop) => {}
+            () = writer.ended() => {}
         }
     };
     tokio::select! {
