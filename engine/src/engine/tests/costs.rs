@@ -40,3 +40,13 @@ fn an_idle_follower_is_woken_only_by_its_leader() {
         assert!(wake_at.ms_since(cluster.now) >= interval_ms, "at {:?}: {wake_at:?}", cluster.now);
     }
 }
+
+#[test]
+fn idle_members_stay_below_their_message_ceiling() {
+    let mut cluster = cluster(3);
+    cluster.pass(10_000, None).unwrap();
+    cluster.sent_messages = 0;
+    cluster.pass(10_000, None).unwrap();
+    // Each second, each follower gets ten heartbeats and one probe, and responds to them. Each member also sends its state hash.
+    assert!((440..=446).contains(&cluster.sent_messages), "{} messages", cluster.sent_messages);
+}

@@ -25,7 +25,7 @@ var (
 	firstPort = flag.Int("port", 23790, "first of 40 free loopback ports")
 	usesTLS   = flag.Bool("tls", false, "mutual TLS for clients and peers, in the ordinary day and the CPU and large workloads")
 
-	ordinaryTime = flag.Duration("ordinary-time", 10*time.Second, "length of each round of the ordinary day")
+	ordinaryTime = flag.Duration("ordinary-time", 20*time.Second, "length of each round of the ordinary day; detcd scrubs once in 20 s")
 
 	soakTime  = flag.Duration("soak", 0, "instead of the other workloads, run kube-apiserver from PATH for this long, with faults; needs 20 ports")
 	soakNodes = flag.Int("nodes", 400, "nodes of -soak")
