@@ -37,7 +37,9 @@ task test                 alone  merge  debug
 task harness:build        idle1  -      packages
 task lint:code            idle1  merge  packages
 task sim:seeds            idle2  both   debug
-  size SIM_SEEDS 80 5000
+  size SIM_SEEDS 80 9500
+  size SIM_FIRST 200 today
+  size SIM_TWICE_EVERY 1 20
   size SIM_MINUTES 30 120
   size SIM_ALL_PROBES "" yes
 task clients:suites       main   both   packages go kubernetes $server etcd_client
@@ -232,7 +234,7 @@ task_robustness() {
 }
 
 # The debug build, because a release build takes longer than it saves.
-task_sim_seeds() { check "$SIM_SEEDS seeds, each twice" .ci/sim seeds "$target/debug/detcd-sim" "$SIM_SEEDS" "$SIM_MINUTES"; }
+task_sim_seeds() { check "$SIM_SEEDS seeds" .ci/sim seeds "$target/debug/detcd-sim" "$SIM_SEEDS" "$SIM_MINUTES"; }
 
 # The model is built from the sources that the simulator has patched.
 seeded_bugs() { "$target/debug/detcd-sim" "$SEEDED_BUGS" && .ci/sim model "$target"; }

@@ -129,6 +129,7 @@ fn many_command() -> Command {
         number("minutes", "M", "0").help("Start no new seed after this time; 0 for no limit"),
         number("jobs", "J", "0").help("Parallel runs; 0 for one per core"),
         flag("twice", "Run each seed twice and compare the runs event by event"),
+        number("twice-every", "K", "0").conflicts_with("twice").help("Like --twice, for one seed in K"),
         flag("hashes", "Print every seed's trace hash"),
         flag(
             "all-probes",
@@ -208,7 +209,7 @@ fn done(matches: &ArgMatches) -> Result<(), String> {
                 .filter(|minutes| *minutes > 0)
                 .map(|minutes| Duration::from_secs(60 * minutes)),
             jobs: jobs(number(matches, "jobs")),
-            twice: matches.get_flag("twice"),
+            twice_every: number(matches, "twice-every").max(matches.get_flag("twice").into()),
             hashes: matches.get_flag("hashes"),
             needs_all_probes: matches.get_flag("all-probes"),
             prints_pairs: matches.get_flag("pairs") || matches.get_flag("all-pairs"),

@@ -25,7 +25,8 @@ pub(super) struct Many {
     /// No new seed after so long.
     pub(super) time: Option<Duration>,
     pub(super) jobs: usize,
-    pub(super) twice: bool,
+    /// Multiples of this run twice; 0 for none.
+    pub(super) twice_every: u64,
     pub(super) hashes: bool,
     pub(super) needs_all_probes: bool,
     pub(super) prints_pairs: bool,
@@ -36,6 +37,12 @@ pub(super) struct Many {
     pub(super) shrinks: bool,
     /// Only in this tier.
     pub(super) tier: Option<String>,
+}
+
+impl Many {
+    fn repeats(&self, seed: u64) -> bool {
+        seed.checked_rem(self.twice_every) == Some(0)
+    }
 }
 
 /// What the workers share.
@@ -65,7 +72,7 @@ pub(super) fn run(asked: &Many) -> Result<(), String> {
         loop {
             match outcomes.recv_timeout(LOOKS_EVERY) {
                 Ok((seed, Ok(report))) => {
-                    sum.add(seed, &report, if asked.twice { 2 } else { 1 });
+                    sum.add(seed, &report, if asked.repeats(seed) { 2 } else { 1 });
                     pairs.add(&super::drawn(seed, asked.tier.as_deref()), &report);
                     hashes.insert(seed, report.trace);
                 }
@@ -91,7 +98,11 @@ pub(super) fn run(asked: &Many) -> Result<(), String> {
     if asked.prints_pairs {
         println!("{pairs}");
     }
-    let twice = if asked.twice { ", each twice" } else { "" };
+    let twice = match asked.twice_every {
+        0 => String::new(),
+        1 => ", each twice".to_owned(),
+        every => format!(", one in {every} twice"),
+    };
     let mut done =
         format!("{} seeds{twice}, {}\n{}\n{}", sum.seeds, sum.pace(progress.wall()), sum.work(), sum.reached);
     if !sum.reached.missing().is_empty() {
@@ -129,7 +140,7 @@ impl Work<'_> {
             self.running.lock().expect("no panic while it is held").insert(seed, Instant::now());
             let case = super::drawn(seed, self.asked.tier.as_deref());
             let outcome =
-                if self.asked.twice { run_twice(&case) } else { run_case(&case, &Trace::default()) };
+                if self.asked.repeats(seed) { run_twice(&case) } else { run_case(&case, &Trace::default()) };
             self.running.lock().expect("no panic while it is held").remove(&seed);
             if outcomes.send((seed, outcome)).is_err() {
                 return;
