@@ -16,11 +16,18 @@ pub struct ReadState {
     view: View,
     auth: Auth,
     term: u64,
+    applied: u64,
     /// No other member can have committed anything that the view lacks.
     is_linearizable: bool,
 }
 
 impl ReadState {
+    /// The index of the last entry that it contains.
+    #[doc(hidden)]
+    pub fn applied(&self) -> u64 {
+        self.applied
+    }
+
     /// Whether `read` may be called. Other requests need a turn.
     pub fn serves(&self, range: &RangeRequest) -> bool {
         range.serializable || self.is_linearizable
@@ -51,6 +58,7 @@ impl Engine {
             view: self.state.mvcc.view(),
             auth: self.state.auth.clone(),
             term: self.raft.term(),
+            applied: self.state.applied().0,
             is_linearizable: self
                 .raft
                 .read_index_alone()

@@ -30,6 +30,11 @@ impl Publisher {
         let previous = std::mem::replace(&mut *self.0.lock(), state);
         drop(previous);
     }
+
+    /// Whether a read that begins now would miss an entry up to `applied`.
+    pub(crate) fn is_behind(&self, applied: u64) -> bool {
+        self.0.lock().as_ref().is_some_and(|state| state.applied() < applied)
+    }
 }
 
 impl Drop for Publisher {

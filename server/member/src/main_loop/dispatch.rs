@@ -48,6 +48,8 @@ impl MainLoop {
     }
 
     fn publish(&self, status: Status, is_on_standby: bool) {
+        // I30: a client that waits for this status reads next, on another thread.
+        assert!(!self.outlets.publisher.is_behind(status.applied), "the status is ahead of the read state");
         self.outlets.flags.is_learner.store(status.is_learner, Ordering::Relaxed);
         self.outlets.flags.is_on_standby.store(is_on_standby, Ordering::Relaxed);
         self.outlets.status.send_replace(status);
@@ -140,6 +142,7 @@ impl MainLoop {
             self.outlets.addresses.set_members(&members);
             self.outlets.transport.set_members(&members);
         }
+        self.assert_published();
         // Two batches, so that replies do not wait for thousands of watchers.
         wake_relay::batch(|| {
             replies.into_iter().for_each(|(id, reply)| self.reply(id, reply));
@@ -169,6 +172,13 @@ impl MainLoop {
             self.outlets.may_stop.send_replace(true);
         }
         self.set_wake_at(wake_at);
+    }
+
+    /// I30: a client can use its response at once, on another thread. The simulator's turns are atomic, so only this shows it.
+    fn assert_published(&self) {
+        let applied = self.engine.state().applied().0;
+        assert!(!self.outlets.publisher.is_behind(applied), "responses leave ahead of the read state");
+        assert!(self.outlets.status.borrow().applied == applied, "responses leave ahead of the status");
     }
 
     fn settle_snapshots(&mut self, verdicts: Vec<SnapshotVerdict>) {
