@@ -17,7 +17,7 @@ subset! {
         skips_pre_votes: bool, witness: bool, rejoins: bool, small_sizes: Vec<SizeGroup>, network: NetworkProfile, disk: DiskProfile,
         load: Load, tier: Tier,
     }
-    nested { rates: Rates, plan: Plan } omitted { compacts_on_pressure, clears_alarms_soon, priorities, older_peer }
+    nested { rates: Rates, plan: Plan } omitted { raises_alarms, compacts_on_pressure, clears_alarms_soon, priorities, older_peer }
 }
 serde_as_full!(Swarm);
 delegate! { Swarm:

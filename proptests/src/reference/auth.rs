@@ -107,6 +107,18 @@ impl Auth {
         self.users.contains_key(name)
     }
 
+    /// Each user's roles.
+    #[doc(hidden)]
+    pub fn users(&self) -> &BTreeMap<String, BTreeSet<String>> {
+        &self.users
+    }
+
+    /// Each role's permissions, in no particular order.
+    #[doc(hidden)]
+    pub fn roles(&self) -> &BTreeMap<String, Vec<(Opens, KeyRange)>> {
+        &self.roles
+    }
+
     /// Whether this user, `None` for nobody, may change users and roles.
     pub fn may_administer(&self, user: Option<&str>) -> bool {
         !self.enabled

@@ -37,6 +37,7 @@ impl Case {
             rejoins: false,
             compacts_on_pressure: false,
             clears_alarms_soon: false,
+            raises_alarms: false,
             priorities: Vec::new(),
             older_peer: None,
             small_sizes: Vec::new(),

@@ -36,6 +36,18 @@ pub trait ClientTransport: Send + Sync {
 
     /// Logs a user in, whose password is its name: a token for `CallMetadata`.
     fn log_in(&self, member: usize, user: &'static str) -> BoxFuture<'static, Result<String, Loss>>;
+
+    /// As `log_in`, with any password.
+    #[doc(hidden)]
+    fn log_in_with(
+        &self,
+        member: usize,
+        user: &'static str,
+        password: String,
+    ) -> BoxFuture<'static, Result<String, Loss>> {
+        assert_eq!(password, user, "this transport sends no other password");
+        self.log_in(member, user)
+    }
 }
 
 /// What a client says of itself with a call.

@@ -301,7 +301,10 @@ impl History {
         let inner = self.lock();
         let since = inner.operations.iter().rev().take_while(|operation| operation.invoked > after);
         let is_answered = |operation: &Operation| {
-            operation.client == client && matches!(operation.outcome, Outcome::Done(_) | Outcome::Refused(_))
+            // An operator's session shares a client's number.
+            operation.client == client
+                && !matches!(operation.request, Request::Alarm(_))
+                && matches!(operation.outcome, Outcome::Done(_) | Outcome::Refused(_))
         };
         since.into_iter().any(is_answered)
             || inner.streams.iter().any(|stream| {

@@ -27,6 +27,9 @@ const FAULTS_MS: [u64; 4] = [5000, 20_000, 20_000, 30_000];
 /// As above, of a cluster that is founded from a backup.
 const RESTORATION_MS: u64 = 2000;
 
+/// The share of runs in which most faults hit one member.
+const FAVORITE_PER_MILLION: u32 = 250_000;
+
 /// Of the runs in which a member gets an old image.
 const ALL_OLD_IMAGES_PER_MILLION: u32 = 300_000;
 
@@ -64,7 +67,9 @@ impl Plan {
         seed.stream("plan/fragile").shuffle(&mut places);
         places.truncate((members - 1) / 2);
         let ends_ms = seed.stream("plan/ends").pick(&FAULTS_MS);
-        let targets = Targets { members, fragile: places };
+        let favorite =
+            seed.stream("plan/favorite").happens(FAVORITE_PER_MILLION).then(|| places.first().copied());
+        let targets = Targets { members, fragile: places, favorite: favorite.flatten() };
         let mut faults = Vec::new();
         for (class, count) in &rates.0 {
             faults.extend((0..*count).filter_map(|ordinal| targets.planned(*class, seed, ordinal, ends_ms)));
@@ -95,7 +100,7 @@ impl Plan {
                 faults.push(PlannedFault { at_ms: 0, fault });
             }
         }
-        let targets = Targets { members, fragile: Vec::new() };
+        let targets = Targets { members, fragile: Vec::new(), favorite: None };
         let later = LATER.into_iter().filter(|_| stream.happens(300_000));
         faults.extend(later.filter_map(|class| targets.planned(class, seed, 0, RESTORATION_MS)));
         faults.sort_by_key(|planned| planned.at_ms);

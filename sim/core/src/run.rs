@@ -24,6 +24,7 @@ mod second_index;
 mod settle;
 mod tolerance;
 mod two_histories;
+mod users;
 mod verdict;
 mod witness_loss;
 
@@ -313,7 +314,7 @@ impl Run {
             _ => Arc::new(InProcess::new(self.cluster.clone(), stream)),
         };
         match load.user_of(client.unwrap_or(usize::MAX)) {
-            Some(user) => Arc::new(AsUser::new(transport, user)),
+            Some(user) => Arc::new(AsUser::new(transport, user).checked_by(self.cluster.agreement().clone())),
             None => transport,
         }
     }
@@ -323,7 +324,7 @@ impl Run {
         let load = Arc::new(self.swarm.load.clone());
         let (mut watchers, mut others) = (Vec::new(), Vec::new());
         for (place, role) in load.clients.iter().enumerate() {
-            let client = Client {
+            let mut client = Client {
                 place,
                 transport: self.client_transport(&format!("client/{place}"), Some(place)),
                 history: self.history.clone(),
@@ -338,8 +339,11 @@ impl Run {
                 session: 0,
                 sessions: self.swarm.seed.stream(&format!("client/{place}/hands")),
             };
-            let clients = if *role == Role::Watches { &mut watchers } else { &mut others };
             let home = self.cluster.links().map(|links| links.client(place));
+            if place == 0 && self.swarm.raises_alarms {
+                others.push(spawn_at(home, workload::alarms::run(client.concurrent_session())));
+            }
+            let clients = if *role == Role::Watches { &mut watchers } else { &mut others };
             clients.push(spawn_at(home, workload::run(client, *role)));
         }
         (watchers, others)

@@ -53,6 +53,9 @@ pub struct Swarm {
     /// A NOSPACE alarm clears itself within the time of a run.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub clears_alarms_soon: bool,
+    /// An operator raises and disarms the CORRUPT alarm.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub raises_alarms: bool,
     /// Each member's `--leader-priority`; 0 for those that are not listed.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub priorities: Vec<u64>,
@@ -104,6 +107,7 @@ impl Swarm {
             uneven.iter_mut().for_each(|knobs| knobs.quota_bytes = quota_bytes);
             load.make_space();
         }
+        enlarge(seed, &mut load);
         let mut tier = Tier::Members;
         if is_served {
             load.add_service_clients(seed);
@@ -131,6 +135,7 @@ impl Swarm {
             rejoins: seed.stream("swarm/rejoins").happens(400_000),
             compacts_on_pressure: seed.stream("swarm/pressure").happens(400_000),
             clears_alarms_soon: seed.stream("swarm/alarms").happens(500_000),
+            raises_alarms: seed.stream("swarm/corrupt alarms").happens(80_000),
             priorities: priorities(seed, members),
             older_peer: older_peer(seed, members),
             small_sizes,
@@ -214,6 +219,17 @@ fn priorities(seed: Seed, members: usize) -> Vec<u64> {
 fn older_peer(seed: Seed, members: usize) -> Option<usize> {
     let mut stream = seed.stream("swarm/older peer");
     (members > 1 && stream.happens(120_000)).then(|| stream.index(members))
+}
+
+/// Some runs have enough keys to split nodes of the shipped size, and some have values that span disk blocks and chunks.
+fn enlarge(seed: Seed, load: &mut Load) {
+    let mut stream = seed.stream("swarm/large data");
+    if stream.happens(100_000) {
+        (load.keys, load.skew) = (stream.pick(&[40, 400]), 0);
+    } else if stream.happens(60_000) && !load.frees_space {
+        // More would overload the slower links.
+        (load.value_bytes_max, load.think_ms) = (stream.pick(&[10_000, 70_000]), 100);
+    }
 }
 
 /// In one run of sixteen the store outgrows its quota, again and again: clients compact and disarm.

@@ -1,8 +1,9 @@
-//! Users, roles and permissions as the log has them: every state there was, and which member had it when.
+//! Every state of the users, roles and credentials, and when each member had it.
 //!
-//! The changes are made by the reference, from the entries that members applied. What members then have is not looked at.
+//! The reference model computes the states from the applied entries, independently of the members' own state.
 
 use super::conversion;
+use super::credentials::Credentials;
 use detcd_engine::command::{Caller, Command, Proposal, decode_entry};
 use detcd_engine::effects::Effects;
 use detcd_engine::engine::Status;
@@ -10,7 +11,7 @@ use detcd_engine::gate::{Gate, Phase};
 use detcd_engine::ids::{CommandId, MemberId};
 use detcd_engine::membership::Member;
 use detcd_engine::raft::{LogEntry, LogRecord};
-use detcd_engine::request::MembershipChange;
+use detcd_engine::request::{AuthChange, MembershipChange};
 use detcd_proptests::reference::auth::Auth;
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::RangeInclusive;
@@ -67,6 +68,10 @@ impl Met<'_> {
     pub(super) fn states(&self) -> impl Iterator<Item = &Auth> {
         self.states.iter().map(|state| &state.auth)
     }
+
+    pub(super) fn credentials(&self) -> impl Iterator<Item = &Credentials> {
+        self.states.iter().map(|state| &state.credentials)
+    }
 }
 
 /// One state of users and roles.
@@ -77,6 +82,7 @@ struct AuthState {
     /// When the first member had it, in simulated time.
     since: Duration,
     auth: Auth,
+    credentials: Credentials,
 }
 
 impl AuthHistory {
@@ -97,7 +103,11 @@ impl AuthHistory {
 
     /// Every state until now.
     pub fn states(&self) -> AuthStates {
-        self.0.lock().expect("no panic while it is held").states.clone()
+        self.with_states(AuthStates::clone)
+    }
+
+    pub(crate) fn with_states<T>(&self, read: impl FnOnce(&AuthStates) -> T) -> T {
+        read(&self.0.lock().expect("no panic while it is held").states)
     }
 }
 
@@ -109,8 +119,16 @@ impl Default for AuthStates {
 
 impl AuthStates {
     /// The newest.
-    pub(super) fn last(&self) -> &Auth {
+    pub(crate) fn last(&self) -> &Auth {
         &self.states.last().expect("there is a first one").auth
+    }
+
+    /// The passwords that a user has had, newest first.
+    pub(crate) fn passwords_of(&self, user: &str) -> Vec<String> {
+        let mut passwords =
+            Vec::from_iter(self.states.iter().rev().filter_map(|state| state.credentials.password_of(user)));
+        passwords.dedup();
+        passwords.into_iter().map(str::to_owned).collect()
     }
 
     /// When any member first had a later revision than this one.
@@ -118,9 +136,14 @@ impl AuthStates {
         self.newest.iter().find(|(_, newest)| *newest > revision).map(|(at, _)| *at)
     }
 
-    /// An entry made a new one.
-    pub(super) fn add(&mut self, index: u64, since: Duration, auth: Auth) {
-        self.states.push(AuthState { index, since, auth });
+    /// Adds a state, unless the reference rejects the change.
+    pub(super) fn apply(&mut self, index: u64, since: Duration, change: AuthChange) {
+        let mut next =
+            AuthState { index, since, ..self.states.last().expect("there is a first one").clone() };
+        next.credentials.apply(index, &change);
+        if next.auth.change(&conversion::auth_change(change)).is_some() {
+            self.states.push(next);
+        }
     }
 
     fn member_has(&mut self, place: usize, applied: u64, revision: i64, now: Duration) {
@@ -227,15 +250,15 @@ impl Inner {
                 }
                 _ => continue,
             };
-            let mut auth = self.states.last().clone();
+            let auth = self.states.last();
             let is_allowed = match &caller {
                 _ if self.gate.phase == Phase::Closed => false,
                 Caller::Member => true,
                 Caller::Anonymous => auth.may_administer(None),
                 Caller::User(identity) => auth.may_administer(Some(&identity.name)),
             };
-            if self.done.insert(id) && is_allowed && auth.change(&conversion::auth_change(change)).is_some() {
-                self.states.add(index, crate::clock::simulated_now(), auth);
+            if self.done.insert(id) && is_allowed {
+                self.states.apply(index, crate::clock::simulated_now(), change);
             }
         }
     }

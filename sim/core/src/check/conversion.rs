@@ -107,19 +107,22 @@ pub(super) fn auth_change(change: engine::AuthChange) -> Change {
         From::RoleAdd(name) => Change::AddRole(name),
         From::RoleDelete(name) => Change::DeleteRole(name),
         From::RoleGrantPermission { role, permission } => {
-            let engine::Permission { access, key, range_end } =
-                permission.expect("no workload leaves it out");
-            let opens = match access {
-                engine::Access::Read => Opens::Read,
-                engine::Access::Write => Opens::Write,
-                engine::Access::ReadWrite => Opens::Both,
-            };
-            Change::Grant(role, opens, reference::KeyRange::new(key, range_end))
+            let (opens, keys) = self::permission(permission.expect("no workload leaves it out"));
+            Change::Grant(role, opens, keys)
         }
         From::RoleRevokePermission { role, key, range_end } => {
             Change::Revoke(role, reference::KeyRange::new(key, range_end))
         }
     }
+}
+
+pub(crate) fn permission(permission: engine::Permission) -> (Opens, reference::KeyRange) {
+    let opens = match permission.access {
+        engine::Access::Read => Opens::Read,
+        engine::Access::Write => Opens::Write,
+        engine::Access::ReadWrite => Opens::Both,
+    };
+    (opens, reference::KeyRange::new(permission.key, permission.range_end))
 }
 
 /// What changes keys at its own revision; `None` for what does not.

@@ -4,10 +4,12 @@
 //! revisions, `reference_history` makes a store of it that can be read at any revision, and what clients received is
 //! compared with that.
 
+pub(crate) mod alarms;
 pub mod auth_history;
 pub mod backups;
 pub mod compaction;
-mod conversion;
+pub(crate) mod conversion;
+pub(crate) mod credentials;
 pub mod event_log;
 pub mod fencing;
 #[cfg(test)]

@@ -228,29 +228,31 @@ mod tests {
     use crate::check::fixtures::{self, done};
     use crate::history::KeyValue;
     use crate::workload::Role;
-    use detcd_engine::request::{LeaseId, Response};
-    use detcd_proptests::reference::auth::{Change, Opens};
+    use detcd_engine::request::{Access, AuthChange, LeaseId, Permission, Response};
     use std::collections::BTreeMap;
 
     /// `ann` may write `a` from second 10 on, and until second 20.
     fn states() -> AuthStates {
         let text = |text: &str| text.to_owned();
-        let keys = KeyRange::one("a");
+        let add = |name| AuthChange::UserAdd { name: text(name), password: None };
+        let grant = |user, role| AuthChange::UserGrantRole { user: text(user), role: text(role) };
+        let permission = Some(Permission { access: Access::Write, key: "a".into(), range_end: "".into() });
         let changes = [
-            (1, Change::AddUser(text("root"))),
-            (1, Change::AddUser(text("ann"))),
-            (1, Change::AddRole(text("one"))),
-            (1, Change::GrantRole(text("root"), text("root"))),
-            (1, Change::GrantRole(text("ann"), text("one"))),
-            (1, Change::Enable),
-            (10, Change::Grant(text("one"), Opens::Write, keys.clone())),
-            (20, Change::Revoke(text("one"), keys)),
+            (1, add("root")),
+            (1, add("ann")),
+            (1, AuthChange::RoleAdd(text("one"))),
+            (1, grant("root", "root")),
+            (1, grant("ann", "one")),
+            (1, AuthChange::Enable),
+            (10, AuthChange::RoleGrantPermission { role: text("one"), permission }),
+            (
+                20,
+                AuthChange::RoleRevokePermission { role: text("one"), key: "a".into(), range_end: "".into() },
+            ),
         ];
         let mut states = AuthStates::default();
         for (index, (at, change)) in (1..).zip(changes) {
-            let mut auth = states.last().clone();
-            auth.change(&change).unwrap();
-            states.add(index, Duration::from_secs(at), auth);
+            states.apply(index, Duration::from_secs(at), change);
         }
         states
     }

@@ -65,6 +65,9 @@ promises! {
     LeaseGone "lease_gone" "an expired or revoked lease cannot be used";
     LeaseAtomic "lease_atomic" "a lease's keys are deleted in one revision";
     Permissions "permissions" "a user can do exactly what its roles permit";
+    Credentials "credentials" "a password or token works only until it is revoked";
+    SameUsers "same_users" "every member has the users and roles of the log";
+    Alarm "alarm" "no write succeeds during a CORRUPT alarm";
     Backups "backups" "a backup holds a past state, and a cluster can be restored from it";
     FencedWrites "one_in_seat" "only the oldest key under a prefix makes fenced writes";
     QueueOnce "queue_once" "a queue element is dequeued at most once, and only after it was enqueued";

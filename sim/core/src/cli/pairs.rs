@@ -15,13 +15,14 @@ use std::fmt;
 /// A feature's name, and whether a run has it.
 type Feature = (&'static str, fn(&Swarm) -> bool);
 
-const FEATURES: [Feature; 10] = [
+const FEATURES: [Feature; 11] = [
     ("witness", Swarm::has_witness),
     ("rejoin", |swarm| swarm.rejoins && swarm.members > 1),
     ("priority", |swarm| swarm.priorities.iter().min() != swarm.priorities.iter().max()),
     ("budget", |swarm| swarm.memory_budget_bytes().is_some()),
     ("quota", |swarm| swarm.load.frees_space),
     ("pressure", |swarm| swarm.compacts_on_pressure),
+    ("alarm", |swarm| swarm.raises_alarms),
     ("older peer", |swarm| swarm.older_peer.is_some()),
     ("no pre-vote", |swarm| swarm.skips_pre_votes),
     ("auth", |swarm| swarm.load.clients.contains(&Role::Users)),

@@ -148,10 +148,19 @@ impl ClientTransport for Grpc {
     }
 
     fn log_in(&self, member: usize, user: &'static str) -> BoxFuture<'static, Result<String, Loss>> {
+        self.log_in_with(member, user, user.to_owned())
+    }
+
+    fn log_in_with(
+        &self,
+        member: usize,
+        user: &'static str,
+        password: String,
+    ) -> BoxFuture<'static, Result<String, Loss>> {
         let transport = self.clone();
         Box::pin(async move {
             let address = transport.0.cluster.address(member).ok_or(Loss::NotDone)?;
-            let message = pb::AuthenticateRequest { name: user.to_owned(), password: user.to_owned() };
+            let message = pb::AuthenticateRequest { name: user.to_owned(), password };
             let mut client = pb::auth_client::AuthClient::new(channel(address));
             let answer = client.authenticate(encoded_and_decoded(message)).await;
             let answer = answer.map_err(|status| errors::loss(&status))?;

@@ -73,11 +73,20 @@ impl ClientTransport for InProcess {
     }
 
     fn log_in(&self, member: usize, user: &'static str) -> BoxFuture<'static, Result<String, Loss>> {
+        self.log_in_with(member, user, user.to_owned())
+    }
+
+    fn log_in_with(
+        &self,
+        member: usize,
+        user: &'static str,
+        password: String,
+    ) -> BoxFuture<'static, Result<String, Loss>> {
         let (there, back, transport) = (self.delay(), self.delay(), self.clone());
         Box::pin(async move {
             sleep(there).await;
             let member = transport.member(member, None).ok_or(Loss::NotDone)?;
-            let answer = log_in(&member, user.to_owned(), user.to_owned()).await;
+            let answer = log_in(&member, user.to_owned(), password).await;
             sleep(back).await;
             answer.map(|reply| reply.response).map_err(Loss::of)
         })

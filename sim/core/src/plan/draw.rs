@@ -14,6 +14,8 @@ pub(super) struct Targets {
     pub(super) members: usize,
     /// A minority that gets most of the faults that destroy data, so that most runs keep a quorum.
     pub(super) fragile: Vec<usize>,
+    /// A member that gets most faults, so that they also hit its recovery from the previous one.
+    pub(super) favorite: Option<usize>,
 }
 
 impl Targets {
@@ -34,7 +36,7 @@ impl Targets {
     #[expect(clippy::too_many_lines, reason = "one arm for each class")]
     fn draw(&self, class: FaultClass, stream: &mut Stream) -> Option<Fault> {
         let members = self.members;
-        let member = stream.index(members);
+        let member = self.favorite(stream).unwrap_or_else(|| stream.index(members));
         Some(match class {
             FaultClass::Kills => Fault::Kill { member, down_ms: while_ms(stream) },
             FaultClass::KillsAtOperation => {
@@ -170,8 +172,13 @@ impl Targets {
         })
     }
 
+    fn favorite(&self, stream: &mut Stream) -> Option<usize> {
+        self.favorite.filter(|_| !stream.happens(ANY_MEMBER_PER_MILLION))
+    }
+
     fn fragile(&self, stream: &mut Stream) -> Option<usize> {
-        let member = (!self.fragile.is_empty()).then(|| stream.pick(&self.fragile))?;
+        let member =
+            self.favorite.or_else(|| (!self.fragile.is_empty()).then(|| stream.pick(&self.fragile)))?;
         Some(if stream.happens(ANY_MEMBER_PER_MILLION) { stream.index(self.members) } else { member })
     }
 

@@ -77,3 +77,13 @@ fn a_plan_that_cannot_be_run_says_why() {
     let plan = Plan { liveness, ..plan(Vec::new()) };
     assert_eq!(plan.check(3).unwrap_err(), "plan.aftermath.down: member 2 is not in rest, [1]");
 }
+
+#[test]
+fn some_plans_hit_one_member_again_and_again() {
+    let rates = Rates([(FaultClass::Kills, 20)].into());
+    let is_concentrated = |seed: &u64| {
+        let faults = Plan::draw(Seed(*seed), 5, &rates).faults;
+        (0..5).any(|member| faults.iter().filter(|planned| planned.fault.members() == [member]).count() >= 14)
+    };
+    assert!((25..75).contains(&(0..200).filter(is_concentrated).count()));
+}

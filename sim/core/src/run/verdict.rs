@@ -1,6 +1,7 @@
 //! What is checked once a run is over.
 
 use super::Run;
+use crate::check::alarms::Alarms;
 use crate::check::reference_history::ReferenceHistory;
 use crate::check::{
     Promise, compaction, fencing, leases, permissions, real_time, serialization, services, watches,
@@ -22,6 +23,7 @@ impl Run {
         let reference = ReferenceHistory::new(self.event_log.revisions())?;
         for member in self.cluster.living() {
             self.reads_back(member, &reference).await?;
+            self.has_logged_users(member).await?;
         }
         self.check_history(&self.history, &reference)
     }
@@ -36,11 +38,15 @@ impl Run {
 
     fn check_history(&self, history: &History, reference: &ReferenceHistory) -> Result<(), String> {
         let mut operations = history.operations();
+        let alarms = Alarms::of(&operations);
+        alarms.check(&operations)?;
         for operation in
             operations.iter_mut().filter(|it| it.outcome == Outcome::Refused(RequestError::Corrupt))
         {
             if self.may_lack_values() {
                 (operation.outcome, operation.answered) = (Outcome::Unknown, None);
+            } else if alarms.explains(operation) {
+                operation.outcome = Outcome::NotDone;
             }
         }
         let places = serialization::check(&operations, reference)?;

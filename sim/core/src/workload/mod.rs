@@ -1,6 +1,7 @@
 //! What clients do while faults are injected: one file a workload. Each client does one of them, one request at a time,
 //! and draws from a stream of its own. All use a `client_transport::ClientTransport` and write into one `History`.
 
+pub(crate) mod alarms;
 pub mod client;
 pub mod compactions;
 pub mod fencing;

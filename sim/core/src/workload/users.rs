@@ -1,7 +1,7 @@
 //! The administrator: makes users and roles, turns auth on, and goes on changing who may touch what. The other clients
 //! of such a run are user `root`, but for `guests`.
 //!
-//! A password is its user's name.
+//! A user's first password is its name.
 
 use super::client::Client;
 use super::guests;
@@ -51,7 +51,7 @@ fn grant_role((user, role): (&str, &str)) -> AuthChange {
 /// `granted` are the permissions that were granted so far, each with its role.
 fn draw(client: &mut Client, granted: &mut Vec<(String, Permission)>) -> AuthChange {
     let (user, role) = (client.stream.pick(&GUESTS), client.stream.pick(&ROLES).to_owned());
-    match client.stream.index(24) {
+    match client.stream.index(26) {
         0..8 => {
             let access = client.stream.pick(Access::ALL);
             let (key, range_end) = guests::keys(client);
@@ -71,7 +71,10 @@ fn draw(client: &mut Client, granted: &mut Vec<(String, Permission)>) -> AuthCha
         18 => AuthChange::UserDelete(user.to_owned()),
         19 => AuthChange::RoleDelete(role),
         20 => AuthChange::RoleAdd(role),
-        21 => AuthChange::UserChangePassword { name: user.to_owned(), password: Secret::new(user) },
+        21 | 24 | 25 => {
+            let password = Secret::new(format!("{user}-{}", client.stream.any()));
+            AuthChange::UserChangePassword { name: user.to_owned(), password }
+        }
         22 if client.stream.happens(300_000) => AuthChange::Disable,
         23 => add_user(user),
         _ => AuthChange::Enable,

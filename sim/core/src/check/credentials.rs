@@ -1,0 +1,161 @@
+//! Checks passwords and simple tokens against the log. Neither may work after a change has revoked it.
+
+use super::auth_history::{AuthStates, Met};
+use super::promise::Promise;
+use crate::client_transport::Loss;
+use detcd_engine::request::{AuthChange, RequestError, Secret};
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+/// By user.
+#[derive(Clone, Debug, Default)]
+pub(super) struct Credentials(BTreeMap<String, Credential>);
+
+#[derive(Clone, Debug)]
+struct Credential {
+    password: Option<Secret>,
+    /// Tokens from earlier entries are revoked.
+    first_index: u64,
+}
+
+impl Credentials {
+    /// Applies a change in entry `index`, assuming that it succeeds.
+    pub(super) fn apply(&mut self, index: u64, change: &AuthChange) {
+        match change.clone() {
+            AuthChange::UserAdd { name, password } => {
+                self.0.insert(name, Credential { password, first_index: index });
+            }
+            AuthChange::UserChangePassword { name, password } => {
+                self.0.insert(name, Credential { password: Some(password), first_index: index });
+            }
+            AuthChange::UserDelete(name) => drop(self.0.remove(&name)),
+            AuthChange::Disable => self.0.values_mut().for_each(|credential| credential.first_index = index),
+            _ => {}
+        }
+    }
+
+    /// A simulated member stores passwords in place of their hashes.
+    pub(super) fn password_of(&self, user: &str) -> Option<&str> {
+        std::str::from_utf8(self.0.get(user)?.password.as_ref()?.expose()).ok()
+    }
+
+    fn accepts_token(&self, user: &str, token: &str) -> bool {
+        let index = token.split_once('.').and_then(|(_, index)| index.parse::<u64>().ok());
+        self.0.get(user).zip(index).is_some_and(|(credential, index)| index >= credential.first_index)
+    }
+}
+
+/// One call of a user, which has just returned.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Call {
+    pub(crate) user: &'static str,
+    pub(crate) member: usize,
+    pub(crate) since: Duration,
+    pub(crate) until: Duration,
+}
+
+impl Call {
+    /// A login is linearizable: it succeeds if and only if the password is right at some moment of the call.
+    pub(crate) fn check_login(
+        self,
+        states: &AuthStates,
+        password: &str,
+        outcome: &Result<String, Loss>,
+    ) -> Result<(), String> {
+        let succeeded = match outcome {
+            Ok(_) => true,
+            Err(Loss::Refused(RequestError::AuthFailed)) => false,
+            Err(_) => return Ok(()),
+        };
+        let agrees =
+            |credentials: &Credentials| (credentials.password_of(self.user) == Some(password)) == succeeded;
+        match states.between(self.since, self.until).credentials().any(agrees) {
+            true => Ok(()),
+            false => {
+                Err(Promise::Credentials
+                    .broken(format!("{self:?} with password {password:?} got {outcome:?}")))
+            }
+        }
+    }
+
+    /// For a call that has succeeded. Unless it `is_current`, it may have seen its member's older state.
+    pub(crate) fn check_token(
+        self,
+        states: &AuthStates,
+        token: &str,
+        is_current: bool,
+    ) -> Result<(), String> {
+        let accepts = |met: Met<'_>| {
+            met.states().any(|auth| !auth.is_enabled())
+                || met.credentials().any(|credentials| credentials.accepts_token(self.user, token))
+        };
+        let is_valid = accepts(states.between(self.since, self.until))
+            || !is_current && accepts(states.at(self.member, self.since, self.until));
+        match is_valid {
+            true => Ok(()),
+            false => {
+                Err(Promise::Credentials.broken(format!("{self:?} succeeded with the revoked token {token}")))
+            }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Entry N is applied at second N. Auth is enabled from 4, and `ann`'s password changes at 10.
+    fn states() -> AuthStates {
+        let add =
+            |name: &str| AuthChange::UserAdd { name: name.to_owned(), password: Some(Secret::new("old")) };
+        let mut states = AuthStates::default();
+        for (index, change) in [
+            (1, add("root")),
+            (2, add("ann")),
+            (3, AuthChange::UserGrantRole { user: "root".to_owned(), role: "root".to_owned() }),
+            (4, AuthChange::Enable),
+            (10, AuthChange::UserChangePassword { name: "ann".to_owned(), password: Secret::new("new") }),
+        ] {
+            states.apply(index, Duration::from_secs(index), change);
+        }
+        states
+    }
+
+    fn call(since_secs: u64, until_secs: u64) -> Call {
+        Call {
+            user: "ann",
+            member: 0,
+            since: Duration::from_secs(since_secs),
+            until: Duration::from_secs(until_secs),
+        }
+    }
+
+    #[test]
+    fn a_login_needs_the_current_password() {
+        let (states, outcomes) =
+            (states(), [Ok(String::new()), Err(Loss::Refused(RequestError::AuthFailed))]);
+        for (call, password, expected) in [
+            (call(5, 6), "old", [true, false]),
+            (call(5, 6), "new", [false, true]),
+            (call(9, 11), "old", [true, true]),
+            (call(11, 12), "old", [false, true]),
+        ] {
+            let found =
+                outcomes.each_ref().map(|outcome| call.check_login(&states, password, outcome).is_ok());
+            assert_eq!(found, expected, "{call:?} with {password}");
+        }
+    }
+
+    #[test]
+    fn a_password_change_revokes_earlier_tokens() {
+        let states = states();
+        for (call, token, is_valid) in [
+            (call(6, 7), "a.5", true),
+            (call(9, 11), "a.5", true),
+            (call(11, 12), "a.5", false),
+            (call(12, 13), "a.11", true),
+        ] {
+            assert_eq!(call.check_token(&states, token, true).is_ok(), is_valid, "{call:?} with {token}");
+        }
+    }
+}
