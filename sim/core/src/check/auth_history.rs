@@ -3,7 +3,7 @@
 //! The reference model computes the states from the applied entries, independently of the members' own state.
 
 use super::conversion;
-use super::credentials::Credentials;
+use super::credential_model::Credentials;
 use detcd_engine::command::{Caller, Command, Proposal, decode_entry};
 use detcd_engine::effects::Effects;
 use detcd_engine::engine::Status;

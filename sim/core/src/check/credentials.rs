@@ -1,49 +1,11 @@
 //! Checks passwords and simple tokens against the log. Neither may work after a change has revoked it.
 
 use super::auth_history::{AuthStates, Met};
+use super::credential_model::Credentials;
 use super::promise::Promise;
 use crate::client_transport::Loss;
-use detcd_engine::request::{AuthChange, RequestError, Secret};
-use std::collections::BTreeMap;
+use detcd_engine::request::RequestError;
 use std::time::Duration;
-
-/// By user.
-#[derive(Clone, Debug, Default)]
-pub(super) struct Credentials(BTreeMap<String, Credential>);
-
-#[derive(Clone, Debug)]
-struct Credential {
-    password: Option<Secret>,
-    /// Tokens from earlier entries are revoked.
-    first_index: u64,
-}
-
-impl Credentials {
-    /// Applies a change in entry `index`, assuming that it succeeds.
-    pub(super) fn apply(&mut self, index: u64, change: &AuthChange) {
-        match change.clone() {
-            AuthChange::UserAdd { name, password } => {
-                self.0.insert(name, Credential { password, first_index: index });
-            }
-            AuthChange::UserChangePassword { name, password } => {
-                self.0.insert(name, Credential { password: Some(password), first_index: index });
-            }
-            AuthChange::UserDelete(name) => drop(self.0.remove(&name)),
-            AuthChange::Disable => self.0.values_mut().for_each(|credential| credential.first_index = index),
-            _ => {}
-        }
-    }
-
-    /// A simulated member stores passwords in place of their hashes.
-    pub(super) fn password_of(&self, user: &str) -> Option<&str> {
-        std::str::from_utf8(self.0.get(user)?.password.as_ref()?.expose()).ok()
-    }
-
-    fn accepts_token(&self, user: &str, token: &str) -> bool {
-        let index = token.split_once('.').and_then(|(_, index)| index.parse::<u64>().ok());
-        self.0.get(user).zip(index).is_some_and(|(credential, index)| index >= credential.first_index)
-    }
-}
 
 /// One call of a user, which has just returned.
 #[derive(Clone, Copy, Debug)]
@@ -103,6 +65,7 @@ impl Call {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use detcd_engine::request::{AuthChange, Secret};
 
     /// Entry N is applied at second N. Auth is enabled from 4, and `ann`'s password changes at 10.
     fn states() -> AuthStates {

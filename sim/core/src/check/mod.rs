@@ -9,6 +9,7 @@ pub mod auth_history;
 pub mod backups;
 pub mod compaction;
 pub(crate) mod conversion;
+mod credential_model;
 pub(crate) mod credentials;
 pub mod event_log;
 pub mod fencing;
