@@ -54,7 +54,7 @@ impl Alarms {
         let is_disarmed =
             |raise: Span| self.disarms.iter().any(|disarm| raise.precedes(*disarm) && disarm.precedes(span));
         operation.outcome == Outcome::Refused(RequestError::Corrupt)
-            && is_write(&operation.request)
+            && may_write(&operation.request)
             && self.raises.iter().any(|raise| !span.precedes(*raise) && !is_disarmed(*raise))
     }
 
@@ -75,9 +75,13 @@ impl Alarms {
     }
 }
 
-fn is_write(request: &Request) -> bool {
-    use Request::{Compact, DeleteRange, LeaseGrant, LeaseRevoke, Put, Txn};
-    matches!(request, Put(_) | DeleteRange(_) | Txn(_) | Compact(_) | LeaseGrant(_) | LeaseRevoke(_))
+/// A renewal writes if it must clear the lease's checkpoint.
+fn may_write(request: &Request) -> bool {
+    use Request::{Compact, DeleteRange, LeaseGrant, LeaseKeepAlive, LeaseRevoke, Put, Txn};
+    matches!(
+        request,
+        Put(_) | DeleteRange(_) | Txn(_) | Compact(_) | LeaseGrant(_) | LeaseRevoke(_) | LeaseKeepAlive(_)
+    )
 }
 
 #[cfg(test)]

@@ -16,10 +16,11 @@ use crate::plan::Plan;
 use crate::random::Seed;
 use crate::served::Tier;
 use crate::swarm::Swarm;
+use crate::workload::alarms::ALARM;
 use crate::workload::client::put;
 use bytes::Bytes;
 use detcd_engine::probe;
-use detcd_engine::request::{Request, RequestError};
+use detcd_engine::request::{AlarmRequest, Request, RequestError};
 use detcd_proptests::reference::KeyRange;
 use madsim::time::sleep;
 use std::time::Duration;
@@ -109,6 +110,10 @@ impl Restored {
         self.run.until(Promise::Converges, || self.run.diverging()).await?;
         for member in 0..cluster.data_members() {
             self.has_what_was_saved(member).await?;
+        }
+        if swarm.raises_alarms {
+            // A backup keeps its alarms.
+            self.run.must_succeed(0, Request::Alarm(AlarmRequest::Deactivate(ALARM))).await?;
         }
         self.run.leases_end(self.ttl_secs).await?;
         self.run.until(Promise::Converges, || self.run.diverging()).await?;

@@ -7,7 +7,7 @@ use madsim::time::sleep;
 use std::time::Duration;
 
 /// It names no member, so it cannot be mistaken for an alarm that a member has raised.
-const ALARM: Alarm = Alarm { kind: AlarmKind::Corrupt, member: MemberId(7) };
+pub(crate) const ALARM: Alarm = Alarm { kind: AlarmKind::Corrupt, member: MemberId(7) };
 /// Bounds the last attempts, because the cluster may have lost its quorum.
 const LAST_ATTEMPTS_MAX: usize = 20;
 
