@@ -49,6 +49,7 @@ pub enum FrameCall {
 pub type FrameResponses = Option<Streaming<Done>>;
 
 /// The request body of a frame stream. Each item has whole `Frame` messages with their gRPC prefixes.
+// Not an alias: rustc cannot prove that a future with the bare trait object is `Send`.
 pub struct FrameBatches(BoxStream<'static, Bytes>);
 
 impl Stream for FrameBatches {
