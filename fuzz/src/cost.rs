@@ -124,7 +124,7 @@ mod tests {
     use std::sync::atomic::{AtomicBool, Ordering};
 
     #[test]
-    fn the_bounds_grow_to_those_of_a_megabyte() {
+    fn bounds_scale_with_input_size_up_to_one_megabyte() {
         assert_eq!(bounds(0), (PEAK_BYTES_MIN, TIME_MS_MIN));
         assert_eq!(bounds(INPUT_BYTES_MAX), (PEAK_BYTES_MAX, TIME_MS_MAX));
         assert_eq!(bounds(usize::MAX), (PEAK_BYTES_MAX, TIME_MS_MAX));
@@ -142,12 +142,12 @@ mod tests {
 
     #[test]
     #[should_panic(expected = "250 ms are allowed")]
-    fn what_is_always_slow_is_found() {
+    fn consistently_slow_input_exceeds_time_limit() {
         bounded(b"few", |_| work_too_long());
     }
 
     #[test]
-    fn a_history_of_choices_gets_more_time() {
+    fn choice_sequence_gets_higher_time_limit() {
         bounded(b"few", |_| {
             is_of_choices();
             work_too_long();
@@ -155,7 +155,7 @@ mod tests {
     }
 
     #[test]
-    fn what_was_slow_once_is_not() {
+    fn input_that_is_slow_once_passes() {
         static WAS_SLOW: AtomicBool = AtomicBool::new(false);
         bounded(b"few", |_| {
             if !WAS_SLOW.swap(true, Ordering::SeqCst) {
@@ -167,7 +167,7 @@ mod tests {
 
     #[test]
     #[should_panic(expected = "16777408 are allowed")]
-    fn an_allocation_out_of_proportion_is_found() {
+    fn excessive_allocation_is_detected() {
         bounded(b"few", |_| drop(std::hint::black_box(vec![0_u8; PEAK_BYTES_MIN * 2])));
     }
 }

@@ -3,7 +3,7 @@
 use std::path::Path;
 
 #[test]
-fn every_kept_input_passes() {
+fn all_corpus_inputs_pass() {
     let corpus = Path::new(env!("CARGO_MANIFEST_DIR")).join("corpus");
     for (name, run) in detcd_fuzz::TARGETS {
         let mut inputs: Vec<_> = std::fs::read_dir(corpus.join(name))

@@ -50,42 +50,43 @@ fn nested(txn: &[u8]) -> Vec<u8> {
 }
 
 #[test]
-fn a_txn_of_empty_operations() {
+fn txn_with_empty_operations() {
     run("txn_parse", &repeated(&[], &op_in(SUCCESS, &[])));
 }
 
 #[test]
-fn a_txn_of_empty_compares() {
+fn txn_with_empty_compares() {
     run("txn_parse", &repeated(&[], &op_in(COMPARE, &[])));
 }
 
 #[test]
-fn a_txn_of_empty_ranges() {
+fn txn_with_empty_ranges() {
     run("txn_parse", &repeated(&[], &op_in(FAILURE, &field(1, &[]))));
 }
 
 #[test]
-fn a_txn_of_tiny_puts() {
+fn txn_with_tiny_puts() {
     run("txn_parse", &repeated(&[], &put_op(b"k")));
 }
 
 #[test]
-fn a_txn_of_empty_nested_ones() {
+fn txn_with_empty_nested_txns() {
     run("txn_parse", &repeated(&[], &op_in(SUCCESS, &nested(&[]))));
 }
 
-/// Just past where a list doubles, twice, and the rest.
+/// Two lists are one item longer than a power of two, where their capacity doubles. The third fills the rest
+/// of the input.
 #[test]
-fn a_txn_of_three_lists_that_have_just_grown() {
+fn txn_with_lists_just_past_capacity_doubling() {
     let lists = [(SUCCESS, (1 << 18) + 1), (FAILURE, (1 << 17) + 1), (COMPARE, (1 << 17) - 3)];
     let body: Vec<u8> = lists.into_iter().flat_map(|(list, times)| op_in(list, &[]).repeat(times)).collect();
     assert!(body.len() < INPUT_BYTES_MAX, "{} bytes", body.len());
     run("txn_parse", &[&[AS_IT_IS], &body[..]].concat());
 }
 
-/// A nested transaction that comes piece by piece: to protobuf its pieces are one.
+/// A nested transaction is encoded as many fragments, which protobuf merges into one message.
 #[test]
-fn a_txn_of_one_operation_in_many_pieces() {
+fn txn_with_one_operation_in_many_fragments() {
     let pieces = nested(&op_in(COMPARE, &[])).repeat(INPUT_BYTES_MAX / 4 - 4);
     run("txn_parse", &[&[AS_IT_IS], &op_in(SUCCESS, &pieces)[..]].concat());
     let kinds = [nested(&op_in(SUCCESS, &[])), put(b"k")].concat();
@@ -93,9 +94,9 @@ fn a_txn_of_one_operation_in_many_pieces() {
     run("txn_parse", &[&[AS_IT_IS], &op_in(SUCCESS, &pieces)[..]].concat());
 }
 
-/// Well formed to the last operation but one.
+/// Only the last operation is malformed.
 #[test]
-fn a_txn_that_is_torn_off() {
+fn truncated_txn() {
     for item in [op_in(COMPARE, &[]), op_in(SUCCESS, &[]), op_in(FAILURE, &nested(&compare()))] {
         let mut input = repeated(&[], &item);
         input.extend([op_in(SUCCESS, &[])[0], 1]);
@@ -115,9 +116,9 @@ fn tree(levels: usize, wide: usize, leaf: &[u8]) -> Vec<u8> {
     [branch(SUCCESS), branch(FAILURE)].concat()
 }
 
-/// Each is within what its parents left: a list of one, again and again.
+/// Many single-item lists, each within the operation budget that its ancestors leave.
 #[test]
-fn a_txn_of_nested_ones_of_a_single_compare_or_range() {
+fn txn_with_nested_single_compare_or_range_txns() {
     let leaves = [(23, compare()), (21, op_in(SUCCESS, &field(1, &field(1, b"k"))))];
     for (wide, leaf) in leaves {
         let txn = tree(3, wide, &leaf);
@@ -127,17 +128,17 @@ fn a_txn_of_nested_ones_of_a_single_compare_or_range() {
     }
 }
 
-/// Levels that double, as deep as a megabyte goes.
+/// The number of transactions doubles at each level, to the greatest depth that fits in a megabyte.
 #[test]
-fn a_txn_that_branches_on_every_level() {
+fn txn_that_branches_at_every_level() {
     let txn = tree(16, 1, &compare());
     assert!(txn.len() < INPUT_BYTES_MAX, "{} bytes", txn.len());
     run("txn_parse", &[&[AS_IT_IS], &txn[..]].concat());
 }
 
-/// Lists of forty in three levels: each is within what its parent left.
+/// Three levels of 40-item lists, each within the operation budget that its parent leaves.
 #[test]
-fn a_txn_that_is_wide_on_every_level() {
+fn txn_that_is_wide_at_every_level() {
     let mut serial = 0_u32;
     let mut leaf = || {
         let ops = (0..40).map(|_| {
@@ -151,9 +152,10 @@ fn a_txn_that_is_wide_on_every_level() {
     run("txn_parse", &[&[AS_IT_IS], &root[..]].concat());
 }
 
-/// The same forty levels down: whatever each level does with all that is below it, it does forty times.
+/// A wide transaction nested 40 levels deep, so any work that a level does on its whole subtree is repeated
+/// 40 times.
 #[test]
-fn a_txn_that_is_deep_and_wide_below() {
+fn deep_txn_with_wide_lower_levels() {
     let mut serial = 0_u32;
     let mut leaf = || {
         let op = |branch: u8, serial: &mut u32| {
@@ -177,9 +179,9 @@ fn a_txn_that_is_deep_and_wide_below() {
     run("txn_parse", &[&[AS_IT_IS], &txn[..]].concat());
 }
 
-/// Deeper than any message may nest.
+/// The nesting exceeds the limit for any message.
 #[test]
-fn a_txn_that_is_all_depth() {
+fn txn_beyond_nesting_limit() {
     let mut txn = Vec::new();
     for _ in 0..5000 {
         txn = op_in(SUCCESS, &nested(&txn));
@@ -188,7 +190,7 @@ fn a_txn_that_is_all_depth() {
 }
 
 #[test]
-fn an_entry_that_claims_as_many_commands_as_it_can() {
+fn entry_with_maximum_command_count() {
     let count = (INPUT_BYTES_MAX as u32 - 6) / 4;
     run("command_decode", &repeated(&[&[1][..], &count.to_le_bytes()].concat(), &[0; 4]));
 }
@@ -197,9 +199,9 @@ fn command(kind: u8) -> Vec<u8> {
     [&[0; 20][..], &[1, kind]].concat()
 }
 
-/// Each level claims as many operations as the rest could hold, and has one.
+/// Each level declares as many operations as the remaining input could hold, but contains only one.
 #[test]
-fn a_command_whose_every_level_claims_all() {
+fn command_with_inflated_count_at_every_level() {
     let mut head = command(3);
     let count = (INPUT_BYTES_MAX as u32 / 6) - 2000;
     for _ in 0..199 {
@@ -211,7 +213,7 @@ fn a_command_whose_every_level_claims_all() {
 }
 
 #[test]
-fn a_command_of_tiny_operations() {
+fn command_with_tiny_operations() {
     let op = [3, 0, 1, 0, 0, 0, b'k', 0];
     let count = (INPUT_BYTES_MAX as u32 - 40) / op.len() as u32;
     let head = [&command(3)[..], &0_u32.to_le_bytes(), &count.to_le_bytes()].concat();
@@ -219,14 +221,14 @@ fn a_command_of_tiny_operations() {
 }
 
 #[test]
-fn a_command_of_tiny_compares() {
+fn command_with_tiny_compares() {
     let compare = [0, 1, 0, 0, 0, b'k', 0, 3, 0, 0, 0, 0];
     let count = (INPUT_BYTES_MAX as u32 - 40) / compare.len() as u32;
     run("command_decode", &repeated(&[&command(3)[..], &count.to_le_bytes()].concat(), &compare));
 }
 
 #[test]
-fn a_command_of_expiries() {
+fn command_with_many_lease_expiries() {
     let count = (INPUT_BYTES_MAX as u32 - 40) / 16;
     run("command_decode", &repeated(&[&command(7)[..], &count.to_le_bytes()].concat(), &[1; 16]));
 }
@@ -241,9 +243,9 @@ fn segment_header() -> Vec<u8> {
     encode_header(&header).0
 }
 
-/// Clients choose what stands in a log: here it looks like the beginning of a record wherever one looks.
+/// Clients control the contents of the WAL, so it can be filled with bytes that look like record headers.
 #[test]
-fn a_torn_tail_full_of_what_looks_like_records() {
+fn torn_tail_full_of_fake_record_headers() {
     for length in [1024, 100_000, INPUT_BYTES_MAX as u32 / 2] {
         let like_a_record = [&b"dRec"[..], &length.to_le_bytes()].concat();
         run("wal_recover", &repeated(&segment_header(), &like_a_record));
@@ -251,12 +253,12 @@ fn a_torn_tail_full_of_what_looks_like_records() {
 }
 
 #[test]
-fn a_torn_tail_full_of_markers() {
+fn torn_tail_full_of_record_markers() {
     run("wal_recover", &repeated(&segment_header(), b"dRec"));
 }
 
 #[test]
-fn a_log_of_nothing_but_ones() {
+fn wal_filled_with_ones() {
     run("wal_recover", &repeated(&segment_header(), &[1]));
 }
 
@@ -274,21 +276,21 @@ fn frame(body: &[u8]) -> Vec<u8> {
 }
 
 #[test]
-fn a_frame_of_empty_commands() {
+fn frame_with_empty_commands() {
     let count = (INPUT_BYTES_MAX as u32 - 100) / 4;
     let body = [&[2][..], &count.to_le_bytes(), &vec![0; count as usize * 4]].concat();
     run("peer_frame", &frame(&body));
 }
 
 #[test]
-fn a_frame_of_tiny_commands() {
+fn frame_with_tiny_commands() {
     let count = (INPUT_BYTES_MAX as u32 - 100) / 5;
     let body = [&[2][..], &count.to_le_bytes(), &[1, 0, 0, 0, 7].repeat(count as usize)].concat();
     run("peer_frame", &frame(&body));
 }
 
 #[test]
-fn a_frame_of_empty_entries() {
+fn frame_with_empty_entries() {
     let count = (INPUT_BYTES_MAX as u64 - 300) / 21;
     let mut body = vec![1, 1];
     for number in [1, 1, 1, 0, 0_u64] {
@@ -308,25 +310,25 @@ fn a_frame_of_empty_entries() {
 }
 
 #[test]
-fn a_frame_of_a_lease_with_tiny_keys() {
+fn frame_with_many_tiny_lease_keys() {
     let count = (INPUT_BYTES_MAX as u32 - 200) / 5;
     let head = [&[6][..], &[1; 20], &[2], &[1; 24], &count.to_le_bytes()].concat();
     run("peer_frame", &frame(&[&head[..], &[1, 0, 0, 0, 7].repeat(count as usize)].concat()));
 }
 
 #[test]
-fn a_stream_of_watchers() {
+fn watch_stream_with_many_watchers() {
     let create = [4, 0x0a, 2, 0x12, 0];
     run("watch_stream", &repeated(&[], &create));
 }
 
 #[test]
-fn a_snapshot_of_one_section_that_never_ends() {
+fn snapshot_with_oversized_section() {
     run("snapshot_decode", &repeated(b"DETCDSNP\x01\0\0\0\x01\xff\xff\xff\x3f", &[0]));
 }
 
 #[test]
-fn a_duration_of_many_parts() {
+fn duration_with_many_components() {
     let (_, duration) = TARGETS.into_iter().find(|(name, _)| *name == "duration_parse").expect("a target");
     bounded("1ns".repeat(INPUT_BYTES_MAX / 3).as_bytes(), duration);
     bounded("1".repeat(INPUT_BYTES_MAX).as_bytes(), duration);
@@ -343,7 +345,7 @@ fn times(part: &str) -> String {
 }
 
 #[test]
-fn a_configuration_file_of_one_thing_again_and_again() {
+fn config_file_with_repeated_fragments() {
     for part in [
         "[", "{a: ", "- ", "a: 1\n", "a:\n", "? ", "#\n", "&a ", "*a ", "!!str ", "---\n", "\"", "'", "\t",
         "a",
@@ -360,7 +362,7 @@ fn a_configuration_file_of_one_thing_again_and_again() {
 }
 
 #[test]
-fn a_command_line_of_one_thing_again_and_again() {
+fn command_line_with_repeated_fragments() {
     for part in [
         "-a\n",
         "--v\n",
@@ -398,14 +400,14 @@ fn run_chain(certificates: &[Vec<u8>]) {
 
 /// Path building copies the leaf for each candidate issuer that has its subject and key.
 #[test]
-fn a_leaf_with_many_names_and_many_untrusted_issuers() {
+fn leaf_with_many_names_and_untrusted_issuers() {
     let named = |names: &[u8]| Fields::new("root", 1, "root").ca().with(SAN, &der(0x30, names)).sign(1);
     let issuers = (0..120).map(|number| named(&der(0x82, &[number])));
     run_chain(&[named(&der(0x82, b"").repeat(8000))].into_iter().chain(issuers).collect::<Vec<_>>());
 }
 
 #[test]
-fn a_key_whose_algorithm_is_one_long_number() {
+fn key_with_oversized_algorithm_oid() {
     let algorithm = sequence(&[&der(0x06, &[&[0xff; 60_000][..], &[0x7f]].concat())]);
     let key = sequence(&[&algorithm, b"\x03\x02\x00\x00"]);
     run_chain(&[Fields { key, ..Fields::new("leaf", 1, "root") }.sign(1)]);
@@ -413,7 +415,7 @@ fn a_key_whose_algorithm_is_one_long_number() {
 
 /// Any client can sign a leaf with the key of its own certificate, and the leaf's policies are checked first.
 #[test]
-fn a_leaf_that_requires_one_of_many_policies() {
+fn leaf_that_requires_one_of_many_policies() {
     let policy = |number: u16| sequence(&[&der(0x06, &[1 + (number >> 7) as u8, number as u8 & 0x7f])]);
     let policies = der(0x30, &(0..8000).flat_map(policy).collect::<Vec<u8>>());
     let leaf = Fields::new("leaf", 2, "client").with(32, &policies).with(36, b"\x30\x03\x80\x01\x00");

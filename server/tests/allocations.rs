@@ -64,7 +64,7 @@ async fn count_operations(url: &str) -> Vec<[usize; 2]> {
 }
 
 #[tokio::test]
-async fn requests_stay_below_their_ceilings() {
+async fn allocations_per_request_stay_within_limits() {
     let mut exceeded = Vec::new();
     for (members, ceilings) in CEILINGS {
         // Rare heartbeats and no fsyncs keep most rounds free of timers, also on a slow host.

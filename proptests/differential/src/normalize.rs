@@ -115,14 +115,14 @@ mod tests {
     }
 
     #[test]
-    fn a_header_keeps_its_revision_and_which_fields_it_has() {
+    fn header_keeps_revision_and_field_presence() {
         let header = "header{cluster_id:9,member_id:77,revision:4,raft_term:3}";
         assert_eq!(normalized("Put", header), "header{cluster_id:1,member_id:1,revision:4,raft_term:1}");
         assert_eq!(normalized("Put", "header{revision:4}"), "header{revision:4}");
     }
 
     #[test]
-    fn own_ids_and_chosen_leases_become_symbols() {
+    fn member_ids_and_generated_lease_ids_become_symbols() {
         assert_eq!(normalized("LeaseGrant", "ID:500,TTL:60"), "ID:6000000000000000000,TTL:60");
         let alarms =
             normalized("Alarm", "alarms{memberID:99,alarm:NOSPACE},alarms{memberID:77,alarm:CORRUPT}");
@@ -130,7 +130,7 @@ mod tests {
     }
 
     #[test]
-    fn members_are_listed_in_the_order_in_which_they_were_added() {
+    fn members_are_sorted_by_order_of_addition() {
         let answer =
             "members{ID:88,peerURLs:\"http://b:1\"},members{ID:77,name:\"m0\",peerURLs:\"http://a:1\"}";
         let expected = "members:[{ID:1,name:\"m0\",peerURLs:[\"here\"]},{ID:2,peerURLs:[\"http://b:1\"]}]";
@@ -138,7 +138,7 @@ mod tests {
     }
 
     #[test]
-    fn only_seconds_that_passed_are_forgiven() {
+    fn ttl_may_differ_only_by_elapsed_time() {
         let one = answer("LeaseTimeToLive", "TTL:100,grantedTTL:100");
         for (text, is_equal) in
             [("TTL:98,grantedTTL:100", true), ("TTL:90,grantedTTL:100", false), ("TTL:-1", false)]

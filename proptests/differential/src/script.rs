@@ -136,7 +136,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_script_survives_its_text() {
+    fn script_round_trips_as_text() {
         let text = "Put key:\"a\\000\\377\",lease:-7\n\
                     Range key:\"a\",revision:$compacted-1,sort_order:9\n\
                     Txn compare:[{key:\"k\",version:3}],failure:[{request_txn{}}]\n\
@@ -151,7 +151,7 @@ mod tests {
     }
 
     #[test]
-    fn a_line_that_is_no_step_is_named() {
+    fn parse_error_quotes_invalid_step() {
         for line in ["Fetch key:\"a\"", "Put kye:\"a\"", "Watch create_request{}", "Restart softly"] {
             let error = parse(&format!("# fine\n\n{line}\n")).unwrap_err();
             assert!(error.contains(line.split(' ').next().unwrap()), "{error}");

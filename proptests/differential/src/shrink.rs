@@ -162,7 +162,7 @@ mod tests {
     use crate::catalog::Rpc;
 
     #[test]
-    fn everything_can_go_alone() {
+    fn each_field_can_be_removed_individually() {
         let rpc = Rpc::named("Txn").unwrap();
         let text = "compare{key:\"a\"} success{request_put{key:\"b\" value:\"c\"}}";
         let message = DynamicMessage::parse_text_format(rpc.input(), text).unwrap();

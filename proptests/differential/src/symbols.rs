@@ -156,7 +156,7 @@ mod tests {
     use crate::catalog::Rpc;
 
     #[test]
-    fn names_and_numbers_are_each_others_inverse() {
+    fn symbols_round_trip_through_numbers() {
         for text in [
             "revision:$now",
             "a:$now+1,b:$compacted-3",

@@ -114,7 +114,7 @@ mod tests {
     }
 
     #[test]
-    fn equal_sort_keys_may_stand_in_any_order_and_others_may_not() {
+    fn only_equal_sort_keys_may_be_reordered() {
         let (a, b) = ("kvs{key:\"a\",version:1}", "kvs{key:\"b\",version:1}");
         let (ab, ba) = (format!("{a} {b}"), format!("{b} {a}"));
         assert!(!differ("sort_target:VERSION", &ab, &ba, "count:13"));
@@ -125,7 +125,7 @@ mod tests {
     }
 
     #[test]
-    fn a_limit_may_cut_any_of_the_equal_ones() {
+    fn limit_may_drop_any_tied_key() {
         let (a, b) = ("kvs{key:\"a\",version:1,value:\"x\"}", "kvs{key:\"b\",version:1}");
         assert!(!differ("sort_target:VERSION", a, b, "count:13 more:true"));
         assert!(differ("sort_target:VERSION", a, b, "count:13"));

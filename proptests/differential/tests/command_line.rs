@@ -3,7 +3,7 @@
 use std::process::Command;
 
 #[test]
-fn a_server_that_is_not_there_is_named() {
+fn missing_server_binary_is_reported() {
     let mut differential = Command::new(env!("CARGO_BIN_EXE_differential"));
     differential.args(["--detcd", "/nowhere/detcd", "--etcd", "/nowhere/etcd", "--requests", "1"]);
     let said = differential.output().expect("it runs");

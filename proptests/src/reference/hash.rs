@@ -76,9 +76,9 @@ fn crc32c(bytes: &[u8]) -> u32 {
 
 #[cfg(test)]
 mod tests {
-    /// The check value of the CRC's catalogue.
+    /// The expected value is the standard check value of CRC-32C.
     #[test]
-    fn the_checksum_is_castagnolis() {
+    fn crc32c_matches_check_value() {
         assert_eq!(super::crc32c(b"123456789"), 0xe306_9283);
     }
 }

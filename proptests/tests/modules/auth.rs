@@ -62,9 +62,9 @@ fn beginning() -> Vec<Change> {
 proptest! {
     #![proptest_config(cases(64))]
 
-    /// Some 1,900 decisions a case.
+    /// Each case checks about 1,900 authorization decisions.
     #[test]
-    fn every_range_is_decided_as_sets_of_keys_say(changes in vec(changes(), 0..40)) {
+    fn range_permissions_match_reference(changes in vec(changes(), 0..40)) {
         let world = World::of(ALPHABET, 3);
         let (mut auth, mut reference) = (Auth::default(), Reference::default());
         for change in beginning().iter().chain(&changes) {

@@ -206,7 +206,7 @@ proptest! {
     #![proptest_config(cases(1024))]
 
     #[test]
-    fn an_entry_is_read_as_it_was_written(proposals in vec(proposals(), 1..5), cut in any::<proptest::sample::Index>()) {
+    fn entry_round_trips(proposals in vec(proposals(), 1..5), cut in any::<proptest::sample::Index>()) {
         let mut buffer = BytesMut::new();
         let mut entry = EntryBuilder::new(FORMAT_MAX, 0);
         for proposal in &proposals {
@@ -221,9 +221,10 @@ proptest! {
         prop_assert!(decode_entry(Bytes::from([&bytes[..], &[0]].concat())).is_err(), "a byte too much");
     }
 
-    /// One command has one form: bytes that were changed are refused, or say something else in that form.
+    /// The encoding is canonical: modified bytes are either rejected or are the encoding of a different
+    /// command.
     #[test]
-    fn a_changed_command_is_refused_or_another(
+    fn corrupted_command_fails_or_decodes_differently(
         proposal in proposals(),
         at in any::<proptest::sample::Index>(),
         bits in 1_u8..,
@@ -240,7 +241,7 @@ proptest! {
     }
 
     #[test]
-    fn a_frame_is_read_as_it_was_written(
+    fn frame_round_trips(
         message in messages(),
         at in any::<proptest::sample::Index>(),
         bits in 1_u8..,

@@ -270,5 +270,5 @@ prop_state_machine! {
     #![proptest_config(cases(2048))]
 
     #[test]
-    fn leases_are_those_of_the_list(sequential 1..60 => Module);
+    fn leases_match_reference(sequential 1..60 => Module);
 }

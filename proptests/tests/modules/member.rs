@@ -307,11 +307,11 @@ prop_state_machine! {
     #![proptest_config(cases(256))]
 
     #[test]
-    fn a_member_answers_as_the_reference(sequential 1..60 => Module);
+    fn member_responses_match_reference(sequential 1..60 => Module);
 }
 
 #[test]
-fn an_id_that_the_member_chooses_is_a_lease() {
+fn lease_with_generated_id_is_usable() {
     let mut member = SingleMember::new(|_| {});
     let grant = detcd_engine::request::LeaseGrantRequest { id: LeaseId(0), ttl_secs: 60 };
     let Ok(Reply { response: Response::LeaseGrant(granted), .. }) = member.ask(Request::LeaseGrant(grant))

@@ -336,15 +336,15 @@ prop_state_machine! {
     #![proptest_config(cases(256))]
 
     #[test]
-    fn the_store_answers_as_the_list(sequential 1..40 => Module);
+    fn store_matches_reference(sequential 1..40 => Module);
 }
 
 proptest! {
     #![proptest_config(cases(64))]
 
-    /// From one store to each revision, and from there on to each later one, in slices of each size.
+    /// Compacts the same store to each revision, and then to each later revision, with varying slice sizes.
     #[test]
-    fn a_compaction_at_every_revision_hides_what_the_list_hides(
+    fn compaction_at_every_revision_matches_reference(
         txns in vec(steps(Scene { revision: 3, compacted: -1 }), 1..10),
         most in 1_usize..4,
     ) {

@@ -39,7 +39,7 @@ proptest! {
     #![proptest_config(cases(32))]
 
     #[test]
-    fn a_snapshot_is_the_state_and_nothing_else_is(
+    fn snapshot_round_trips_and_corruption_is_rejected(
         writes in vec(strategies::writes(Scene { revision: 6, compacted: 2 }), 0..25),
         piece_bytes in 1_usize..200,
         bits in 1_u8..,

@@ -46,19 +46,23 @@ proptest! {
     #![proptest_config(cases(4096))]
 
     #[test]
-    fn a_path_that_writes_a_key_twice_is_refused(asked in writing_txns(2)) {
+    fn duplicate_key_check_matches_reference(asked in writing_txns(2)) {
         prop_assert_eq!(check(&asked, 128).map(|_| ()), reference::txn::check(&asked, 128));
     }
 
     #[test]
-    fn the_budget_is_what_the_lists_around_left(asked in strategies::txns(SCENE, 0..=2, 2), ops_max in 0_usize..7) {
+    fn nested_operation_budget_matches_reference(
+        asked in strategies::txns(SCENE, 0..=2, 2),
+        ops_max in 0_usize..7,
+    ) {
         prop_assert_eq!(check(&asked, ops_max).map(|_| ()), reference::txn::check(&asked, ops_max));
     }
 }
 
-/// With a budget that lets it through, depth ends where a log entry's does: whatever is taken can be applied.
+/// With a large operation budget, the depth limit of a log entry applies, so every accepted transaction can
+/// be decoded.
 #[test]
-fn what_is_taken_can_be_read_back_from_the_log() {
+fn accepted_txn_round_trips_at_any_depth() {
     let mut asked = Txn::default();
     for depth in 0..TXN_DEPTH_MAX + 3 {
         if let Ok(txn) = txn::check(translate::txn(&asked), 1_000) {
@@ -76,10 +80,13 @@ fn what_is_taken_can_be_read_back_from_the_log() {
 proptest! {
     #![proptest_config(cases(128))]
 
-    /// A chain of transactions, each the only one of its parent, in whichever branch: as deep as the budget and no
-    /// deeper. A list of compares counts like a branch.
+    /// In a chain of transactions, each the only operation in either branch of its parent, the depth may not
+    /// exceed the budget. A list of compares counts like a branch.
     #[test]
-    fn nesting_ends_where_the_budget_does(is_success in vec(any::<bool>(), 0..12), ops_max in 0_usize..12) {
+    fn nesting_depth_is_limited_by_operation_budget(
+        is_success in vec(any::<bool>(), 0..12),
+        ops_max in 0_usize..12,
+    ) {
         let mut asked = Txn::default();
         for is_success in &is_success {
             let inner = vec![Op::Txn(asked)];
@@ -93,10 +100,10 @@ proptest! {
         prop_assert_eq!(reference::txn::check(&asked, ops_max), expected);
     }
 
-    /// The rule of deletes told by what it means: a put beside a delete is refused where the delete would hit it, but
-    /// for a delete of all keys from one on, which etcd does not look at.
+    /// A put is rejected if a delete in the same branch covers its key. The exception is an open-ended
+    /// delete, which etcd does not check.
     #[test]
-    fn a_put_beside_a_delete_is_refused_where_the_delete_hits_it(
+    fn put_overlapping_delete_is_rejected(
         key in strategies::keys(),
         keys in strategies::key_ranges(),
         put_is_first in any::<bool>(),

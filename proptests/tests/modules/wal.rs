@@ -71,7 +71,11 @@ proptest! {
     #![proptest_config(cases(96))]
 
     #[test]
-    fn a_log_cut_or_changed_anywhere_is_what_the_list_says(batches in batches(), bits in 1_u8.., zeros in 0_usize..40) {
+    fn truncated_or_corrupted_wal_matches_reference(
+        batches in batches(),
+        bits in 1_u8..,
+        zeros in 0_usize..40,
+    ) {
         let Written { bytes, wal, .. } = write(&batches);
         prop_assert_eq!(read(bytes.clone()), Survived::Records(wal.all()));
         for at in wal.start..=bytes.len() {
@@ -91,7 +95,7 @@ proptest! {
     }
 
     #[test]
-    fn a_hole_in_a_log_is_what_the_list_says(
+    fn wal_with_overwritten_range_matches_reference(
         batches in batches(),
         from in any::<proptest::sample::Index>(),
         length in 1_usize..600,
@@ -108,9 +112,9 @@ proptest! {
         prop_assert_eq!(read(bytes), wal.overwritten(*first, *last + 1));
     }
 
-    /// After a torn tail the file is cut, and goes on from there.
+    /// The file is truncated at the torn tail, and appends continue from there.
     #[test]
-    fn a_torn_log_goes_on_where_it_was_cut(
+    fn wal_is_appendable_after_torn_tail(
         batches in batches(),
         cut in any::<proptest::sample::Index>(),
         more in vec(log_records(), 1..4),
@@ -130,7 +134,10 @@ proptest! {
     }
 
     #[test]
-    fn a_segment_with_one_after_it_has_no_torn_tail(batches in batches(), cut in any::<proptest::sample::Index>()) {
+    fn torn_tail_is_corruption_in_non_final_segment(
+        batches in batches(),
+        cut in any::<proptest::sample::Index>(),
+    ) {
         let Written { bytes, chain, wal } = write(&batches);
         let whole = read_segment(Bytes::from(bytes.clone()), &EXPECTED, false).expect("whole");
         prop_assert_eq!((whole.records, whole.chain), (wal.all(), chain));

@@ -231,12 +231,13 @@ prop_state_machine! {
     #![proptest_config(cases(1024))]
 
     #[test]
-    fn every_watcher_gets_what_it_is_owed(sequential 1..60 => Module);
+    fn watch_responses_match_reference(sequential 1..60 => Module);
 }
 
-/// What counts is whether the stream had room when it asked.
+/// A progress response is required only if the stream had room at the time of the request, even if it is
+/// drained right after.
 #[test]
-fn a_full_stream_is_owed_no_progress_even_if_it_is_drained_right_after() {
+fn progress_request_on_full_stream_may_be_dropped() {
     let (stream, model) = (StreamId(1), Model(Reference::default()));
     let create = WatchCreate::of(KeyRange::One("a".into()));
     let story = [

@@ -387,7 +387,7 @@ mod tests {
     }
 
     #[test]
-    fn a_message_of_any_size_is_read_back_and_none_is_cut_short() {
+    fn message_of_any_size_round_trips_without_truncation() {
         const LIMIT_BYTES: usize = 1000;
         for size_bytes in (0..3 * LIMIT_BYTES).step_by(37).chain([LIMIT_BYTES, LIMIT_BYTES + 1, 200_000]) {
             let message = vec![7; size_bytes];
@@ -402,7 +402,7 @@ mod tests {
     }
 
     #[test]
-    fn a_newer_format_is_named() {
+    fn newer_format_version_is_reported() {
         let content = [MAGIC, &3_u32.to_le_bytes()].concat();
         let error = decode::<Manifest>(&[&content[..], &checksum(&content)].concat()).err();
         assert_eq!(error, Some(DecodeError::UnknownVersion(3)));

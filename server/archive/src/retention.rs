@@ -248,7 +248,7 @@ mod tests {
     }
 
     #[test]
-    fn an_archive_of_format_1_keeps_what_it_holds() {
+    fn format_1_archive_retains_existing_backups() {
         assert_eq!(resolve(None, 26, (None, None, false)), Some((24, 0)));
         assert_eq!(resolve(None, 27, (None, None, false)), None);
         assert_eq!(resolve(None, 169, (Some(48), None, false)), None);

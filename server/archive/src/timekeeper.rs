@@ -171,7 +171,7 @@ mod tests {
     }
 
     #[test]
-    fn a_first_time_needs_both_clocks() {
+    fn first_timestamp_requires_both_clocks() {
         check(
             0,
             &[(0, DAY_MS, Some(0), None), (9000, DAY_MS, Some(0), None), (9001, 0, Some(9000), Some(0))],

@@ -141,7 +141,7 @@ mod tests {
     }
 
     #[test]
-    fn flags_may_stand_before_and_behind_the_file() {
+    fn flags_may_precede_or_follow_file() {
         let line = "--name m1 a.db --data-dir=d --initial-cluster m1=http://h:2380 \
                     --initial-advertise-peer-urls http://h:2380 --bump-revision 7 --mark-compacted --skip-hash-check";
         let arguments = given(line).expect("a good line");
@@ -153,7 +153,7 @@ mod tests {
     }
 
     #[test]
-    fn what_cannot_be_meant_is_refused() {
+    fn invalid_arguments_are_rejected() {
         for (line, problem) in [
             ("", "required arguments were not provided:\n  <FILE>"),
             ("a --to-revision 5", "cannot be used with '--to-revision"),

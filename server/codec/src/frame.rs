@@ -83,7 +83,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_message_is_sent_up_to_two_gibibytes() {
+    fn sent_message_size_is_limited_to_2_gib() {
         assert_eq!(prefix(SENT_BYTES_MAX, 0).unwrap()[..], [0, 0x7f, 0xff, 0xff, 0xff]);
         for length in [SENT_BYTES_MAX + 1, usize::MAX] {
             let refusal = prefix(length, 0).unwrap_err();

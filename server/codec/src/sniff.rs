@@ -117,7 +117,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn what_was_read_is_read_again() {
+    async fn sniffed_bytes_are_replayed() {
         let mut stream = Rewound::new(&b"GET / HTTP/1.1"[..]);
         assert_eq!(stream.sniff(|read| read.first().copied()).await.unwrap(), Some(b'G'));
         assert_eq!(stream.sniff(|read| read.starts_with(b"GET").then_some(())).await.unwrap(), Some(()));
@@ -127,7 +127,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_stream_that_says_nothing_is_not_read_for_ever() {
+    async fn sniffing_stops_at_limit_or_eof() {
         let endless = vec![b'P'; 10 * SNIFFED_BYTES_MAX];
         let mut stream = Rewound::new(endless.as_slice());
         assert_eq!(stream.sniff(|_| None::<()>).await.unwrap(), None);

@@ -41,7 +41,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn every_unit() {
+    fn all_units_are_parsed() {
         for (value, expected) in [
             ("2H", Duration::from_secs(7200)),
             ("99999999H", Duration::from_secs(99_999_999 * 3600)),
@@ -57,7 +57,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_malformed_is_named_as_grpc_go_names_it() {
+    fn malformed_timeout_errors_match_grpc_go() {
         for (value, expected) in [
             ("", "transport: timeout string is too short: \"\""),
             ("1", "transport: timeout string is too short: \"1\""),

@@ -102,7 +102,7 @@ mod tests {
     }
 
     #[test]
-    fn a_password_matches_its_hash_and_no_other() {
+    fn hash_matches_only_its_password() {
         let passwords = bcrypt();
         let hash = passwords.hash("secret").unwrap();
         assert!(hash.expose().starts_with(b"$2a$04$"), "Go's prefix");
@@ -113,16 +113,16 @@ mod tests {
         assert!(!passwords.matches("", &Secret::new("")));
     }
 
-    /// `allmine`, as golang.org/x/crypto/bcrypt hashes it in a test of its own.
+    /// The hash of `allmine` from the tests of golang.org/x/crypto/bcrypt.
     #[test]
-    fn a_hash_of_go_is_read() {
+    fn hash_generated_by_go_is_verified() {
         let hash = Secret::new("$2a$10$XajjQvNhvvRt5GSeFk1xFeyqRrsxkhBkUiQeg0dt.wU1qD4aFDcga");
         assert!(bcrypt().matches("allmine", &hash));
         assert!(!bcrypt().matches("allmin", &hash));
     }
 
     #[test]
-    fn as_much_is_taken_as_bcrypt_looks_at() {
+    fn password_length_is_limited_to_72_bytes() {
         let passwords = bcrypt();
         let longest = "x".repeat(72);
         let hash = passwords.hash(&longest).unwrap();
@@ -140,7 +140,7 @@ mod tests {
     }
 
     #[test]
-    fn only_so_many_wait() {
+    fn hashing_queue_is_bounded() {
         let passwords = bcrypt();
         let (go, started) = mpsc::channel::<()>();
         let started = Arc::new(std::sync::Mutex::new(started));
@@ -157,7 +157,7 @@ mod tests {
     }
 
     #[test]
-    fn no_two_tokens_are_alike() {
+    fn tokens_are_unique() {
         let passwords = bcrypt();
         let tokens: BTreeSet<String> = (0..1000).map(|_| passwords.token_letters()).collect();
         assert_eq!(tokens.len(), 1000);

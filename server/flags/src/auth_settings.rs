@@ -116,7 +116,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn kinds_of_tokens() {
+    fn token_kinds_are_parsed() {
         assert_eq!(token_kind("simple"), Ok(TokenKind::Simple));
         assert_eq!(token_kind("simple,more=1"), Ok(TokenKind::Simple));
         assert_eq!(token_kind(""), Ok(TokenKind::None));

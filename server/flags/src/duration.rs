@@ -56,7 +56,7 @@ mod tests {
     use super::parse_ms;
 
     #[test]
-    fn as_go_reads_them() {
+    fn parsing_matches_go() {
         for (text, ms) in [
             ("0", Some(0)),
             ("5m", Some(300_000)),

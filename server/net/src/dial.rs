@@ -302,7 +302,7 @@ mod tests {
 
     #[tokio::test]
     #[cfg_attr(not(target_os = "linux"), ignore = "needs loopback addresses other than 127.0.0.1")]
-    async fn members_are_called_from_the_address_that_was_chosen() {
+    async fn dialer_binds_to_configured_local_address() {
         let dialer = DialPeers::new(tls(), Some("127.0.0.2".parse().unwrap())).unwrap();
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let url = Url::parse(&format!("http://{}", listener.local_addr().unwrap())).unwrap();
@@ -314,7 +314,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_closed_port_and_a_missing_socket_are_refusals() {
+    async fn closed_port_and_missing_socket_return_connection_refused() {
         let (dialer, dir) = (DialPeers::new(tls(), None).unwrap(), tempfile::tempdir().unwrap());
         let (port, socket) = (detcd_testkit::free_port(), dir.path().join("missing"));
         for url in [format!("http://localhost:{port}"), format!("unix://{}", socket.display())] {
@@ -327,7 +327,7 @@ mod tests {
     }
 
     #[test]
-    fn an_address_of_another_machine_is_refused() {
+    fn non_local_bind_address_is_rejected() {
         let refused = DialPeers::new(tls(), Some("203.0.113.1".parse().unwrap())).unwrap_err();
         assert!(refused.contains("cannot bind to 203.0.113.1"), "{refused}");
     }

@@ -232,7 +232,7 @@ mod tests {
     }
 
     #[test]
-    fn the_file_says_whom_to_ask_and_what_a_name_can_mean() {
+    fn resolv_conf_sets_servers_and_search_domains() {
         let file = b"nameserver 10.0.0.2\nnameserver ::1\nsearch a.example b.example\noptions ndots:3 timeout:1 odd\n";
         let dns = Dns::new(file);
         assert_eq!(dns.servers, ["10.0.0.2:53".parse().unwrap(), "[::1]:53".parse().unwrap()]);
@@ -268,7 +268,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn records_are_found_wherever_they_are() {
+    async fn srv_lookup_uses_search_domains_and_fallbacks() {
         let many: Vec<(String, u16)> = (1..=30).map(|port| ("member.example".to_owned(), port)).collect();
         let records = many.clone();
         let server = serve(move |name| match name {

@@ -78,7 +78,7 @@ mod tests {
     }
 
     #[test]
-    fn the_answer_of_etcd_is_read() {
+    fn etcd_members_response_is_parsed() {
         let body = "[{\"id\":10501334649042878790,\"peerURLs\":[\"http://b:2380\",\"http://a:2380\"],\"name\":\"m\",\
                     \"clientURLs\":[\"http://a:2379\"]},{\"id\":2,\"peerURLs\":[\"http://c:2380\"],\"isLearner\":true}]\n";
         let InitialCluster { members, id } = said("cdf818194e3a8c32", body).unwrap();
@@ -90,7 +90,7 @@ mod tests {
     }
 
     #[test]
-    fn anything_else_is_none() {
+    fn invalid_members_response_is_rejected() {
         for (cluster, body) in [
             ("x", "[{\"id\":1,\"peerURLs\":[]}]"),
             ("1", "[]"),

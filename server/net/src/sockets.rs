@@ -120,7 +120,7 @@ mod tests {
     }
 
     #[test]
-    fn a_second_address_is_found_until_it_is_covered() {
+    fn extra_listener_is_reported_unless_covered_by_url() {
         let first = TcpListener::bind("127.0.98.1:0").unwrap();
         let port = first.local_addr().unwrap().port();
         let second = TcpListener::bind(("127.0.98.2", port)).unwrap();

@@ -132,7 +132,7 @@ mod tests {
     }
 
     #[test]
-    fn the_journal_gets_the_line_and_what_finds_it() {
+    fn journal_entry_has_message_and_metadata_fields() {
         for (format, begins, ends) in [
             (LogFormat::Json, "{\"level\":\"warn\",\"ts\":", ",\"msg\":\"two\\nlines\",\"answer\":42}"),
             (LogFormat::Console, "", "\ttwo lines\t{\"answer\": 42}"),
@@ -149,7 +149,7 @@ mod tests {
     }
 
     #[test]
-    fn where_there_is_no_journal_the_start_is_refused() {
+    fn missing_journal_socket_fails_startup() {
         let dir = tempfile::tempdir().expect("a directory");
         let refused = Outputs::open(&settings(LogFormat::Json), &dir.path().join("socket")).err();
         let text = refused.expect("nobody listens").to_string();

@@ -159,7 +159,7 @@ mod tests {
     }
 
     #[test]
-    fn what_its_client_traces_is_a_part_of_that_trace() {
+    fn span_joins_sampled_client_trace() {
         let (traces, mut ended) = traces(0);
         let parent = |flags: &str| format!("00-0af7651916cd43dd8448eb211c80319c-b7ad6b7169203331-{flags}");
         assert!(traces.begin("a.B/C", Some(&parent("00"))).is_none());
@@ -175,7 +175,7 @@ mod tests {
     }
 
     #[test]
-    fn so_many_in_a_million_begin_a_trace() {
+    fn new_traces_follow_sampling_rate() {
         assert!(traces(1_000_000).0.begin("a.B/C", Some("none")).is_some_and(|span| span.parent == 0));
         let half = 1_u128 << 63;
         assert!(is_chosen(half - 1, 500_000) && !is_chosen(half, 500_000));

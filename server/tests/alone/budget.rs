@@ -271,7 +271,7 @@ async fn json_with_very_many_values_builds_no_tree() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[cfg_attr(not(target_os = "linux"), ignore = "reads memory use from /proc")]
-async fn large_messages_over_web_sockets_are_not_held_whole() {
+async fn large_web_socket_messages_stay_within_budget() {
     let (_machine, cluster) = (crate::MACHINE.write().await, cluster().await);
     let (member, value) = (&cluster.members[0], "A".repeat(1_000_000));
     let call = async |method: &str, request: Message| {

@@ -43,10 +43,10 @@ async fn puts_proceed_beside_large_ranges_and_transactions() {
     put_beside(member, 2, put_and_look).await;
 }
 
-/// An answer that nobody reads is not built: neither the range nor its bytes lie in memory.
+/// If a client does not read a response, neither the range's records nor their encoding is held in memory.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[cfg_attr(not(target_os = "linux"), ignore = "reads memory use from /proc")]
-async fn answers_that_are_not_read_are_not_built() {
+async fn unread_responses_are_not_materialized() {
     let _machine = crate::MACHINE.read().await;
     const UNREAD: usize = 50;
     let keys = 40_000;
@@ -113,9 +113,9 @@ async fn merged(
     merged
 }
 
-/// Pieces are the same bytes as the whole.
+/// A response that is encoded in chunks has the same bytes as one that is encoded at once.
 #[tokio::test]
-async fn a_large_answer_is_what_the_pages_are() {
+async fn chunked_range_response_matches_unchunked() {
     let _machine = crate::MACHINE.read().await;
     // Many pieces and chunks, and more than a reader looks at at once.
     let keys = 25_000;

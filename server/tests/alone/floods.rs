@@ -9,7 +9,7 @@ const GROWN_KB_MAX: u64 = 32 * 1024;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[cfg_attr(not(target_os = "linux"), ignore = "reads memory use from /proc")]
-async fn floods_of_small_frames_block_nobody_and_take_no_memory() {
+async fn small_frame_floods_do_not_block_clients_or_grow_memory() {
     let _machine = crate::MACHINE.write().await;
     let cluster = Cluster::alone(&[]).await;
     let member = &cluster.members[0];

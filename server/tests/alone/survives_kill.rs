@@ -135,7 +135,7 @@ async fn every_acknowledged_write_survives_kill_9() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn sigterm_hands_leadership_on_and_exits_with_0_without_a_timeout() {
+async fn sigterm_transfers_leadership_and_exits_0_without_timeout() {
     let _machine = crate::MACHINE.read().await;
     let mut cluster = Cluster::of_three(&[]).await;
     let writing = Writing::to(&cluster);

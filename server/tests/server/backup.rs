@@ -159,7 +159,7 @@ fn value(cluster: &Cluster, key: &str) -> String {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_time_restores_keys_leases_and_auth() {
+async fn restore_by_time_includes_keys_leases_and_auth() {
     let (source, mut archive) = (Cluster::alone(&["--bcrypt-cost=4"]).await, Archive::anywhere());
     let too_early = now();
     archive.start(&source, &["--from-user=root:hush"]);
@@ -222,7 +222,7 @@ async fn the_archiver_survives_the_loss_of_any_member() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn an_outage_has_no_times_and_a_compaction_makes_it_a_gap() {
+async fn outage_has_no_timestamps_and_compaction_makes_it_a_gap() {
     let (source, mut archive) = (Cluster::alone(&[]).await, Archive::anywhere());
     archive.start(&source, &[]);
     archive.reaches(1).await;
@@ -289,7 +289,7 @@ async fn the_archive_stores_its_retention_and_only_a_flag_shortens_it() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn revert_brings_a_prefix_back_after_a_compaction() {
+async fn revert_restores_prefix_from_archive_after_compaction() {
     let (source, mut archive) = (Cluster::alone(&[]).await, Archive::anywhere());
     archive.start(&source, &[]);
     archive.reaches(1).await;

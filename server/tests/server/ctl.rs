@@ -56,7 +56,7 @@ async fn ended(mut child: Child) -> Option<i32> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn keys_are_written_read_and_watched_while_a_member_is_gone() {
+async fn put_get_and_watch_work_while_member_is_down() {
     let mut cluster = Cluster::of_three(&[]).await;
     assert_eq!(said(ctl(&cluster, &["put", "greeting", "hello"])).await, (0, "OK\n".to_owned()));
     let (watch, mut events) = started(ctl(&cluster, &["watch", "greet", "--prefix", "--rev=2"]));
@@ -81,7 +81,7 @@ async fn keys_are_written_read_and_watched_while_a_member_is_gone() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn the_status_is_printed_again_until_it_is_stopped() {
+async fn endpoint_status_watch_repeats_until_interrupted() {
     let cluster = Cluster::alone(&[]).await;
     let (status, mut out) = started(ctl(&cluster, &["endpoint", "status", "--watch"]));
     for line in next_lines::<2>(&mut out).await {
@@ -92,7 +92,7 @@ async fn the_status_is_printed_again_until_it_is_stopped() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_watch_ends_where_nobody_leads() {
+async fn watch_fails_without_leader() {
     let mut cluster = Cluster::of_three(&[]).await;
     cluster.members[1].kill();
     cluster.members[2].kill();
@@ -103,7 +103,7 @@ async fn a_watch_ends_where_nobody_leads() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_lock_is_held_by_one_until_it_is_told_to_stop() {
+async fn lock_is_exclusive_and_released_on_sigint() {
     let cluster = Cluster::alone(&[]).await;
     let (first, mut key) = started(ctl(&cluster, &["lock", "work"]));
     let [key, _] = next_lines(&mut key).await;
@@ -124,7 +124,7 @@ async fn a_lock_is_held_by_one_until_it_is_told_to_stop() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_program_is_waited_for_when_its_lock_is_lost() {
+async fn lock_waits_for_command_after_losing_lease() {
     let (cluster, dir) = (Cluster::alone(&[]).await, tempfile::tempdir().unwrap());
     let may_end = dir.path().join("may-end");
     let script = format!("echo mine; until [ -e {} ]; do sleep 0.1; done; exit 7", may_end.display());
@@ -142,7 +142,7 @@ async fn a_program_is_waited_for_when_its_lock_is_lost() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_lease_is_kept_when_its_token_is_void() {
+async fn keep_alive_reauthenticates_when_token_is_invalid() {
     // Logging in again must fit in the lease's TTL on a busy machine.
     let mut cluster = Cluster::alone(&["--bcrypt-cost=4"]).await;
     for words in [
@@ -169,7 +169,7 @@ async fn a_lease_is_kept_when_its_token_is_void() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn members_are_found_by_the_records_of_a_domain() {
+async fn endpoints_are_discovered_through_srv_records() {
     let cluster = Cluster::alone(&[]).await;
     let port = cluster.members[0].client_url.rsplit_once(':').unwrap().1.parse().unwrap();
     let server = dns_server::serve(move |name| {
@@ -183,7 +183,7 @@ async fn members_are_found_by_the_records_of_a_domain() {
 }
 
 #[tokio::test]
-async fn what_cannot_be_reached_is_told_with_the_reason() {
+async fn unreachable_endpoint_error_includes_cause() {
     let cluster = Cluster::of(1, &[]);
     let (code, told) = said(ctl(&cluster, &["get", "a", "--command-timeout=100ms"])).await;
     assert!(told.starts_with("Error: context deadline exceeded\nHint: http://127.0.0.1:"), "{told}");
@@ -191,7 +191,7 @@ async fn what_cannot_be_reached_is_told_with_the_reason() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn what_is_wrong_with_tls_is_told_with_what_to_give() {
+async fn tls_errors_suggest_missing_flags() {
     let (dir, authority) = (tempfile::tempdir().unwrap(), Authority::new("ca"));
     let issued = authority.issue("member", &["127.0.0.1"], 1);
     let file = |name: &str, text: &str| write(dir.path(), name, text).display().to_string();
@@ -239,7 +239,7 @@ async fn what_is_wrong_with_tls_is_told_with_what_to_give() {
 }
 
 #[tokio::test]
-async fn a_command_without_ctl_is_told_where_it_is() {
+async fn command_without_ctl_prefix_gets_hint() {
     let mut command = detcd();
     command.args(["put", "a", "b"]);
     let expected = "\"put\" is not a valid flag\ndid you mean `detcd ctl put`?\n";

@@ -51,7 +51,7 @@ async fn is_refused(member: &mut Process, expected: &str) {
 }
 
 #[tokio::test]
-async fn members_are_found_by_the_records_of_a_domain() {
+async fn members_are_discovered_through_srv_records() {
     let mut cluster = founders(
         4,
         &["--discovery-srv=cluster.example", "--discovery-srv-name=blue", "--strict-reconfig-check=false"],
@@ -95,9 +95,10 @@ async fn members_are_found_by_the_records_of_a_domain() {
     assert!(!member.log().contains("ignored a flag"), "{}", member.log());
 }
 
-/// Without an authority of the operator's a certificate must be for the domain: whoever forges records has none.
+/// Unless the operator configures a CA, a peer's certificate must be valid for the discovery domain, which
+/// protects against forged DNS records.
 #[tokio::test]
-async fn members_that_records_name_show_a_certificate_for_the_domain() {
+async fn srv_discovery_accepts_certificate_for_domain() {
     let (dir, authority) = (tempfile::tempdir().unwrap(), Authority::new("ca"));
     let issued = authority.issue("member", &["cluster.example"], 1);
     let ca = write(dir.path(), "ca.pem", &authority.certificate);
@@ -127,7 +128,7 @@ async fn members_that_records_name_show_a_certificate_for_the_domain() {
 }
 
 #[tokio::test]
-async fn three_members_are_found_through_a_fourth() {
+async fn cluster_bootstraps_through_discovery_service() {
     let mut service = Cluster::alone(&[]).await;
     let endpoints = format!("--discovery-endpoints={}", service.members[0].client_url);
     let mut cluster = founders(4, &["--discovery-token=hush", &endpoints]);
@@ -177,9 +178,9 @@ async fn three_members_are_found_through_a_fourth() {
     }
 }
 
-/// With certificates and a password; and an endpoint that nobody serves is no obstacle.
+/// Uses TLS and a password. An unreachable endpoint does not prevent discovery.
 #[tokio::test]
-async fn the_service_may_want_to_know_who_asks() {
+async fn discovery_service_may_require_authentication() {
     let (dir, authority) = (tempfile::tempdir().unwrap(), Authority::new("ca"));
     let issued = authority.issue("member", &["127.0.0.1"], 1);
     let ca = write(dir.path(), "ca.pem", &authority.certificate);
@@ -219,7 +220,7 @@ async fn the_service_may_want_to_know_who_asks() {
 }
 
 #[tokio::test]
-async fn what_finds_no_cluster_is_told_and_writes_nothing() {
+async fn failed_discovery_is_reported_and_writes_nothing() {
     let server = dns_server::serve(|name| match name {
         "_etcd-server._tcp.strangers.example" => Some(vec![("localhost".to_owned(), 1)]),
         name if name.ends_with("broken.example") => None,

@@ -57,13 +57,13 @@ impl contract::Machine for ThisMachine {
 }
 
 #[tokio::test]
-async fn the_real_disk_keeps_every_word_of_the_trait() {
+async fn real_disk_satisfies_trait_contract() {
     contract::every_sentence_holds(&ThisMachine(TempDir::new().unwrap())).await;
 }
 
-/// A process that ends loses nothing: no part of what the trait leaves open is lost.
+/// A process exit loses nothing, not even the operations whose durability the trait does not guarantee.
 #[tokio::test]
-async fn what_the_real_disk_was_asked_survives_the_process() {
+async fn real_disk_operations_survive_process_exit() {
     let left = contract::what_was_synced_survives(&ThisMachine(TempDir::new().unwrap()), || {}).await;
     let all = contract::Left {
         new_name: true,
@@ -75,9 +75,9 @@ async fn what_the_real_disk_was_asked_survives_the_process() {
     assert_eq!(left, all);
 }
 
-/// Room may come back. Whatever else a disk says is the end.
+/// Running out of space is recoverable. Every other disk error is fatal.
 #[test]
-fn a_full_disk_is_told_from_one_that_failed() {
+fn out_of_space_is_distinguished_from_other_errors() {
     let is_no_room = |cause: std::io::Error| {
         DiskError { operation: "write", path: PathBuf::from("file"), cause }.is_no_room()
     };

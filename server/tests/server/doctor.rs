@@ -51,7 +51,7 @@ async fn start(cluster: &mut Cluster) {
 
 #[tokio::test(flavor = "multi_thread")]
 #[cfg_attr(not(target_os = "linux"), ignore = "injects faults with LD_PRELOAD")]
-async fn slow_and_hung_disks_a_lagging_member_and_a_lost_quorum_are_named() {
+async fn reports_slow_and_hung_disks_lagging_member_and_lost_quorum() {
     let mut cluster = Cluster::of(3, &[]);
     preload_switches(&mut cluster);
     start(&mut cluster).await;
@@ -97,7 +97,7 @@ async fn a_slow_link_is_not_taken_for_a_slow_disk() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_starved_member_and_a_bulk_client_are_named() {
+async fn reports_cpu_starvation_and_heavy_client() {
     let mut cluster = Cluster::of(3, &["--unsafe-no-fsync"]);
     start(&mut cluster).await;
     // Like a cgroup's CPU quota.

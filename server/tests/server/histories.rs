@@ -126,7 +126,7 @@ async fn corrupt_files_are_not_repaired_from_another_history() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_founder_that_has_restarted_without_its_volume_stops_when_the_others_return() {
+async fn founder_restarted_without_volume_stops_serving_when_peers_return() {
     let mut cluster = Cluster::alone(&[]).await;
     let mut second = cluster.newcomer("m2", &[]);
     ctl(&cluster, &format!("member add m2 --peer-urls={}", second.peer_url)).unwrap();
@@ -221,7 +221,7 @@ async fn a_majority_that_restarts_beside_a_recovered_member_raises_the_alarm_on_
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_witness_with_later_entries_stays_for_its_side() {
+async fn witness_with_later_entries_stays_with_original_cluster() {
     let mut cluster = three(&["--auto-rejoin", "--initial-cluster-witness=m3"]).await;
     let place = cluster.members.iter().position(|member| member.flags.iter().any(|flag| flag == "--name=m3"));
     cluster.members.swap(2, place.unwrap());

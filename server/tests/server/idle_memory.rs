@@ -42,10 +42,10 @@ fn snapshots(cluster: &Cluster) -> usize {
     cluster.members[0].log().matches("saved snapshot to disk").count()
 }
 
-/// The log holds 19 MB that a snapshot has made superfluous, in a segment that is not full.
+/// The WAL contains 19 MB that a snapshot has made obsolete, in a segment that is not full.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[cfg_attr(not(target_os = "linux"), ignore = "reads memory use from /proc")]
-async fn a_used_log_is_read_and_not_held() {
+async fn obsolete_wal_entries_are_not_kept_in_memory() {
     let mut cluster = Cluster::alone(&["--snapshot-count=50"]).await;
     let mut kv = cluster.members[0].kv();
     let mut revision = 0;

@@ -118,7 +118,7 @@ fn spawn(command: &mut std::process::Command) -> impl Drop + use<> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn admin_env_reaches_the_backup_and_a_console_that_only_its_link_opens() {
+async fn admin_env_works_for_backup_and_console_requires_its_link() {
     let (dir, [client_port, peer_port]) = (tempfile::tempdir().unwrap(), [free_port(), free_port()]);
     run(detcd().current_dir(&dir).args(["init", &format!("m=127.0.0.1:{client_port}")])).unwrap();
     let config = dir.path().join("detcd-cluster/members/m/detcd.yaml");

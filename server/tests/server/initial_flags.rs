@@ -20,7 +20,7 @@ async fn listed(member: &Process) -> Vec<(u64, Vec<String>)> {
 }
 
 #[tokio::test]
-async fn existing_founds_no_cluster() {
+async fn cluster_state_existing_does_not_bootstrap() {
     for size in [1, 3] {
         let mut cluster = Cluster::of(size, &["--initial-cluster-state=existing"]);
         let member = &mut cluster.members[0];
@@ -35,7 +35,7 @@ async fn existing_founds_no_cluster() {
 }
 
 #[tokio::test]
-async fn a_restart_ignores_what_founds_a_cluster_and_says_so() {
+async fn restart_ignores_initial_flags_with_warning() {
     let mut cluster = Cluster::alone(&[]).await;
     let member = &mut cluster.members[0];
     member.kv().put(put("key", "value")).await.unwrap();
@@ -73,7 +73,7 @@ async fn a_restart_ignores_what_founds_a_cluster_and_says_so() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn members_find_each_other_again_without_being_told() {
+async fn members_reconnect_without_initial_flags() {
     let mut cluster = Cluster::of_three(&[]).await;
     cluster.members[0].kv().put(put("key", "value")).await.unwrap();
     cluster.members.iter_mut().for_each(Process::kill);

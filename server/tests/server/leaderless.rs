@@ -32,7 +32,7 @@ fn is_unanswered<T>(answer: Result<T, Status>) -> bool {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn streams_that_need_a_leader_end_without_one() {
+async fn require_leader_streams_end_on_leader_loss() {
     let mut cluster = Cluster::of_three(&[]).await;
     let channel = cluster.members[0].channel();
     let mut leases = LeaseClient::new(channel.clone());
@@ -57,7 +57,7 @@ async fn streams_that_need_a_leader_end_without_one() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn without_a_leader_who_asked_for_more_than_is_here_is_not_answered() {
+async fn only_local_reads_succeed_without_leader() {
     let mut cluster = Cluster::of_three(&[]).await;
     cluster.members[1].kill();
     cluster.members[2].kill();

@@ -14,7 +14,7 @@ async fn lines(member: &Process, message: &str) -> Vec<String> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn every_member_tells_that_a_compaction_is_done() {
+async fn every_member_logs_finished_compaction() {
     let cluster = Cluster::of_three(&[]).await;
     let mut kv = cluster.members[0].kv();
     for _ in 0..20 {
@@ -40,7 +40,7 @@ async fn every_member_tells_that_a_compaction_is_done() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_compaction_by_the_member_itself_is_told_too() {
+async fn auto_compaction_is_logged() {
     let flags = ["--auto-compaction-mode=periodic", "--auto-compaction-retention=100ms"];
     let cluster = Cluster::alone(&flags).await;
     let mut kv = cluster.members[0].kv();
@@ -53,7 +53,7 @@ async fn a_compaction_by_the_member_itself_is_told_too() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_written_snapshot_is_told() {
+async fn saved_snapshot_is_logged() {
     let cluster = Cluster::alone(&["--snapshot-count=10"]).await;
     let mut kv = cluster.members[0].kv();
     for _ in 0..50 {
@@ -71,7 +71,7 @@ async fn a_written_snapshot_is_told() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn the_clusters_version_is_told_when_it_changes() {
+async fn cluster_version_change_is_logged() {
     let cluster = Cluster::alone(&[]).await;
     let member = &cluster.members[0];
     let first = lines(member, "set initial cluster version").await;
@@ -102,9 +102,9 @@ async fn the_clusters_version_is_told_when_it_changes() {
     assert_eq!(lines(member, "The server is ready to downgrade").await.len(), 1);
 }
 
-/// What `Type=notify` and `WatchdogSec=` wait for, on the socket that systemd names.
+/// Checks the messages that `Type=notify` and `WatchdogSec=` expect on `NOTIFY_SOCKET`.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn systemd_is_told_when_the_member_serves_lives_and_stops() {
+async fn systemd_receives_ready_watchdog_and_stopping() {
     let dir = tempfile::tempdir().unwrap();
     let path = dir.path().join("notify");
     let socket = tokio::net::UnixDatagram::bind(&path).unwrap();
@@ -139,7 +139,7 @@ async fn systemd_is_told_when_the_member_serves_lives_and_stops() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn memory_is_looked_at_as_often_as_is_asked_for() {
+async fn corruption_check_runs_at_configured_interval() {
     let cluster = Cluster::alone(&["--corrupt-check-time=10ms"]).await;
     cluster.members[0].kv().put(put("key", "value")).await.unwrap();
     let found = eventually("three looks at memory", || async {
@@ -152,7 +152,7 @@ async fn memory_is_looked_at_as_often_as_is_asked_for() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_call_that_takes_long_is_told_and_neither_key_nor_value() {
+async fn slow_request_is_logged_without_key_or_value() {
     let cluster = Cluster::alone(&["--warning-unary-request-duration=1us"]).await;
     let member = &cluster.members[0];
     member.kv().put(put("secret-key", "secret-value")).await.unwrap();

@@ -33,7 +33,7 @@ impl Readers for Counted {
 }
 
 #[tokio::test]
-async fn each_chunk_of_a_long_range_is_made_by_the_readers_and_none_of_a_short_one() {
+async fn only_long_ranges_run_on_reader_threads() {
     let (dir, readers) = (TempDir::new().unwrap(), Arc::new(Counted::default()));
     let transport =
         GrpcTransport::new(Arc::new(RealClock::start()), Arc::new(DialPlain), Metrics::new().peers);

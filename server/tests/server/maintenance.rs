@@ -7,7 +7,7 @@ use detcd::pb::maintenance_client::MaintenanceClient;
 use detcd_testkit::{Cluster, Process, eventually, put};
 
 #[tokio::test]
-async fn a_revision_keeps_its_hash_when_it_is_compacted_to() {
+async fn hash_kv_is_unchanged_by_compaction_to_its_revision() {
     let cluster = Cluster::alone(&[]).await;
     let member = &cluster.members[0];
     for value in ["1", "2", "3"] {
@@ -29,7 +29,7 @@ async fn hash_of_all(member: &Process) -> (u32, i64) {
 }
 
 #[tokio::test]
-async fn the_hash_of_all_is_that_of_the_state() {
+async fn hash_changes_only_with_state() {
     let cluster = Cluster::alone(&[]).await;
     let member = &cluster.members[0];
     let before = hash_of_all(member).await;
@@ -41,7 +41,7 @@ async fn the_hash_of_all_is_that_of_the_state() {
 }
 
 #[tokio::test]
-async fn who_asks_to_defragment_has_the_state_written_anew() {
+async fn defragment_writes_new_snapshot() {
     let cluster = Cluster::alone(&[]).await;
     let member = &cluster.members[0];
     member.kv().put(put("key", "value")).await.unwrap();

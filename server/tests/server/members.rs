@@ -36,7 +36,7 @@ async fn add_learner(member: &Process, peer_url: &str) -> Result<pb::MemberAddRe
 }
 
 #[tokio::test]
-async fn there_are_as_many_learners_as_the_member_that_is_asked_allows() {
+async fn max_learners_is_enforced() {
     let cluster = Cluster::alone(&["--max-learners=2"]).await;
     let member = &cluster.members[0];
     for (url, count) in [("http://127.0.0.1:1", 2), ("http://127.0.0.1:2", 3)] {
@@ -49,7 +49,7 @@ async fn there_are_as_many_learners_as_the_member_that_is_asked_allows() {
 }
 
 #[tokio::test]
-async fn a_change_is_answered_with_the_members_as_it_left_them() {
+async fn membership_change_returns_updated_member_list() {
     let cluster = Cluster::alone(&[]).await;
     let member = &cluster.members[0];
     let me = pb::Member {
@@ -83,7 +83,7 @@ async fn a_change_is_answered_with_the_members_as_it_left_them() {
 }
 
 #[tokio::test]
-async fn leadership_goes_where_the_leader_is_told() {
+async fn move_leader_transfers_leadership() {
     // Leadership that is not taken over within an election timeout stays: a busy machine may keep a member waiting for 200 ms.
     let mut cluster = Cluster::of(3, &["--election-timeout=2000"]);
     cluster.start_all();
@@ -101,9 +101,9 @@ async fn leadership_goes_where_the_leader_is_told() {
     assert_eq!(cluster.leader().await, next);
 }
 
-/// In etcd's words, which scripts look for.
+/// The messages match etcd's, because scripts search for them.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn each_change_of_the_members_is_one_line_of_the_log() {
+async fn each_membership_change_logs_one_line() {
     let cluster = Cluster::alone(&[]).await;
     let member = &cluster.members[0];
     let (before, after) = ("http://127.0.0.1:1", "http://127.0.0.1:2");

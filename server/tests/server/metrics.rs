@@ -107,7 +107,7 @@ fn is_near(one: &Family, other: &Family) -> bool {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn what_is_told_is_on_the_page_and_nothing_else() {
+async fn exported_metrics_match_documentation() {
     let cluster = Cluster::of_three(&["--metrics=extensive", "--auto-tls"]).await;
     // The others cannot tell how far each member is behind.
     let member = &cluster.members[cluster.leader().await];
@@ -137,7 +137,7 @@ async fn what_is_told_is_on_the_page_and_nothing_else() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn what_clients_do_is_counted() {
+async fn client_requests_are_counted() {
     let cluster = Cluster::of_three(&[]).await;
     let member = &cluster.members[0];
     let (asks, asked) = tokio::sync::mpsc::channel(1);
@@ -196,9 +196,10 @@ async fn what_clients_do_is_counted() {
     .await;
 }
 
-/// The figures of each other member: bytes both ways, and of the leader how long its heartbeats took.
+/// Checks the per-peer metrics: bytes in both directions, round-trip times and, on the leader, replication
+/// lag.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn what_members_say_to_each_other_is_counted() {
+async fn peer_traffic_is_counted() {
     let cluster = Cluster::of_three(&[]).await;
     cluster.members[0].kv().put(put("a", "1")).await.unwrap();
     eventually("figures of all members", || async {

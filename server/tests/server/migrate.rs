@@ -117,7 +117,7 @@ async fn write(member: &Process, round: usize) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_restored_member_follows_the_one_in_use_until_both_are_equal() {
+async fn restored_member_catches_up_with_source() {
     let (source, target) = two_members().await;
     let (source, target) = (&source.members[0], &target.members[0]);
     let (is_good, told) = done(migrate(source, target, &["--dry-run"])).await;
@@ -150,7 +150,7 @@ async fn put_arrives(source: &Cluster, target: &Cluster, key: &'static str) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn it_goes_on_when_members_come_back_and_ends_when_asked() {
+async fn replay_survives_restarts_and_finishes_on_sigterm() {
     let (mut source, mut target) = two_members().await;
     let child = migrate(&source.members[0], &target.members[0], &[]).spawn().unwrap();
     put_arrives(&source, &target, "before").await;
@@ -170,7 +170,7 @@ async fn it_goes_on_when_members_come_back_and_ends_when_asked() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn asked_to_end_it_still_waits_for_a_member_that_comes_back() {
+async fn replay_waits_for_restarting_source_after_sigterm() {
     let (mut source, target) = two_members().await;
     let child = migrate(&source.members[0], &target.members[0], &[]).spawn().unwrap();
     put_arrives(&source, &target, "before").await;
@@ -186,7 +186,7 @@ async fn asked_to_end_it_still_waits_for_a_member_that_comes_back() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn what_cannot_become_equal_is_told() {
+async fn unrecoverable_differences_are_reported() {
     let (source, target) = two_members().await;
     let (source, target) = (&source.members[0], &target.members[0]);
     let wrong_user = done(migrate(source, target, &["--once", "--from-user", "root:x"])).await;

@@ -4,7 +4,7 @@ use detcd_testkit::{Cluster, local_range, put};
 use rustix::process::Signal;
 
 #[tokio::test]
-async fn without_syncs_a_process_may_end_at_any_time() {
+async fn writes_survive_kill_with_unsafe_no_fsync() {
     let mut cluster =
         Cluster::of(1, &["--unsafe-no-fsync", "--pre-vote=false", "--warning-apply-duration=0s"]);
     cluster.start_all();
@@ -21,7 +21,7 @@ async fn without_syncs_a_process_may_end_at_any_time() {
 }
 
 #[tokio::test]
-async fn a_member_that_is_not_told_where_its_data_goes_has_it_where_it_is_started() {
+async fn data_dir_defaults_to_working_directory() {
     let mut cluster = Cluster::of(1, &[]);
     let member = &mut cluster.members[0];
     member.remove_flags("--data-dir");
@@ -32,7 +32,7 @@ async fn a_member_that_is_not_told_where_its_data_goes_has_it_where_it_is_starte
 }
 
 #[tokio::test]
-async fn a_signal_has_more_logged() {
+async fn sigusr1_toggles_debug_logging() {
     let mut cluster = Cluster::of(1, &["--log-level=warn"]);
     cluster.start_all();
     let member = &mut cluster.members[0];

@@ -5,7 +5,7 @@ use std::net::TcpListener;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 #[test]
-fn a_port_is_free_whoever_starts_a_program() {
+fn free_port_is_bindable_while_processes_spawn() {
     let ends = AtomicBool::new(false);
     std::thread::scope(|scope| {
         scope.spawn(|| {

@@ -87,7 +87,7 @@ async fn told(watch: &mut Streaming<pb::WatchResponse>, count: usize) -> Vec<Str
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn members_that_are_gone_are_passed_over() {
+async fn dead_members_are_skipped() {
     let mut cluster = Cluster::of_three(&[]).await;
     let gateway = Proxy::start("gateway", &cluster, &["--retry-delay=1s"]);
     let proxy = Proxy::start("grpc-proxy", &cluster, &[]);
@@ -161,7 +161,7 @@ async fn a_member_without_a_leader_is_avoided_unless_the_others_are_frozen() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_namespace_is_all_that_clients_see() {
+async fn clients_see_only_their_namespace() {
     let cluster = Cluster::alone(&[]).await;
     let proxy = Proxy::start("grpc-proxy", &cluster, &["--namespace=ns/"]);
     cluster.members[0].kv().put(put("other", "x")).await.unwrap();
@@ -179,7 +179,7 @@ async fn a_namespace_is_all_that_clients_see() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn clients_are_told_of_the_proxies_or_of_the_members() {
+async fn member_list_returns_proxies_or_members() {
     let cluster = Cluster::alone(&[]).await;
     let alone = Proxy::start("grpc-proxy", &cluster, &["--advertise-client-url=a:1"]);
     let open = Proxy::start("grpc-proxy", &cluster, &["--advertise-client-url", ""]);
@@ -197,7 +197,7 @@ async fn clients_are_told_of_the_proxies_or_of_the_members() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn pages_tell_of_the_proxy_and_of_what_is_behind_it() {
+async fn health_and_metrics_cover_proxy_and_backend() {
     let mut cluster = Cluster::alone(&[]).await;
     let proxy = Proxy::start("grpc-proxy", &cluster, &[]);
     proxy.takes("a", "1").await;
@@ -217,7 +217,7 @@ async fn pages_tell_of_the_proxy_and_of_what_is_behind_it() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn what_would_mislead_is_refused() {
+async fn misleading_proxy_flags_are_rejected() {
     let dir = tempfile::tempdir().unwrap();
     let issued = Authority::new("ca").issue("somebody", &["localhost"], 1);
     let [certificate, key] = [("cert.pem", &issued.certificate), ("key.pem", &issued.key)]

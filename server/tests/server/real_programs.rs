@@ -124,7 +124,7 @@ async fn an_interrupted_first_start_does_not_resume_without_its_password() {
 }
 
 #[test]
-fn variables_that_cannot_do_their_job_are_reported() {
+fn ineffective_environment_variables_are_reported() {
     let dir = tempfile::tempdir().unwrap();
     for (name, value, is_valid, remedy) in [
         ("ETCD_PROXY", "on", false, "detcd grpc-proxy"),

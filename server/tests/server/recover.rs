@@ -341,7 +341,7 @@ async fn a_quorum_recovery_from_a_removed_member_needs_force() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_member_joins_neither_of_two_survivors_and_leaves_the_directory_of_another_alone() {
+async fn join_rejects_split_survivors_and_foreign_data_dir() {
     let mut cluster = Cluster::of_three(&[]).await;
     is_whole(&cluster, 0).await;
     cluster.members.iter_mut().for_each(Process::kill);
@@ -359,7 +359,7 @@ async fn a_member_joins_neither_of_two_survivors_and_leaves_the_directory_of_ano
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_standalone_member_gives_way_only_if_it_is_unused() {
+async fn standalone_member_is_replaced_only_if_unused() {
     let mut cluster = Cluster::of(3, &["--strict-bootstrap"]);
     let configured = Vec::from_iter(cluster.members.iter().map(|member| member.flags.clone()));
     for member in &mut cluster.members {

@@ -80,7 +80,7 @@ pub(crate) fn written(dir: &tempfile::TempDir, bytes: &[u8]) -> PathBuf {
 }
 
 #[tokio::test]
-async fn a_backup_becomes_a_member_with_the_same_history() {
+async fn restored_member_has_same_history() {
     let (cluster, dir) = with_history().await;
     let member = &cluster.members[0];
     let file = written(&dir, &backup(member).await);
@@ -143,7 +143,7 @@ async fn a_member_restored_from_another_backup_is_isolated() {
 }
 
 #[tokio::test]
-async fn what_is_cut_off_anywhere_is_refused_without_a_trace() {
+async fn truncated_backup_is_rejected_without_writing() {
     let (cluster, dir) = with_history().await;
     let file = backup(&cluster.members[0]).await;
     let other = Cluster::of(1, &[]);
@@ -161,9 +161,9 @@ async fn what_is_cut_off_anywhere_is_refused_without_a_trace() {
     }
 }
 
-/// What a real etcd leaves is looked at in `etcdutl/run.sh`.
+/// `etcdutl/run.sh` tests directories written by a real etcd.
 #[tokio::test]
-async fn a_database_beside_a_log_needs_one_that_can_be_read() {
+async fn database_with_adjacent_wal_requires_readable_wal() {
     let (cluster, dir) = with_history().await;
     let [snap, wal] = ["snap", "wal"].map(|name| dir.path().join(name));
     std::fs::create_dir(&snap).unwrap();
@@ -212,7 +212,7 @@ async fn a_database_that_etcd_left_in_our_directory_is_ignored() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn the_placeholder_of_etcds_database_is_never_taken_for_one() {
+async fn etcd_db_placeholder_is_not_mistaken_for_database() {
     let (mut cluster, dir) = with_history().await;
     let member = &mut cluster.members[0];
     let path = member.data_dir.join("member/snap/db");

@@ -36,7 +36,7 @@ fn snapshots(cluster: &Cluster, member: usize) -> Vec<String> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_member_that_missed_more_than_the_log_holds_is_sent_the_state() {
+async fn member_behind_retained_log_receives_snapshot() {
     let mut cluster = Cluster::of_three(&["--snapshot-count=50", "--snapshot-catchup-entries=50"]).await;
     let leader = cluster.leader().await;
     let late = (leader + 1) % 3;
@@ -70,9 +70,10 @@ async fn a_member_that_missed_more_than_the_log_holds_is_sent_the_state() {
     assert_eq!(cluster.agreed().await.revision, followed.revision + 1);
 }
 
-/// The snapshot is under its name and the process dies at any moment after: it comes back with it or is sent another.
+/// The process is killed at some point after the snapshot has its final name. It either recovers from that
+/// snapshot or receives another.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_member_killed_right_after_its_snapshot_arrived_still_catches_up() {
+async fn member_killed_after_receiving_snapshot_catches_up() {
     let mut cluster = Cluster::of_three(&["--snapshot-count=50", "--snapshot-catchup-entries=50"]).await;
     let leader = cluster.leader().await;
     let late = (leader + 1) % 3;

@@ -415,7 +415,7 @@ async fn check_config_warns_of_keys_that_exceed_the_budget() {
 
 /// Responses may hold 4 MiB of large values, so these are always sent in slices.
 #[tokio::test]
-async fn values_that_no_response_may_hold_arrive_whole() {
+async fn values_over_response_memory_limit_arrive_intact() {
     let cluster = Cluster::alone(&[BUDGET, "--max-request-bytes=8000000"]).await;
     let member = &cluster.members[0];
     let mut leases = pb::lease_client::LeaseClient::new(member.channel());

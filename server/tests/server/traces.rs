@@ -39,7 +39,7 @@ impl TraceService for Collector {
 }
 
 #[tokio::test]
-async fn a_collector_is_told_of_the_calls_that_their_clients_trace() {
+async fn collector_receives_spans_of_traced_calls() {
     let port = free_port();
     let listener = TcpListener::bind(("127.0.0.1", port)).await.unwrap();
     let (exports, mut exported) = mpsc::unbounded_channel();

@@ -190,7 +190,7 @@ fn calls() -> Vec<((&'static str, Call), [bool; 3])> {
 }
 
 #[tokio::test]
-async fn every_call_is_answered_by_who_it_is_from() {
+async fn every_call_is_authorized_by_caller() {
     let cluster = Cluster::alone(CHEAP).await;
     let member = &cluster.members[0];
     for id in [77, 78] {
@@ -309,7 +309,7 @@ fn changes_of_members() -> Vec<((&'static str, Call), &'static str)> {
 }
 
 #[tokio::test]
-async fn members_and_users_are_changed_by_administrators_alone() {
+async fn member_and_user_changes_require_admin() {
     let cluster = Cluster::alone(CHEAP).await;
     let member = &cluster.members[0];
     let tokens = set_up(member).await;
@@ -329,7 +329,7 @@ async fn members_and_users_are_changed_by_administrators_alone() {
 }
 
 #[tokio::test]
-async fn wrong_passwords_lock_their_user_out() {
+async fn repeated_wrong_passwords_lock_out_user() {
     let cluster = Cluster::alone(&["--bcrypt-cost=4", "--auth-lockout=1h"]).await;
     let member = &cluster.members[0];
     set_up(member).await;
@@ -343,7 +343,7 @@ async fn wrong_passwords_lock_their_user_out() {
 }
 
 #[tokio::test]
-async fn rights_are_the_same_at_every_member_and_after_a_restart() {
+async fn permissions_are_replicated_and_survive_restart() {
     let mut cluster = Cluster::of_three(CHEAP).await;
     let leader = cluster.leader().await;
     let tokens = set_up(&cluster.members[0]).await;

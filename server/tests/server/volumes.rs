@@ -84,7 +84,7 @@ async fn keys_survive(mut cluster: Cluster) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_member_acknowledges_nothing_once_its_path_leads_elsewhere() {
+async fn member_acknowledges_nothing_after_data_dir_is_swapped() {
     let mut cluster = Cluster::alone(&[]).await;
     let member = &mut cluster.members[0];
     take_image(member).await;
@@ -142,7 +142,7 @@ async fn a_wal_tail_that_is_lost_after_a_clean_stop_is_repaired_before_a_vote() 
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn an_old_image_remembers_that_it_lacks_entries() {
+async fn member_on_stale_image_persists_lost_entries_marker() {
     // The leader must keep its term while the member restarts.
     let mut cluster = three(&["--election-timeout=1500"]).await;
     let [leader, member, lagging] = &mut cluster.members[..] else { unreachable!() };
@@ -221,7 +221,7 @@ async fn the_intact_member_keeps_its_history_and_raises_an_alarm_in_the_other() 
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_cluster_that_was_founded_again_is_whole_when_all_volumes_return() {
+async fn rebootstrapped_cluster_recovers_when_all_volumes_return() {
     let mut cluster = three(&["--auto-rejoin"]).await;
     fill(&cluster.members[0]).await;
     cluster.members.iter_mut().for_each(unmount);
@@ -241,7 +241,7 @@ async fn a_cluster_that_was_founded_again_is_whole_when_all_volumes_return() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_majority_that_was_founded_again_stops_when_it_meets_the_intact_member() {
+async fn rebootstrapped_majority_stops_serving_on_contact_with_intact_member() {
     let mut cluster = three(&[]).await;
     fill(&cluster.members[0]).await;
     cluster.members[0].kill();
@@ -327,7 +327,7 @@ async fn empty_members_fetch_the_data_of_a_restored_one() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_member_that_was_founded_before_a_restored_one_started_fetches_its_data() {
+async fn member_bootstrapped_before_restored_peer_fetches_its_data() {
     let mut cluster = restore_first(&[]).await;
     cluster.members[1].start();
     eventually("the directory", async || cluster.members[1].data_dir.join("member").exists().then_some(()))
@@ -354,7 +354,7 @@ async fn a_copy_of_another_members_volume_is_refused() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_replaced_directory_waits_for_its_peers_before_it_gives_up() {
+async fn removed_member_waits_for_peers_to_rejoin() {
     let mut cluster = three(&["--auto-rejoin"]).await;
     unmount(&mut cluster.members[1]);
     cluster.members[1].start();

@@ -9,7 +9,7 @@ fn names(dir: &Path) -> Vec<String> {
 }
 
 #[tokio::test]
-async fn a_member_finds_its_log_wherever_it_was_begun() {
+async fn member_finds_wal_in_original_wal_dir() {
     let elsewhere = tempfile::tempdir().unwrap();
     let dir = elsewhere.path().join("fast/log");
     let flag = format!("--wal-dir={}", dir.display());

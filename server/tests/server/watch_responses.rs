@@ -58,7 +58,7 @@ async fn a_watcher_that_keeps_up_gets_one_response_for_each_revision() {
 }
 
 #[tokio::test]
-async fn history_has_the_current_revision_in_its_headers_and_only_its_own_events_split_it() {
+async fn replayed_events_carry_current_revision_and_batch_by_matching_events() {
     let cluster = Cluster::alone(&[]).await;
     let (member, mut kv) = (&cluster.members[0], cluster.members[0].kv());
     for _ in 0..2 {

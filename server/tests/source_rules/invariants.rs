@@ -43,7 +43,7 @@ fn on_the_page(page: &str) -> FilesByInvariant {
 }
 
 #[test]
-fn invariants_are_kept_where_the_page_says() {
+fn invariant_tags_match_documentation() {
     let page = concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/invariants.md");
     let page = on_the_page(&std::fs::read_to_string(page).expect("the page"));
     assert!(page.len() > 15, "only {} invariants were found on the page", page.len());
@@ -62,7 +62,7 @@ fn invariants_are_kept_where_the_page_says() {
 }
 
 #[test]
-fn pages_and_comments_are_read_as_they_are_meant() {
+fn invariant_names_and_table_are_parsed() {
     assert_eq!(names("/ I4: an I12, (I3); no AI5, I, I2C").collect::<Vec<_>>(), ["I4", "I12", "I3"]);
     let page = on_the_page(
         "| | Invariant |\n| I7 | what | why | asserted: `a/b.rs` (`c`), `d.rs` | tests of `e.rs` |",

@@ -257,12 +257,12 @@ fn check(src: &str, layers: &[Layer]) {
 }
 
 #[test]
-fn modules_of_the_engine_know_those_below_them() {
+fn engine_modules_depend_only_on_lower_layers() {
     check("engine/src", ENGINE);
 }
 
 #[test]
-fn modules_of_the_server_know_those_below_them() {
+fn server_modules_depend_only_on_lower_layers() {
     check("server/member/src", SERVER);
 }
 
@@ -298,7 +298,7 @@ fn circles(mut graph: BTreeMap<Vec<String>, BTreeSet<Vec<String>>>) -> Vec<Vec<S
 }
 
 #[test]
-fn no_two_files_know_each_other() {
+fn files_have_no_dependency_cycles() {
     let server = super::CRATES.map(|name| format!("server/{name}/src"));
     for src in server.iter().map(String::as_str).chain(["engine/src", "sim/core/src", "proptests/src"]) {
         let found: Vec<PathBuf> = circles(graph(src)).iter().map(|module| module.iter().collect()).collect();
@@ -307,7 +307,7 @@ fn no_two_files_know_each_other() {
 }
 
 #[test]
-fn names_and_circles_are_found() {
+fn imports_and_cycles_are_detected() {
     let module = |path: &str| path.split("::").map(str::to_owned).collect::<Vec<_>>();
     let file = |name: &str, text: &str| File { module: module(name), code: code(text) };
     let text = "use super::{b::{C, d as e}, f};\n// crate::not\nfn g() { crate::h::i(); other::j() }\n\

@@ -78,7 +78,7 @@ fn every_select_is_biased() {
 }
 
 #[test]
-fn nothing_knows_that_it_is_simulated() {
+fn server_sources_have_no_madsim_cfg() {
     for (path, text) in sources() {
         assert!(
             !text.contains("cfg(madsim"),
@@ -89,7 +89,7 @@ fn nothing_knows_that_it_is_simulated() {
 }
 
 #[test]
-fn time_chance_and_threads_come_in_through_traits() {
+fn shared_code_uses_no_nondeterministic_apis() {
     for (path, text) in shared() {
         for forbidden in [
             "Instant::now",
@@ -181,7 +181,7 @@ fn repository() -> &'static Path {
 }
 
 #[test]
-fn pages_and_sections_that_are_cited_are_there() {
+fn cited_pages_and_sections_exist() {
     let root = repository();
     let mut looked_at = 0;
     for (path, text) in texts(root, &["rs", "md", "toml", "proto", "edits"]) {
@@ -203,7 +203,7 @@ fn pages_and_sections_that_are_cited_are_there() {
 }
 
 #[test]
-fn links_between_pages_lead_somewhere() {
+fn markdown_links_resolve() {
     let root = repository();
     let mut looked_at = 0;
     for (path, text) in texts(root, &["md"]) {
@@ -239,14 +239,14 @@ fn every_page_is_in_the_book() {
 }
 
 #[test]
-fn links_and_sections_are_those_outside_of_examples() {
+fn links_and_headings_in_code_blocks_are_ignored() {
     let page = "# A `b`\n[c](d.md#e), ![f](g.svg), [h](https://i)\n```sh\n# j\n[k](l)\n```\n## m";
     assert_eq!(links(page), ["d.md#e", "g.svg"]);
     assert_eq!(sections(page), BTreeSet::from(["a-b".to_owned(), "m".to_owned()]));
 }
 
 #[test]
-fn a_citation_is_read_as_it_is_meant() {
+fn citations_and_anchors_are_parsed() {
     assert_eq!(
         cited("see docs/a.md, `../docs/b-c.md#d-e`, (docs/f.md#g). And docs/ alone, docs/images/h.png"),
         [("a.md", None), ("b-c.md", Some("d-e")), ("f.md", Some("g"))]

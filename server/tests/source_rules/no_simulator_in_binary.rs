@@ -8,7 +8,7 @@ fn binary_has() -> impl Fn(&str) -> bool {
 }
 
 #[test]
-fn no_symbol_of_madsim() {
+fn binary_has_no_madsim_symbols() {
     let has = binary_has();
     assert!(has("tokio"), "the search finds what is there");
     // A path's separator, and the beginning of a mangled name.
@@ -18,7 +18,7 @@ fn no_symbol_of_madsim() {
 }
 
 #[test]
-fn no_seeded_bug() {
+fn binary_has_no_seeded_bugs() {
     let has = binary_has();
     assert!(has("detcd_engine"), "the search finds what is there");
     for symbol in ["detcd_sim", "sim_core", "server_sim", "seeded::is_on", "6seeded5is_on"] {

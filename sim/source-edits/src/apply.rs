@@ -114,7 +114,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_found_once_is_changed() {
+    fn edit_with_unique_match_is_applied() {
         for (edits, expected) in [
             (&["-one|+1"][..], "1\ntwo\nthree\ntwo\nfour\n"),
             (&[" three|-two|+2| four"], "one\ntwo\nthree\n2\nfour\n"),
@@ -128,7 +128,7 @@ mod tests {
     }
 
     #[test]
-    fn edits_that_share_only_what_stays_go_together() {
+    fn edits_may_share_context_lines() {
         let both = edited(&[" one|-two|+2| three", " two|+2.5| three", "-one|+1| two| three"]);
         assert_eq!(both.as_deref(), Ok("1\n2\n2.5\nthree\ntwo\nfour\n"));
     }

@@ -105,7 +105,7 @@ mod tests {
     }
 
     #[test]
-    fn a_quotation_is_found_in_the_file_or_in_a_function_however_it_is_indented() {
+    fn quoted_lines_match_in_file_or_function_ignoring_indentation() {
         assert_eq!(located(None, &["let x = first();"]), Ok(1));
         assert_eq!(located(None, &["    let x = first();", "go();"]), Ok(1));
         assert_eq!(located(Some("one"), &["go();"]), Ok(2));
@@ -113,7 +113,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_not_there_once_is_told_with_the_edit_and_the_nearest_line() {
+    fn missing_or_ambiguous_match_reports_edit_and_nearest_line() {
         for (function, quoted, problems) in [
             (
                 None,

@@ -115,7 +115,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_file_has_bugs_with_their_edits() {
+    fn bugs_and_their_edits_are_parsed() {
         let text = "bug x\norigin: etcd #1\nbudget: 5\n\nA story\nof two lines: yes.\n\n@@ fn f\n one\n-two\n\n@@\n\
                     +three\n\nbug y\nMeans y.\n@@\n x\n\nalso z\n@@\n-two\n";
         let parts = parse("a/b.rs", text).unwrap();
@@ -135,7 +135,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_none_of_that_is_named_by_file_and_line() {
+    fn syntax_errors_report_file_and_line() {
         for (text, problem) in [
             ("words\n", "a/b.rs.edits:1: \"words\" comes before any bug"),
             ("bug x\nStory.\n@@ x\n", "a/b.rs.edits:3: \"@@ x\": \"@@\" or"),

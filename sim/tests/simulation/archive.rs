@@ -148,7 +148,7 @@ async fn has_recovered(world: &World) -> Vec<Restore> {
 }
 
 #[test]
-fn restores_metrics_and_retention_keep_their_promises_under_faults() {
+fn restores_metrics_and_retention_are_correct_under_faults() {
     let mut totals = Counts::default();
     for seed in seeds("ARCHIVE_SEEDS", 0..40) {
         let (counts, _) = simulate(seed, None, faults_and_recovery);
@@ -206,7 +206,7 @@ fn an_archive_recovers_if_it_is_deleted_and_begun_by_a_second_archiver() {
 }
 
 #[test]
-fn a_chain_of_which_only_a_snapshot_is_left_counts_as_a_gap() {
+fn chain_with_only_a_snapshot_counts_as_gap() {
     simulate(0, Some(&[]), |world| async move {
         sleep_ms(5000).await;
         world.storage.create("chains/000003/snapshots/000000000002.db", "snapshot".into()).await.unwrap();
@@ -245,7 +245,7 @@ fn a_restore_within_an_outage_allows_for_a_clock_that_was_ahead() {
 }
 
 #[test]
-fn a_seed_gives_the_same_run_again() {
+fn same_seed_reproduces_run() {
     for seed in seeds("ARCHIVE_SEEDS", 0..3) {
         assert_eq!(
             simulate(seed, None, faults_and_recovery),
@@ -256,7 +256,7 @@ fn a_seed_gives_the_same_run_again() {
 }
 
 #[test]
-fn of_two_archivers_the_later_one_exits() {
+fn later_of_two_archivers_exits() {
     for seed in seeds("ARCHIVE_SEEDS", 0..10) {
         simulate(seed, Some(&[]), |world| async move {
             // The supervisor starts the first archiver of each round.
@@ -311,7 +311,7 @@ fn a_full_storage_loses_its_oldest_backups_and_not_the_newest() {
 }
 
 #[test]
-fn a_storage_that_stays_full_loses_only_what_its_writes_need() {
+fn persistently_full_storage_deletes_only_enough_for_writes() {
     let (_, output) = simulate(0, Some(&[]), |world| async move {
         world.kill_archivers(3_600_000);
         let week = RetentionFlags { period_ms: Some(604_800_000), snapshots: None, may_shorten: false };
@@ -343,7 +343,7 @@ fn a_storage_that_stays_full_loses_only_what_its_writes_need() {
 }
 
 #[test]
-fn an_outage_in_which_only_auth_changed_has_no_times() {
+fn outage_with_only_auth_changes_has_no_timestamps() {
     simulate(0, Some(&[]), |world| async move {
         world.phase.quiet();
         sleep_ms(20_000).await;

@@ -22,7 +22,7 @@ fn planned(fault: Value) -> Value {
 }
 
 #[test]
-fn a_bad_file_is_named_with_its_field() {
+fn invalid_case_file_error_names_the_field() {
     let (one, faults) = (json!(1), "/swarm/plan/faults");
     for (what, text, said) in [
         ("not JSON", "{".to_owned(), &["not JSON", "line 1"][..]),
@@ -90,7 +90,7 @@ fn a_bad_file_is_named_with_its_field() {
 }
 
 #[test]
-fn what_cannot_be_done_is_reported_with_exit_code_1() {
+fn invalid_arguments_exit_with_code_1() {
     for (arguments, said) in [
         (&["replay", "no/such/file.json"][..], "no/such/file.json"),
         (&["run", "twelve"], "invalid value 'twelve'"),
@@ -107,7 +107,7 @@ fn what_cannot_be_done_is_reported_with_exit_code_1() {
 }
 
 #[test]
-fn what_is_saved_never_takes_the_place_of_a_file() {
+fn save_never_overwrites_existing_file() {
     let directory = tempfile::tempdir().unwrap();
     let first = Case::draw(1).save(directory.path(), "case").unwrap();
     let second = Case::draw(2).save(directory.path(), "case").unwrap();

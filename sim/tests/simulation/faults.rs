@@ -49,7 +49,7 @@ async fn inject(cluster: &Cluster, fault: Fault) {
 }
 
 #[test]
-fn a_member_that_a_fault_ends_is_started_again() {
+fn member_restarts_after_fatal_fault() {
     let faults = [
         Fault::Kill { member: 0, down_ms: 10 },
         Fault::KillAtOperation { member: 0, operations: 0, down_ms: 10 },
@@ -72,7 +72,7 @@ fn a_member_that_a_fault_ends_is_started_again() {
 }
 
 #[test]
-fn no_power_fails_once_all_is_whole() {
+fn no_power_failure_after_faults_end() {
     in_cluster(quiet(), |cluster| async move {
         cluster.machine(0).end_faults();
         cluster.machine(0).fail_after(0);
@@ -84,7 +84,7 @@ fn no_power_fails_once_all_is_whole() {
 }
 
 #[test]
-fn a_failed_sync_ends_a_member_which_comes_back() {
+fn member_restarts_after_sync_failure() {
     in_cluster(quiet(), |cluster| async move {
         cluster.kill(0);
         cluster.machine(0).fail(OperationKind::Sync, 0);
@@ -128,7 +128,7 @@ fn a_wiped_member_that_founds_its_cluster_again_cannot_take_part() {
 }
 
 #[test]
-fn a_snapshot_that_was_left_is_gone_once_its_member_has_started() {
+fn leftover_snapshot_is_removed_at_startup() {
     for ahead in [1, 1 << 40] {
         in_cluster(quiet(), move |cluster| async move {
             let names = |cluster: &Cluster| cluster.machine(0).names(Path::new("/data/member/snap"));
@@ -144,7 +144,7 @@ fn a_snapshot_that_was_left_is_gone_once_its_member_has_started() {
 }
 
 #[test]
-fn a_snapshot_of_who_has_listened_is_let_in_and_refused_whole() {
+fn snapshot_from_eavesdropper_is_staged_then_rejected() {
     in_cluster(quiet(), |cluster| async move {
         let (leader, _) = cluster.leader().expect("a quiet cluster has a leader");
         let member = (leader + 1) % 3;
@@ -163,7 +163,7 @@ fn a_snapshot_of_who_has_listened_is_let_in_and_refused_whole() {
 }
 
 #[test]
-fn a_member_without_room_starts_when_there_is_some() {
+fn member_with_full_disk_starts_once_space_is_freed() {
     in_cluster(quiet(), |cluster| async move {
         let until = sim_core::clock::simulated_now() + Duration::from_secs(3);
         cluster.machine(0).fill(until);
@@ -177,7 +177,7 @@ fn a_member_without_room_starts_when_there_is_some() {
 }
 
 #[test]
-fn frames_with_a_fault_are_refused() {
+fn faulty_frames_are_rejected() {
     let mut swarm = quiet();
     swarm.network.corrupts_per_million = 100_000;
     swarm.network.cross_wires_per_million = 100_000;
@@ -189,7 +189,7 @@ fn frames_with_a_fault_are_refused() {
 }
 
 #[test]
-fn a_cut_holds_and_ends() {
+fn partition_isolates_member_until_it_heals() {
     in_cluster(quiet(), |cluster| async move {
         let links: Vec<Link> = Link::all(3).filter(|link| link.from == 0 || link.to == 0).collect();
         let faults = vec![PlannedFault { at_ms: 0, fault: Fault::Cut { links, for_ms: 5000 } }];
@@ -204,7 +204,7 @@ fn a_cut_holds_and_ends() {
 }
 
 #[test]
-fn the_liveness_phase_leaves_its_rest_failed_until_it_ends() {
+fn liveness_phase_keeps_excluded_members_down_until_it_ends() {
     in_cluster(quiet(), |cluster| async move {
         let liveness = Liveness { rest: vec![2], down: vec![2], cut: Vec::new() };
         let plan = Plan { faults: Vec::new(), ends_ms: 0, liveness };

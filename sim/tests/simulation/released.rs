@@ -4,7 +4,7 @@ use detcd_sim::case::Case;
 use sim_core::case::Case as FullCase;
 
 #[test]
-fn a_case_is_read_exactly_or_not_at_all() {
+fn case_parses_losslessly_or_is_rejected() {
     let (mut exact, mut rejected) = (0, 0);
     for seed in 0..100 {
         let (released, full) = (Case::draw(seed), FullCase::draw(seed));

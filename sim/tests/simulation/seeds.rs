@@ -30,7 +30,7 @@ fn passes(seed: u64) -> Report {
 }
 
 #[test]
-fn a_cluster_keeps_its_promises() {
+fn first_200_seeds_pass_all_checks() {
     let answered = AtomicUsize::new(0);
     let seeds: Vec<u64> = (0..200).collect();
     each(&seeds, |seed| {
@@ -54,7 +54,7 @@ fn regression_cases_reach_their_probes_and_pass() {
 }
 
 #[test]
-fn det_a_seed_is_the_same_run_every_time() {
+fn det_same_seed_reproduces_run() {
     let seeds: Vec<u64> = (1000..1015).collect();
     each(&seeds, |seed| {
         let report = run_twice(&Case::draw(*seed)).unwrap_or_else(|broken| panic!("{}", broken.text));
@@ -62,9 +62,9 @@ fn det_a_seed_is_the_same_run_every_time() {
     });
 }
 
-/// What a trace remembers is for who reads it: it must not change the run.
+/// A trace exists only for diagnosis, and must not affect the run.
 #[test]
-fn det_a_run_that_is_watched_is_the_same_run() {
+fn det_tracing_does_not_change_run() {
     let case = Case::draw(1);
     let plain = run_case(&case, &Trace::default());
     assert!(plain.is_ok(), "{plain:?}");

@@ -53,7 +53,7 @@ fn faults(name: &str, text: &str) -> Vec<String> {
 }
 
 #[test]
-fn nothing_in_a_run_differs_between_runs() {
+fn simulated_sources_use_no_nondeterministic_apis() {
     let root = Path::new(env!("CARGO_MANIFEST_DIR")).parent().expect("sim/ is in the repository");
     let mut files = Vec::new();
     for directory in ["engine/src", "server/member/src", "sim/core/src"] {
@@ -74,7 +74,7 @@ fn nothing_in_a_run_differs_between_runs() {
 }
 
 #[test]
-fn what_is_forbidden_is_seen() {
+fn forbidden_patterns_are_detected() {
     for (line, is_wrong) in [
         ("let map: HashMap<u8, u8> = HashMap::new();", true),
         ("// not a HashMap", false),

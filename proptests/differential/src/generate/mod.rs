@@ -220,7 +220,7 @@ mod tests {
     use crate::script::{parse, print};
 
     #[test]
-    fn a_seed_fixes_its_script_and_the_script_survives_its_text() {
+    fn script_is_deterministic_and_round_trips_as_text() {
         let script = script(7, 3_000);
         assert_eq!(script, super::script(7, 3_000));
         assert_ne!(script, super::script(8, 3_000));
@@ -228,7 +228,7 @@ mod tests {
     }
 
     #[test]
-    fn every_call_is_asked() {
+    fn script_covers_every_call() {
         let script = script(1, 20_000);
         for name in [
             "Range",

@@ -165,7 +165,7 @@ mod tests {
     }
 
     #[test]
-    fn no_put_keeps_what_its_transaction_may_have_deleted() {
+    fn puts_do_not_use_ignore_value_after_possible_delete() {
         let delete = "{request_delete_range{key:\"b\",range_end:\"\\000\"}}";
         let keep = |key: &str| format!("{{request_put{{key:\"{key}\",ignore_value:true}}}}");
         let put = "{request_put{key:\"c\"}}";

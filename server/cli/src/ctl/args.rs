@@ -183,7 +183,7 @@ mod tests {
     }
 
     #[test]
-    fn a_value_stands_behind_its_flag_in_every_way() {
+    fn all_flag_value_syntaxes_are_parsed() {
         for line in [
             "-w json",
             "-wjson",
@@ -210,7 +210,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_wrong_is_said_in_the_words_that_scripts_know() {
+    fn flag_errors_match_etcdctl() {
         for (line, expected) in [
             ("--wrong=5", "unknown flag: --wrong"),
             ("--=5", "bad flag syntax: --=5"),

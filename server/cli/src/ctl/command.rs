@@ -170,7 +170,7 @@ mod tests {
     };
 
     #[test]
-    fn flags_may_stand_before_names_and_names_may_be_short() {
+    fn subcommands_may_follow_flags_and_be_abbreviated() {
         for (line, command, left) in [
             ("-w json get a put", "get", "-w json a put"),
             ("-wjson --hex g --prefix a", "get", "-wjson --hex --prefix a"),

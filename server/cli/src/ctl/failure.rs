@@ -149,7 +149,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_status_is_said_as_go_says_it() {
+    fn status_is_formatted_like_grpc_go() {
         let said = |code, message: &str| Failure::from(Status::new(code, message)).text;
         let not_found = "etcdserver: requested lease not found";
         assert_eq!(said(Code::NotFound, not_found), not_found);

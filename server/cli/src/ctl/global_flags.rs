@@ -122,7 +122,7 @@ mod tests {
     }
 
     #[test]
-    fn a_variable_stands_for_a_flag_that_is_not_given() {
+    fn environment_variable_sets_absent_flag() {
         let variables =
             [("ETCDCTL_WRITE_OUT", "json"), ("ETCDCTL_HEX", "maybe"), ("ETCDCTL_API", "3"), ("HOME", "/")];
         let (given, told) = set("--debug", &variables).unwrap();
@@ -136,7 +136,7 @@ mod tests {
     }
 
     #[test]
-    fn no_secret_is_shown() {
+    fn printed_settings_omit_secrets() {
         let (given, _) =
             set("--password geheim --user me:geheim", &[("ETCDCTL_AUTH_JWT_TOKEN", "geheim")]).unwrap();
         let shown = all_settings(&given, 0);

@@ -152,7 +152,7 @@ mod tests {
     use crate::table::bytes_for_people;
 
     #[test]
-    fn strings_are_quoted_as_go_does_it_and_read_again() {
+    fn quoting_matches_go_and_round_trips() {
         for (text, expected) in [
             (b"a'b\"c\\".as_slice(), r#""a'b\"c\\""#),
             (b"\x07\x08\x0c\n\r\t\x0b\x01\x7f\xff", r#""\a\b\f\n\r\t\v\x01\x7f\xff""#),
@@ -170,7 +170,7 @@ mod tests {
     }
 
     #[test]
-    fn sizes_and_durations() {
+    fn sizes_and_durations_are_formatted() {
         for (bytes, expected) in
             [(9, "9 B"), (196, "196 B"), (7567, "7.6 kB"), (53_280, "53 kB"), (2_147_483_648, "2.1 GB")]
         {

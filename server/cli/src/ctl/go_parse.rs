@@ -78,7 +78,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn numbers_are_those_of_go() {
+    fn number_parsing_matches_go() {
         let syntax = |text| Err(format!("strconv.ParseInt: parsing \"{text}\": invalid syntax"));
         for (text, base, expected) in [
             ("12", 0, Ok(12)),
@@ -106,7 +106,7 @@ mod tests {
     }
 
     #[test]
-    fn durations_are_those_of_go() {
+    fn duration_parsing_matches_go() {
         assert_eq!(duration(b"1m1.5s"), Ok(Duration::from_millis(61_500)));
         assert_eq!(duration(b"-5s"), Ok(Duration::ZERO));
         for (text, expected) in [

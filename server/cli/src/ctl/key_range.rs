@@ -45,7 +45,7 @@ mod tests {
     use super::end_of_prefix;
 
     #[test]
-    fn a_prefix_ends_where_its_last_letter_grows() {
+    fn prefix_end_increments_last_byte() {
         for (prefix, end) in [(&b"ab"[..], &b"ac"[..]), (b"a\xff", b"b"), (b"\xff\xff", b"\0"), (b"", b"\0")]
         {
             assert_eq!(end_of_prefix(prefix), end);

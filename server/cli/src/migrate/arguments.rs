@@ -187,7 +187,7 @@ mod tests {
     }
 
     #[test]
-    fn two_clusters_are_named() {
+    fn source_and_target_flags_are_parsed() {
         let line = "--from https://a:1,http://b:1 --to=https://c:1 --from-user x:y --to-cacert ca --to-cert c --to-key k --once";
         let arguments = given(line).expect("a good line");
         assert_eq!((arguments.from.urls.len(), arguments.to.urls.len()), (2, 1));
@@ -212,7 +212,7 @@ mod tests {
     }
 
     #[test]
-    fn what_cannot_be_meant_is_refused() {
+    fn invalid_arguments_are_rejected() {
         for (line, problem) in [
             ("--to http://a:1", "not provided:\n  --from <"),
             ("--from http://a:1", "not provided:\n  --to <"),

@@ -319,7 +319,7 @@ mod tests {
     }
 
     #[test]
-    fn each_copy_of_a_group_makes_the_next_revision_and_a_late_one_makes_none() {
+    fn grouped_txn_replays_one_revision_per_apply_then_fails() {
         let mut longest = 0;
         for (code, (revisions, states)) in
             (0..9_u32.pow(5)).filter_map(|code| Some((code, history(code, 5)?)))

@@ -95,7 +95,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_defaults_are_those_of_the_unit() {
+    fn defaults_match_systemd_unit() {
         let unit = include_str!("../../../dist/detcd.service");
         assert!(unit.contains(&format!("=ETCD_DATA_DIR={SERVICE_DATA_DIR}\nEnvironment=ETCD_NAME=%m\n")));
         assert!(unit.contains(&format!("\nEnvironmentFile=-{SERVICE_FILE}\nExecStart=")));

@@ -189,7 +189,7 @@ mod tests {
     }
 
     #[test]
-    fn every_request_is_read_as_with_a_tree() {
+    fn transcoding_matches_tree_parser() {
         let (all, mut accepted) = (Described::of_all(), 0);
         let methods = all.methods();
         let public = Vec::from_iter(methods.iter().filter(|name| !name.starts_with("detcd")));
@@ -214,7 +214,7 @@ mod tests {
                 .is_err();
             assert!(
                 found == tree || may_differ,
-                "{name} {json} gives {found:?}; replay: cargo test -p detcd-codec as_with_a_tree"
+                "{name} {json} gives {found:?}; replay: cargo test -p detcd-codec tree_parser"
             );
             accepted += usize::from(found.is_some_and(|text| text != "{}"));
         }

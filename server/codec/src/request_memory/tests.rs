@@ -6,7 +6,7 @@ fn is_granted(claim: &mut Claim) -> bool {
 }
 
 #[test]
-fn a_silent_request_is_ended_only_if_another_needs_its_memory() {
+fn stalled_request_is_evicted_only_under_memory_contention() {
     let memory = RequestMemory::new(8 << 20);
     let mut slow = Claim::new(&memory.for_connection(), MIB);
     assert!(is_granted(&mut slow));
@@ -24,7 +24,7 @@ fn a_silent_request_is_ended_only_if_another_needs_its_memory() {
 }
 
 #[test]
-fn a_slow_request_yields_to_one_that_waits_and_then_waits_for_it() {
+fn slow_request_yields_memory_to_waiter_once() {
     let memory = RequestMemory::new(8 << 20);
     let mut slow = Claim::new(&memory.for_connection(), MIB);
     assert!(is_granted(&mut slow) && !slow.check_stalled(true) && !slow.has_yielded());

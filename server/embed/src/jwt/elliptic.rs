@@ -136,7 +136,7 @@ mod tests {
     }
 
     #[test]
-    fn keys_are_taken_as_openssl_writes_them() {
+    fn openssl_keys_are_accepted() {
         let identity = Identity { name: "alice".to_owned(), auth_revision: 7 };
         let claims = Claims { identity: &identity, until_secs: 1 };
         for method in &METHODS {
@@ -153,7 +153,7 @@ mod tests {
     }
 
     #[test]
-    fn a_certificate_has_a_public_key() {
+    fn public_key_is_read_from_certificate() {
         let pair = rcgen::KeyPair::generate().unwrap();
         let certificate = rcgen::CertificateParams::default().self_signed(&pair).unwrap().pem();
         let keys = read("ES256", Some(&certificate), Some(&pair.serialize_pem()));
@@ -163,7 +163,7 @@ mod tests {
     }
 
     #[test]
-    fn a_token_that_was_changed_is_not_good() {
+    fn tampered_token_is_rejected() {
         let pair = EcdsaKeyPair::generate(METHODS[0].signing).unwrap();
         let keys = read("ES256", None, Some(&as_openssl_writes(&pair)));
         let signed = |header: &Value| {

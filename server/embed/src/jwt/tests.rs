@@ -22,7 +22,7 @@ fn soon() -> u64 {
 }
 
 #[test]
-fn a_token_is_good_where_the_same_key_is_and_nowhere_else() {
+fn token_verifies_only_with_same_key() {
     let tokens = by_secret(&[7; 64]);
     let token = tokens.sign(&identity(), soon()).unwrap();
     assert_eq!(tokens.verify(token.as_bytes()), Some(identity()));
@@ -33,7 +33,7 @@ fn a_token_is_good_where_the_same_key_is_and_nowhere_else() {
 }
 
 #[test]
-fn a_token_past_its_time_is_not_good() {
+fn expired_token_is_rejected() {
     let tokens = by_secret(&[7; 64]);
     let late = tokens.sign(&identity(), unix_secs() - 1).unwrap();
     assert_eq!(tokens.verify(late.as_bytes()), None);
@@ -52,7 +52,7 @@ fn a_token_past_its_time_is_not_good() {
 }
 
 #[test]
-fn a_token_without_a_signature_or_by_another_method_is_not_good() {
+fn unsigned_or_wrong_algorithm_token_is_rejected() {
     let tokens = by_secret(&[7; 64]);
     let claims = json!({ "username": "root", "revision": 7, "exp": soon() });
     let encoded = |value: &Value| URL_SAFE_NO_PAD.encode(value.to_string());
@@ -67,7 +67,7 @@ fn a_token_without_a_signature_or_by_another_method_is_not_good() {
 }
 
 #[test]
-fn a_member_without_a_private_key_makes_no_tokens() {
+fn signing_requires_private_key() {
     let verifying = DecodingKey::from_secret(&[7; 64]).unwrap();
     let tokens = Keys::Library { method: Algorithm::HS256, verifying, signing: None };
     assert_eq!(tokens.sign(&identity(), soon()), Err(RequestError::VerifyOnly));
@@ -101,7 +101,7 @@ fn settings(method: &str, public_key: &Option<PathBuf>, private_key: &Option<Pat
 }
 
 #[test]
-fn keys_come_in_pairs() {
+fn keys_must_match_each_other_and_algorithm() {
     let dir = tempfile::tempdir().unwrap();
     let pair = |name, algorithm| pair(dir.path(), name, algorithm);
     let read = |method, public, private| JsonWebTokens::new(&settings(method, public, private));
@@ -139,7 +139,7 @@ fn keys_come_in_pairs() {
 }
 
 #[test]
-fn changed_keys_are_used_and_broken_ones_are_not() {
+fn reload_uses_valid_keys_and_ignores_invalid_ones() {
     let dir = tempfile::tempdir().unwrap();
     let algorithm = &rcgen::PKCS_ECDSA_P256_SHA256;
     let [_, key] = pair(dir.path(), "ec", algorithm);

@@ -2,9 +2,9 @@
 
 use super::*;
 
-/// The variables of Debian's /etc/default/etcd, as its tutorials fill them in.
+/// The variables of Debian's /etc/default/etcd, with values typical of tutorials.
 #[test]
-fn the_variables_of_debians_package() {
+fn debian_package_variables_are_accepted() {
     let settings = run(
         &[],
         &[
@@ -50,7 +50,7 @@ const KUBEADM: [&str; 19] = [
 ];
 
 #[test]
-fn kubeadms_command_line() {
+fn kubeadm_command_line_is_accepted() {
     let settings = run(&KUBEADM, &[]).unwrap();
     assert_eq!(settings.server.watch_progress_interval_ms, 5000);
     assert!(matches!(&settings.notices[..], [Notice::MeansNothing { .. }]), "{:?}", settings.notices);
@@ -68,7 +68,7 @@ fn kubeadms_command_line() {
 }
 
 #[test]
-fn tls_of_each_side_has_its_own_files_and_rules() {
+fn client_and_peer_tls_are_configured_separately() {
     let clients =
         ["--cert-file=c", "--key-file=k", "--trusted-ca-file=ca", "--listen-client-urls=https://127.0.0.1:1"];
     let peers = ["--peer-auto-tls", "--listen-peer-urls=https://127.0.0.1:2", "--peer-cert-allowed-cn=a, b"];
@@ -93,9 +93,9 @@ fn tls_of_each_side_has_its_own_files_and_rules() {
     assert!(plain.has_gateway && plain.listen_client_http_urls.is_empty());
 }
 
-/// What a StatefulSet's environment brings along: service links, and secrets of the image.
+/// A StatefulSet's environment includes service links and the image's secrets.
 #[test]
-fn variables_of_kubernetes_services_and_of_images_do_no_harm() {
+fn kubernetes_service_and_image_variables_are_accepted() {
     let environment = [
         ("ETCD_PORT_2379_TCP", "tcp://10.96.0.9:2379"),
         ("ETCD_SERVICE_HOST", "10.96.0.9"),

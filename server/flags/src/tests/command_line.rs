@@ -6,7 +6,7 @@ use detcd_engine::config::AutoCompaction;
 use detcd_engine::membership::ChangeRules;
 
 #[test]
-fn the_defaults_are_those_of_etcd() {
+fn defaults_match_etcd() {
     let Settings { server, flags_given, log, notices, .. } = run(&[], &[]).unwrap();
     assert!(flags_given.is_empty());
     assert_eq!((server.name.as_str(), server.data_dir.to_str()), ("default", Some("default.etcd")));
@@ -26,7 +26,7 @@ fn the_defaults_are_those_of_etcd() {
 }
 
 #[test]
-fn one_dash_two_dashes_and_equals_are_one_and_the_last_wins() {
+fn flag_syntaxes_are_equivalent_and_last_wins() {
     for arguments in
         [&["-name", "a"][..], &["--name", "a"], &["-name=a"], &["--name=a"], &["--name=b", "-name", "a"]]
     {
@@ -39,7 +39,7 @@ fn one_dash_two_dashes_and_equals_are_one_and_the_last_wins() {
 }
 
 #[test]
-fn booleans_take_their_value_after_an_equals_sign() {
+fn boolean_value_requires_equals_sign() {
     for on in ["--enable-log-rotation", "--enable-log-rotation=T", "-enable-log-rotation=1"] {
         let log = run(&[on, "--log-outputs=a.log"], &[]).unwrap().log;
         assert!(log.rotation.is_some(), "{on}");
@@ -60,7 +60,7 @@ fn help_and_version_need_no_dashes() {
 }
 
 #[test]
-fn words_that_are_no_flags_are_named() {
+fn invalid_arguments_are_reported() {
     for (arguments, code, text) in [
         (&["stray"][..], 1, "\"stray\" is not a valid flag"),
         (&["-"], 1, "\"-\" is not a valid flag"),
@@ -77,7 +77,7 @@ fn words_that_are_no_flags_are_named() {
 }
 
 #[test]
-fn a_value_that_cannot_be_read_says_what_was_expected() {
+fn invalid_value_error_states_expected_format() {
     for (argument, text) in [
         ("--heartbeat-interval=soon", "--heartbeat-interval: expected a number of milliseconds, 0 or more"),
         ("--election-timeout=-1", "--election-timeout: expected a number"),
@@ -122,7 +122,7 @@ fn a_value_that_cannot_be_read_says_what_was_expected() {
 }
 
 #[test]
-fn everything_that_is_wrong_is_said() {
+fn all_errors_are_reported_together() {
     let refusal = run(
         &["--max-txn-ops=0", "--listen-peer-urls=http://a:1,b", "--log-format=xml", "--discovery=x", "--nme"],
         &[("ETCD_SNAPSHOT_COUNT", "x")],
@@ -144,7 +144,7 @@ fn everything_that_is_wrong_is_said() {
 }
 
 #[test]
-fn numbers_are_read_as_go_reads_them() {
+fn number_parsing_matches_go() {
     for (text, number) in [
         ("0", Some(0)),
         ("10", Some(10)),
@@ -207,7 +207,7 @@ fn a_memory_budget_is_automatic_or_at_least_64_mib() {
 }
 
 #[test]
-fn watches_are_told_no_more_often_than_etcd_would() {
+fn watch_progress_interval_has_etcd_minimum() {
     for (text, ms, notices) in [("5s", 5000, 0), ("100ms", 100, 0), ("99ms", 100, 1), ("0", 600_000, 0)] {
         let settings = run(&[&format!("--watch-progress-notify-interval={text}")], &[]).unwrap();
         let found = (settings.server.watch_progress_interval_ms, settings.notices.len());
@@ -216,7 +216,7 @@ fn watches_are_told_no_more_often_than_etcd_would() {
 }
 
 #[test]
-fn what_changes_of_members_are_held_to() {
+fn membership_change_rules_are_parsed() {
     for (flags, is_strict, learners_max) in [
         (&[][..], true, 1),
         (&["--strict-reconfig-check=false", "--max-learners=3"], false, 3),
@@ -234,7 +234,7 @@ fn what_changes_of_members_are_held_to() {
 }
 
 #[test]
-fn urls_are_sorted_and_each_is_once() {
+fn urls_are_sorted_and_deduplicated() {
     let urls = "--initial-advertise-peer-urls=http://b:1, http://a:1,http://b:1/";
     let server = run(&["--initial-cluster=default=http://a:1,default=http://b:1", urls], &[]).unwrap().server;
     let texts: Vec<&str> = server.initial_advertise_peer_urls.iter().map(|url| url.text.as_str()).collect();
@@ -266,14 +266,14 @@ fn help_and_version_are_printed() {
 }
 
 #[test]
-fn a_check_says_whether_a_start_would_go_on() {
+fn check_config_validates_flags() {
     assert!(matches!(invoke(&["--check-config"], &[], None), Ok(Invocation::Check(_))));
     let refusal = invoke(&["--check-config", "--nope", "--max-txn-ops=x"], &[], None).unwrap_err();
     assert_eq!((refusal.exit_code, refusal.problems.len()), (1, 2));
 }
 
 #[test]
-fn settings_are_printed_with_where_they_come_from() {
+fn print_config_shows_origin_of_each_setting() {
     let table = match invoke(
         &["--print-config", "-name=m", "--experimental-initial-corrupt-check"],
         &[("ETCD_MAX_TXN_OPS", "9")],
@@ -299,7 +299,7 @@ fn settings_are_printed_with_where_they_come_from() {
 }
 
 #[test]
-fn a_secret_is_shown_nowhere() {
+fn secrets_are_redacted() {
     for arguments in [
         ["--discovery-password=hush", "--print-config"],
         ["--discovery-user=me:hush", "--print-config"],

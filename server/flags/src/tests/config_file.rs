@@ -11,7 +11,7 @@ fn refusal(text: &str) -> String {
 }
 
 #[test]
-fn keys_are_flags_and_blocks_hold_the_others() {
+fn keys_and_nested_blocks_map_to_flags() {
     let text = "\
 # a member
 name: m1
@@ -62,7 +62,7 @@ feature-gates: InitialCorruptCheck=true
 }
 
 #[test]
-fn json_is_read_too() {
+fn json_is_accepted() {
     let text =
         "{\"name\": \"x\",\n\t\"log-level\": \"debug\", \"log-outputs\": [\"stderr\"], \"pre-vote\": true}";
     let settings = run_file(text).unwrap();
@@ -70,7 +70,7 @@ fn json_is_read_too() {
 }
 
 #[test]
-fn values_of_another_type_are_refused_with_their_place() {
+fn type_errors_report_their_location() {
     for (text, expected) in [
         (
             "name: m\nheartbeat-interval: soon",
@@ -123,7 +123,7 @@ fn values_of_another_type_are_refused_with_their_place() {
 }
 
 #[test]
-fn what_is_passed_over_is_told() {
+fn ignored_content_produces_notices() {
     let told = |text: &str| {
         let notices = run_file(text).unwrap().notices;
         let passed_over = notices.into_iter().filter_map(|notice| match notice {
@@ -163,7 +163,7 @@ fn what_is_passed_over_is_told() {
 }
 
 #[test]
-fn keys_are_found_whatever_their_letters_and_texts_may_be_repeated() {
+fn keys_are_case_insensitive_and_scalar_aliases_resolve() {
     assert_eq!(run_file("Name: X").unwrap().server.name, "X");
     let server = run_file("name: &n a\ninitial-cluster-token: *n").unwrap().server;
     assert_eq!(server.initial_cluster_token, "a");
@@ -175,7 +175,7 @@ fn keys_are_found_whatever_their_letters_and_texts_may_be_repeated() {
 }
 
 #[test]
-fn a_file_stands_alone() {
+fn config_file_overrides_flags_and_environment() {
     let arguments = ["--config-file=f.yml", "--name=a", "--experimental-initial-corrupt-check"];
     let environment = [("ETCD_NAME", "b"), ("ETCD_OTHER", "c"), ("ETCD_CONFIG_FILE", "g.yml")];
     let Ok(Invocation::Run(settings)) = invoke(&arguments, &environment, Some("election-timeout: 2000"))
@@ -199,7 +199,7 @@ fn a_file_stands_alone() {
 }
 
 #[test]
-fn files_that_cannot_be_read_say_where() {
+fn syntax_errors_report_their_line() {
     for (text, expected) in [
         ("name: m\na: b: c\n", "f.yml:2: "),
         ("- a\n", "f.yml:1: expected a mapping"),
@@ -217,7 +217,7 @@ fn files_that_cannot_be_read_say_where() {
 }
 
 #[test]
-fn files_that_mean_harm_are_refused() {
+fn oversized_or_deeply_nested_files_are_rejected() {
     let long = "#".repeat(yaml::FILE_BYTES_MAX + 1);
     assert!(refusal(&long).contains("longer than 1048576 bytes"));
     let depth = 100_000;
@@ -259,7 +259,7 @@ fn a_byte_order_mark_selects_the_encoding() {
 }
 
 #[test]
-fn a_file_of_an_earlier_init_bootstraps_strictly() {
+fn file_from_older_init_enables_strict_bootstrap() {
     for (rest, is_strict) in [
         ("0123456789abcdef", true),
         ("0123456789abcdef\nstrict-bootstrap: false", false),

@@ -3,7 +3,7 @@
 use super::*;
 
 #[test]
-fn variables_stand_in_for_flags() {
+fn environment_variables_set_flags() {
     let environment =
         [("ETCD_NAME", "a"), ("ETCD_MAX_TXN_OPS", ""), ("ETCD_VERSION", "3"), ("ETCDCTL_API", "3")];
     let settings = run(&[], &environment).unwrap();
@@ -13,7 +13,7 @@ fn variables_stand_in_for_flags() {
 }
 
 #[test]
-fn a_variable_that_is_no_flags_is_named_without_its_value() {
+fn unknown_variable_is_reported_without_its_value() {
     for name in ["ETCD_SECRET", "ETCD_HELP", "ETCD_CHECK_CONFIG", "ETCD_SERVICE_PORT"] {
         let settings = run(&[], &[(name, "hush")]).unwrap();
         assert_eq!(settings.notices, [Notice::UnknownVariable(name.into())]);
@@ -21,7 +21,7 @@ fn a_variable_that_is_no_flags_is_named_without_its_value() {
 }
 
 #[test]
-fn a_flag_given_both_ways_is_refused_without_its_value() {
+fn variable_errors_omit_the_value() {
     let refusal = run(&["--name=a"], &[("ETCD_NAME", "hush")]).unwrap_err();
     assert_eq!(refusal.exit_code, 1);
     let text = refusal.to_string();
@@ -35,7 +35,7 @@ fn a_flag_given_both_ways_is_refused_without_its_value() {
 }
 
 #[test]
-fn two_names_of_one_flag_must_say_the_same() {
+fn flag_and_its_alias_must_agree() {
     let same = run(&["--max-learners=1", "--experimental-max-learners=0x1"], &[]).unwrap();
     assert!(matches!(&same.notices[..], [Notice::Deprecated(_)]), "{:?}", same.notices);
     let both = ["--watch-progress-notify-interval=5s", "--experimental-watch-progress-notify-interval=6s"];

@@ -4,7 +4,7 @@ use super::*;
 use detcd_member::url::Url;
 
 #[test]
-fn settings_that_contradict_each_other_are_named() {
+fn conflicting_settings_are_rejected() {
     for (arguments, text) in [
         (
             &["--heartbeat-interval=300"][..],
@@ -78,7 +78,7 @@ fn settings_that_contradict_each_other_are_named() {
 }
 
 #[test]
-fn the_first_cluster_must_know_this_member_as_it_advertises_itself() {
+fn initial_cluster_must_match_name_and_advertised_urls() {
     let refusal =
         |arguments: &[&str]| run(arguments, &[]).unwrap().server.first_cluster().unwrap_err().to_string();
     assert!(
@@ -94,7 +94,7 @@ fn the_first_cluster_must_know_this_member_as_it_advertises_itself() {
 }
 
 #[test]
-fn a_member_that_joins_must_be_listed_and_is_reached_where_the_cluster_says() {
+fn joining_member_must_be_in_initial_cluster() {
     let check = |arguments: &[&str]| {
         let existing = [&["--initial-cluster-state=existing", "--name=b"], arguments].concat();
         run(&existing, &[]).unwrap().server.check_first_start().map_err(|refusal| refusal.to_string())
@@ -107,7 +107,7 @@ fn a_member_that_joins_must_be_listed_and_is_reached_where_the_cluster_says() {
 }
 
 #[test]
-fn what_is_not_there_is_refused_but_for_its_default() {
+fn unsupported_values_are_rejected_but_defaults_accepted() {
     for (argument, text) in [
         ("--auth-token=other", "--auth-token: invalid auth options: unknown token type \"other\""),
         (
@@ -128,7 +128,7 @@ fn what_is_not_there_is_refused_but_for_its_default() {
 }
 
 #[test]
-fn what_means_nothing_is_told_where_it_is_not_the_default() {
+fn ignored_flag_warns_unless_set_to_default() {
     let told = |argument: &str| -> Vec<String> {
         let notices = run(&[argument], &[]).unwrap().notices;
         let names = notices.into_iter().map(|notice| match notice {
@@ -161,7 +161,7 @@ fn what_means_nothing_is_told_where_it_is_not_the_default() {
 }
 
 #[test]
-fn gates_of_a_stage_are_switched_together() {
+fn all_alpha_and_all_beta_set_every_gate_of_their_stage() {
     let parsed = gates::parse("AllAlpha=true,LeaseCheckpoint=false").unwrap();
     assert_eq!((parsed["LeaseCheckpoint"], parsed["InitialCorruptCheck"]), (false, true));
     assert!(!parsed.contains_key("FastLeaseKeepAlive"));
@@ -174,13 +174,13 @@ fn gates_of_a_stage_are_switched_together() {
 }
 
 #[test]
-fn profiles_are_served_where_they_or_all_lines_are_asked_for() {
+fn pprof_is_enabled_by_flag_or_debug_log_level() {
     let are_served = |flags: &[&str]| run(flags, &[]).unwrap().has_profiles;
     assert!(are_served(&["--enable-pprof"]) && are_served(&["--log-level=debug"]) && !are_served(&[]));
 }
 
 #[test]
-fn the_console_is_where_only_this_machine_reaches_it_unless_told_otherwise() {
+fn console_is_loopback_only_by_default() {
     let is_served = |flags: &[&str]| {
         let console = run(flags, &[]).unwrap().access.console;
         [true, false].map(|is_loopback| console.is_served(is_loopback))
@@ -192,7 +192,7 @@ fn the_console_is_where_only_this_machine_reaches_it_unless_told_otherwise() {
 }
 
 #[test]
-fn calls_are_traced_where_that_is_enabled() {
+fn tracing_flags_apply_only_when_enabled() {
     let enabled = |flag: &str| run(&["--enable-distributed-tracing", flag], &[]);
     let expected = TraceSettings {
         address: Url::parse("http://localhost:4317").unwrap(),
@@ -215,7 +215,7 @@ fn calls_are_traced_where_that_is_enabled() {
 }
 
 #[test]
-fn members_are_called_from_an_address_that_is_advertised() {
+fn local_address_is_taken_from_advertised_peer_urls() {
     let settings = |urls: &str, gates: &str| {
         let flags = [format!("--initial-advertise-peer-urls={urls}"), format!("--feature-gates={gates}")];
         run(&flags.each_ref().map(String::as_str), &[]).unwrap()
@@ -229,7 +229,7 @@ fn members_are_called_from_an_address_that_is_advertised() {
 }
 
 #[test]
-fn logs_go_where_they_are_told_to() {
+fn log_outputs_and_rotation_are_parsed() {
     let log = |arguments: &[&str]| run(arguments, &[]).unwrap().log;
     assert_eq!(log(&["--log-outputs="]).outputs, [LogOutput::Stderr]);
     assert_eq!(
@@ -269,7 +269,7 @@ fn logs_go_where_they_are_told_to() {
 }
 
 #[test]
-fn what_is_told_of_a_discovery_service_must_be_whole() {
+fn incomplete_discovery_flags_are_rejected() {
     for (arguments, text) in [
         (&["--discovery-srv-name=x"][..], "--discovery-srv-name is given without --discovery-srv"),
         (&["--discovery-endpoints=a:1,", "--discovery-token=x"], "must not contain empty endpoints"),
@@ -288,7 +288,7 @@ fn what_is_told_of_a_discovery_service_must_be_whole() {
 }
 
 #[test]
-fn how_first_members_learn_of_each_other() {
+fn discovery_flags_select_bootstrap_method() {
     let service = |more: &[&str]| {
         let flags =
             [&["--discovery-token=t", "--discovery-endpoints=b:1, http://c:1,unix:///a,b:1"], more].concat();

@@ -47,7 +47,7 @@ const ETCD: &str = "
 ";
 
 #[test]
-fn the_names_are_etcds_and_our_own() {
+fn flag_names_are_etcd_flags_plus_extensions() {
     let etcd: BTreeSet<&str> = ETCD.split_whitespace().collect();
     let ours: BTreeSet<&str> = flags().map(|flag| flag.name).collect();
     assert_eq!(flags().count(), ours.len(), "a name is there twice");
@@ -79,7 +79,7 @@ fn the_names_are_etcds_and_our_own() {
 }
 
 #[test]
-fn defaults_have_the_form_of_their_flags() {
+fn defaults_are_valid_values() {
     for flag in flags() {
         assert_eq!(flag.form.check(flag.default), Ok(()), "{}", flag.name);
         assert!(super::super::values::is_available(flag, flag.default), "{}", flag.name);
@@ -120,7 +120,7 @@ fn expected() -> String {
 }
 
 #[test]
-fn docs_compatibility_md_says_of_every_flag_what_becomes_of_it() {
+fn compatibility_doc_matches_flag_table() {
     let page = concat!(env!("CARGO_MANIFEST_DIR"), "/../../docs/compatibility.md");
     let page = std::fs::read_to_string(page).expect("the page");
     let (begin, end) = ("<!-- flags -->\n", "\n<!-- end of flags -->");

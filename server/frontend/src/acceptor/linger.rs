@@ -86,7 +86,7 @@ mod tests {
     use tokio::net::{TcpListener, TcpStream};
 
     #[tokio::test]
-    async fn a_client_that_still_writes_reads_what_it_was_sent() {
+    async fn client_that_is_still_writing_receives_response() {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let mut client = TcpStream::connect(listener.local_addr().unwrap()).await.unwrap();
         let mut socket = Linger::new(listener.accept().await.unwrap().0);

@@ -158,7 +158,7 @@ mod tests {
     use tokio::io::{AsyncReadExt, AsyncWriteExt, BufWriter, duplex};
 
     #[tokio::test]
-    async fn writes_wait_for_the_end_of_the_turn() {
+    async fn writes_are_buffered_until_uncork() {
         let (socket, mut client) = duplex(100);
         // Like TLS, it holds data until it is flushed.
         let (corked, mut received) = (Corked::new(BufWriter::new(socket), 100), Vec::new());

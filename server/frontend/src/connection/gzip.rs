@@ -64,7 +64,7 @@ mod tests {
     }
 
     #[test]
-    fn what_was_deflated_inflates_to_the_limit_and_not_beyond() {
+    fn inflate_enforces_size_limit() {
         let deflated = deflate(&[7; 100_000]);
         assert_eq!(inflate(&deflated, 100_000).unwrap(), [7; 100_000]);
         let refusal = inflate(&deflated, 99_999).unwrap_err();
@@ -73,7 +73,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_gzip_is_refused() {
+    fn invalid_gzip_is_rejected() {
         for damaged in [b"garbage".as_slice(), b"", &deflate(b"abc")[..10]] {
             let refusal = inflate(damaged, 100).unwrap_err();
             assert_eq!(refusal.code(), tonic::Code::Internal, "{damaged:?}");
@@ -82,7 +82,7 @@ mod tests {
     }
 
     #[test]
-    fn each_message_keeps_its_own_prefix() {
+    fn messages_are_compressed_individually() {
         let both = Bytes::from_static(b"\0\0\0\0\x01a\0\0\0\0\0");
         let deflated = deflate_each(both);
         assert_eq!(deflated[0], 1);

@@ -192,7 +192,7 @@ mod tests {
     const GRPC: (&str, &[u8]) = ("content-type", b"application/grpc");
 
     #[test]
-    fn calls_of_grpc_are_served() {
+    fn grpc_content_types_are_accepted() {
         for content_type in ["application/grpc", "application/grpc+proto", "application/grpc;charset=utf-8"] {
             let head = call("POST", &[("content-type", content_type.as_bytes())]).unwrap();
             assert_eq!(
@@ -203,7 +203,7 @@ mod tests {
     }
 
     #[test]
-    fn other_calls_are_refused_as_grpc_go_refuses_them() {
+    fn invalid_requests_are_rejected_like_grpc_go() {
         let refused = |method: &str, headers: &[(&str, &[u8])]| {
             let Refusal { http, status } = call(method, headers).unwrap_err();
             (http.as_u16(), status.code() as i32, status.message().to_owned())
@@ -272,7 +272,7 @@ mod tests {
     }
 
     #[test]
-    fn metadata_is_served_up_to_its_limit_and_only_what_is_read_is_kept() {
+    fn metadata_is_limited_and_unused_headers_are_dropped() {
         let value = vec![b'v'; 100_000];
         let mut headers = vec![GRPC, ("hasleader", b"true".as_slice())];
         headers.extend(std::iter::repeat_n(("x", value.as_slice()), 10));
@@ -283,7 +283,7 @@ mod tests {
     }
 
     #[test]
-    fn an_encoding_that_is_not_there_is_named() {
+    fn unsupported_encoding_is_reported() {
         let head = |encoding: &[u8]| call("POST", &[GRPC, ("grpc-encoding", encoding)]).unwrap();
         assert_eq!(head(b"gzip").encoding.unwrap(), Encoding::Gzip);
         assert_eq!(head(b"identity").encoding.unwrap(), Encoding::Identity);

@@ -45,7 +45,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn all_but_secrets_are_told() {
+    fn headers_are_logged_with_secrets_redacted() {
         let request = http::Request::post("http://localhost:2379/etcdserverpb.KV/Put")
             .header("te", "trailers")
             .header("token", "abc.1");

@@ -138,7 +138,7 @@ mod tests {
     }
 
     #[test]
-    fn a_turn_ends_however_much_there_is_to_read() {
+    fn reads_are_limited_per_turn() {
         let turn = Turn::first();
         let mut socket = Paced::new(Endless, turn.clone(), MalformedRequests::default());
         assert_eq!(read_all(&mut socket), TURN_BYTES);

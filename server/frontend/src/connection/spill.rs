@@ -163,7 +163,7 @@ mod tests {
 
     /// Small budgets fill the file, and every tenth seed has no directory.
     #[tokio::test]
-    async fn interleaved_messages_come_back_whole_even_if_writes_fail() {
+    async fn interleaved_messages_are_intact_even_if_writes_fail() {
         let dir = tempfile::tempdir().unwrap();
         for seed in 0..40 {
             let replay = format!("seed {seed}; replay: cargo test -p detcd-frontend interleaved_messages");

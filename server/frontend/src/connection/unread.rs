@@ -230,7 +230,7 @@ mod tests {
     }
 
     #[test]
-    fn the_windows_of_waiting_requests_fit_their_share_and_other_connections_keep_theirs() {
+    fn queued_requests_shrink_only_their_own_connection_windows() {
         let memory = RequestMemory::new(256 << 20);
         let shared = Unread::within(memory.clone(), None);
         let [bulk, other] = [(); 2].map(|()| shared.share(usize::MAX));
@@ -247,7 +247,7 @@ mod tests {
     }
 
     #[test]
-    fn a_socket_is_read_until_whole_requests_have_used_up_the_memory() {
+    fn reading_pauses_when_complete_requests_exhaust_memory() {
         let memory = RequestMemory::new(256 << 20);
         let shared = Unread::within(memory.clone(), None);
         let [bulk, other] = [(); 2].map(|()| shared.share(usize::MAX));

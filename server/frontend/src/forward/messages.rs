@@ -172,7 +172,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn messages_are_whole_however_they_come() {
+    async fn messages_are_reassembled_across_chunks() {
         let expected = vec![Bytes::from_static(b"\0\0\0\0\x02ab"), Bytes::from_static(b"\0\0\0\0\0")];
         assert_eq!(read(&[b"\0\0\0", b"\0\x02a", b"b\0\0\0\0\0"], 2).await, Ok(expected.clone()));
         assert_eq!(read(&[b"\0\0\0\0\x02ab\0\0\0\0\0"], 2).await, Ok(expected));

@@ -195,7 +195,7 @@ mod tests {
     }
 
     #[test]
-    fn a_watch_of_everything_is_one_of_the_namespace() {
+    fn watch_of_all_keys_is_limited_to_namespace() {
         let watch = |key: &'static str, range_end: &'static str| pb::WatchRequest {
             request_union: Some(RequestUnion::CreateRequest(pb::WatchCreateRequest {
                 key: key.into(),
@@ -211,7 +211,7 @@ mod tests {
     }
 
     #[test]
-    fn transactions_are_changed_at_every_depth() {
+    fn nested_txns_are_prefixed() {
         let txn = |[a, b, c, d]: [&'static str; 4]| {
             let op = |request| RequestOp { request: Some(request) };
             let put = PutRequest { key: b.into(), value: "b".into(), ..PutRequest::default() };
@@ -231,7 +231,7 @@ mod tests {
     }
 
     #[test]
-    fn answers_lose_the_prefix_and_keys_of_others() {
+    fn responses_strip_prefix_and_omit_foreign_keys() {
         let pairs = |key: &'static str| pb::RangeResponse {
             kvs: vec![KeyValue::of_pair(key, "v")],
             count: 1,
@@ -248,7 +248,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_message_is_refused() {
+    fn malformed_message_is_rejected() {
         let namespace = Arc::new(Namespace::new(b"ns/".to_vec(), b"ns0".to_vec()));
         let (txn, _) = namespace.changes("/etcdserverpb.KV/Txn").unwrap();
         for message in [&b"\x0a\x05a"[..], b"\x0a", b"\x0f"] {

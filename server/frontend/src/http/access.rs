@@ -108,7 +108,7 @@ mod tests {
     }
 
     #[test]
-    fn hosts_that_are_not_on_the_list_are_refused() {
+    fn unlisted_hosts_are_rejected() {
         let access = Access { hosts: names(&["localhost", "::1"]), ..Access::default() };
         for (host, refused) in [
             ("localhost", false),
@@ -131,7 +131,7 @@ mod tests {
     }
 
     #[test]
-    fn browsers_are_told_which_pages_may_read() {
+    fn cors_header_is_set_for_allowed_origins() {
         let origin = |access: &Access, origin: &str| {
             let mut headers = HeaderMap::new();
             add_cors(access, &request(&[("origin", origin)]), &mut headers);

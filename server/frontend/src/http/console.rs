@@ -126,7 +126,7 @@ mod tests {
     }
 
     #[test]
-    fn files_come_with_their_types_and_with_rules_for_the_browser() {
+    fn files_have_content_type_and_security_headers() {
         for (path, content_type) in [
             ("/console/", "text/html; charset=utf-8"),
             ("/console/?from=elsewhere", "text/html; charset=utf-8"),

@@ -37,7 +37,7 @@ fn listed(methods: Methods, prefix: &str) -> Listed {
 }
 
 #[test]
-fn every_method_that_is_described_is_listed_as_what_it_is_and_no_other() {
+fn method_table_matches_descriptors() {
     let etcd = ["etcdserverpb.", "v3lockpb.", "v3electionpb.", "detcdpb."];
     let etcd: Listed = etcd.iter().flat_map(|prefix| listed(CLIENT_METHODS, prefix)).collect();
     assert_eq!(etcd, described(pb::DESCRIPTORS));
@@ -57,7 +57,7 @@ fn a_proxy_forwards_all_but_the_operations_service() {
 }
 
 #[test]
-fn what_is_not_built_is_named() {
+fn unknown_service_or_method_is_reported() {
     const METHODS: Methods = &[("a.B", &[("C", Unary), ("D", Streaming)])];
     let services = Services {
         methods: METHODS,
@@ -80,6 +80,6 @@ fn what_is_not_built_is_named() {
 }
 
 #[test]
-fn reflection_describes_what_is_served() {
+fn reflection_services_build() {
     assert!(reflection().build_v1().is_ok() && reflection().build_v1alpha().is_ok());
 }

@@ -116,9 +116,10 @@ async fn registered(
 mod tests {
     use detcd_flags::{self as flags, Invocation};
 
-    /// What a member of etcd 3.7.1 said of itself when it had found these through a discovery service.
+    /// The expected IDs were reported by an etcd 3.7.1 member that had found these peers through a discovery
+    /// service.
     #[test]
-    fn members_and_cluster_have_the_ids_of_etcd() {
+    fn member_and_cluster_ids_match_etcd() {
         let pair =
             |name: u32| format!("m{name}=http://127.0.0.1:3238{name},m{name}=http://localhost:3238{name}");
         let arguments = [

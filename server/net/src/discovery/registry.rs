@@ -250,7 +250,7 @@ mod tests {
     }
 
     #[test]
-    fn values_are_read_as_etcd_writes_them() {
+    fn registrations_in_etcd_format_are_parsed() {
         let members = [registered("1", "b=http://b:1,b=http://c:1"), registered("2", "a=https://a:1")];
         let found = cluster(&members).unwrap();
         let found: Vec<(&str, Vec<&str>)> = found
@@ -261,7 +261,7 @@ mod tests {
     }
 
     #[test]
-    fn values_that_make_no_cluster_are_named() {
+    fn invalid_registrations_are_reported() {
         for value in [
             "a",
             "a=",
@@ -285,7 +285,7 @@ mod tests {
     }
 
     #[test]
-    fn sizes_and_keys_are_those_of_etcd() {
+    fn size_parsing_and_key_paths_match_etcd() {
         assert_eq!(["3", "+3", "03"].map(|text| size_of(text).unwrap()), [3, 3, 3]);
         for text in ["0", "-1", "", " 3", "3.0", "three"] {
             assert!(

@@ -134,7 +134,7 @@ mod tests {
     use detcd_member::pb::kv_client::KvClient;
 
     #[tokio::test]
-    async fn a_service_that_nobody_serves_is_given_up_in_the_end() {
+    async fn unreachable_service_fails_after_retries() {
         let arguments =
             ["--discovery-token=t", "--discovery-endpoints=127.0.0.1:1,127.0.0.1:2"].map(str::to_owned);
         let Ok(Invocation::Run(settings)) = flags::parse(arguments, [], |_| unreachable!("no file is named"))

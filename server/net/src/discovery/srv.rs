@@ -176,7 +176,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn each_record_is_a_member_and_one_is_this() {
+    async fn srv_records_map_to_members_including_self() {
         // Nobody looks for the addresses of these.
         let named = found(&[], &[("a.invalid", 1), ("b.invalid", 1)], "http://b.invalid:1").await;
         assert_eq!(named.as_deref(), Ok("0=http://a.invalid:1 m=http://b.invalid:1"));
@@ -190,7 +190,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn what_founds_no_cluster_is_told() {
+    async fn unusable_srv_records_are_reported() {
         let a = "http://127.0.0.1:1";
         for (with_tls, without_tls, advertised, expected) in [
             (

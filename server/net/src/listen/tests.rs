@@ -1,7 +1,7 @@
 use super::*;
 
 #[tokio::test]
-async fn a_port_in_use_is_named_with_its_flag() {
+async fn port_in_use_error_names_the_flag() {
     let taken = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let url = Url::parse(&format!("http://{}", taken.local_addr().unwrap())).unwrap();
     let error = bind("listen-client-urls", std::slice::from_ref(&url), false).await.unwrap_err().to_string();
@@ -12,7 +12,7 @@ async fn a_port_in_use_is_named_with_its_flag() {
 }
 
 #[tokio::test]
-async fn an_address_that_is_named_twice_is_bound_once() {
+async fn duplicate_address_is_bound_once() {
     let any = |host: &str| Url::parse(&format!("http://{host}:0")).unwrap();
     // Nobody else is given its port, which those who want that share.
     let holder = bind("listen-client-urls", &[any("127.0.0.1")], true).await.unwrap();
@@ -32,7 +32,7 @@ async fn different_loopback_addresses_are_bound_separately() {
 }
 
 #[tokio::test]
-async fn an_address_of_this_machine_alone_is_known_as_such() {
+async fn loopback_listener_is_detected() {
     for (address, is_loopback) in [("127.0.0.1", true), ("localhost", true), ("0.0.0.0", false)] {
         let url = Url::parse(&format!("http://{address}:0")).unwrap();
         let listeners = bind("listen-client-urls", &[url], false).await.unwrap();
@@ -42,7 +42,7 @@ async fn an_address_of_this_machine_alone_is_known_as_such() {
 
 #[tokio::test]
 #[cfg_attr(not(target_os = "linux"), ignore = "macOS limits the backlog to 128")]
-async fn more_connections_wait_than_come_at_once() {
+async fn backlog_holds_connection_burst() {
     let url = Url::parse("http://127.0.0.1:0").unwrap();
     let listeners = bind("listen-client-urls", &[url], false).await.unwrap();
     let address = address(&listeners[0]);
@@ -53,7 +53,7 @@ async fn more_connections_wait_than_come_at_once() {
 }
 
 #[tokio::test]
-async fn the_file_of_a_socket_is_taken_over_and_removed() {
+async fn stale_socket_file_is_replaced_and_removed_on_drop() {
     let dir = tempfile::tempdir().unwrap();
     let path = dir.path().join("socket");
     let url = Url::parse(&format!("unix://{}", path.display())).unwrap();
@@ -70,7 +70,7 @@ async fn the_file_of_a_socket_is_taken_over_and_removed() {
 }
 
 #[tokio::test]
-async fn a_port_is_shared_by_those_who_want_that() {
+async fn port_is_shared_only_if_all_listeners_set_reuse_port() {
     let any = Url::parse("http://127.0.0.1:0").unwrap();
     let first = bind("listen-client-urls", std::slice::from_ref(&any), true).await.unwrap();
     let url = [Url::parse(&format!("http://{}", address(&first[0]))).unwrap()];

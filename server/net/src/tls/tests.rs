@@ -72,7 +72,7 @@ async fn between(server: TlsSettings, client: TlsSettings) -> Result<(), String>
 }
 
 #[tokio::test]
-async fn whoever_the_authority_signed_for_is_admitted_and_nobody_else() {
+async fn only_clients_signed_by_trusted_ca_are_accepted() {
     let site = Site::new();
     let other = Authority::new("ca");
     let hosts = ["localhost"];
@@ -98,7 +98,7 @@ async fn whoever_the_authority_signed_for_is_admitted_and_nobody_else() {
 }
 
 #[tokio::test]
-async fn a_dialler_believes_the_right_name_of_the_right_authority() {
+async fn client_verifies_server_name_and_ca() {
     let site = Site::new();
     let alice = site.authority.issue("alice", &["localhost"], 2);
     for (what, server, expected) in [
@@ -129,7 +129,7 @@ async fn a_dialler_believes_the_right_name_of_the_right_authority() {
 }
 
 #[tokio::test]
-async fn names_can_be_required() {
+async fn allowed_common_names_and_hostnames_are_enforced() {
     let site = Site::new();
     let alice = site.authority.issue("alice", &["localhost", "a.example"], 2);
     let names = |names: &[&str]| names.iter().map(|name| (*name).to_owned()).collect();
@@ -149,7 +149,7 @@ async fn names_can_be_required() {
 }
 
 #[tokio::test]
-async fn whoever_is_not_allowed_is_told_what_etcd_tells() {
+async fn disallowed_client_gets_bad_certificate_alert() {
     let site = Site::new();
     let alice = site.authority.issue("alice", &["localhost"], 2);
     let allowed = Allowed::CommonNames(vec!["bob".to_owned()]);
@@ -167,7 +167,7 @@ async fn whoever_is_not_allowed_is_told_what_etcd_tells() {
 }
 
 #[tokio::test]
-async fn what_is_revoked_is_refused_by_its_number() {
+async fn revoked_certificate_is_rejected_by_serial_number() {
     let site = Site::new();
     let (good, bad) = (
         site.authority.issue("good", &["localhost"], 2),
@@ -183,7 +183,7 @@ async fn what_is_revoked_is_refused_by_its_number() {
 }
 
 #[tokio::test]
-async fn a_certificate_that_is_trusted_itself_may_be_one_that_signs() {
+async fn trusted_self_signed_ca_certificate_works_as_leaf() {
     let site = Site::new();
     let own = certificates::self_signed("own", &["localhost"]);
     let trusted_ca = Some(write(site.dir.path(), "own-ca.pem", &own.certificate));
@@ -196,7 +196,7 @@ async fn a_certificate_that_is_trusted_itself_may_be_one_that_signs() {
 }
 
 #[tokio::test]
-async fn versions_and_cipher_suites_are_as_the_flags_say() {
+async fn versions_and_cipher_suites_follow_settings() {
     let site = Site::new();
     let alice = site.authority.issue("alice", &["localhost"], 2);
     let client = |versions, suites: &[&str]| TlsSettings {
@@ -217,7 +217,7 @@ async fn versions_and_cipher_suites_are_as_the_flags_say() {
 }
 
 #[tokio::test]
-async fn changed_files_are_used_and_broken_ones_are_not() {
+async fn reload_uses_valid_files_and_ignores_invalid_ones() {
     let site = Site::new();
     let alice = site.authority.issue("alice", &["localhost"], 2);
     let (server, client) =
@@ -236,7 +236,7 @@ async fn changed_files_are_used_and_broken_ones_are_not() {
 }
 
 #[tokio::test]
-async fn a_certificate_of_our_own_is_made_once_and_encrypts() {
+async fn self_signed_certificate_is_generated_once_and_usable() {
     let dir = tempfile::tempdir().unwrap();
     let fixtures = dir.path().join("fixtures/peer");
     let made = self_signed(&fixtures, vec!["localhost".to_owned(), "127.0.0.1".to_owned()], 1).unwrap();
@@ -269,7 +269,7 @@ fn self_signed_certificate_names_every_kind_of_host() {
 }
 
 #[tokio::test]
-async fn a_key_is_read_whatever_type_its_label_names() {
+async fn key_is_parsed_regardless_of_pem_label() {
     let site = Site::new();
     let key = site.server.certificate.clone().unwrap().key;
     let text = std::fs::read_to_string(&key).unwrap();
@@ -281,7 +281,7 @@ async fn a_key_is_read_whatever_type_its_label_names() {
 }
 
 #[test]
-fn a_file_that_cannot_be_used_is_named() {
+fn unusable_files_are_reported() {
     let site = Site::new();
     let ca = site.server.trusted_ca.clone().unwrap();
     let text = |settings: TlsSettings| Tls::new(settings).unwrap_err().to_string();

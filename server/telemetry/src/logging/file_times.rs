@@ -32,7 +32,7 @@ mod tests {
     use std::time::Duration;
 
     #[test]
-    fn a_time_is_written_and_read_in_its_zone() {
+    fn timestamp_round_trips_in_its_time_zone() {
         let time = SystemTime::UNIX_EPOCH + Duration::from_millis(86_400_007);
         let east = FixedOffset::east_opt(9 * 3600).expect("an offset");
         assert_eq!(text_in(&east, time), "1970-01-02T09-00-00.007");

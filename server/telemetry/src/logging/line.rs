@@ -134,14 +134,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn text_is_escaped_as_json_wants() {
+    fn text_is_json_escaped() {
         let mut out = String::new();
         put_text(&mut out, "a\"b\\c\nd\u{1}é");
         assert_eq!(out, "\"a\\\"b\\\\c\\nd\\u0001é\"");
     }
 
     #[test]
-    fn callers_are_a_directory_and_a_file() {
+    fn caller_path_is_shortened_to_directory_and_file() {
         for (path, short) in
             [("server/net/src/listen.rs", "net/listen.rs"), ("server/net/src/tls/side.rs", "tls/side.rs")]
         {

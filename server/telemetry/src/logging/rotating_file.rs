@@ -158,7 +158,7 @@ mod tests {
     }
 
     #[test]
-    fn a_file_is_set_aside_before_it_grows_too_large() {
+    fn file_is_rotated_before_exceeding_size_limit() {
         let dir = tempfile::tempdir().expect("a directory");
         let path = dir.path().join("detcd.log");
         let rotation = Rotation { file_bytes_max: 10, ..Rotation::default() };
@@ -177,7 +177,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_set_aside_is_compressed_and_removed_by_number_and_age() {
+    fn rotated_files_are_compressed_and_pruned_by_count_and_age() {
         let dir = tempfile::tempdir().expect("a directory");
         let path = dir.path().join("detcd.log");
         for day in [1, 5, 8, 9] {

@@ -88,7 +88,7 @@ mod tests {
     static LOST: AtomicU64 = AtomicU64::new(0);
 
     #[test]
-    fn an_output_that_stands_still_keeps_nobody_waiting() {
+    fn stalled_output_drops_lines_instead_of_blocking() {
         let (begun, has_begun) = channel();
         let (go_on, may_go_on) = channel::<()>();
         let (tell, written) = channel();

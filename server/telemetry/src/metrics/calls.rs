@@ -349,7 +349,7 @@ mod tests {
     }
 
     #[test]
-    fn a_call_is_counted_once_by_how_it_ends() {
+    fn call_is_counted_once_by_status_code() {
         let registry = Registry::new();
         let method = CallMetrics::new(&registry, true, Duration::MAX, None).method(
             "unary",
@@ -388,7 +388,7 @@ mod tests {
     }
 
     #[test]
-    fn a_client_that_makes_up_versions_fills_no_memory() {
+    fn client_version_labels_are_bounded() {
         let registry = Registry::new();
         let method = CallMetrics::new(&registry, false, Duration::MAX, None).method("bidi_stream", "s", "m");
         let names = (0..1000).map(|number| format!("3.{number}.0"));

@@ -147,7 +147,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn files_of_the_system_are_read_by_name() {
+    fn proc_file_fields_are_parsed_by_name() {
         let status = "VmRSS:\t    1624 kB\nRssAnon:\t     112 kB\nThreads:\t1\n";
         assert_eq!((anonymous_bytes(status), anonymous_bytes("VmRSS:\t1 kB\n")), (Some(112 * 1024), None));
         let netstat = "TcpExt: InOctets\nTcpExt: 1\nIpExt: InNoRoutes InOctets OutOctets\nIpExt: 0 44 38\n";

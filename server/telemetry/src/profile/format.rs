@@ -226,7 +226,7 @@ mod tests {
     }
 
     #[test]
-    fn alike_stacks_are_one_sample_of_places_in_tables() {
+    fn identical_stacks_merge_into_one_sample() {
         let stacks = [
             stack("main", &[&["inlined", "inner"], &["outer"]]),
             stack("other", &[&["outer"]]),

@@ -40,7 +40,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_parent_is_read_as_etcd_reads_it() {
+    fn traceparent_parsing_matches_etcd() {
         let (trace, span) = ("0af7651916cd43dd8448eb211c80319c", "b7ad6b7169203331");
         for (text, is_sampled) in [
             (format!("00-{trace}-{span}-01"), Some(true)),

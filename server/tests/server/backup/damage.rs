@@ -111,7 +111,7 @@ async fn another_cluster_cannot_continue_an_archive() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_corrupt_snapshot_is_passed_over_and_replaced() {
+async fn corrupt_snapshot_is_skipped_and_replaced() {
     let source = Cluster::alone(&[]).await;
     let mut archive = Archive::of(&source).await;
     archive.start(&source, &["--snapshot-interval=10ms"]);

@@ -53,7 +53,7 @@ async fn the_archiver_follows_restores_and_each_cluster_stays_restorable() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_trial_cluster_never_passes_for_the_successor() {
+async fn trial_cluster_is_not_mistaken_for_successor() {
     let (cluster, mut archive) = (Cluster::alone(&[]).await, Archive::anywhere());
     let mut trial = Cluster::of(1, &[]);
     recover(&trial.members[0], &format!("restore {}", save(&cluster.members[0]))).unwrap();
@@ -87,7 +87,7 @@ async fn a_trial_cluster_never_passes_for_the_successor() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_cluster_at_another_site_is_no_successor_and_a_reused_revision_is_ambiguous() {
+async fn cluster_at_other_site_is_not_successor_and_reused_revision_is_ambiguous() {
     let (cluster, mut archive) = (Cluster::alone(&[]).await, Archive::anywhere());
     archive.start(&cluster, &[]);
     let (first, second) = (put(&cluster, &archive, "kept").await, put(&cluster, &archive, "abandoned").await);

@@ -222,12 +222,12 @@ async fn sweep(is_running: bool) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_fault_in_a_stopped_member_costs_only_what_the_report_lists() {
+async fn fault_in_stopped_member_loses_only_reported_data() {
     sweep(false).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_fault_in_a_running_member_costs_only_what_the_report_lists() {
+async fn fault_in_running_member_loses_only_reported_data() {
     sweep(true).await;
 }
 
@@ -344,7 +344,7 @@ fn files_of(dir: &Path, extension: &str) -> Vec<PathBuf> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_sector_of_a_manifest_costs_nothing_and_neither_does_one_of_the_wal_after_a_stop() {
+async fn bad_sector_in_manifest_or_cleanly_closed_wal_loses_nothing() {
     for (is_killed, extension, sectors) in [(true, "snap", &[0][..]), (false, "wal", &[0, 5])] {
         let (mut scene, _) = young_scene(is_killed).await;
         for path in files_of(&scene.data_dir(), extension) {
@@ -361,7 +361,7 @@ async fn a_sector_of_a_manifest_costs_nothing_and_neither_does_one_of_the_wal_af
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn skipping_lost_entries_costs_only_the_writes_of_their_sector() {
+async fn skipping_lost_entries_loses_only_writes_in_bad_sector() {
     let (mut scene, expected) = young_scene(true).await;
     let (data_dir, location) = (scene.data_dir(), scene.archive.location.clone());
     let salvage =
@@ -432,7 +432,7 @@ async fn a_salvage_refuses_the_archive_of_another_member() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn the_archiver_refuses_a_history_that_only_ends_like_its_own() {
+async fn archiver_rejects_diverged_history_with_same_last_writes() {
     let key_dir = tempfile::tempdir().unwrap();
     let public_key = run(detcd().args(["backup", "keygen"]).arg(key_dir.path().join("key"))).unwrap();
     let encrypted = format!("--encrypt-to={}", public_key.trim());

@@ -34,7 +34,7 @@ async fn refused(member: &Process) {
 }
 
 #[tokio::test]
-async fn a_full_member_says_so_until_there_is_room_and_the_alarm_is_disarmed() {
+async fn nospace_alarm_rejects_writes_until_disarmed() {
     let nospace = i32::from(pb::AlarmType::Nospace);
     let mut cluster = Cluster::alone(&["--quota-backend-bytes=65536"]).await;
     let member = &cluster.members[0];

@@ -64,7 +64,7 @@ fn framed(length: u32, content: &[u8]) -> Vec<u8> {
 }
 
 #[tokio::test]
-async fn messages_that_are_cut_or_garbage_are_refused_and_change_nothing() {
+async fn truncated_or_garbage_messages_are_rejected_without_effect() {
     let cluster = Cluster::alone(&[]).await;
     let member = &cluster.members[0];
     member.kv().put(put("a", "value")).await.unwrap();
@@ -109,7 +109,7 @@ async fn send_frame(member: &Process, frame: Vec<u8>) -> Status {
 }
 
 #[tokio::test]
-async fn frames_of_another_cluster_or_damaged_ones_are_refused_and_change_nothing() {
+async fn foreign_or_corrupt_peer_frames_are_rejected_without_effect() {
     let cluster = Cluster::alone(&[]).await;
     let member = &cluster.members[0];
     let before = member.inspect().await.unwrap();

@@ -218,7 +218,7 @@ fn revisions_and_enums() -> Vec<Row> {
 }
 
 #[tokio::test]
-async fn every_refusal_has_its_code_and_text_and_changes_nothing() {
+async fn invalid_requests_return_expected_status_without_effect() {
     let cluster = Cluster::alone(&[]).await;
     let member = &cluster.members[0];
     let mut lease = pb::lease_client::LeaseClient::new(member.channel());

@@ -13,7 +13,7 @@ fn text(output: &Output) -> String {
 }
 
 #[test]
-fn a_flag_that_does_not_parse_ends_the_process_with_2_and_is_named() {
+fn invalid_flag_is_reported_with_exit_code_2() {
     for (flags, expected) in [
         (
             vec!["--heartbeat-interval=soon"],
@@ -38,7 +38,7 @@ fn a_flag_that_does_not_parse_ends_the_process_with_2_and_is_named() {
 }
 
 #[test]
-fn flags_that_contradict_each_other_end_the_process_with_1() {
+fn conflicting_flags_exit_with_code_1() {
     let output = run(&["--election-timeout=200".to_owned(), "--heartbeat-interval=100".to_owned()]);
     assert_eq!(output.status.code(), Some(1));
     let expected = "--election-timeout[200ms] should be at least as 5 times as --heartbeat-interval[100ms]";
@@ -46,7 +46,7 @@ fn flags_that_contradict_each_other_end_the_process_with_1() {
 }
 
 #[test]
-fn a_port_in_use_ends_the_process_with_1_and_touches_no_disk() {
+fn port_in_use_exits_with_code_1_without_writing() {
     let dir = TempDir::new().unwrap();
     let data_dir = dir.path().join("data");
     let taken = free_port();
@@ -68,7 +68,7 @@ fn a_port_in_use_ends_the_process_with_1_and_touches_no_disk() {
 }
 
 #[tokio::test]
-async fn a_data_directory_of_another_format_ends_the_process_with_1() {
+async fn unsupported_data_dir_format_exits_with_code_1() {
     let mut cluster = Cluster::alone(&[]).await;
     let member = &mut cluster.members[0];
     member.kill();
@@ -96,7 +96,7 @@ async fn a_data_directory_of_another_format_ends_the_process_with_1() {
 }
 
 #[test]
-fn a_check_says_everything_and_touches_nothing() {
+fn check_config_reports_all_problems_without_writing() {
     let dir = TempDir::new().unwrap();
     let check = |flags: &[&str]| {
         let output = output(detcd().arg("--check-config").args(flags).current_dir(dir.path()));
@@ -117,7 +117,7 @@ fn a_check_says_everything_and_touches_nothing() {
 }
 
 #[test]
-fn a_configuration_file_and_the_files_it_logs_to() {
+fn config_file_sets_log_outputs() {
     let dir = TempDir::new().unwrap();
     let taken = free_port();
     let _holder = std::net::TcpListener::bind(("127.0.0.1", taken)).unwrap();

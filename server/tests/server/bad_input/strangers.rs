@@ -108,7 +108,7 @@ async fn of_an_earlier_cluster(cluster: &mut Cluster) -> (SnapshotMeta, Vec<u8>)
 }
 
 #[tokio::test]
-async fn a_strangers_snapshot_is_not_what_a_member_starts_from() {
+async fn snapshot_from_unknown_sender_is_rejected() {
     let mut cluster = Cluster::of(1, &["--snapshot-count=20"]);
     let (meta, bytes) = of_an_earlier_cluster(&mut cluster).await;
     let member = &mut cluster.members[0];
@@ -126,9 +126,10 @@ async fn a_strangers_snapshot_is_not_what_a_member_starts_from() {
     assert_eq!(snapshots(member), before);
 }
 
-/// As a release before this one left them: under their names, and beyond the log.
+/// Earlier releases could leave such a file: it has its final name, and its index is beyond the end of the
+/// WAL.
 #[tokio::test]
-async fn a_snapshot_that_the_log_does_not_know_is_removed_by_a_start() {
+async fn snapshot_not_recorded_in_wal_is_removed_at_startup() {
     let mut cluster = Cluster::of(1, &["--snapshot-count=20"]);
     let (meta, bytes) = of_an_earlier_cluster(&mut cluster).await;
     let member = &mut cluster.members[0];
@@ -149,7 +150,7 @@ async fn a_snapshot_that_the_log_does_not_know_is_removed_by_a_start() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn snapshots_of_an_earlier_cluster_do_not_make_a_quorum_of_its_own() {
+async fn snapshots_of_earlier_cluster_do_not_replace_quorum_state() {
     let quick = ["--heartbeat-interval=20", "--election-timeout=200", "--snapshot-count=20"];
     let mut cluster = Cluster::of(3, &quick);
     let (meta, bytes) = of_an_earlier_cluster(&mut cluster).await;
@@ -181,7 +182,7 @@ async fn snapshots_of_an_earlier_cluster_do_not_make_a_quorum_of_its_own() {
 }
 
 #[tokio::test]
-async fn what_a_stranger_announces_takes_no_room_and_is_logged_once_a_second() {
+async fn rejected_snapshots_use_no_disk_and_logging_is_rate_limited() {
     let cluster = Cluster::alone(&[]).await;
     first_checkpoint(&cluster.members[0]).await;
     let member = &cluster.members[0];
@@ -206,7 +207,7 @@ async fn what_a_stranger_announces_takes_no_room_and_is_logged_once_a_second() {
 }
 
 #[tokio::test]
-async fn streams_beyond_a_handful_end_and_the_newest_are_served() {
+async fn excess_peer_streams_are_closed_and_newest_are_served() {
     let cluster = Cluster::alone(&[]).await;
     let member = &cluster.members[0];
     let me = member.inspect().await.unwrap();

@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 use tokio::time::timeout;
 
 #[tokio::test]
-async fn a_deadline_that_passes_ends_every_kind_of_call() {
+async fn deadline_ends_unary_and_streaming_calls() {
     let cluster = Cluster::alone(&[]).await;
     let mut connection = Connection::to(&cluster.members[0]).await;
     for (path, body) in [
@@ -31,9 +31,9 @@ async fn a_deadline_that_passes_ends_every_kind_of_call() {
     connection.still_serves().await;
 }
 
-/// A client with this window has to read before more than a third of the answer comes, and does not.
+/// The flow-control window admits only a third of the response, and the client does not read.
 #[tokio::test]
-async fn an_answer_that_is_cut_by_its_deadline_is_taken_back() {
+async fn deadline_during_response_resets_stream() {
     let cluster = Cluster::alone(&[]).await;
     for key in ["a", "b", "c"] {
         cluster.members[0].kv().put(put(key, vec![b'v'; 1_000_000])).await.unwrap();
@@ -48,7 +48,7 @@ async fn an_answer_that_is_cut_by_its_deadline_is_taken_back() {
 }
 
 #[tokio::test]
-async fn no_time_at_all_is_a_deadline_too() {
+async fn zero_timeout_exceeds_deadline() {
     let cluster = Cluster::alone(&[]).await;
     let mut connection = Connection::to(&cluster.members[0]).await;
     for timeout in ["0S", "1n"] {
@@ -59,10 +59,10 @@ async fn no_time_at_all_is_a_deadline_too() {
     assert_eq!(connection.call(long, framed(&put("k", "v"))).await.code(), Some(0));
 }
 
-/// Without a quorum a put waits seven seconds for one; the client's deadline is shorter, and what it asked is forgotten:
-/// proposals that are waited for no more make room for others.
+/// Without a quorum, a put waits for seven seconds. The client's deadline is shorter, and its proposal is
+/// then dropped, which makes room for other proposals.
 #[tokio::test]
-async fn a_put_that_cannot_be_done_is_given_up_at_its_deadline() {
+async fn put_without_quorum_fails_at_client_deadline() {
     let mut cluster = Cluster::of_three(&[]).await;
     let leader = cluster.leader().await;
     for other in (0..3).filter(|other| *other != leader) {

@@ -11,7 +11,7 @@ use tokio::net::{TcpStream, UnixStream};
 const HALF_A_HELLO: [u8; 9] = [0x16, 3, 1, 2, 0, 1, 0, 1, 0xfc];
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn silent_connections_block_nobody_and_are_closed() {
+async fn idle_connections_do_not_block_clients_and_are_closed() {
     let cluster = Cluster::alone(&["--auto-tls=true"]).await;
     let member = &cluster.members[0];
     let mut silent = Vec::new();
@@ -37,7 +37,7 @@ async fn silent_connections_block_nobody_and_are_closed() {
 }
 
 #[tokio::test]
-async fn http_has_ports_of_its_own_where_that_is_asked_for() {
+async fn http_and_metrics_can_use_separate_ports() {
     let (http, metrics) = (free_port(), free_port());
     let flags = [
         format!("--listen-client-http-urls=http://127.0.0.1:{http}"),
@@ -60,7 +60,7 @@ async fn http_has_ports_of_its_own_where_that_is_asked_for() {
 }
 
 #[tokio::test]
-async fn a_file_is_a_port_too() {
+async fn unix_socket_serves_http_and_grpc() {
     let dir = tempfile::tempdir().unwrap();
     let path = dir.path().join("clients");
     let mut cluster = Cluster::of(1, &[]);
@@ -86,7 +86,7 @@ async fn calls_per_connection_are_unlimited_by_default() {
 }
 
 #[tokio::test]
-async fn a_connection_has_as_many_calls_as_the_flag_says() {
+async fn max_concurrent_streams_limits_calls_per_connection() {
     let cluster = Cluster::alone(&["--max-concurrent-streams=3"]).await;
     let mut connection = Connection::to(&cluster.members[0]).await;
     // An answer comes behind what the server says of itself.

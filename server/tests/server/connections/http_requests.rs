@@ -41,7 +41,7 @@ async fn ask(member: &Process, text: &str) -> Answer {
 }
 
 #[tokio::test]
-async fn who_says_more_than_is_listened_to_reads_the_answer() {
+async fn client_receives_response_although_body_is_unread() {
     let cluster = Cluster::alone(&[]).await;
     let mut stream = TcpStream::connect(address(&cluster.members[0].client_url)).await.unwrap();
     let body = "a".repeat(5_000_000);
@@ -96,7 +96,7 @@ async fn a_connection_survives_a_body_whose_end_arrives_late() {
 }
 
 #[tokio::test]
-async fn probes_are_answered_as_etcd_answers_them() {
+async fn health_and_version_endpoints_match_etcd() {
     let cluster = Cluster::alone(&[]).await;
     let member = &cluster.members[0];
     let readyz =
@@ -137,7 +137,7 @@ async fn probes_are_answered_as_etcd_answers_them() {
 }
 
 #[tokio::test]
-async fn the_process_tells_its_variables_as_go_does() {
+async fn debug_vars_matches_go_expvar() {
     let cluster = Cluster::alone(&["--discovery-password=hush"]).await;
     let answer = ask(&cluster.members[0], &get("/debug/vars")).await;
     assert_eq!(answer.status, 200, "{answer:?}");
@@ -149,7 +149,7 @@ async fn the_process_tells_its_variables_as_go_does() {
 }
 
 #[tokio::test]
-async fn a_member_without_a_leader_lives_and_is_not_ready() {
+async fn leaderless_member_is_live_but_unhealthy() {
     let mut cluster = Cluster::of_three(&[]).await;
     cluster.members[1].kill();
     cluster.members[2].kill();
@@ -170,7 +170,7 @@ async fn a_member_without_a_leader_lives_and_is_not_ready() {
 }
 
 #[tokio::test]
-async fn whoever_is_to_join_is_told_who_the_members_are() {
+async fn members_endpoint_is_served_on_peer_port() {
     let cluster = Cluster::alone(&[]).await;
     let member = &cluster.members[0];
     let header = member.status().await.unwrap().header.unwrap();
@@ -191,7 +191,7 @@ async fn whoever_is_to_join_is_told_who_the_members_are() {
 }
 
 #[tokio::test]
-async fn what_is_no_request_costs_an_answer_and_no_more() {
+async fn bad_http_requests_do_not_affect_member() {
     let cluster = Cluster::alone(&["--host-whitelist=localhost,127.0.0.1"]).await;
     let member = &cluster.members[0];
     let headers: String = (0..1_000).map(|number| format!("x-{number}: 1\r\n")).collect();
@@ -225,7 +225,7 @@ pub(crate) fn post(path: &str, body: &str) -> String {
 }
 
 #[tokio::test]
-async fn whoever_has_only_curl_can_use_it() {
+async fn json_gateway_serves_put_range_and_watch() {
     let cluster = Cluster::alone(&[]).await;
     let member = &cluster.members[0];
     let put = ask(member, &post("/v3/kv/put", r#"{"key":"Zm9v","value":"YmFy"}"#)).await;
@@ -256,7 +256,7 @@ async fn whoever_has_only_curl_can_use_it() {
 }
 
 #[tokio::test]
-async fn the_console_is_there_where_it_can_ask() {
+async fn console_is_served_only_if_enabled_with_gateway() {
     for (flags, status) in
         [(&["--console=off"][..], 404), (&["--enable-grpc-gateway=false"], 404), (&[], 200)]
     {
@@ -267,7 +267,7 @@ async fn the_console_is_there_where_it_can_ask() {
 }
 
 #[tokio::test]
-async fn odd_json_costs_an_answer_and_no_more() {
+async fn bad_json_requests_are_rejected() {
     let cluster = Cluster::alone(&["--max-request-bytes=1000000"]).await;
     let member = &cluster.members[0];
     let deep = format!(
@@ -292,7 +292,7 @@ async fn odd_json_costs_an_answer_and_no_more() {
 }
 
 #[tokio::test]
-async fn a_call_in_json_ends_when_its_client_stops_waiting() {
+async fn json_call_honors_grpc_timeout() {
     let cluster = Cluster::alone(&[]).await;
     let post = |path: &str, timeout: &str, body: &str| {
         let length = body.len();

@@ -65,7 +65,7 @@ async fn compressed_and_json_puts_wait_too() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn smaller_puts_pass_unfinished_uploads_on_their_own_connection() {
+async fn small_puts_overtake_unfinished_uploads_on_same_connection() {
     let cluster = Cluster::alone(&[BUDGET]).await;
     let mut connection = Connection::to(&cluster.members[0]).await;
     let (upload, mut calls) = (framed(&put("key/large", vec![7; MIB])), Vec::new());
@@ -142,7 +142,7 @@ async fn clients_that_stop_sending_do_not_keep_the_memory() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn slow_senders_block_nobody_and_are_served_in_the_end() {
+async fn slow_senders_do_not_block_others_and_eventually_succeed() {
     let cluster = Cluster::alone(&[BUDGET]).await;
     let (member, value) = (&cluster.members[0], vec![7; MIB]);
     let request = framed(&put("key/grpc", value.clone()));

@@ -15,7 +15,7 @@ fn message() -> Bytes {
 }
 
 #[tokio::test]
-async fn what_is_no_call_of_grpc_is_refused_as_grpc_go_does() {
+async fn invalid_grpc_calls_are_rejected_like_grpc_go() {
     let cluster = Cluster::alone(&[]).await;
     let mut connection = Connection::to(&cluster.members[0]).await;
     let plain = |method: &str| Request::builder().method(method).uri(format!("http://localhost{PUT}"));
@@ -72,7 +72,7 @@ async fn what_is_no_call_of_grpc_is_refused_as_grpc_go_does() {
 }
 
 #[tokio::test]
-async fn a_message_that_is_missing_cut_or_odd_is_named() {
+async fn missing_truncated_or_malformed_message_is_reported() {
     let cluster = Cluster::alone(&[]).await;
     let mut connection = Connection::to(&cluster.members[0]).await;
     let whole = message();
@@ -95,7 +95,7 @@ async fn a_message_that_is_missing_cut_or_odd_is_named() {
 }
 
 #[tokio::test]
-async fn a_message_too_large_is_refused_before_it_has_come() {
+async fn oversized_message_is_rejected_by_its_length_prefix() {
     let cluster = Cluster::alone(&[]).await;
     let mut connection = Connection::to(&cluster.members[0]).await;
     for path in [PUT, WATCH] {
@@ -113,7 +113,7 @@ async fn a_message_too_large_is_refused_before_it_has_come() {
 }
 
 #[tokio::test]
-async fn metadata_is_served_up_to_a_megabyte_and_beyond_it_that_call_is_refused() {
+async fn metadata_over_one_megabyte_fails_only_that_call() {
     let cluster = Cluster::alone(&[]).await;
     let mut connection = Connection::to(&cluster.members[0]).await;
     let value = "v".repeat(10_000);
@@ -139,7 +139,7 @@ fn gzip(bytes: &[u8]) -> Vec<u8> {
 }
 
 #[tokio::test]
-async fn a_client_that_compresses_is_answered_compressed() {
+async fn compressed_request_gets_compressed_response() {
     let cluster = Cluster::alone(&[]).await;
     let mut connection = Connection::to(&cluster.members[0]).await;
     let large = put("k", vec![b'v'; 100_000]);

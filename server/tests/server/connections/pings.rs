@@ -12,7 +12,7 @@ use tokio::time::timeout;
 const PREFACE: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n\0\0\0\x04\0\0\0\0\0";
 
 #[tokio::test]
-async fn a_client_that_answers_no_ping_is_closed_and_others_are_not() {
+async fn only_client_that_ignores_pings_is_disconnected() {
     let cluster = Cluster::alone(&["--grpc-keepalive-interval=1s", "--grpc-keepalive-timeout=500ms"]).await;
     let mut answering = Connection::to(&cluster.members[0]).await;
     let mut silent = TcpStream::connect(address(&cluster.members[0].client_url)).await.unwrap();
@@ -24,9 +24,9 @@ async fn a_client_that_answers_no_ping_is_closed_and_others_are_not() {
     answering.still_serves().await;
 }
 
-/// A client that was stopped, or whose machine is gone, never answers the server's goodbye.
+/// A client that is suspended, or whose host is down, never responds to the server's GOAWAY.
 #[tokio::test]
-async fn a_client_that_is_frozen_does_not_keep_a_member_from_ending() {
+async fn frozen_client_does_not_block_shutdown() {
     let mut cluster = Cluster::alone(&[]).await;
     let member = &mut cluster.members[0];
     let mut frozen = TcpStream::connect(address(&member.client_url)).await.unwrap();

@@ -31,7 +31,7 @@ async fn profile(member: &Process) -> Option<String> {
 }
 
 #[tokio::test]
-async fn a_busy_member_shows_what_it_does() {
+async fn cpu_profile_contains_member_symbols() {
     let cluster = Cluster::alone(&["--enable-pprof"]).await;
     let member = &cluster.members[0];
     let mut kv = member.kv();
@@ -47,7 +47,7 @@ async fn a_busy_member_shows_what_it_does() {
 }
 
 #[tokio::test]
-async fn there_is_one_profile_at_a_time_for_as_long_as_somebody_waits_for_it() {
+async fn only_one_profile_runs_and_disconnect_cancels_it() {
     let cluster = Cluster::alone(&["--enable-pprof"]).await;
     let member = &cluster.members[0];
     let long = async || say(connect(member).await, &get("/debug/pprof/profile?seconds=600")).await;
@@ -59,7 +59,7 @@ async fn there_is_one_profile_at_a_time_for_as_long_as_somebody_waits_for_it() {
 }
 
 #[tokio::test]
-async fn other_profiles_are_not_there_and_without_the_flag_none_is() {
+async fn only_cpu_profile_is_served_and_only_with_flag() {
     let cluster = Cluster::alone(&["--enable-pprof"]).await;
     let member = &cluster.members[0];
     for (path, status, text) in [

@@ -68,7 +68,7 @@ async fn ten_thousand_watches_are_created_and_cancelled_on_one_stream() {
 }
 
 #[tokio::test]
-async fn a_message_may_come_byte_by_byte() {
+async fn message_in_one_byte_frames_is_accepted() {
     let cluster = Cluster::alone(&[]).await;
     let mut connection = Connection::to(&cluster.members[0]).await;
     let put = detcd_testkit::put("k", vec![b'v'; 50_000]);
@@ -78,9 +78,10 @@ async fn a_message_may_come_byte_by_byte() {
     assert_eq!(call.end().await.unwrap().code(), Some(0));
 }
 
-/// The frames of a call that has its answer already are passed over, and cost the connection nothing that adds up.
+/// Frames of a call that has already received its response are discarded, and do not use up the connection's
+/// resources.
 #[tokio::test]
-async fn what_comes_for_calls_that_have_ended_does_no_harm() {
+async fn frames_for_finished_calls_are_ignored() {
     let cluster = Cluster::alone(&[]).await;
     let mut connection = Connection::to(&cluster.members[0]).await;
     for _ in 0..200 {
@@ -93,10 +94,10 @@ async fn what_comes_for_calls_that_have_ended_does_no_harm() {
     connection.still_serves().await;
 }
 
-/// A call whose client does not read its answers is not read from either, once its window is full; the calls beside it
-/// go on.
+/// If a client does not read a call's responses, the server stops reading its requests once the window is
+/// full. Other calls on the connection continue.
 #[tokio::test]
-async fn a_stream_that_is_not_read_stalls_alone() {
+async fn unread_stream_does_not_stall_other_streams() {
     let cluster = Cluster::alone(&[]).await;
     let member = &cluster.members[0];
     let mut connection = Connection::to(member).await;
@@ -129,9 +130,10 @@ async fn watch_requests_received(member: &Process) -> usize {
     metrics.lines().find(is_wanted).unwrap().rsplit(' ').next().unwrap().parse().unwrap()
 }
 
-/// The messages of streams have no reservation. If they never end, only the call that exceeds the connection's limit is rejected.
+/// Stream messages have no memory reservation. If they are never completed, only the call that exceeds the
+/// connection's limit is rejected.
 #[tokio::test]
-async fn what_a_connection_holds_unread_is_bounded() {
+async fn unread_bytes_per_connection_are_bounded() {
     let cluster = Cluster::alone(&[]).await;
     let mut connection = Connection::to(&cluster.members[0]).await;
     let begun = [b"\0\0\x20\0\0".to_vec(), vec![0; 2 << 20]].concat();

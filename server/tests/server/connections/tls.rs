@@ -123,7 +123,7 @@ fn borrowed(flags: &[String]) -> Vec<&str> {
 }
 
 #[tokio::test]
-async fn one_port_speaks_grpc_and_http_with_tls_and_without() {
+async fn one_port_serves_grpc_and_http_with_and_without_tls() {
     let site = Site::new();
     let (cluster, url) = with_tls_and_without(&site.flags("", &[])).await;
     cluster.members[0].kv().put(put("plain", "1")).await.unwrap();
@@ -179,7 +179,7 @@ async fn clients_without_the_right_certificate_are_rejected() {
 }
 
 #[tokio::test]
-async fn a_certificate_names_the_user_unless_a_call_comes_with_a_token() {
+async fn certificate_identifies_user_unless_call_has_token() {
     let site = Site::new();
     let flags = site.flags("", &["client-cert-auth=true", "trusted-ca-file=DIR/ca.pem"]);
     let (cluster, url) = with_tls_and_without(&flags).await;
@@ -242,7 +242,7 @@ async fn certificates_are_renewed_while_a_member_runs() {
 }
 
 #[tokio::test]
-async fn members_agree_over_tls_and_hear_nobody_without_a_certificate() {
+async fn peers_replicate_over_tls_and_require_certificates() {
     let site = Site::new();
     let flags = site.flags("peer-", &["client-cert-auth=true", "trusted-ca-file=DIR/ca.pem"]);
     let mut cluster = Cluster::of(3, &borrowed(&flags));
@@ -280,7 +280,7 @@ async fn members_agree_over_tls_and_hear_nobody_without_a_certificate() {
 }
 
 #[tokio::test]
-async fn certificates_that_members_make_themselves_encrypt() {
+async fn cluster_works_with_auto_tls() {
     let mut cluster = Cluster::of(3, &["--peer-auto-tls=true", "--auto-tls=true"]);
     cluster.members.iter_mut().for_each(|member| member.encrypt_peers());
     cluster.start_all();

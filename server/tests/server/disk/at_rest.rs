@@ -27,7 +27,7 @@ fn without_snapshots(config: MemberConfig) -> MemberConfig {
 }
 
 #[tokio::test]
-async fn a_file_that_rots_is_replaced_while_its_member_runs() {
+async fn corrupt_file_is_replaced_while_member_runs() {
     let dir = TempDir::new().unwrap();
     with_removed_segments(dir.path()).await;
     let (snap, wal) = (dir.path().join("member/snap"), dir.path().join("member/wal"));
@@ -86,9 +86,10 @@ fn segment(number: u64) -> PathBuf {
     PathBuf::from(format!("/data/member/wal/{number:016x}.wal"))
 }
 
-/// Whole, of the same member, and not what was written here: put back from an older copy of the directory, say.
+/// The segment is intact and belongs to the same member, but was not written by this run. It could have been
+/// restored from an older copy of the directory.
 #[tokio::test]
-async fn a_segment_of_another_history_is_damage() {
+async fn segment_from_another_history_is_reported_as_corrupt() {
     let (machine, other) = (Machine::with(&Tree::new()), Machine::with(&Tree::new()));
     let member = with_segments(&machine, "value").await;
     drop(with_segments(&other, "other").await);
@@ -103,7 +104,7 @@ async fn a_segment_of_another_history_is_damage() {
 }
 
 #[tokio::test]
-async fn a_file_that_is_removed_before_it_is_looked_at_is_no_loss() {
+async fn file_removed_during_scrub_is_not_reported() {
     let machine = Machine::with(&Tree::new());
     let member = with_segments(&machine, "value").await;
     let removing = async {

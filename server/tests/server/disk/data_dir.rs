@@ -47,7 +47,7 @@ fn edit_meta(dir: &Path, edit: impl Fn(&str) -> String) {
 }
 
 #[tokio::test]
-async fn only_its_owner_can_enter_it() {
+async fn data_dir_is_accessible_only_to_owner() {
     let parent = TempDir::new().unwrap();
     let dir = parent.path().join("a/b");
     starting(config_in(&dir)).await.unwrap().stop().await;
@@ -60,7 +60,7 @@ async fn only_its_owner_can_enter_it() {
 }
 
 #[tokio::test]
-async fn one_member_at_a_time() {
+async fn data_dir_is_locked_by_running_member() {
     let dir = TempDir::new().unwrap();
     let member = starting(config_in(dir.path())).await.unwrap();
     let error = starting(config_in(dir.path())).await.expect_err("two members started").to_string();
@@ -72,7 +72,7 @@ async fn one_member_at_a_time() {
 }
 
 #[tokio::test]
-async fn another_formats_directory_is_refused() {
+async fn unsupported_format_is_rejected() {
     let dir = used().await;
     let shown = dir.path().display();
     edit_meta(dir.path(), |text| text.replace("format 5\n", "format 6\nwhatever comes then\n"));
@@ -85,7 +85,7 @@ async fn another_formats_directory_is_refused() {
 }
 
 #[tokio::test]
-async fn etcds_own_directory_is_refused() {
+async fn etcd_data_dir_is_rejected() {
     let dir = TempDir::new().unwrap();
     std::fs::create_dir_all(dir.path().join("member/snap")).unwrap();
     std::fs::create_dir_all(dir.path().join("member/wal")).unwrap();
@@ -96,7 +96,7 @@ async fn etcds_own_directory_is_refused() {
 }
 
 #[tokio::test]
-async fn what_is_missing_or_damaged_is_named() {
+async fn missing_or_corrupt_files_are_reported() {
     for (lost, named) in [
         ("member/meta", "member/meta is missing"),
         ("member/wal", "the WAL (member/wal) is missing"),
@@ -127,9 +127,9 @@ async fn what_is_missing_or_damaged_is_named() {
     }
 }
 
-/// Whichever bit of it is the wrong way round: the description is not believed, and the error names the file.
+/// Any flipped bit causes the file to be rejected, with an error that includes its path.
 #[tokio::test]
-async fn every_flipped_bit_of_the_description_is_found() {
+async fn every_bit_flip_in_meta_file_is_detected() {
     let dir = used().await;
     let path = dir.path().join("member/meta");
     let whole = std::fs::read(&path).unwrap();
@@ -143,9 +143,9 @@ async fn every_flipped_bit_of_the_description_is_found() {
     }
 }
 
-/// A directory that takes no new file is found now, not when the log needs its next segment.
+/// The failure is detected at startup, not later when the WAL needs a new segment.
 #[tokio::test]
-async fn a_directory_that_cannot_be_written_to_is_found_at_the_start() {
+async fn unwritable_directory_fails_startup() {
     for part in ["member/wal", "member/snap"] {
         let dir = used().await;
         // Nobody can make a file of this name, root neither.
@@ -173,9 +173,10 @@ async fn an_interrupted_first_start_leaves_nothing_behind() {
     starting(config_in(dir.path())).await.unwrap().stop().await;
 }
 
-/// The rename of a first start may have lost its sync; no later start may build on a name that a power loss takes away.
+/// The rename during the first start may not have been synced. Later starts must not rely on a directory
+/// entry that a power failure could lose.
 #[tokio::test]
-async fn every_start_makes_the_directorys_name_durable_before_it_counts() {
+async fn startup_syncs_data_dir_before_incrementing_boot_count() {
     let dir = TempDir::new().unwrap();
     starting(config_in(dir.path())).await.unwrap().stop().await;
     let (disk, counts) = counted(real_disk());
@@ -188,9 +189,9 @@ async fn every_start_makes_the_directorys_name_durable_before_it_counts() {
     assert!(place.is_some() && place < counted, "{synced:?}");
 }
 
-/// 0 stands for none elsewhere.
+/// Elsewhere, 0 means that there is no incarnation.
 #[tokio::test]
-async fn a_directorys_incarnation_is_its_seed_and_never_none() {
+async fn incarnation_equals_seed_and_is_never_zero() {
     for (seed, incarnation) in [(0, 1), (1, 1), (9, 9)] {
         let dir = TempDir::new().unwrap();
         let config = config_in(dir.path());
@@ -202,7 +203,7 @@ async fn a_directorys_incarnation_is_its_seed_and_never_none() {
 }
 
 #[tokio::test]
-async fn starts_are_counted_and_the_rest_stays() {
+async fn restart_changes_only_boot_count_in_meta() {
     let dir = TempDir::new().unwrap();
     let mut before: Option<Meta> = None;
     for boot in 1..4 {

@@ -57,7 +57,7 @@ fn with_damage(tree: &Tree) -> Option<Tree> {
 }
 
 #[tokio::test]
-async fn whenever_the_power_fails_a_start_finds_what_was_acknowledged() {
+async fn acknowledged_writes_survive_power_failure_at_any_point() {
     let mut tree = Tree::new();
     let mut before = 0;
     let mut tried = 0;
@@ -119,7 +119,7 @@ fn one_of_each(calls: &[String]) -> BTreeSet<usize> {
 }
 
 #[tokio::test]
-async fn whichever_call_fails_the_member_ends_and_a_start_finds_what_it_acknowledged() {
+async fn any_disk_error_stops_member_without_losing_acknowledged_writes() {
     let whole = Machine::with(&Tree::new());
     assert_eq!(live(&whole).await, None);
     let calls = whole.calls();
@@ -140,9 +140,9 @@ async fn whichever_call_fails_the_member_ends_and_a_start_finds_what_it_acknowle
     }
 }
 
-/// Were it to come back with the next failure of the power, the log could have reached its place by then.
+/// Otherwise the file could reappear after a power failure, when the WAL may have reached its index.
 #[tokio::test]
-async fn a_snapshot_that_the_log_does_not_know_is_gone_for_good_after_a_start() {
+async fn snapshot_not_recorded_in_wal_is_durably_removed_at_startup() {
     let machine = Machine::with(&Tree::new());
     assert_eq!(live(&machine).await, None);
     let mut tree = machine.left(Kept::All, Kept::All);
@@ -157,7 +157,7 @@ async fn a_snapshot_that_the_log_does_not_know_is_gone_for_good_after_a_start() 
 }
 
 #[tokio::test]
-async fn the_disk_whose_power_fails_keeps_every_word_of_the_trait_and_no_more() {
+async fn crash_simulating_disk_provides_only_contract_guarantees() {
     let empty = Tree::from([(PathBuf::from("/data"), None)]);
     contract::every_sentence_holds(&Machine::with(&empty)).await;
     for (kept, is_kept) in [(Kept::Nothing, false), (Kept::All, true)] {

@@ -158,7 +158,7 @@ impl Sent {
 }
 
 #[tokio::test]
-async fn memory_that_is_not_what_was_written_is_found() {
+async fn scrub_detects_memory_corruption() {
     let member = Follower::starting(real_disk(), real_clock()).await.member;
     let mut store = Store::new();
     for number in 0_u32..25_000 {
@@ -176,10 +176,10 @@ fn real_clock() -> Arc<dyn Clock> {
     Arc::new(RealClock::start())
 }
 
-/// A leader that was deposed goes on sending beside its successor, who is sending the same: found by the simulator,
-/// where each piece of one began the file of the other anew, for ever.
+/// A deposed leader keeps sending while its successor sends the same snapshot. The simulator found a livelock
+/// in which each sender's chunks restarted the other's transfer.
 #[tokio::test]
-async fn a_deposed_leaders_snapshot_does_not_hold_up_its_successors() {
+async fn deposed_leader_does_not_block_snapshot_from_new_leader() {
     let follower = Follower::starting(real_disk(), real_clock()).await;
     let sent = &follower.sent;
     let (half, whole) = (sent.bytes.len() / 2, sent.bytes.len());
@@ -195,9 +195,10 @@ async fn a_deposed_leaders_snapshot_does_not_hold_up_its_successors() {
     follower.member.stop().await;
 }
 
-/// Whoever does not lead is refused before a byte is stored, whatever it announces, and holds nobody up.
+/// A sender that is not the leader is rejected before anything is stored, regardless of its metadata, and
+/// does not delay the leader's transfer.
 #[tokio::test]
-async fn only_the_leader_of_the_present_term_sends_a_snapshot() {
+async fn snapshot_is_accepted_only_from_current_leader() {
     let follower = Follower::starting(real_disk(), real_clock()).await;
     let sent = &follower.sent;
     let (half, whole) = (sent.bytes.len() / 2, sent.bytes.len());
@@ -217,9 +218,9 @@ async fn only_the_leader_of_the_present_term_sends_a_snapshot() {
     follower.member.stop().await;
 }
 
-/// What is no good leaves nothing behind, and the next one may come.
+/// An invalid snapshot leaves no file behind, and the next snapshot is accepted.
 #[tokio::test]
-async fn a_refused_snapshot_leaves_nothing_behind() {
+async fn rejected_snapshot_leaves_no_files() {
     let follower = Follower::starting(real_disk(), real_clock()).await;
     let sent = &follower.sent;
     let whole = sent.bytes.len();
@@ -263,7 +264,7 @@ impl Clock for Hasty {
 }
 
 #[tokio::test]
-async fn a_snapshot_that_stops_coming_is_given_up() {
+async fn stalled_snapshot_transfer_is_abandoned() {
     let follower = Follower::starting(real_disk(), Arc::new(Hasty(RealClock::start()))).await;
     let sent = &follower.sent;
     follower.follow(0, 8).await;
@@ -274,9 +275,10 @@ async fn a_snapshot_that_stops_coming_is_given_up() {
     follower.member.stop().await;
 }
 
-/// An older copy of a directory was put in place, or the disk lost the log's end: the leader sends nothing older again.
+/// This happens if an older copy of the directory is restored or the disk loses the tail of the WAL. The
+/// leader does not resend acknowledged entries.
 #[tokio::test]
-async fn a_member_that_lost_what_it_acknowledged_ends_with_advice() {
+async fn member_missing_acknowledged_entries_fails_with_advice() {
     let mut follower = Follower::starting(real_disk(), Arc::new(Hasty(RealClock::start()))).await;
     let heartbeat =
         RaftMessage { kind: RaftMessageKind::Heartbeat, term: 8, commit: 50, ..RaftMessage::default() };
@@ -290,9 +292,9 @@ async fn a_member_that_lost_what_it_acknowledged_ends_with_advice() {
     follower.member.stop().await;
 }
 
-/// The last piece of a snapshot comes in and cannot be synced: no less the end than a log that cannot be.
+/// A failed sync after the last chunk of a snapshot is fatal, like a failed sync of the WAL.
 #[tokio::test]
-async fn a_snapshot_that_cannot_be_synced_as_it_arrives_ends_the_member() {
+async fn sync_failure_of_received_snapshot_is_fatal() {
     let (disk, counts) = counted(real_disk());
     let mut follower = Follower::starting(disk, real_clock()).await;
     let before = counts.now().1;
@@ -307,9 +309,9 @@ async fn a_snapshot_that_cannot_be_synced_as_it_arrives_ends_the_member() {
     follower.member.stop().await;
 }
 
-/// A disk without room for it is no disk that fails: the member goes on, and its leader tries again later.
+/// A full disk is not fatal: the member keeps running, and the leader retries later.
 #[tokio::test]
-async fn a_snapshot_that_there_is_no_room_for_is_refused() {
+async fn snapshot_is_rejected_when_disk_is_full() {
     let (disk, counts) = counted(real_disk());
     let mut follower = Follower::starting(disk, real_clock()).await;
     follower.follow(0, 8).await;
@@ -322,9 +324,9 @@ async fn a_snapshot_that_there_is_no_room_for_is_refused() {
     follower.member.stop().await;
 }
 
-/// Both others have another state at an entry that all have applied.
+/// Both peers report a state hash that differs from this member's, at an entry that all have applied.
 #[tokio::test]
-async fn a_member_whose_state_is_not_the_others_ends_with_advice() {
+async fn diverged_member_fails_with_advice() {
     let mut follower = Follower::starting(real_disk(), Arc::new(Hasty(RealClock::start()))).await;
     let sent = &follower.sent;
     let entry = LogEntry { term: 8, index: 2, kind: EntryKind::default(), data: Bytes::new() };
@@ -359,9 +361,9 @@ impl Clock for Still {
     }
 }
 
-/// Nobody leads, so that nothing is decided.
+/// There is no leader, so no proposal commits.
 #[tokio::test]
-async fn what_nobody_waits_for_any_more_is_forgotten() {
+async fn abandoned_requests_and_streams_are_released() {
     let follower = Follower::starting(real_disk(), Arc::new(Still)).await;
     let member = follower.member.handle();
     let waiting = async || member.measurements().await.unwrap().0.proposals_pending;

@@ -58,7 +58,7 @@ async fn started_as(config: MemberConfig) -> (ClusterId, MemberId, BTreeMap<Memb
 }
 
 #[tokio::test]
-async fn a_restart_goes_by_what_is_stored_whatever_it_is_told() {
+async fn restart_uses_stored_identity_over_config() {
     let dir = TempDir::new().unwrap();
     let config = one_of_three(dir.path(), "test", [1, 2, 3]);
     let (cluster, me) = (config.initial_cluster.id, config.engine.member);
@@ -73,9 +73,9 @@ async fn a_restart_goes_by_what_is_stored_whatever_it_is_told() {
     assert_eq!((meta.cluster, meta.member, meta.boot), (cluster, me, 4));
 }
 
-/// By it the others tell a member that has started again from one that has lost its disk.
+/// Peers use the incarnation to distinguish a member that restarted from one that lost its disk.
 #[tokio::test]
-async fn the_incarnation_that_a_member_publishes_lasts_as_long_as_its_directory() {
+async fn published_incarnation_changes_only_with_new_data_dir() {
     let dir = TempDir::new().unwrap();
     let published = async |seed| {
         let deps = deps_on(real_disk(), Arc::new(Recording::default()));
@@ -100,7 +100,7 @@ async fn restarting(dir: &Path) -> Result<Member, StartError> {
 }
 
 #[tokio::test]
-async fn a_restart_needs_its_directory_alone() {
+async fn restart_needs_only_data_dir() {
     let parent = TempDir::new().unwrap();
     let dir = parent.path().join("data");
     for _ in ["no directory", "an empty one"] {
@@ -121,9 +121,9 @@ async fn a_restart_needs_its_directory_alone() {
     member.stop().await;
 }
 
-/// Nobody answers it: it stays at the beginning of the log, serves nobody, and begins there again.
+/// No peer responds, so the member stays at the start of the log and is not ready, also after a restart.
 #[tokio::test]
-async fn a_member_that_joins_and_has_heard_nothing_goes_on_from_its_directory() {
+async fn joining_member_can_restart_before_first_contact() {
     let dir = TempDir::new().unwrap();
     let config = one_of_three(dir.path(), "test", [1, 2, 3]);
     let (cluster, me, members) =

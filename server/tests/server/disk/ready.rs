@@ -6,9 +6,9 @@ use super::recovery::{Keys, config_in, copy, starting, starting_on};
 use futures_util::FutureExt;
 use tempfile::TempDir;
 
-/// That its last entry is committed, a log learns with the next one.
+/// The WAL records that its last entry is committed only when the next entry is written.
 #[tokio::test]
-async fn a_member_serves_once_it_has_applied_what_was_acknowledged() {
+async fn member_is_ready_only_after_applying_acknowledged_writes() {
     let (dir, crashed) = (TempDir::new().unwrap(), TempDir::new().unwrap());
     let member = starting(config_in(dir.path())).await.unwrap();
     let keys = Keys::of(&member).await;

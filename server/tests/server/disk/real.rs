@@ -24,7 +24,7 @@ async fn device(disk: &RealDisk, path: &Path) -> Arc<dyn File> {
 }
 
 #[tokio::test]
-async fn a_sync_is_the_systems_unless_there_are_to_be_none() {
+async fn sync_calls_the_os_unless_disabled() {
     for (disk, syncs) in [(disk(), true), (disk().without_syncs(), false)] {
         let dir = TempDir::new().unwrap();
         let file = device(&disk, &dir.path().join("file")).await;
@@ -33,9 +33,9 @@ async fn a_sync_is_the_systems_unless_there_are_to_be_none() {
     }
 }
 
-/// The log's next sync might have to wait for all that the system holds back of a snapshot.
+/// Otherwise the next WAL sync could have to wait for all of a snapshot's dirty pages.
 #[tokio::test]
-async fn a_snapshot_is_synced_every_four_megabytes_and_nothing_else_is() {
+async fn only_snapshots_are_synced_every_four_megabytes() {
     let synced = async |disk: RealDisk, name: &str| {
         let dir = TempDir::new().unwrap();
         let file = device(&disk, &dir.path().join(name)).await;
@@ -82,7 +82,7 @@ fn relative(path: &Path) -> PathBuf {
 }
 
 #[tokio::test]
-async fn a_log_in_a_directory_of_its_own_is_found_removed_and_never_mixed_with_another() {
+async fn separate_wal_dir_is_linked_cleaned_and_never_shared() {
     let dir = TempDir::new().unwrap();
     let (elsewhere, tmp, member) =
         (dir.path().join("fast/log"), dir.path().join("member.tmp"), dir.path().join("member"));

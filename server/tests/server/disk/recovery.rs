@@ -132,7 +132,7 @@ pub(super) async fn with_removed_segments(dir: &Path) -> i64 {
 }
 
 #[tokio::test]
-async fn a_member_comes_back_whole_when_a_snapshot_has_replaced_its_first_segments() {
+async fn member_recovers_after_snapshot_replaces_first_segments() {
     let dir = TempDir::new().unwrap();
     let written = with_removed_segments(dir.path()).await;
     let member = starting(config_in(dir.path())).await.unwrap();
@@ -150,7 +150,7 @@ async fn a_member_comes_back_whole_when_a_snapshot_has_replaced_its_first_segmen
 }
 
 #[tokio::test]
-async fn a_damaged_newest_snapshot_is_set_aside() {
+async fn corrupt_newest_snapshot_is_quarantined() {
     let source = TempDir::new().unwrap();
     let written = with_removed_segments(source.path()).await;
     let snap = source.path().join("member/snap");
@@ -189,10 +189,10 @@ async fn a_damaged_newest_snapshot_is_set_aside() {
     starting(config_in(source.path())).await.unwrap().stop().await;
 }
 
-/// What is left of a log whose first record is damaged, and of one whose beginning a snapshot had replaced: whole files,
-/// of which one is at fault. Found by the simulator.
+/// Covers a WAL whose first record is corrupt, and a WAL whose beginning was replaced by a snapshot. The
+/// remaining files are each valid, but do not match. Found by the simulator.
 #[tokio::test]
-async fn a_log_and_a_snapshot_that_do_not_belong_together_are_both_named() {
+async fn inconsistent_wal_and_snapshot_are_both_reported() {
     let (young, old) = (TempDir::new().unwrap(), TempDir::new().unwrap());
     starting(config_in(young.path())).await.unwrap().stop().await;
     let founding = files(&young.path().join("member/snap"), ".snap").pop().unwrap();
@@ -237,9 +237,10 @@ pub(super) fn copy(from: &Path, to: &Path) {
     }
 }
 
-/// docs/disaster-recovery.md#in-a-single-member-cluster: a copy of the whole directory brings back what it held then.
+/// docs/disaster-recovery.md#in-a-single-member-cluster: a copy of the whole directory restores the state at
+/// the time of the copy.
 #[tokio::test]
-async fn a_member_alone_goes_on_from_a_copy_of_its_directory() {
+async fn single_member_recovers_from_copy_of_data_dir() {
     let (dir, backup) = (TempDir::new().unwrap(), TempDir::new().unwrap());
     let with_keys = async |count: u64| {
         let member = starting(config_in(dir.path())).await.unwrap();
@@ -266,10 +267,10 @@ async fn a_member_alone_goes_on_from_a_copy_of_its_directory() {
     assert_eq!(with_keys(0).await, before);
 }
 
-/// The leader's snapshot is on disk under its name, and the process dies before the log says that it is installed; or
-/// somebody else put it there. The member comes back at what its log knows, and nothing is left of the file.
+/// The leader's snapshot has its final name, but the process died before the WAL recorded its installation,
+/// or the file was put there externally. The member recovers from its WAL and removes the file.
 #[tokio::test]
-async fn a_snapshot_that_the_log_does_not_know_is_not_where_the_member_comes_back() {
+async fn recovery_ignores_snapshot_not_recorded_in_wal() {
     let (from, dir) = (TempDir::new().unwrap(), TempDir::new().unwrap());
     with_removed_segments(from.path()).await;
     let source = from.path().join("member/snap");
@@ -297,10 +298,10 @@ async fn a_snapshot_that_the_log_does_not_know_is_not_where_the_member_comes_bac
     }
 }
 
-/// The name that a rename gave is lost with the power when the sync of its directory had failed; the process that
-/// ended there is started again before that, and goes on by what it finds. Found by the simulator.
+/// If a directory sync fails after a rename, the process exits and may be restarted. It then sees a directory
+/// entry that a power failure could still lose. Found by the simulator.
 #[tokio::test]
-async fn names_that_are_found_are_made_durable_before_anything_counts_on_them() {
+async fn startup_syncs_wal_and_snapshot_directories() {
     let dir = TempDir::new().unwrap();
     starting(config_in(dir.path())).await.unwrap().stop().await;
     let (disk, counts) = counted(real_disk());
@@ -310,10 +311,10 @@ async fn names_that_are_found_are_made_durable_before_anything_counts_on_them() 
     member.stop().await;
 }
 
-/// After a sync that failed nobody knows what the disk holds: the member ends and says where; what waited for that
-/// sync is not acknowledged; and the next start goes on from what is really there.
+/// After a failed sync, the contents of the disk are unknown. The member fails with the file's path and does
+/// not acknowledge the pending writes. The next start recovers from the actual contents.
 #[tokio::test]
-async fn a_failed_sync_ends_the_member_and_acknowledges_nothing() {
+async fn sync_failure_is_fatal_and_acknowledges_nothing() {
     let dir = TempDir::new().unwrap();
     let (disk, counts) = counted(real_disk());
     let mut member = starting_on(disk, config_in(dir.path())).await.unwrap();
@@ -362,7 +363,7 @@ async fn full_member(dir: &Path) -> (Member, Arc<Counts>, u64) {
 }
 
 #[tokio::test]
-async fn a_full_disk_refuses_what_grows_and_is_served_again_once_it_has_room() {
+async fn full_disk_rejects_puts_until_space_is_freed() {
     let dir = TempDir::new().unwrap();
     let (member, counts, written) = full_member(dir.path()).await;
     let keys = Keys::of(&member).await;
@@ -387,7 +388,7 @@ async fn a_full_disk_refuses_what_grows_and_is_served_again_once_it_has_room() {
 }
 
 #[tokio::test]
-async fn a_member_that_waits_for_room_can_be_stopped_and_has_what_it_acknowledged() {
+async fn member_waiting_for_disk_space_stops_without_data_loss() {
     let dir = TempDir::new().unwrap();
     let (member, counts, written) = full_member(dir.path()).await;
     let waits = tokio::spawn(delete_long_key(member.handle()));

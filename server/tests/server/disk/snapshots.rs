@@ -31,7 +31,7 @@ async fn write(disk: &Arc<dyn Disk>, dir: &Path, name: SnapshotName) {
 }
 
 #[tokio::test]
-async fn what_is_written_is_read_back() {
+async fn snapshot_round_trips() {
     let (disk, dir) = (real_disk(), TempDir::new().unwrap());
     let name = SnapshotName::of(&place(1));
     write(&disk, dir.path(), name).await;
@@ -41,7 +41,7 @@ async fn what_is_written_is_read_back() {
 }
 
 #[tokio::test]
-async fn an_unfinished_one_does_not_count_and_goes() {
+async fn unfinished_snapshot_is_ignored_and_removed() {
     let (disk, dir) = (real_disk(), TempDir::new().unwrap());
     let mut file = SnapshotWriter::create(&disk, dir.path(), "received").await.unwrap();
     file.push(b"half".to_vec()).await.unwrap();
@@ -60,9 +60,10 @@ async fn an_unfinished_one_does_not_count_and_goes() {
     assert_eq!(files(dir.path(), ""), others);
 }
 
-/// A receiver that begins anew must not share its file with writes of the old one that are still in flight.
+/// A receiver that restarts a transfer must not share its file with in-flight writes of the previous
+/// transfer.
 #[tokio::test]
-async fn a_second_writer_does_not_write_into_the_file_of_the_first() {
+async fn second_writer_does_not_share_file_with_first() {
     let (disk, dir) = (real_disk(), TempDir::new().unwrap());
     let mut old = SnapshotWriter::create(&disk, dir.path(), "received").await.unwrap();
     old.push(b"old piece".to_vec()).await.unwrap();
@@ -75,7 +76,7 @@ async fn a_second_writer_does_not_write_into_the_file_of_the_first() {
 }
 
 #[tokio::test]
-async fn the_newest_two_are_kept_and_received_ones_that_are_newer_left_alone() {
+async fn cleanup_keeps_latest_two_and_newer_received_snapshots() {
     let (disk, dir) = (real_disk(), TempDir::new().unwrap());
     for (index, term) in [(5, 1), (30, 1), (16, 2), (7, 2), (8, 1)] {
         write(&disk, dir.path(), SnapshotName { index, term }).await;
@@ -91,7 +92,7 @@ async fn the_newest_two_are_kept_and_received_ones_that_are_newer_left_alone() {
 }
 
 #[tokio::test]
-async fn a_damaged_one_is_an_error_that_names_it() {
+async fn corrupt_snapshot_error_includes_path() {
     let (disk, dir) = (real_disk(), TempDir::new().unwrap());
     let name = SnapshotName::of(&place(1));
     write(&disk, dir.path(), name).await;

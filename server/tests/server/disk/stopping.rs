@@ -90,7 +90,7 @@ impl Disk for StalledDisk {
 }
 
 #[tokio::test]
-async fn nothing_of_a_stopped_member_changes_a_file() {
+async fn stopped_member_modifies_no_files() {
     let (dir, held) = (TempDir::new().unwrap(), StalledDir::new());
     let disk: Arc<dyn Disk> = Arc::new(StalledDisk { inner: real_disk(), pipe: held.path("pipe") });
     let member = starting_on(Arc::clone(&disk), config_in(dir.path())).await.unwrap();
@@ -105,7 +105,7 @@ async fn nothing_of_a_stopped_member_changes_a_file() {
 }
 
 #[tokio::test]
-async fn a_dropped_members_directory_is_given_back_when_its_disk_is_done() {
+async fn dropped_member_unlocks_data_dir_after_pending_io() {
     let (dir, held) = (TempDir::new().unwrap(), StalledDir::new());
     let disk = real_disk();
     let member = starting_on(Arc::clone(&disk), config_in(dir.path())).await.unwrap();
@@ -132,9 +132,9 @@ impl Drop for SlowLock {
     }
 }
 
-/// Who is told too early finds the directory locked by nobody.
+/// If `close` completed earlier, its caller would find the directory still locked.
 #[tokio::test]
-async fn a_directory_is_given_back_before_that_is_told() {
+async fn close_completes_only_after_lock_is_released() {
     let (held, disk) = (StalledDir::new(), real_disk());
     held.rename_late(&*disk);
     let ((begins, begun), (lets_go, let_go_of)) = (mpsc::channel(), mpsc::channel());
@@ -148,7 +148,7 @@ async fn a_directory_is_given_back_before_that_is_told() {
 }
 
 #[tokio::test]
-async fn a_member_stops_in_the_middle_of_a_snapshot() {
+async fn member_stops_during_snapshot_write() {
     let dir = TempDir::new().unwrap();
     let (disk, counts) = counted(real_disk());
     let member = starting_on(disk, config_in(dir.path())).await.unwrap();

@@ -49,7 +49,7 @@ async fn reopen(disk: &Arc<dyn Disk>, config: WalConfig, from: u64) -> (Wal, Vec
 }
 
 #[tokio::test]
-async fn what_was_appended_is_read_back_over_rotations_and_restarts() {
+async fn entries_survive_rotations_and_restarts() {
     let (disk, dir) = (real_disk(), TempDir::new().unwrap());
     let config = config(dir.path(), 1024);
     let mut wal = begin(&disk, config.clone()).await;
@@ -71,7 +71,7 @@ async fn what_was_appended_is_read_back_over_rotations_and_restarts() {
 }
 
 #[tokio::test]
-async fn a_batch_larger_than_a_segment_has_its_own() {
+async fn oversized_batch_gets_its_own_segment() {
     let (disk, dir) = (real_disk(), TempDir::new().unwrap());
     let config = config(dir.path(), 512);
     let mut wal = begin(&disk, config.clone()).await;
@@ -98,7 +98,7 @@ async fn with_a_last_batch(disk: &Arc<dyn Disk>, config: &WalConfig) -> (Vec<u8>
 }
 
 #[tokio::test]
-async fn a_last_batch_that_is_torn_anywhere_is_cut_and_nothing_of_it_comes_back() {
+async fn torn_last_batch_is_truncated_permanently() {
     let (disk, dir) = (real_disk(), TempDir::new().unwrap());
     let config = config(dir.path(), 4096);
     let (before, after) = with_a_last_batch(&disk, &config).await;
@@ -128,7 +128,7 @@ async fn a_last_batch_that_is_torn_anywhere_is_cut_and_nothing_of_it_comes_back(
 }
 
 #[tokio::test]
-async fn damage_before_the_last_batch_is_refused_with_file_and_offset() {
+async fn corruption_before_last_batch_reports_file_and_offset() {
     let (disk, dir) = (real_disk(), TempDir::new().unwrap());
     let config = config(dir.path(), 4096);
     let (before, after) = with_a_last_batch(&disk, &config).await;
@@ -160,9 +160,10 @@ async fn damage_before_the_last_batch_is_refused_with_file_and_offset() {
     }
 }
 
-/// Once nothing waits, a closing record proves the last batch: its damage is no torn write any more.
+/// When the WAL is idle, a closing record shows that the last batch is complete, so damage to it cannot be a
+/// torn write.
 #[tokio::test]
-async fn damage_to_a_closed_last_batch_is_refused_too() {
+async fn corruption_in_closed_last_batch_is_rejected() {
     let (disk, dir) = (real_disk(), TempDir::new().unwrap());
     let config = config(dir.path(), 4096);
     let mut wal = begin(&disk, config.clone()).await;
@@ -202,7 +203,7 @@ async fn damage_to_a_closed_last_batch_is_refused_too() {
 }
 
 #[tokio::test]
-async fn a_segment_that_was_cut_is_refused_wherever_it_was_cut() {
+async fn segment_truncated_at_any_length_is_rejected() {
     let (disk, dir) = (real_disk(), TempDir::new().unwrap());
     let config = config(dir.path(), 2048);
     let mut wal = begin(&disk, config.clone()).await;
@@ -242,7 +243,7 @@ async fn a_closing_record_is_durable_before_the_next_segment_begins() {
 }
 
 #[tokio::test]
-async fn a_segment_that_is_missing_or_anothers_is_refused_by_name() {
+async fn missing_or_foreign_segment_is_reported() {
     let (disk, dir) = (real_disk(), TempDir::new().unwrap());
     let config = config(dir.path(), 512);
     let mut wal = begin(&disk, config.clone()).await;
@@ -269,7 +270,7 @@ async fn a_segment_that_is_missing_or_anothers_is_refused_by_name() {
 }
 
 #[tokio::test]
-async fn segments_before_a_snapshot_go_and_the_rest_still_adds_up() {
+async fn wal_replays_after_removing_segments_before_snapshot() {
     let (disk, dir) = (real_disk(), TempDir::new().unwrap());
     let config = config(dir.path(), 512);
     let mut wal = begin(&disk, config.clone()).await;
@@ -308,10 +309,10 @@ async fn many_batches_share_one_write_and_one_sync() {
     assert_eq!(reopen(&disk, config, 1).await.1.len(), 1000);
 }
 
-/// A sync that failed leaves its bytes in the operating system's cache, marked clean: they read back, a second sync
-/// succeeds, and the power takes them. Found by the simulator.
+/// A failed sync leaves its pages in the OS cache, marked clean. They can be read, and a second sync
+/// succeeds, but a power failure loses them. Found by the simulator.
 #[tokio::test]
-async fn a_last_batch_is_written_again_before_it_counts() {
+async fn last_batch_is_rewritten_on_recovery() {
     let dir = TempDir::new().unwrap();
     let (disk, counts) = counted(real_disk());
     let config = config(dir.path(), 64 * 1024);
@@ -328,7 +329,7 @@ async fn a_last_batch_is_written_again_before_it_counts() {
 }
 
 #[tokio::test]
-async fn the_next_segment_is_made_when_half_of_the_newest_is_written() {
+async fn next_segment_is_prepared_when_current_is_half_full() {
     const SEGMENT_BYTES: usize = 4096;
     let (disk, dir) = (real_disk(), TempDir::new().unwrap());
     let config = config(dir.path(), SEGMENT_BYTES as u64);
@@ -352,9 +353,9 @@ async fn the_next_segment_is_made_when_half_of_the_newest_is_written() {
     assert_eq!(reopen(&disk, config, 1).await.1.len() as u64, index + 1);
 }
 
-/// A torn batch may be as large as a request: nothing of it is left, however far it reached.
+/// A torn batch can be as large as a request, and all of it must be erased.
 #[tokio::test]
-async fn a_torn_tail_of_megabytes_is_wiped() {
+async fn large_torn_tail_is_zeroed() {
     let (disk, dir) = (real_disk(), TempDir::new().unwrap());
     let config = config(dir.path(), 5 * 1024 * 1024);
     let mut wal = begin(&disk, config.clone()).await;
@@ -374,7 +375,7 @@ async fn a_torn_tail_of_megabytes_is_wiped() {
 }
 
 #[tokio::test]
-async fn only_segments_are_of_the_log() {
+async fn non_segment_files_are_ignored() {
     let (disk, dir) = (real_disk(), TempDir::new().unwrap());
     let config = config(dir.path(), 1024);
     for name in ["notes.txt", "1.wal", "00000000000000xx.wal", "0000000000000009.wal.old", "next.wal.tmp"] {
@@ -387,9 +388,9 @@ async fn only_segments_are_of_the_log() {
     assert_eq!(reopen(&disk, config, 1).await.0.segments(), 1);
 }
 
-/// Of several removals a crash could keep the later ones alone: that looks like a loss.
+/// If a crash persisted only the later of several removals, the gap would look like data loss.
 #[tokio::test]
-async fn whatever_a_crash_leaves_of_removed_segments_the_rest_adds_up() {
+async fn wal_replays_after_crash_during_segment_removal() {
     let machine = Machine::with(&Tree::from([(PathBuf::from("/wal"), None)]));
     let config = config(Path::new("/wal"), 512);
     let mut wal = begin(&machine.boot(), config.clone()).await;

@@ -76,7 +76,7 @@ async fn told(observed: &mut Streaming<LeaderResponse>) -> (String, i64) {
 }
 
 #[tokio::test]
-async fn leaders_follow_each_other_and_whoever_observes_is_told() {
+async fn observers_see_each_successive_leader() {
     let cluster = Cluster::alone(&[]).await;
     let member = &cluster.members[0];
     let no_leader = leader(member).await.unwrap_err();
@@ -128,7 +128,7 @@ async fn leaders_follow_each_other_and_whoever_observes_is_told() {
 }
 
 #[tokio::test]
-async fn a_lease_has_one_candidate() {
+async fn second_campaign_with_same_lease_updates_value() {
     let cluster = Cluster::alone(&[]).await;
     let member = &cluster.members[0];
     let lease = grant(member, TTL_SECS).await;
@@ -144,7 +144,7 @@ async fn a_lease_has_one_candidate() {
 }
 
 #[tokio::test]
-async fn a_leadership_without_a_lease_gets_one() {
+async fn proclaim_without_lease_grants_one() {
     let cluster = Cluster::alone(&[]).await;
     let member = &cluster.members[0];
     let lease = grant(member, TTL_SECS).await;
@@ -156,7 +156,7 @@ async fn a_leadership_without_a_lease_gets_one() {
 }
 
 #[tokio::test]
-async fn a_candidate_whose_lease_goes_or_who_leaves_is_not_elected() {
+async fn revoked_or_cancelled_candidate_is_not_elected() {
     let cluster = Cluster::alone(&[]).await;
     let member = &cluster.members[0];
     let first = elected(member, grant(member, TTL_SECS).await, "first").await;
@@ -175,7 +175,7 @@ async fn a_candidate_whose_lease_goes_or_who_leaves_is_not_elected() {
 }
 
 #[tokio::test]
-async fn whoever_leads_says_so() {
+async fn proclaim_and_resign_require_leader_key() {
     let cluster = Cluster::alone(&[]).await;
     let mut client = client(&cluster.members[0]);
     let proclaimed = client.proclaim(ProclaimRequest::default()).await.unwrap_err();
@@ -188,7 +188,7 @@ async fn whoever_leads_says_so() {
 }
 
 #[tokio::test]
-async fn a_member_that_stops_ends_what_is_observed() {
+async fn shutdown_ends_observe_stream() {
     let mut cluster = Cluster::alone(&[]).await;
     let member = &mut cluster.members[0];
     elected(member, grant(member, TTL_SECS).await, "one").await;

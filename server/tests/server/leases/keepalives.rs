@@ -26,9 +26,9 @@ async fn grant(cluster: &Cluster) -> LeaseClient<tonic::transport::Channel> {
     leases
 }
 
-/// The client has said all before it reads the first answer, and closes its side: it gets every answer, in its order.
+/// The client sends all requests and half-closes the stream before it reads the first response.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_burst_of_renewals_is_answered_whole_and_in_order() {
+async fn renewal_burst_gets_all_responses_in_order() {
     let cluster = Cluster::alone(&[]).await;
     let mut leases = grant(&cluster).await;
     let mut answers = leases.lease_keep_alive(tokio_stream::iter(renewals())).await.unwrap().into_inner();
@@ -40,9 +40,9 @@ async fn a_burst_of_renewals_is_answered_whole_and_in_order() {
     assert_eq!(answers.message().await.unwrap(), None);
 }
 
-/// A member that stops ends the stream with an error; what it answered before that is in order and without a gap.
+/// A stopping member ends the stream with an error. The responses before it are in order and have no gaps.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_stop_ends_the_stream_behind_the_answers_given() {
+async fn shutdown_ends_stream_after_sent_responses() {
     let mut cluster = Cluster::alone(&[]).await;
     let mut leases = grant(&cluster).await;
     let mut requests = std::iter::repeat_with(renewals).flatten();

@@ -45,7 +45,7 @@ async fn waiting(
 }
 
 #[tokio::test]
-async fn a_lock_goes_from_one_to_the_next() {
+async fn lock_passes_to_next_waiter() {
     let cluster = Cluster::alone(&[]).await;
     let member = &cluster.members[0];
     let (first, second) = (grant(member, TTL_SECS).await, grant(member, TTL_SECS).await);
@@ -67,7 +67,7 @@ async fn a_lock_goes_from_one_to_the_next() {
 }
 
 #[tokio::test]
-async fn unlocking_what_is_not_locked_is_no_fault() {
+async fn unlocking_missing_key_succeeds() {
     let cluster = Cluster::alone(&[]).await;
     let member = &cluster.members[0];
     assert_eq!(unlock(member, "name/1").await, 1);
@@ -76,7 +76,7 @@ async fn unlocking_what_is_not_locked_is_no_fault() {
 }
 
 #[tokio::test]
-async fn a_lock_without_a_lease_gets_one_that_ends() {
+async fn lock_without_lease_gets_default_lease() {
     let cluster = Cluster::alone(&[]).await;
     let member = &cluster.members[0];
     let held = lock(member, "name", 0).await.unwrap();
@@ -91,9 +91,10 @@ async fn a_lock_without_a_lease_gets_one_that_ends() {
     queued(member, "name/", 1).await;
 }
 
-/// The lock is given to nobody whose lease has gone: not while it is held, and not when it gets free.
+/// A waiter whose lease has expired or been revoked never acquires the lock, neither while it is held nor
+/// after its release.
 #[tokio::test]
-async fn who_waits_is_refused_when_the_lease_goes() {
+async fn waiter_fails_when_its_lease_ends() {
     let cluster = Cluster::alone(&["--heartbeat-interval=20", "--election-timeout=200"]).await;
     let member = &cluster.members[0];
     let held = lock(member, "name", grant(member, TTL_SECS).await).await.unwrap();
@@ -111,9 +112,9 @@ async fn who_waits_is_refused_when_the_lease_goes() {
     assert_eq!(last_waits.await.unwrap().unwrap().key, format!("name/{last:x}"));
 }
 
-/// A client that gives up, or is gone, leaves nobody waiting behind it.
+/// A client that cancels or disconnects does not block the waiters behind it.
 #[tokio::test]
-async fn who_leaves_gives_its_place_up() {
+async fn cancelled_waiter_leaves_queue() {
     let cluster = Cluster::alone(&[]).await;
     let member = &cluster.members[0];
     let held = lock(member, "name", grant(member, TTL_SECS).await).await.unwrap();
@@ -141,7 +142,7 @@ async fn who_leaves_gives_its_place_up() {
 }
 
 #[tokio::test]
-async fn a_member_that_stops_ends_the_wait() {
+async fn shutdown_fails_pending_lock_calls() {
     let mut cluster = Cluster::alone(&[]).await;
     let member = &mut cluster.members[0];
     lock(member, "name", grant(member, TTL_SECS).await).await.unwrap();
@@ -151,9 +152,9 @@ async fn a_member_that_stops_ends_the_wait() {
     assert!(member.ended().await.success());
 }
 
-/// Claims and their waiting are at a follower; the leader goes.
+/// The holder and the waiter are connected to a follower, and the leader is killed.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_change_of_leader_changes_no_lock() {
+async fn locks_survive_leader_change() {
     let mut cluster = Cluster::of_three(&[]).await;
     let leader = cluster.leader().await;
     let follower = (leader + 1) % 3;

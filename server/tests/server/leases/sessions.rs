@@ -30,7 +30,7 @@ async fn left(member: &MemberHandle, id: LeaseId) -> i64 {
 }
 
 #[tokio::test]
-async fn a_lease_of_ours_lasts_as_long_as_the_client_waits() {
+async fn implicit_lease_is_renewed_while_client_waits() {
     let (dir, clock) = (TempDir::new().unwrap(), Moved::standing());
     let member = leading(config_in(dir.path()), alone_on(real_disk(), &clock), &clock).await;
     let handle = member.handle();
@@ -74,9 +74,10 @@ async fn keys(member: &MemberHandle) -> Reply<Vec<Bytes>> {
     Reply { revision: found.revision, term: found.term, response: keys }
 }
 
-/// A client that is gone when its answer comes leaves no lock behind. What it has had before stays: it was told of that.
+/// A client that disconnects before the response leaves no new lock behind. It keeps a lock that was
+/// acknowledged earlier.
 #[tokio::test]
-async fn who_leaves_before_the_answer_locks_nothing() {
+async fn cancelled_lock_call_holds_no_lock() {
     let (dir, clock) = (TempDir::new().unwrap(), Moved::standing());
     let member = leading(config_in(dir.path()), alone_on(real_disk(), &clock), &clock).await;
     let handle = member.handle();
@@ -97,9 +98,10 @@ async fn who_leaves_before_the_answer_locks_nothing() {
     member.stop().await;
 }
 
-/// What a client leaves behind while the member takes no more requests is given up when it does again.
+/// If the member is rejecting requests when a client disconnects, the cleanup is retried until it is
+/// accepted.
 #[tokio::test]
-async fn who_leaves_a_busy_member_leaves_nothing_behind() {
+async fn cancelled_lock_call_is_cleaned_up_after_overload() {
     const BUSY: usize = 10;
     let (dir, clock) = (TempDir::new().unwrap(), Moved::standing());
     let (disk, counts) = counted(real_disk());
@@ -137,9 +139,9 @@ async fn told(next: impl Future<Output = Result<Reply<KeyValue>, Refusal>>) -> S
     String::from_utf8(next.response.value().to_vec()).unwrap()
 }
 
-/// What happened between the answer to a question and the watch that follows it is compacted away: it is asked again.
+/// If the revisions between the observer's read and its watch have been compacted, it repeats the read.
 #[tokio::test]
-async fn an_observer_that_a_compaction_overtakes_is_told_what_is_there_now() {
+async fn observer_rereads_leader_after_compaction() {
     let (dir, clock) = (TempDir::new().unwrap(), Moved::standing());
     let member = leading(config_in(dir.path()), alone_on(real_disk(), &clock), &clock).await;
     let handle = member.handle();

@@ -7,7 +7,7 @@ use std::time::Duration;
 use tokio::sync::watch;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_cluster_grows_under_puts_and_starts_again() {
+async fn cluster_grows_under_load_and_restarts() {
     let mut cluster = Cluster::alone(&QUICK).await;
     let (stop, stopped) = watch::channel(false);
     let mut kv = cluster.members[0].kv();
@@ -59,7 +59,7 @@ async fn is_refused(member: &mut Process, says: &str) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn only_who_is_listed_as_the_cluster_lists_it_joins() {
+async fn join_requires_matching_initial_cluster() {
     let flags = [&QUICK[..], &[AT_ONCE]].concat();
     let mut cluster = Cluster::of(2, &flags);
     cluster.start_all();
@@ -84,10 +84,10 @@ async fn only_who_is_listed_as_the_cluster_lists_it_joins() {
     new.ready().await;
 }
 
-/// Who lost its directory may not come back under its old id, whether it would found or join. Another member takes its
-/// place.
+/// A member that lost its data directory can neither bootstrap nor join under its old ID. It must be
+/// replaced.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_member_that_started_before_does_not_begin_anew() {
+async fn wiped_member_cannot_reuse_its_id() {
     let mut cluster = Cluster::of_three(&[AT_ONCE]).await;
     let mut member = cluster.members.remove(2);
     member.kill();

@@ -61,7 +61,7 @@ fn range(serializable: bool) -> Request<pb::RangeRequest> {
 }
 
 #[tokio::test]
-async fn a_learner_answers_what_it_can_alone() {
+async fn learner_serves_only_local_requests() {
     let dir = tempfile::tempdir().unwrap();
     let member = learner(dir.path()).await;
     let config = ServiceConfig { txn_ops_max: 128, learner_serves_reads: false };
@@ -92,7 +92,7 @@ async fn a_learner_answers_what_it_can_alone() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_learner_serves_reads_where_it_may() {
+async fn learner_serves_reads_when_enabled() {
     let cluster = Cluster::alone(&QUICK).await;
     let voter = &cluster.members[0];
     let mut learner = cluster.newcomer("m2", &["--learner-serves-reads"]);

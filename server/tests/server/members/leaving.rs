@@ -41,10 +41,10 @@ async fn the_leader_and_a_follower_are_removed() {
     assert_eq!(removed, 2, "{}", last.log());
 }
 
-/// It was down as it was removed, and the others have started again since: none of them knows any more where it is
-/// reached, but by its own word.
+/// The other members have restarted since the removal, so they can learn its address only from its own
+/// messages.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_member_that_slept_hears_that_it_was_removed() {
+async fn member_removed_while_down_exits_after_restart() {
     let mut cluster = Cluster::of_three(&[]).await;
     let mut member = cluster.members.remove(2);
     member.kill();
@@ -56,9 +56,9 @@ async fn a_member_that_slept_hears_that_it_was_removed() {
     has_left(&mut member).await;
 }
 
-/// While it was down all others were replaced. It knows none of them, and none that it knows is there.
+/// All other members were replaced while it was down, so its stored membership lists no running peer.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_member_that_slept_follows_a_leader_it_does_not_know() {
+async fn restarted_member_follows_unknown_leader() {
     // With one of three down the next one is refused, as both others would have to wait for it.
     let flags = [&QUICK[..], &[AT_ONCE]].concat();
     let mut cluster = Cluster::of_three(&flags).await;
@@ -82,7 +82,7 @@ async fn a_member_that_slept_follows_a_leader_it_does_not_know() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_member_moves_while_it_runs() {
+async fn member_peer_url_can_be_updated() {
     let mut cluster = Cluster::of_three(&[]).await;
     let url = format!("http://127.0.0.1:{}", free_port());
     let id = id_of(&cluster.members[1], &cluster.members[0]).await;

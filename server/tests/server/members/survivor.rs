@@ -53,7 +53,7 @@ async fn watched(member: &Process, start_revision: i64) -> WatchResponse {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn the_member_that_is_left_goes_on_with_all_data_and_grows_again() {
+async fn survivor_keeps_all_data_and_can_add_members() {
     let (mut cluster, others) = lost_quorum().await;
     for lost in others {
         fs::remove_dir_all(&lost.data_dir).unwrap();
@@ -96,7 +96,7 @@ async fn the_member_that_is_left_goes_on_with_all_data_and_grows_again() {
 
 /// They return one at a time. Together they could elect a leader before they reach the survivor, which `histories` tests.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn the_others_are_refused_once_they_come_back() {
+async fn former_peers_are_rejected_when_they_return() {
     let (mut cluster, mut others) = lost_quorum().await;
     let member = &mut cluster.members[0];
     survive(member).await;
@@ -118,7 +118,7 @@ async fn the_others_are_refused_once_they_come_back() {
 }
 
 #[tokio::test]
-async fn without_data_it_is_a_first_start() {
+async fn force_new_cluster_is_ignored_without_data() {
     let cluster = Cluster::alone(&[FLAG]).await;
     let member = &cluster.members[0];
     assert_eq!(member.revision().await, 1);

@@ -104,7 +104,7 @@ pub(super) async fn count(member: &Process, from: &'static str) -> i64 {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_shadow_follows_and_no_client_changes_it() {
+async fn shadow_follows_source_and_rejects_client_writes() {
     let mut host = Host::new().await;
     grant(host.old(), 7, 600).await;
     ctl(host.old(), "put held 1 --lease=7");
@@ -141,7 +141,7 @@ async fn a_shadow_follows_and_no_client_changes_it() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn clients_keep_their_address_and_their_writes_there_and_back() {
+async fn clients_keep_address_and_writes_across_cutover_and_back() {
     let mut host = Host::new().await;
     let old_id = host.write("first").await;
     let (succeeded, log) = host.operate(host.cutover(&["--dry-run"])).await;
@@ -302,7 +302,7 @@ async fn probes_metrics_and_the_doctor_show_a_closed_cluster() {
 
 /// The fixture is from `restore --shadow`, a `migrate --once` that replayed one put, and SIGKILL.
 #[tokio::test(flavor = "multi_thread")]
-async fn a_stored_shadow_opens_as_one() {
+async fn shadow_data_dir_reopens_as_shadow() {
     let (stored, mut shadow) = (crate::releases::fixture("format-4-gate"), Cluster::of(1, &[]));
     shadow.members[0].remove_flags("--data-dir");
     shadow.members[0].add_flag(&format!("--data-dir={}", stored.path().join("m1").display()));

@@ -21,7 +21,7 @@ fn deletes(key: &str, range_end: &str) -> Request {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn what_the_source_accepted_is_replayed_within_the_same_limits() {
+async fn large_revisions_replay_within_source_limits() {
     let source = Cluster::alone(&[]).await;
     let source = &source.members[0];
     let target = restored_from(source, 1, &[]).await;
@@ -47,7 +47,7 @@ async fn what_the_source_accepted_is_replayed_within_the_same_limits() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_lower_limit_at_the_target_is_named_with_the_revision() {
+async fn lower_target_limit_is_reported_with_revision() {
     let source = Cluster::alone(&[]).await;
     let source = &source.members[0];
     let mut target = restored_from(source, 1, &["--max-txn-ops=4", "--max-request-bytes=10000"]).await;

@@ -85,7 +85,7 @@ async fn every_replay_to_etcd_ends_with_a_fence() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_start_that_fails_in_part_returns_the_clients_and_is_reported() {
+async fn partly_failed_start_command_returns_clients_and_is_reported() {
     let mut host = Host::new().await;
     let old_id = host.write("first").await;
     assert!(!done(host.cutover(&["--stop-command=kill -KILL $PPID"])).await.0);

@@ -136,7 +136,7 @@ async fn an_alarm_at_the_target_is_a_difference() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_source_that_keeps_changing_is_no_success() {
+async fn once_fails_if_source_keeps_changing() {
     let (source, target) = two_members().await;
     let (source, target) = (&source.members[0], &target.members[0]);
     let write = async {

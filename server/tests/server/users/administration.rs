@@ -48,7 +48,7 @@ fn permission(perm_type: i32, key: &'static str, range_end: &'static str) -> Per
 }
 
 #[tokio::test]
-async fn what_is_changed_of_users_and_roles_is_what_is_told_of_them() {
+async fn user_and_role_changes_are_visible_in_queries() {
     let cluster = Cluster::alone(CHEAP).await;
     let member = &cluster.members[0];
     let tokens = set_up(member).await;
@@ -91,7 +91,7 @@ async fn what_is_changed_of_users_and_roles_is_what_is_told_of_them() {
 }
 
 #[tokio::test]
-async fn who_has_no_password_does_not_log_in() {
+async fn user_without_password_cannot_authenticate() {
     let cluster = Cluster::alone(CHEAP).await;
     let member = &cluster.members[0];
     let tokens = set_up(member).await;

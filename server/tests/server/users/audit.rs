@@ -24,7 +24,7 @@ fn told(log: &str) -> BTreeSet<String> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn an_audit_tells_who_did_what_and_never_what_is_stored() {
+async fn audit_log_records_callers_but_no_stored_data() {
     let cluster = Cluster::alone(&[CHEAP, &["--auth-audit"]].concat()).await;
     let member = &cluster.members[0];
     let tokens = set_up(member).await;

@@ -101,7 +101,7 @@ impl Guarded {
 }
 
 #[tokio::test]
-async fn a_password_is_the_one_that_is_there_in_the_end() {
+async fn authenticate_rechecks_password_after_auth_change() {
     let mut guarded = Guarded::start().await;
     let new_role = |look| AuthChange::RoleAdd(format!("role {look}"));
     let (token, looks) = guarded.log_in("old", |look| (look < 3).then(|| new_role(look))).await;
@@ -117,9 +117,9 @@ async fn a_password_is_the_one_that_is_there_in_the_end() {
     guarded.member.stop().await;
 }
 
-/// Another member has issued it, and this one is a little behind.
+/// Simulates a token issued by another member while this member lags.
 #[tokio::test]
-async fn a_token_that_is_still_to_be_heard_of_is_waited_for() {
+async fn request_waits_for_token_from_unapplied_index() {
     let mut guarded = Guarded::start().await;
     let (first, _) = guarded.log_in("old", |_| None).await;
     let (letters, index) = first.as_deref().unwrap().split_once('.').unwrap();

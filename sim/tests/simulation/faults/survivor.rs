@@ -130,7 +130,7 @@ async fn run(machine: &Machine, start: Start) -> Option<Found> {
 }
 
 #[test]
-fn a_member_becomes_a_cluster_of_its_own_whole_or_not_at_all() {
+fn force_new_cluster_is_atomic_across_power_failures() {
     let before = (2, KEYS, 1 + KEYS.cast_signed());
     let after = (1, KEYS, before.2 + i64::from(SKIPPED));
     let (mut failures, mut found_late) = (0, 0);

@@ -267,7 +267,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn no_restart_can_cost_the_quorum_and_a_broken_pod_goes_first() {
+    fn restart_preserves_quorum_and_prefers_broken_pod() {
         let states = [Health::Down, Health::Unready, Health::Ready];
         for (size, number) in
             [3, 4, 5].into_iter().flat_map(|size| (0..6_usize.pow(size)).map(move |number| (size, number)))
@@ -291,7 +291,7 @@ mod tests {
     }
 
     #[test]
-    fn a_template_that_does_not_work_reaches_no_second_healthy_pod() {
+    fn broken_template_stops_rollout() {
         let states = [Health::Down, Health::Unready, Health::Ready];
         for number in 0..18 {
             let [first, second, updated] = [1, 3, 9].map(|place| states[number / place % 3]);

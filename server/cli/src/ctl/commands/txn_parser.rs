@@ -123,7 +123,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn words_may_be_in_quotes() {
+    fn split_handles_quoted_words() {
         let split = |line: &str| split(line.as_bytes()).map(|words| words.concat()).unwrap();
         assert_eq!(split(r#"put  "a \"b\"" 'c d' e"f "#), br#"puta "b"c de"f"#);
         assert_eq!(super::split(b" put 'a b").unwrap(), [&b"put"[..], b"a", b"b"]);
@@ -131,7 +131,7 @@ mod tests {
     }
 
     #[test]
-    fn a_condition_is_of_a_key() {
+    fn compares_are_parsed_or_rejected() {
         let compare = condition(br#"lease("a") != "ff""#).unwrap();
         assert_eq!((compare.target_union, compare.key), (Some(TargetUnion::Lease(255)), "a".into()));
         for (line, expected) in [
@@ -147,7 +147,7 @@ mod tests {
     }
 
     #[test]
-    fn an_operation_is_a_command_with_its_flags() {
+    fn operations_are_parsed_with_their_flags() {
         let Ok(Request::RequestRange(get)) = operation(b"get a --prefix --limit 3") else { panic!("a get") };
         assert_eq!((get.range_end, get.limit), ("b".into(), 3));
         for line in ["get a --hex", "move a b", "put"] {

@@ -15,7 +15,7 @@ fn said(answer: &Answer, format: &str, is_hex: bool) -> String {
 }
 
 #[test]
-fn keys_and_values() {
+fn range_response_in_each_format() {
     let kvs = vec![KeyValue::of_pair("a\n", "<1>")];
     let answer = Answer::Range(pb::RangeResponse { header: Some(HEADER), kvs, more: false, count: 1 }, false);
     assert_eq!(said(&answer, "simple", false), "a\n\n<1>\n");
@@ -35,7 +35,7 @@ fn keys_and_values() {
 }
 
 #[test]
-fn what_is_one_of_several_things() {
+fn txn_response_formats_oneof_fields() {
     let put = pb::response_op::Response::ResponsePut(pb::PutResponse { header: Some(HEADER), prev_kv: None });
     let responses = vec![pb::ResponseOp { response: Some(put) }];
     let answer = Answer::Txn(pb::TxnResponse { header: None, succeeded: true, responses });
@@ -49,7 +49,7 @@ fn what_is_one_of_several_things() {
 }
 
 #[test]
-fn leases_and_watches_have_names_of_their_own() {
+fn lease_and_watch_json_use_go_field_names() {
     let lease = pb::LeaseGrantResponse { header: Some(HEADER), id: 1, ttl: 5, error: String::new() };
     assert!(
         said(&Answer::LeaseGranted(lease), "json", false)
@@ -65,7 +65,7 @@ fn leases_and_watches_have_names_of_their_own() {
 }
 
 #[test]
-fn members_have_a_table() {
+fn member_list_in_each_format() {
     let member = pb::Member { id: 0xab, peer_ur_ls: vec!["http://a:1".into()], ..pb::Member::default() };
     let answer = Answer::Members(pb::MemberListResponse { header: None, members: vec![member] });
     assert_eq!(said(&answer, "simple", false), "ab, unstarted, , http://a:1, , false\n");
@@ -108,7 +108,7 @@ fn an_empty_table_has_no_header_separator() {
 }
 
 #[test]
-fn a_permission_without_an_end_is_open() {
+fn permission_without_range_end_is_printed_as_open_ended() {
     let permission = |key: &'static str, end: &'static str, kind| pb::authpb::Permission {
         key: key.into(),
         range_end: end.into(),

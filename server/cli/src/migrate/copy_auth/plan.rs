@@ -128,7 +128,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn the_changes_make_both_equal_even_after_an_interruption(
+        fn plan_converges_even_after_interruption(
             histories in prop::array::uniform2(prop::collection::vec(change(), 0..40)),
             first_count in 0..12_usize,
         ) {

@@ -201,7 +201,7 @@ mod tests {
     use prost::Message;
 
     #[test]
-    fn the_text_is_that_of_the_whole_message_however_it_is_split() {
+    fn json_is_independent_of_message_splits() {
         let output = Described::of_all().method("etcdserverpb.KV/Txn").output();
         let header = Some(ResponseHeader { revision: 7, ..Default::default() });
         let kvs = || ["a", "b"].map(|key| KeyValue::of_pair(key, "{value}")).to_vec();

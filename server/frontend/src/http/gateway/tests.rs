@@ -57,7 +57,7 @@ fn every_method_has_a_path_except_range_stream_and_the_extensions_that_only_ctl_
 }
 
 #[tokio::test]
-async fn values_are_told_apart_wherever_they_are_cut() {
+async fn json_messages_are_parsed_at_any_chunk_boundary() {
     let whole = r#" {"create_request":{"key":"e30=","watch_id":"7"}} {"cancelRequest":{"watch_id":7}}{"progress_request":{}} "#;
     let expected = [
         r#"{"create_request":{"key":"e30=","watch_id":"7"}}"#,
@@ -74,7 +74,7 @@ async fn values_are_told_apart_wherever_they_are_cut() {
 }
 
 #[tokio::test]
-async fn what_is_no_message_is_refused() {
+async fn malformed_or_oversized_json_is_rejected() {
     let deep = format!("{{\"create_request\":{}1{}}}", "[".repeat(450), "]".repeat(450));
     let long = format!("{{\"create_request\":{{\"key\":\"{}\"}}}}", "A".repeat(1_980));
     for (text, code) in [
@@ -93,7 +93,7 @@ async fn what_is_no_message_is_refused() {
 }
 
 #[tokio::test]
-async fn what_is_held_is_given_back() {
+async fn buffered_bytes_are_released_on_drop() {
     let method = Described::of_all().method("etcdserverpb.KV/Put");
     let held = BufferedBytes::default();
     let mut one = Messages::new(body(&["{\"key\":"]), method.input(), 1_000, &held);

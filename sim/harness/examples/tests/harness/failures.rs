@@ -76,7 +76,7 @@ fn a_misspelled_target_is_an_error() {
 }
 
 #[test]
-fn hash_order_and_time_repeat() {
+fn hash_order_and_time_are_deterministic() {
     brief().faults([]).run(|scenario| {
         scenario.node("app", async |node| {
             let numbers: std::collections::HashSet<u32> = (0..20).collect();

@@ -89,7 +89,7 @@ fn jitter_and_many_tasks_repeat_under_all_faults() {
 }
 
 #[test]
-fn what_is_not_simulated_fails_with_its_cause() {
+fn unsimulated_operations_fail_with_cause() {
     for (message, cause) in [
         (failure_of(async |_| drop(tokio::task::spawn_blocking(|| ()).await)), "has no threads"),
         (failure_of(async |_| drop(tokio::net::TcpListener::bind("127.0.0.1:0").await)), "has no sockets"),
