@@ -11,7 +11,7 @@ pub(crate) struct Alarms {
     disarms: Vec<Span>,
 }
 
-/// When a request can take effect. One without a response has no end.
+/// The interval in which a request can take effect. It is open-ended if the outcome is unknown.
 #[derive(Clone, Copy)]
 struct Span {
     from: Moment,
@@ -92,7 +92,7 @@ mod tests {
     use detcd_engine::request::{Alarm, Response};
 
     #[test]
-    fn writes_fail_from_the_alarm_to_its_disarming() {
+    fn writes_fail_only_while_alarm_is_raised() {
         let alarm = Alarm { kind: AlarmKind::Corrupt, member: MemberId(7) };
         let [raise, disarm] =
             [AlarmRequest::Activate(alarm), AlarmRequest::Deactivate(alarm)].map(Request::Alarm);

@@ -1,4 +1,4 @@
-//! Every state of the users, roles and credentials, and when each member had it.
+//! Records every auth state (users, roles and credentials) and when each member applied it.
 //!
 //! The reference model computes the states from the applied entries, independently of the members' own state.
 
@@ -18,46 +18,46 @@ use std::ops::RangeInclusive;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-/// What is known so far. Cheap to clone; all clones are the same.
+/// The auth history recorded so far. Clones share state.
 #[derive(Clone, Debug, Default)]
 pub struct AuthHistory(Arc<Mutex<Inner>>);
 
 #[derive(Debug, Default)]
 struct Inner {
-    /// By member, which is named by its place, and index: what the entries of its log would change.
+    /// The auth, membership and alarm proposals in each member's log, by member index and then log index.
     logs: BTreeMap<usize, BTreeMap<u64, Vec<Proposal>>>,
     /// The newest index that any member applied.
     applied: u64,
-    /// A command that comes twice is done once.
+    /// The IDs of applied commands, so that a duplicate is applied only once.
     done: BTreeSet<CommandId>,
-    /// What these had proposed is done no more.
+    /// Removed members, whose proposals are ignored.
     removed: BTreeSet<MemberId>,
-    /// A closed one rejects auth changes.
+    /// The cutover gate. Auth changes are rejected while it is closed.
     gate: Gate,
     states: AuthStates,
 }
 
-/// Every state, in order.
+/// All auth states, in log order.
 #[derive(Clone, Debug)]
 pub struct AuthStates {
-    /// The first is that of an empty log.
+    /// The first element is the state of an empty log.
     states: Vec<AuthState>,
-    /// By member: what it had, from when on. After a restart it may be less.
+    /// Each member's applied state over time. It can go back after a restart.
     had: BTreeMap<usize, Vec<Had>>,
-    /// The newest revision that any member had, from when on.
+    /// The highest revision of any member over time.
     newest: Vec<(Duration, i64)>,
 }
 
-/// What a member had applied.
+/// A member's applied state from time `since` on.
 #[derive(Clone, Copy, Debug)]
 struct Had {
     since: Duration,
-    /// How many of the states.
+    /// The number of auth states that the member has applied.
     states: usize,
     revision: i64,
 }
 
-/// What a call may have met: one of these states of users and roles, and the keys as they were at one of these revisions.
+/// The auth states and store revisions that a call may have observed.
 #[derive(Debug)]
 pub(super) struct Met<'a> {
     states: &'a [AuthState],
@@ -77,16 +77,16 @@ impl Met<'_> {
 /// One state of users and roles.
 #[derive(Clone, Debug, Default)]
 struct AuthState {
-    /// The index of the entry that made it.
+    /// The index of the entry that produced this state.
     index: u64,
-    /// When the first member had it, in simulated time.
+    /// The simulated time at which a member first applied it.
     since: Duration,
     auth: Auth,
     credentials: Credentials,
 }
 
 impl AuthHistory {
-    /// A turn of the member at this place, and what it has then.
+    /// Records the effects and the resulting status of one turn of member `place`.
     pub fn turn(&self, place: usize, effects: &Effects, status: &Status) {
         let mut inner = self.0.lock().expect("no panic while it is held");
         let records = effects.persist.iter().flat_map(|persist| &persist.records);
@@ -101,7 +101,7 @@ impl AuthHistory {
         inner.states.member_has(place, status.applied, status.revision, crate::clock::simulated_now());
     }
 
-    /// Every state until now.
+    /// Returns a copy of all states recorded so far.
     pub fn states(&self) -> AuthStates {
         self.with_states(AuthStates::clone)
     }
@@ -118,7 +118,7 @@ impl Default for AuthStates {
 }
 
 impl AuthStates {
-    /// The newest.
+    /// Returns the latest auth state.
     pub(crate) fn last(&self) -> &Auth {
         &self.states.last().expect("there is a first one").auth
     }
@@ -131,7 +131,7 @@ impl AuthStates {
         passwords.into_iter().map(str::to_owned).collect()
     }
 
-    /// When any member first had a later revision than this one.
+    /// Returns the time at which a member first exceeded `revision`.
     pub(crate) fn first_after(&self, revision: i64) -> Option<Duration> {
         self.newest.iter().find(|(_, newest)| *newest > revision).map(|(at, _)| *at)
     }
@@ -157,7 +157,7 @@ impl AuthStates {
         }
     }
 
-    /// What a call that was sent and answered then may have met, where it sees all that was there before.
+    /// Returns the states that a linearizable call between `since` and `until` may have observed.
     pub(super) fn between(&self, since: Duration, until: Duration) -> Met<'_> {
         let first = self.states.partition_point(|state| state.since < since).saturating_sub(1);
         let last = self.states.partition_point(|state| state.since <= until);
@@ -166,17 +166,17 @@ impl AuthStates {
         Met { states: &self.states[first..last], revisions: oldest..=self.newest_until(until) }
     }
 
-    /// Likewise of a call that sees what its member has, old as it may be.
+    /// Like `between`, for a call that reads the possibly stale state of member `place`.
     pub(super) fn at(&self, place: usize, since: Duration, until: Duration) -> Met<'_> {
         self.met(self.had_by(place, since, until).iter())
     }
 
-    /// Likewise of a call that is refused by whoever believes that it leads, from what that one has.
+    /// Like `at`, for a call that is authorized by any member that believes it is the leader.
     pub(super) fn at_any(&self, since: Duration, until: Duration) -> Met<'_> {
         self.met(self.had.keys().flat_map(|place| self.had_by(*place, since, until)))
     }
 
-    /// All that a member had between two moments.
+    /// Returns the applied states of member `place` between `since` and `until`.
     fn had_by(&self, place: usize, since: Duration, until: Duration) -> &[Had] {
         let had = self.had.get(&place).map_or(&[][..], |had| had);
         let first = had.partition_point(|had| had.since < since).saturating_sub(1);
@@ -184,7 +184,7 @@ impl AuthStates {
         &had[first..last]
     }
 
-    /// From the least of it to the most.
+    /// Returns the smallest range of states and revisions that covers `had`.
     fn met<'a>(&'a self, had: impl Iterator<Item = &'a Had> + Clone) -> Met<'a> {
         let states = had.clone().map(|had| had.states);
         let states = states.clone().min().zip(states.max());
@@ -203,7 +203,7 @@ impl AuthStates {
 }
 
 impl Inner {
-    /// What was there from the first of them on is replaced.
+    /// Appends `entries`, first truncating the log at the index of the first one.
     fn append(&mut self, place: usize, entries: &[LogEntry]) {
         let Some(first) = entries.first() else { return };
         let log = self.logs.entry(place).or_default();
@@ -216,8 +216,9 @@ impl Inner {
         }
     }
 
-    /// Whoever applies an index first has its entry: a snapshot is of what another one applied. `members` are those of after
-    /// the turn, where they have changed: a removal may be refused, and no id comes back.
+    /// Applies the entries up to `index`. The first member to apply an index has the entry in its log,
+    /// because a snapshot only covers entries that another member has applied. `members` is the membership
+    /// after the turn, if it changed. It shows whether a removal succeeded, since IDs are never reused.
     fn apply(&mut self, place: usize, index: u64, members: Option<&[Member]>) {
         if index <= self.applied {
             return;

@@ -1,7 +1,7 @@
-//! Promise: a backup is a state that its member had, no older than when it was asked for.
+//! Checks that a backup holds a past state of its member, no older than the backup request.
 //!
-//! What is in the file is held against the event log by etcd's hash of a revision, which the reference computes from the
-//! changes of all clients. What a cluster does that is founded from it is looked at by `run/restoration.rs`.
+//! The file's `HashKV` is compared with the hash that the reference model computes from the event log.
+//! `run/restoration.rs` checks clusters that are restored from a backup.
 
 use super::promise::Promise;
 use super::reference_history::ReferenceHistory;
@@ -10,10 +10,10 @@ use detcd_engine::etcd_file::HashKv;
 use detcd_engine::membership::InitialCluster;
 use sha2::{Digest, Sha256};
 
-/// Checks one file. The newest revision in it.
+/// Checks one backup file and returns its latest revision.
 ///
 /// # Errors
-/// What is wrong with it.
+/// Returns a description of the violation.
 pub fn check(file: &SavedFile, reference: &ReferenceHistory) -> Result<i64, String> {
     let broken = |how: String| Err(Promise::Backups.broken(how));
     let (pages, checksum) = file.parts();

@@ -1,8 +1,8 @@
-//! Promise: what is compacted is gone, and nothing else; and no refusal without its reason.
+//! Checks that compaction removes exactly the compacted revisions, and that every rejection is justified.
 //!
-//! A compaction creates no revision, so revisions do not order it and reads of old revisions. Real time does: a read
-//! that began after a compaction was acknowledged must not see below it, and one that was answered before any client
-//! requested a compaction must not be refused for it.
+//! A compaction creates no revision, so it is ordered against historical reads by real time. A read that
+//! starts after a compaction was acknowledged must not see a compacted revision. A read that completes before
+//! any client requests the compaction must not be rejected because of it.
 
 use super::conversion;
 use super::promise::Promise;
@@ -11,10 +11,10 @@ use super::reference_history::Interest;
 use crate::history::{Moment, Operation, Outcome};
 use detcd_engine::request::{Request, RequestError};
 
-/// Checks refusals and reads of old revisions against the compactions.
+/// Checks rejections and historical reads against the compactions.
 ///
 /// # Errors
-/// The promise, and the request that breaks it.
+/// Returns the violated invariant and the offending request.
 pub fn check(operations: &[Operation]) -> Result<(), String> {
     let asked = Highest::of(operations.iter().filter_map(|operation| {
         let Request::Compact(compact) = &operation.request else { return None };
@@ -56,7 +56,7 @@ pub fn check(operations: &[Operation]) -> Result<(), String> {
             )
             | Outcome::NotDone
             | Outcome::Unknown => true,
-            // Whether it had to say so is checked by `permissions`.
+            // `permissions` checks whether these errors are justified.
             Outcome::Refused(
                 RequestError::PermissionDenied
                 | RequestError::AuthFailed
@@ -64,7 +64,7 @@ pub fn check(operations: &[Operation]) -> Result<(), String> {
                 | RequestError::InvalidAuthToken
                 | RequestError::AuthOldRevision,
             ) => true,
-            // No user, no such role: users and roles are no keys, and compacted by nobody.
+            // Errors such as "user not found" concern users and roles, which compaction does not affect.
             Outcome::Refused(_) if matches!(operation.request, Request::Auth(_)) => true,
             Outcome::Refused(_) => return Err(Promise::NoRefusal.broken(format!("{operation:?}"))),
         };
@@ -80,7 +80,7 @@ pub fn check(operations: &[Operation]) -> Result<(), String> {
     Ok(())
 }
 
-/// Revisions that a request names to be read, or to be compacted to.
+/// Returns the revisions that a request explicitly reads or compacts to.
 fn revisions_read(request: &Request) -> Vec<i64> {
     match request {
         Request::Range(range) => Some(range.revision).filter(|revision| *revision > 0).into_iter().collect(),
@@ -92,7 +92,7 @@ fn revisions_read(request: &Request) -> Vec<i64> {
     }
 }
 
-/// The highest of some numbers by a moment.
+/// A running maximum over time.
 struct Highest(Vec<(Moment, i64)>);
 
 impl Highest {
@@ -133,7 +133,7 @@ mod tests {
     }
 
     #[test]
-    fn refusals_have_their_reason_and_what_is_compacted_is_gone() {
+    fn reads_and_rejections_must_match_compactions() {
         let compacted = done((3, 4), compact(5), 9, Response::Compact);
         let (too_old, future) = (Some(RequestError::Compacted), Some(RequestError::FutureRevision));
         for (second, is_right) in [

@@ -93,7 +93,7 @@ fn compare(asked: &engine::Compare) -> reference::Compare {
     }
 }
 
-/// A change of users and roles.
+/// Converts a change to users or roles.
 pub(super) fn auth_change(change: engine::AuthChange) -> Change {
     use engine::AuthChange as From;
     match change {
@@ -125,7 +125,7 @@ pub(crate) fn permission(permission: engine::Permission) -> (Opens, reference::K
     (opens, reference::KeyRange::new(permission.key, permission.range_end))
 }
 
-/// What changes keys at its own revision; `None` for what does not.
+/// Converts a request that can create a revision. Returns `None` for other requests.
 pub(super) fn write(request: &engine::Request) -> Option<reference::Write> {
     Some(match request {
         engine::Request::Put(asked) => reference::Write::Put(put(asked)),
@@ -165,7 +165,7 @@ fn txn_answer(answer: &engine::TxnResponse) -> reference::TxnAnswer {
     reference::TxnAnswer { succeeded: answer.succeeded, answers: answers.collect() }
 }
 
-/// What a write was answered; `None` for an answer to anything else.
+/// Converts the response to a write. Returns `None` for other responses.
 pub(super) fn answer(response: &engine::Response) -> Option<reference::Answer> {
     Some(match response {
         engine::Response::Put(prev_kv) => reference::Answer::Put(prev_kv.as_ref().map(key_value)),

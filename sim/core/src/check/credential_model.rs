@@ -3,7 +3,7 @@
 use detcd_engine::request::{AuthChange, Secret};
 use std::collections::BTreeMap;
 
-/// By user.
+/// Credentials by user name.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Credentials(BTreeMap<String, Credential>);
 

@@ -7,7 +7,7 @@ use crate::client_transport::Loss;
 use detcd_engine::request::RequestError;
 use std::time::Duration;
 
-/// One call of a user, which has just returned.
+/// A user's completed call.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Call {
     pub(crate) user: &'static str,
@@ -40,7 +40,8 @@ impl Call {
         }
     }
 
-    /// For a call that has succeeded. Unless it `is_current`, it may have seen its member's older state.
+    /// Checks the token of a successful call. Unless `is_current`, the call may have seen its member's stale
+    /// state.
     pub(crate) fn check_token(
         self,
         states: &AuthStates,
@@ -94,7 +95,7 @@ mod tests {
     }
 
     #[test]
-    fn a_login_needs_the_current_password() {
+    fn login_requires_current_password() {
         let (states, outcomes) =
             (states(), [Ok(String::new()), Err(Loss::Refused(RequestError::AuthFailed))]);
         for (call, password, expected) in [
@@ -110,7 +111,7 @@ mod tests {
     }
 
     #[test]
-    fn a_password_change_revokes_earlier_tokens() {
+    fn password_change_revokes_earlier_tokens() {
         let states = states();
         for (call, token, is_valid) in [
             (call(6, 7), "a.5", true),

@@ -1,8 +1,8 @@
-//! The event log: all revisions, as a watcher at every member receives them.
+//! The event log: every revision, as received by a watcher on each member.
 //!
-//! One watcher on each member reads everything from revision 1 on, and resumes when the member has restarted. All of
-//! them must receive the same events. Nothing is compacted before one of them has seen it (clients that compact check
-//! that first), so the event log has no gaps, and every checker may rely on it.
+//! Each watcher reads all events from revision 1 and resumes after its member restarts. All watchers must
+//! receive the same events. Clients only compact revisions that a watcher has seen, so the checkers can rely
+//! on the log having no gaps.
 
 use super::promise::Promise;
 use crate::client_transport::{CallMetadata, ClientTransport};
@@ -15,49 +15,50 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
-/// How long a reader waits before it calls a member again that is down, or checks whether the run has ended.
+/// The delay before a reader reconnects to a member that is down. Also scales its poll for the end of the
+/// run.
 const LOOK: Duration = Duration::from_millis(20);
 
-/// One revision.
+/// One revision of the event log.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Revision {
-    /// What it changed, in order.
+    /// The revision's events, in order.
     pub events: Vec<WatchEvent>,
     /// When it was first received, in simulated time.
     pub seen: Duration,
 }
 
-/// All revisions. Cheap to clone; all clones are the same.
+/// All received revisions. Clones share state.
 #[derive(Clone, Debug, Default)]
 pub struct EventLog(Arc<Mutex<Inner>>);
 
 #[derive(Debug, Default)]
 struct Inner {
     revisions: BTreeMap<i64, Revision>,
-    /// How far there are no gaps; revision 1 is the empty store.
+    /// The end of the gap-free prefix. Revision 1 is the empty store.
     head: i64,
     last_delete: Option<i64>,
-    /// The highest revision that a client requested a compaction to.
+    /// The highest compaction revision that a client has requested.
     compacted: i64,
     /// The last revision that the reader at each member received.
     read_to: BTreeMap<usize, i64>,
 }
 
 impl EventLog {
-    /// The newest revision up to which everything is known.
+    /// Returns the highest revision up to which the log has no gaps.
     pub fn head(&self) -> i64 {
         self.lock().head.max(1)
     }
 
-    /// The highest revision that a client requested a compaction to; 0 for none.
+    /// Returns the highest compaction revision that a client has requested, or 0 if there is none.
     pub fn compacted(&self) -> i64 {
         self.lock().compacted
     }
 
-    /// A client is about to request a compaction to this revision.
+    /// Records that a client is about to request a compaction to `revision`.
     ///
     /// # Panics
-    /// What lies below it has not been received: a compaction would leave a gap.
+    /// Panics if an earlier revision has not been received, because the compaction would leave a gap.
     pub fn may_be_compacted(&self, revision: i64) {
         let mut inner = self.lock();
         let head = inner.head.max(1);
@@ -68,7 +69,7 @@ impl EventLog {
         inner.compacted = inner.compacted.max(revision);
     }
 
-    /// The newest revision that deleted something.
+    /// Returns the latest revision that deleted a key.
     pub fn last_delete(&self) -> Option<i64> {
         self.lock().last_delete
     }
@@ -78,15 +79,15 @@ impl EventLog {
         self.lock().read_to.get(&member).copied().unwrap_or(0)
     }
 
-    /// All revisions, from 2 on.
+    /// Returns all revisions, starting at 2.
     pub fn revisions(&self) -> BTreeMap<i64, Revision> {
         self.lock().revisions.clone()
     }
 
-    /// A revision was received from a member.
+    /// Records a revision received from `member`.
     ///
     /// # Panics
-    /// Another member reported it differently.
+    /// Panics if another member reported different events for it.
     pub fn record(&self, member: usize, revision: i64, events: Vec<WatchEvent>) {
         let mut inner = self.lock();
         inner.read_to.insert(member, revision);
@@ -113,7 +114,7 @@ impl EventLog {
     }
 }
 
-/// The key before an event may be reported by one member and left out by another that compacted in between.
+/// Compares two lists of events. A missing previous value is ignored, because a member may have compacted it.
 fn is_same(one: &[WatchEvent], other: &[WatchEvent]) -> bool {
     let same = |one: &WatchEvent, other: &WatchEvent| {
         let prevs_differ = one.prev.is_some() && other.prev.is_some() && one.prev != other.prev;
@@ -148,7 +149,7 @@ pub async fn read(transport: Arc<dyn ClientTransport>, member: usize, event_log:
                     next = compact_revision;
                     break;
                 }
-                // Users changed since it logged in.
+                // The watch is rejected if the auth state has changed since the login. Reconnect.
                 Ok(Some(WatchResponse::Rejected { .. })) | Ok(None) => break,
                 Ok(Some(_)) => {}
             }
@@ -156,7 +157,7 @@ pub async fn read(transport: Arc<dyn ClientTransport>, member: usize, event_log:
     }
 }
 
-/// The first revision not received yet.
+/// Records `events` and returns the next revision to receive.
 fn record(member: usize, event_log: &EventLog, events: Vec<WatchEvent>) -> i64 {
     let mut revisions: BTreeMap<i64, Vec<WatchEvent>> = BTreeMap::new();
     for event in events {
@@ -175,7 +176,7 @@ mod tests {
     use crate::check::fixtures::{event, fresh};
 
     #[test]
-    fn members_that_report_different_histories_are_found() {
+    fn detects_diverging_histories() {
         let event_log = EventLog::default();
         event_log.record(0, 3, vec![event(fresh("l", "b", 3))]);
         assert_eq!(event_log.head(), 1, "revision 2 is not known yet");

@@ -1,7 +1,7 @@
-//! Promises: mutual exclusion by fencing, and queues.
+//! Checks mutual exclusion by fencing, and queue semantics.
 //!
-//! A client that holds a lock or an election compares its fence in the transaction that writes; at that revision no
-//! older key may exist under the prefix. That holds whatever clocks and leases do.
+//! A client that holds a lock or an election compares its fencing token in the transaction that writes. At
+//! that revision, no older key may exist under the prefix. This holds regardless of clocks and leases.
 
 use super::promise::Promise;
 use super::reference_history::ReferenceHistory;
@@ -10,10 +10,10 @@ use bytes::Bytes;
 use detcd_proptests::reference::KeyRange;
 use std::collections::BTreeMap;
 
-/// Whether every claim was right.
+/// Checks the clients' claims against the reference history.
 ///
 /// # Errors
-/// The promise, and the claims that break it.
+/// Returns the violated invariant and the offending claims.
 pub fn check(claims: &[(usize, Moment, Claim)], reference: &ReferenceHistory) -> Result<(), String> {
     let mut taken: BTreeMap<&Bytes, usize> = BTreeMap::new();
     for (client, _, claim) in claims {
@@ -44,7 +44,7 @@ pub fn check(claims: &[(usize, Moment, Claim)], reference: &ReferenceHistory) ->
             }
         }
     }
-    // What was put in and not taken is there yet.
+    // Every acknowledged enqueue must appear in the history.
     let known = claims.iter().filter_map(|(_, _, claim)| match claim {
         Claim::Enqueued(element) => Some(element),
         Claim::FencedWrite { .. } | Claim::Dequeued { .. } => None,
@@ -63,7 +63,7 @@ mod tests {
     use crate::check::fixtures::{event, fresh, moment, reference_history};
 
     #[test]
-    fn only_the_oldest_key_may_be_written_under() {
+    fn fenced_write_requires_oldest_key() {
         let reference = reference_history(vec![
             vec![event(fresh("lock/a", "1", 2))],
             vec![event(fresh("lock/b", "2", 3))],
@@ -77,7 +77,7 @@ mod tests {
     }
 
     #[test]
-    fn an_element_is_taken_once_and_was_put_in() {
+    fn element_is_dequeued_once_and_only_if_enqueued() {
         let reference = reference_history(vec![vec![event(fresh("queue/1", "a", 2))]]);
         let taken = |value| Claim::Dequeued { element: Bytes::from("queue/1"), value: Bytes::from(value) };
         let check = |claims: Vec<Claim>| {

@@ -1,4 +1,4 @@
-//! Histories built for the tests of checkers.
+//! Test fixtures for the checkers.
 
 use super::event_log::Revision;
 use super::reference_history::ReferenceHistory;
@@ -62,7 +62,7 @@ pub(super) fn event(kv: KeyValue) -> WatchEvent {
     WatchEvent { is_delete: kv.version == 0, kv, prev: None }
 }
 
-/// An event log of these revisions, from 2 on, received a second after one another.
+/// Builds a history from `revisions`, which are numbered from 2 and received one second apart.
 pub(super) fn reference_history(revisions: Vec<Vec<WatchEvent>>) -> ReferenceHistory {
     let recorded = revisions.into_iter().zip(2..).map(|(events, revision)| {
         let seen = Duration::from_secs(u64::try_from(revision).unwrap());
@@ -71,12 +71,12 @@ pub(super) fn reference_history(revisions: Vec<Vec<WatchEvent>>) -> ReferenceHis
     ReferenceHistory::new(recorded.collect()).unwrap()
 }
 
-/// A key put at a revision for the first time.
+/// Returns the first version of a key, created at `revision`.
 pub(super) fn fresh(key: &'static str, value: &'static str, revision: i64) -> KeyValue {
     key_value(key, value, (revision, revision), 1)
 }
 
-/// As a member answers with it.
+/// Converts `kv` to the record that a member would return.
 pub(super) fn record(kv: &KeyValue) -> RecordRef {
     let KeyValue { create_revision, mod_revision, version, lease, .. } = *kv;
     let lease = LeaseId(lease);

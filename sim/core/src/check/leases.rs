@@ -1,9 +1,9 @@
-//! Promises: a lease does not end before its time, and one that has ended is gone.
+//! Checks that a lease does not expire early, and cannot be used after it has ended.
 //!
-//! Whether a lease ended early is measured from when its holder requested it, or its renewal, until a client first
-//! received that it is gone: at least its TTL must have passed by the clocks of the leaders that ended it. By how much
-//! the clocks of members may have run ahead of true time meanwhile, `Clocks` has recorded: drifts and jumps forward, of
-//! any member, in any order of leaders.
+//! A lease's lifetime is measured from the request that granted or last renewed it until a client first
+//! learns that it has ended. At least its TTL must have passed on the leaders' clocks. `Clocks` records how
+//! far the members' clocks ran ahead of true time through drift and forward jumps. It sums over all members,
+//! so the bound holds for any sequence of leaders.
 
 use super::promise::Promise;
 use super::reference_history::ReferenceHistory;
@@ -14,48 +14,48 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-/// Rounding: clocks show whole milliseconds.
+/// Allowance for rounding, because clocks have millisecond resolution.
 const SLACK: Duration = Duration::from_millis(5);
 
-/// By how much the members' clocks ran ahead of true time. Cheap to clone; all clones are the same.
+/// Records how far the members' clocks ran ahead of true time. Clones share state.
 #[derive(Clone, Debug, Default)]
 pub struct Clocks(Arc<Mutex<Vec<(Duration, Duration)>>>);
 
 impl Clocks {
-    /// A member's clock has run ahead of true time by so much since it was last read.
+    /// Records that a member's clock has gained `by` on true time since it was last read.
     pub fn ran_ahead(&self, now: Duration, by: Duration) {
         let mut all = self.0.lock().expect("no panic while it is held");
         let before = all.last().map_or(Duration::ZERO, |(_, sum)| *sum);
         all.push((now, before + by));
     }
 
-    /// At most so much, all members together, between two moments.
+    /// Returns an upper bound on the total gain of all clocks between `from` and `to`.
     fn ahead(&self, from: Duration, to: Duration) -> Duration {
         let all = self.0.lock().expect("no panic while it is held");
         let sum = |place: usize| place.checked_sub(1).map_or(Duration::ZERO, |last| all[last].1);
-        // What is noted a little later may have come about before.
+        // A gain is recorded with a delay, so include those recorded shortly after `to`.
         let until = all.partition_point(|(at, _)| *at <= to + Duration::from_secs(2));
         sum(until) - sum(all.partition_point(|(at, _)| *at < from))
     }
 }
 
-/// One lease, as its holder knows it.
+/// The clients' view of one lease.
 #[derive(Debug)]
 struct Lease<'a> {
     grant: &'a Operation,
     ttl: Duration,
-    /// When renewals were asked for that were answered, with the answer's moment; the grant is the first.
+    /// The request and response times of each successful renewal, starting with the grant.
     renewals: Vec<(Moment, Moment)>,
     /// The first moment at which a client may have revoked it.
     revoked: Option<Moment>,
-    /// Known to be gone by then: a client received that.
+    /// The first response that showed a client that the lease had ended.
     gone: Option<(Moment, &'a Operation)>,
 }
 
-/// Whether every lease lasted, and was gone when it had ended.
+/// Checks that every lease lasted for its TTL and was unusable afterwards.
 ///
 /// # Errors
-/// The promise, and what breaks it.
+/// Returns the violated invariant and the details.
 pub fn check(
     operations: &[Operation],
     reference: &ReferenceHistory,
@@ -93,7 +93,7 @@ fn granted(operations: &[Operation]) -> BTreeMap<i64, Lease<'_>> {
     leases
 }
 
-/// `operations` come in the order in which they were asked.
+/// Updates `leases` from one operation. Operations must be passed in invocation order.
 fn learn<'a>(leases: &mut BTreeMap<i64, Lease<'a>>, operation: &'a Operation) {
     let is_gone = match (&operation.request, &operation.outcome) {
         (Request::LeaseRevoke(id), outcome) if *outcome != Outcome::NotDone => {
@@ -126,7 +126,7 @@ fn learn<'a>(leases: &mut BTreeMap<i64, Lease<'a>>, operation: &'a Operation) {
         let at = operation.answered.expect("it was answered");
         let (_, granted) = lease.renewals[0];
         if operation.invoked < granted {
-            // Not there yet: an id whose grant had no answer is granted again.
+            // The request predates this grant: an ID is granted again if its first grant got no response.
             return;
         }
         if lease.gone.is_none_or(|(before, _)| at < before) {
@@ -135,7 +135,7 @@ fn learn<'a>(leases: &mut BTreeMap<i64, Lease<'a>>, operation: &'a Operation) {
     }
 }
 
-/// Each renewal that was asked for before the end extends the lease by a whole TTL.
+/// Checks that the lease lasted a full TTL from the last renewal that was acknowledged before `ended`.
 fn lasted(id: i64, lease: &Lease<'_>, ended: Duration, how: &str, clocks: &Clocks) -> Result<(), String> {
     if lease.revoked.is_some_and(|revoked| revoked.at <= ended) {
         return Ok(());
@@ -154,7 +154,8 @@ fn lasted(id: i64, lease: &Lease<'_>, ended: Duration, how: &str, clocks: &Clock
     )))
 }
 
-/// What was asked after a client had received the end finds no lease. Ids are not granted twice.
+/// Checks that a request fails to find a lease if it was sent after a client saw the lease end. IDs are not
+/// granted twice.
 fn is_not_used_when_gone(leases: &BTreeMap<i64, Lease<'_>>, operation: &Operation) -> Result<(), String> {
     let Some(reply) = operation.reply() else { return Ok(()) };
     let used = match (&operation.request, &reply.response) {
@@ -168,7 +169,7 @@ fn is_not_used_when_gone(leases: &BTreeMap<i64, Lease<'_>>, operation: &Operatio
     };
     let gone = leases.get(&used).and_then(|lease| lease.gone);
     match gone {
-        // An expiring lease is beyond renewal, but its end may not be applied yet.
+        // A failed renewal proves nothing: an expiring lease cannot be renewed, but may not be revoked yet.
         Some((at, by)) if at < operation.invoked && !matches!(by.request, Request::LeaseKeepAlive(_)) => {
             let grant = leases[&used].grant;
             Err(Promise::LeaseGone.broken(format!("of {grant:?}, first was {by:?} and then {operation:?}")))
@@ -188,7 +189,7 @@ mod tests {
 
     const LEASE: LeaseId = LeaseId(7);
 
-    /// Moments are milliseconds.
+    /// Grants `LEASE` for 2 s. Times in these tests are in milliseconds.
     fn grant() -> Operation {
         let ask = LeaseGrantRequest { id: LEASE, ttl_secs: 2 };
         done(
@@ -216,7 +217,7 @@ mod tests {
     }
 
     #[test]
-    fn a_lease_lasts_from_its_last_renewal_on() {
+    fn ttl_counts_from_last_renewal() {
         let right = Clocks::default();
         assert_eq!(broken(&[grant(), time_to_live(2100, -1)], &right), None);
         assert_eq!(broken(&[grant(), time_to_live(1900, -1)], &right), Some(Promise::LeaseNotEarly));
@@ -233,7 +234,7 @@ mod tests {
     }
 
     #[test]
-    fn a_lease_that_has_ended_is_gone() {
+    fn detects_use_of_ended_lease() {
         let right = Clocks::default();
         let operations = [grant(), time_to_live(2100, -1), time_to_live(2200, 1)];
         assert_eq!(broken(&operations, &right), Some(Promise::LeaseGone));
@@ -245,7 +246,7 @@ mod tests {
     }
 
     #[test]
-    fn keys_that_go_too_early_are_seen() {
+    fn detects_early_deletion_of_leased_keys() {
         // Received at 2 s and 3 s of simulated time.
         let on_lease = KeyValue { lease: LEASE.0, ..fresh("k", "a", 2) };
         let reference = fixtures::reference_history(vec![

@@ -8,16 +8,16 @@ use detcd_engine::ids::Incarnation;
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
 
-/// An applied index, and the hash of a state there.
+/// An applied index and the state hash at that index.
 type Node = (u64, u128);
 
-/// Cheap to clone; all clones are the same.
+/// The ancestry of all observed states. Clones share state.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Lineage(Arc<Mutex<Inner>>);
 
 #[derive(Debug, Default)]
 struct Inner {
-    /// The hash of the state before each one. A fork makes this a tree.
+    /// The hash of each state's predecessor. A fork makes this a tree.
     parents: BTreeMap<Node, u128>,
     /// The newest state that a process has read from each directory.
     found: BTreeMap<(VolumeId, Incarnation), Node>,
@@ -25,7 +25,7 @@ struct Inner {
     left: BTreeMap<(VolumeId, Incarnation), Node>,
 }
 
-/// Follows one process.
+/// Tracks the states of one process.
 #[derive(Debug)]
 pub(crate) struct Descent {
     lineage: Lineage,
@@ -33,12 +33,13 @@ pub(crate) struct Descent {
     /// The commit index on its disk.
     committed_at_start: u64,
     last: Option<Node>,
-    /// What earlier processes found, until this one has come that far.
+    /// The state that earlier processes found on the disk. Cleared once this process reaches its index.
     inherited: Option<Node>,
 }
 
 impl Lineage {
-    /// A directory with corrupt files inherits nothing, because the fault may have destroyed it.
+    /// Starts tracking a process. A directory with corrupt files inherits no state, because the fault may
+    /// have destroyed it.
     pub(crate) fn follow(
         &self,
         directory: (VolumeId, Incarnation),
@@ -47,7 +48,8 @@ impl Lineage {
     ) -> Descent {
         let mut inner = self.0.lock().expect("no panic while it is held");
         let inherited = inner.found.get(&directory).copied().filter(|_| !has_corrupt_files);
-        // A process replays its log before it is observed, so its predecessor shows which state it has found.
+        // A process replays its log before it is observed, so derive its initial state from its
+        // predecessor's.
         let left = inner
             .left
             .get(&directory)
@@ -70,7 +72,7 @@ impl Inner {
 }
 
 impl Descent {
-    /// The process has this state now. `is_installed` if it came in a snapshot.
+    /// Records that the process has reached `node`. `is_installed` is true if the state came from a snapshot.
     pub(crate) fn reaches(&mut self, node: Node, is_installed: bool) -> Result<(), String> {
         let mut inner = self.lineage.0.lock().expect("no panic while it is held");
         let replaced = self.last.replace(node);
@@ -98,7 +100,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_directory_may_only_continue_its_own_branch() {
+    fn directory_may_only_continue_its_own_branch() {
         let lineage = Lineage::default();
         let run = |incarnation, committed_at_start, nodes: &[Node]| {
             let mut process =

@@ -1,12 +1,11 @@
-//! A matching: each of some revisions gets one of its candidates, and no candidate two of them.
+//! Bipartite matching, used to assign a distinct candidate request to each revision.
 
 use std::collections::{BTreeMap, BTreeSet};
 
-/// One choice each, none twice. Kuhn's algorithm: where all candidates are taken, one of their owners takes
-/// another.
+/// Picks a distinct candidate for each entry of `choices`, using Kuhn's augmenting path algorithm.
 ///
 /// # Errors
-/// The place of the first that goes without.
+/// Returns the index of the first entry that cannot be matched.
 pub(super) fn match_each(choices: &[&[usize]]) -> Result<Vec<usize>, usize> {
     let mut owners: BTreeMap<usize, usize> = BTreeMap::new();
     for place in 0..choices.len() {
@@ -48,7 +47,7 @@ mod tests {
     use super::match_each;
 
     #[test]
-    fn who_can_gives_way() {
+    fn reassigns_candidates_to_complete_matching() {
         assert_eq!(match_each(&[&[1, 2], &[1]]), Ok(vec![2, 1]));
         assert_eq!(match_each(&[&[1, 2], &[1, 3], &[1]]), Ok(vec![2, 3, 1]));
         assert_eq!(match_each(&[&[1], &[1]]), Err(1));

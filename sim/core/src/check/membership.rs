@@ -4,7 +4,7 @@ use detcd_engine::ids::MemberId;
 use detcd_engine::membership::Member;
 use std::collections::BTreeMap;
 
-/// By the applied index at which a member reported them.
+/// Memberships, keyed by the applied index at which a member reported them.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Memberships(BTreeMap<u64, Vec<Member>>);
 
@@ -13,7 +13,7 @@ impl Memberships {
         self.0.insert(applied, members.to_vec());
     }
 
-    /// The members for one that has applied this index.
+    /// Returns the membership as of index `applied`.
     pub(crate) fn at(&self, applied: u64) -> &[Member] {
         self.0.range(..=applied).next_back().map_or(&[], |(_, members)| members)
     }

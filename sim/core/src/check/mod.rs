@@ -1,8 +1,8 @@
-//! Checkers: one promise or one kind of promise a file; a failure's text is the promise that was broken.
+//! Invariant checkers, one file per invariant or group. A failure message names the violated invariant.
 //!
-//! Some check during the run (`replicas_agree`, `raft`, `event_log`), the others at its end: the event log has all
-//! revisions, `reference_history` makes a store of it that can be read at any revision, and what clients received is
-//! compared with that.
+//! `replicas_agree`, `raft` and `event_log` check during the run, and the others at its end.
+//! `reference_history` turns the event log into a store that can be read at any revision, and the clients'
+//! responses are compared with it.
 
 pub(crate) mod alarms;
 pub mod auth_history;

@@ -1,9 +1,10 @@
-//! Promise: everybody may do what its roles were granted, and nothing else.
+//! Checks that a user can do exactly what its roles permit.
 //!
-//! A call meets users and roles as they were at some moment between its beginning and its answer; where it sees what its
-//! member has, as that member had them then. So it may have been done if one of those states allows it, and refused if one
-//! does not. What the states were is known from the log (`auth_history`), and what they allow from the reference. A lease is a
-//! way to the keys that are attached to it, so what one needs for it depends on the revision that the call met, too.
+//! A call is authorized against the auth state at some point between its request and its response. For a
+//! local read, that is the possibly stale state of its member. The call may succeed if one of those states
+//! allows it, and may be rejected if one does not. `auth_history` derives the states from the log, and the
+//! reference model decides what they allow. A lease gives access to its attached keys, so the permissions for
+//! a lease request also depend on the revision that the call observed.
 
 use super::auth_history::AuthStates;
 use super::conversion;
@@ -21,24 +22,24 @@ use detcd_proptests::reference::{KeyRange, Op, Put, Txn, Write};
 use std::ops::RangeInclusive;
 use std::time::Duration;
 
-/// What a call needs to be allowed.
+/// A permission that a call requires.
 #[derive(Clone, Debug, PartialEq, Eq)]
 enum Need {
     Read(KeyRange),
     Write(KeyRange),
-    /// Be a user, whatever it was granted.
+    /// Be an existing user, with any permissions.
     BeSomebody,
     Administer,
     /// Read the keys of a lease.
     ReadLease(i64),
-    /// Write them.
+    /// Write the keys of a lease.
     WriteLease(i64),
 }
 
-/// Whether every answer and every refusal agrees with a state that the call may have met.
+/// Checks that every success and rejection agrees with an auth state that the call may have observed.
 ///
 /// # Errors
-/// The promise, and the call that breaks it.
+/// Returns the violated invariant and the offending call.
 pub fn check(
     operations: &[Operation],
     streams: &[StreamLog],
@@ -77,7 +78,7 @@ impl Judge<'_> {
         let is_right = match &operation.outcome {
             Outcome::Done(_) => met.states().any(was_allowed),
             Outcome::Refused(RequestError::PermissionDenied) => met.states().any(was_refused),
-            // Its user is gone, and cannot log in: that goes through the log.
+            // The login failed, so the user must have been deleted. Logins are linearizable.
             Outcome::Refused(RequestError::AuthFailed) => {
                 let is_gone =
                     |state: &Auth| state.is_enabled() && user.is_some_and(|user| !state.has_user(user));
@@ -91,7 +92,7 @@ impl Judge<'_> {
         if is_right { Ok(()) } else { Err(self.broken(operation.client, operation)) }
     }
 
-    /// The revision that a request was done on, where its answer says it.
+    /// Returns the revision that a request was evaluated against, if its response reveals it.
     fn revision_met(&self, operation: &Operation) -> Option<i64> {
         let reply = operation.reply().filter(|_| is_linearizable(&operation.request))?;
         let is_new = match &operation.request {
@@ -101,7 +102,7 @@ impl Judge<'_> {
         Some(reply.revision - i64::from(is_new))
     }
 
-    /// All that these needs may have been, with the keys that were attached to leases.
+    /// Expands the lease permissions in `needs` to the attached keys, once for each of `revisions`.
     fn needs_at(&self, revisions: RangeInclusive<i64>, needs: &[Need]) -> Vec<Vec<Need>> {
         if !needs.iter().any(|need| matches!(need, Need::ReadLease(_) | Need::WriteLease(_))) {
             return vec![needs.to_vec()];
@@ -135,7 +136,7 @@ impl Judge<'_> {
             })
     }
 
-    /// Watchers begin in what their member has.
+    /// Checks a watch stream. Watchers are authorized against their member's local state.
     fn check_stream(&self, stream: &StreamLog) -> Result<(), String> {
         let user = self.load.user_of(stream.client);
         let asked = stream.asked.iter().filter_map(|(asked, input)| match input {
@@ -174,7 +175,7 @@ impl Judge<'_> {
     }
 }
 
-/// What a request needs.
+/// Returns the permissions that a request requires.
 fn needs(request: &Request) -> Vec<Need> {
     match request {
         Request::LeaseGrant(_) => vec![Need::BeSomebody],
@@ -198,19 +199,19 @@ fn needs_of_write(write: &Write) -> Vec<Need> {
     }
 }
 
-/// Whoever attaches a key to a lease can end it with that lease, and all others that are attached.
+/// Attaching a key to a lease requires write permission for all keys of that lease.
 fn needs_of_put(put: &Put) -> Vec<Need> {
     let lease = put.lease.filter(|lease| *lease != 0).map(Need::WriteLease);
     with_prev(KeyRange::one(put.key.clone()), put.prev_kv).into_iter().chain(lease).collect()
 }
 
-/// Whoever is told what was there before reads it.
+/// A write with `prev_kv` also requires read permission.
 fn with_prev(keys: KeyRange, prev_kv: bool) -> Vec<Need> {
     let read = prev_kv.then(|| Need::Read(keys.clone()));
     [Need::Write(keys)].into_iter().chain(read).collect()
 }
 
-/// All that it might do.
+/// A transaction requires the permissions for its compares and for both branches.
 fn needs_of_txn(txn: &Txn) -> Vec<Need> {
     let compares = txn.compares.iter().map(|compare| Need::Read(compare.keys.clone()));
     let ops = txn.success.iter().chain(&txn.failure).flat_map(|op| match op {
@@ -231,7 +232,7 @@ mod tests {
     use detcd_engine::request::{Access, AuthChange, LeaseId, Permission, Response};
     use std::collections::BTreeMap;
 
-    /// `ann` may write `a` from second 10 on, and until second 20.
+    /// `ann` may write `a` from second 10 to second 20.
     fn states() -> AuthStates {
         let text = |text: &str| text.to_owned();
         let add = |name| AuthChange::UserAdd { name: text(name), password: None };
@@ -265,7 +266,7 @@ mod tests {
     }
 
     #[test]
-    fn a_right_counts_while_it_is_there() {
+    fn permission_applies_only_while_granted() {
         let load = Load { clients: vec![Role::Guests, Role::Users], ..Load::draw(crate::random::Seed(1)) };
         let states = states();
         let refused = Some(RequestError::PermissionDenied);
@@ -291,9 +292,9 @@ mod tests {
         }
     }
 
-    /// Revision 2 attaches `b` to a lease, and 3 is its end.
+    /// Revision 2 attaches `b` to a lease, and revision 3 revokes the lease.
     #[test]
-    fn whoever_ends_a_lease_writes_its_keys() {
+    fn lease_revoke_requires_write_permission_for_its_keys() {
         let load = Load { clients: vec![Role::Guests, Role::Users], ..Load::draw(crate::random::Seed(1)) };
         let attached = KeyValue { lease: 7, ..fixtures::fresh("b", "1", 2) };
         let reference = fixtures::reference_history(vec![
@@ -311,7 +312,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_told_is_read_wherever_it_is_asked() {
+    fn prev_kv_in_nested_txn_requires_read_permission() {
         let txn = |text: &[(&'static str, bool)]| {
             let ops = text.iter().map(|(key, prev_kv)| {
                 Op::Put(Put { key: (*key).into(), value: None, lease: None, prev_kv: *prev_kv })

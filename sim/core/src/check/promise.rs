@@ -4,20 +4,20 @@ use std::fmt::Display;
 
 macro_rules! promises {
     ($($promise:ident $name:literal $text:literal;)*) => {
-        /// One promise.
+        /// An invariant that the simulator checks.
         #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
         pub enum Promise { $(#[doc = $text] $promise,)* }
 
         impl Promise {
-            /// All of them.
+            /// All invariants.
             pub const ALL: &'static [Promise] = &[$(Promise::$promise,)*];
 
-            /// Its name: snake case, for tables and files.
+            /// Returns the snake_case name used in tables and files.
             pub fn name(self) -> &'static str {
                 match self { $(Promise::$promise => $name,)* }
             }
 
-            /// The promise in words.
+            /// Returns the invariant as a sentence.
             pub fn text(self) -> &'static str {
                 match self { $(Promise::$promise => $text,)* }
             }
@@ -90,12 +90,12 @@ promises! {
 }
 
 impl Promise {
-    /// The text of a failure.
+    /// Formats the failure message for a violation.
     pub fn broken(self, how: impl Display) -> String {
         format!("invariant violated: {}, but {how}", self.text())
     }
 
-    /// Which promise a failure's text names; `None` where an assertion of the engine's own did not hold.
+    /// Returns the invariant that a failure message names, or `None` for one of the engine's own assertions.
     pub fn of(failure: &str) -> Option<Promise> {
         let said = failure.strip_prefix("invariant violated: ")?;
         Promise::ALL.iter().copied().find(|promise| said.starts_with(promise.text()))
@@ -107,7 +107,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_failure_names_its_promise() {
+    fn failure_message_identifies_invariant() {
         for promise in Promise::ALL {
             assert_eq!(Promise::of(&promise.broken("it was")), Some(*promise));
         }

@@ -1,8 +1,8 @@
-//! Promises of raft (the paper's figure 3, and §5.1), checked at every turn of every member and at every frame
-//! that is sent.
+//! Checks Raft's invariants (figure 3 and §5.1 of the paper) on every turn of every member and on every sent
+//! frame.
 //!
-//! Votes and acknowledgements count once they are sent to others. Whether they were on the disk by then shows when the
-//! member restarts after a crash: it must know its term, and have the entry.
+//! Votes and acknowledgements count once they are sent. Their durability is checked when the member restarts
+//! after a crash: it must still have the term and the entry.
 
 mod forgetting;
 mod proof_of_loss;
@@ -27,25 +27,25 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex};
 use twox_hash::XxHash3_128;
 
-/// What is known of all members' terms, votes and logs. Cheap to clone; all clones are the same.
+/// Tracks the terms, votes and logs of all members. Clones share state.
 #[derive(Clone, Debug, Default)]
 pub struct Raft(Arc<Mutex<Inner>>);
 
 #[derive(Debug, Default)]
 struct Inner {
-    /// The hash of the entry at this index and of this term.
+    /// The hash of each entry, by index and term.
     entries: BTreeMap<(u64, u64), u128>,
     /// By term: the highest index that a member in that term knew to be committed.
     committed: BTreeMap<u64, u64>,
     leaders: BTreeMap<u64, String>,
-    /// For whom a member voted in a term.
+    /// The candidate that each member voted for, by member and term.
     votes: BTreeMap<(MemberId, u64), MemberId>,
     /// The highest term in which a member has sent others a vote or an acknowledgement.
     sent: BTreeMap<MemberId, u64>,
-    /// By member and term: up to where it has acknowledged the log.
+    /// The highest acknowledged index, by member and term.
     acknowledged: BTreeMap<(MemberId, u64), u64>,
-    /// Who votes, as each member knows it: before the last change that it applied, and since. The cluster's founders for a
-    /// member that has applied none.
+    /// Each member's view of the voters, before and after its last applied membership change. Both are the
+    /// founders until it applies one.
     voters: BTreeMap<String, [BTreeSet<MemberId>; 2]>,
     founders: BTreeSet<MemberId>,
     commands: BTreeMap<CommandId, Command>,
@@ -54,17 +54,17 @@ struct Inner {
     forgetting: Forgetting,
     /// Each leader's term and commit index after its last turn.
     leads: BTreeMap<String, (u64, u64)>,
-    /// By leader and member: the leader's term, and up to where it knows that the member has its log.
+    /// By leader and follower: the leader's term, and the highest index that it knows to match.
     known: BTreeMap<(MemberId, MemberId), (u64, u64)>,
 }
 
 impl Raft {
-    /// They vote first.
+    /// Records the founding members as the initial voters.
     pub fn founded_by(&self, cluster: &InitialCluster) {
         self.with(|inner| inner.founders = cluster.members.keys().copied().collect());
     }
 
-    /// The members that a process starts with. After a repair they are a peer's.
+    /// Records the membership that a process starts with. After a repair, it comes from a peer.
     pub(super) fn starts_with(&self, name: &str, members: &[Member]) {
         self.with(|inner| inner.note_voters(name, members));
     }
@@ -84,10 +84,10 @@ impl Raft {
         self.with(|inner| inner.removals.iter().filter(|(at, _)| *at > index).map(|(_, id)| *id).collect())
     }
 
-    /// A boot's first turn: what the member read from its disk.
+    /// Checks the state that a member has recovered from its disk, on its first turn after a start.
     ///
     /// # Panics
-    /// Something that it had sent to others is missing.
+    /// Panics if the member has lost a term or an entry that it had acknowledged to others.
     pub fn recovers(&self, member: MemberId, name: &str, status: &Status) {
         if self.with(|inner| inner.forgetting.is_unaware(member)) {
             return;
@@ -107,11 +107,11 @@ impl Raft {
         }
     }
 
-    /// A turn of a member.
+    /// Checks one turn of a member.
     ///
     /// # Panics
-    /// Two logs differ, a new leader lacks a committed entry, or a leader sends what was acknowledged or commits what too few
-    /// have acknowledged.
+    /// Panics if two logs differ, a new leader lacks a committed entry, or a leader resends acknowledged
+    /// entries or commits without a majority.
     pub fn turn(&self, name: &str, effects: &Effects, status: &Status) {
         let after_writes = effects.persist.iter().flat_map(|persist| &persist.then_send);
         let messages: Vec<&PeerMessage> = effects.send.iter().chain(after_writes).collect();
@@ -140,7 +140,7 @@ impl Raft {
         assert!(broken.is_none(), "{}", broken.unwrap_or_default());
     }
 
-    /// A member sends a frame.
+    /// Records and checks an outgoing frame.
     fn sends(&self, message: &PeerMessage) {
         let (true, PeerBody::Raft(raft)) = (self.with(|inner| inner.admits_frame(message)), &message.body)
         else {
@@ -176,8 +176,8 @@ impl Raft {
 }
 
 impl Inner {
-    /// Records the commands that have an effect before they are applied. An ID that names two commands is an error, because
-    /// the client of one would get the outcome of the other.
+    /// Records the commands that have an effect before they are applied. Two commands with the same ID are an
+    /// error, because the client of one would get the outcome of the other.
     fn note_commands(&mut self, entry: &LogEntry) -> Result<(), String> {
         for Proposal { id, command, .. } in decode_entry(entry.data.clone()).unwrap_or_default() {
             match &command {
@@ -206,9 +206,10 @@ impl Inner {
         self.voters.insert(name.to_owned(), [before, now]);
     }
 
-    /// A heartbeat says to a member that what it has acknowledged is committed, and so what its leader knows of it. The
-    /// messages of a turn are looked at as they are made: some leave once the disk has something, and later ones overtake
-    /// them. In what order those of one turn were made does not show.
+    /// Detects a leader that resends acknowledged entries. A heartbeat's commit index never exceeds what the
+    /// follower has acknowledged, so it is a lower bound on the leader's match index. Messages are checked
+    /// when they are created, because those that wait for the disk can be overtaken by later ones. The order
+    /// within one turn is unknown.
     fn goes_back(&mut self, messages: &[&PeerMessage]) -> Option<String> {
         let of_kind = |wanted: RaftMessageKind| {
             messages.iter().filter_map(move |message| match &message.body {
@@ -260,8 +261,9 @@ impl Inner {
         })
     }
 
-    /// A member that is alone leads before its term is on its disk, as no other member learns of it: after a crash it
-    /// may lead in that term again, with other entries. One that has to ask for votes has sent its term.
+    /// Forgets the terms after `sent` in which `name` was the leader. A sole voter leads before its term is
+    /// durable, because no other member sees the term. After a crash, it may lead in that term again with
+    /// different entries. A member that needs votes has always sent its term.
     fn forget_terms_of(&mut self, name: &str, sent: u64) {
         let lost: Vec<u64> = self
             .leaders
@@ -350,7 +352,7 @@ mod tests {
     }
 
     #[test]
-    fn a_member_that_forgets_is_found() {
+    fn detects_term_or_entry_lost_in_restart() {
         use RaftMessageKind::{AppendResponse, VoteResponse};
         let after = |kind, index, status: Status| {
             promise_broken(move |raft| {
@@ -365,7 +367,7 @@ mod tests {
     }
 
     #[test]
-    fn a_repair_may_forget_only_a_failed_candidacy() {
+    fn repair_may_forget_only_failed_candidacy() {
         let after = |kind, has_won| {
             promise_broken(move |raft| {
                 raft.sends(&message(1, 2, kind, 5, 0));
@@ -380,7 +382,7 @@ mod tests {
     }
 
     #[test]
-    fn two_votes_in_a_term_are_found() {
+    fn detects_two_votes_in_one_term() {
         let votes = |candidates: [u64; 2]| {
             promise_broken(move |raft| {
                 for to in candidates {
@@ -393,7 +395,7 @@ mod tests {
     }
 
     #[test]
-    fn a_leader_that_goes_back_is_found() {
+    fn detects_resend_of_acknowledged_entries() {
         let heartbeat = || {
             let mut message = message(1, 2, RaftMessageKind::Heartbeat, 5, 0);
             if let PeerBody::Raft(body) = &mut message.body {
@@ -419,15 +421,15 @@ mod tests {
         assert_eq!(
             (after_heartbeat(5, 7), after_heartbeat(6, 3)),
             (None, None),
-            "another term, another log perhaps"
+            "the log may differ in another term"
         );
         assert_eq!(after_heartbeat(5, 6), Some(Promise::NeverBack));
         let (beats, appends) = sends(5, 6);
-        assert_eq!(leads(vec![appends, beats]), None, "made before, whenever it leaves");
+        assert_eq!(leads(vec![appends, beats]), None, "the append was created first");
     }
 
     #[test]
-    fn a_commit_that_too_few_have_is_found() {
+    fn detects_commit_without_majority() {
         use RaftMessageKind::AppendResponse;
         let commits = |acknowledged: Vec<(u64, u64)>| {
             promise_broken(move |raft| {
@@ -452,7 +454,7 @@ mod tests {
     }
 
     #[test]
-    fn logs_that_differ_and_leaders_that_lack_are_found() {
+    fn detects_log_mismatch_and_incomplete_leader() {
         let logs = |second: &'static str| {
             promise_broken(move |raft| {
                 raft.turn("m0", &appends(2, 3, "a"), &status(2, 3, 0, false));
@@ -473,7 +475,7 @@ mod tests {
         assert_eq!(
             (again(false), again(true)),
             (None, Some(Promise::LogsMatch)),
-            "a term that nobody heard of"
+            "only a term that was never sent may be reused"
         );
         let leads = |term, last_index| {
             promise_broken(move |raft| {
@@ -481,7 +483,7 @@ mod tests {
                 raft.turn("m1", &Effects::default(), &status(term, last_index, 3, true));
             })
         };
-        assert_eq!((leads(5, 9), leads(3, 5)), (None, None), "a leader of the past lacks what came after it");
+        assert_eq!((leads(5, 9), leads(3, 5)), (None, None), "an old term's leader may lack later entries");
         assert_eq!(leads(5, 8), Some(Promise::LeaderComplete));
     }
 }

@@ -1,7 +1,8 @@
-//! Promise: the store is linearizable, as far as time goes: the order of revisions agrees with the order in time.
+//! Checks the real-time part of linearizability: the order of revisions agrees with the order in time.
 //!
-//! No search: an answer's revision says where a request stands in the order of all, so it is enough that a request that
-//! began after a reply has a later place. That each reply fits its place is checked by `serialization`.
+//! No search is needed, because a response's revision gives the request's position in the total order. It is
+//! enough that a request that starts after a response is not ordered before it. `serialization` checks that
+//! each response is correct for its position.
 
 use super::promise::Promise;
 use crate::history::{Moment, Operation};
@@ -9,13 +10,13 @@ use detcd_engine::request::{Request, Response, TxnOpResponse, TxnResponse};
 use detcd_engine::txn;
 use std::collections::BTreeMap;
 
-/// Whether the order of revisions agrees with the order in time. `places` says at which revision a request stands
-/// whose outcome no client knows, by its place among the operations.
+/// Checks that the order of revisions agrees with the order in time. `places` maps the index of an operation
+/// with an unknown outcome to the revision that it created.
 ///
 /// # Errors
-/// The promise, and the two requests that break it.
+/// Returns the violated invariant and the two offending requests.
 pub fn check(operations: &[Operation], places: &BTreeMap<usize, i64>) -> Result<(), String> {
-    // What was answered, by when; then all that begins later is at least there.
+    // Completed operations, by response time. Each is a lower bound for the operations that start later.
     let mut ended: Vec<(Moment, &Operation, i64)> = operations
         .iter()
         .filter_map(|operation| Some((operation.answered?, operation, operation.reply()?.revision)))
@@ -45,8 +46,8 @@ pub fn check(operations: &[Operation], places: &BTreeMap<usize, i64>) -> Result<
     Ok(())
 }
 
-/// Where a request stands, and whether it is what made that revision; `None` where it has no place, or any
-/// place is right.
+/// Returns a request's revision and whether the request created it. Returns `None` if the request has no
+/// revision or is not linearizable.
 fn stands_at(operation: &Operation, place: usize, places: &BTreeMap<usize, i64>) -> Option<(i64, bool)> {
     let Some(reply) = operation.reply() else {
         return places.get(&place).map(|revision| (*revision, true));
@@ -54,8 +55,8 @@ fn stands_at(operation: &Operation, place: usize, places: &BTreeMap<usize, i64>)
     is_linearizable(&operation.request).then(|| (reply.revision, writes(&reply.response)))
 }
 
-/// Whether a request sees all that was answered before it. Not so a serializable read; and what only the leader
-/// knows of a lease comes with the revision of the member that passes it on.
+/// Whether a request must observe all operations that completed before it. Serializable reads need not. Nor
+/// do lease renewals and TTL queries, whose responses have the revision of the member that forwarded them.
 pub fn is_linearizable(request: &Request) -> bool {
     match request {
         Request::Range(range) => !range.serializable,
@@ -66,8 +67,8 @@ pub fn is_linearizable(request: &Request) -> bool {
     }
 }
 
-/// Whether an answer says that its request made the revision that it names. The answer to a revoked lease does not
-/// say.
+/// Whether a response shows that its request created the revision in its header. A LeaseRevoke response does
+/// not show this.
 pub fn writes(response: &Response) -> bool {
     match response {
         Response::Put(_) => true,
@@ -100,7 +101,7 @@ mod tests {
     }
 
     #[test]
-    fn a_read_that_begins_after_a_write_ended_sees_it() {
+    fn read_must_see_completed_write() {
         let write = |times| done(times, fixtures::put("k", "a"), 2, Response::Put(None));
         let check = |operations: &[Operation]| check(operations, &BTreeMap::new());
         assert_eq!(check(&[write((1, 3)), read((2, 4), false)]), Ok(()));
@@ -111,7 +112,7 @@ mod tests {
     }
 
     #[test]
-    fn a_write_does_not_stand_where_another_did_that_ended_before_it_began() {
+    fn later_write_must_have_higher_revision() {
         let write = |times, value| done(times, fixtures::put("k", value), 2, Response::Put(None));
         let twice = [write((1, 2), "a"), write((3, 4), "b")];
         assert!(check(&twice, &BTreeMap::new()).is_err());

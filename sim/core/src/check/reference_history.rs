@@ -15,15 +15,15 @@ pub struct ReferenceHistory {
     revisions: BTreeMap<i64, Revision>,
     /// Each key's versions, oldest first; version 0 is a deletion.
     keys: BTreeMap<Bytes, Vec<KeyValue>>,
-    /// Keys by lease and the revision at which they were attached, whether or not they are still attached.
+    /// The keys that were ever attached to each lease.
     leased: BTreeMap<i64, BTreeSet<Bytes>>,
 }
 
 impl ReferenceHistory {
-    /// Of an event log without gaps.
+    /// Builds the history from an event log without gaps.
     ///
     /// # Errors
-    /// The event log has what cannot be: a version that does not follow from the one before.
+    /// Fails if a revision is missing, or if a key's version does not follow from the previous one.
     pub fn new(revisions: BTreeMap<i64, Revision>) -> Result<ReferenceHistory, String> {
         let mut reference = ReferenceHistory::default();
         for (place, (revision, recorded)) in revisions.iter().enumerate() {
@@ -50,7 +50,7 @@ impl ReferenceHistory {
             create_revision == before.map_or(revision, |was| was.create_revision)
                 && version == before.map_or(1, |was| was.version + 1)
         };
-        // A transaction may put a key and delete it again; what was before is then what was before both.
+        // A transaction may put a key and delete it again. The previous value is then the one before both.
         let was = live_at(versions, revision - 1);
         let prev_is_right = event.prev.is_none() || event.prev.as_ref() == was;
         if !is_right || !prev_is_right || mod_revision != revision {
@@ -70,32 +70,32 @@ impl ReferenceHistory {
         self.revisions.keys().next_back().copied().unwrap_or(1)
     }
 
-    /// What a revision changed.
+    /// Returns the events of a revision.
     pub fn events(&self, revision: i64) -> &[WatchEvent] {
         self.revisions.get(&revision).map_or(&[], |recorded| &recorded.events)
     }
 
-    /// The revisions from one on, in order.
+    /// Iterates over the revisions from `revision` on, in order.
     pub fn from(&self, revision: i64) -> impl Iterator<Item = (i64, &Revision)> {
         self.revisions.range(revision..).map(|(revision, recorded)| (*revision, recorded))
     }
 
-    /// A key as a revision left it; `None` where it was not there.
+    /// Returns a key as of `revision`, or `None` if it did not exist.
     pub fn get(&self, key: &Bytes, revision: i64) -> Option<&KeyValue> {
         self.keys.get(key).and_then(|versions| live_at(versions, revision))
     }
 
-    /// The first version that there ever was of a key.
+    /// Returns the first version of a key.
     pub fn first(&self, key: &Bytes) -> Option<&KeyValue> {
         self.keys.get(key).and_then(|versions| versions.first())
     }
 
-    /// The keys of a range as a revision left them.
+    /// Returns the keys in a range as of `revision`.
     pub fn at<'a>(&'a self, keys: &'a KeyRange, revision: i64) -> impl Iterator<Item = &'a KeyValue> {
         self.versions_of(keys).filter_map(move |versions| live_at(versions, revision))
     }
 
-    /// The keys that hung on a lease at a revision.
+    /// Returns the keys that were attached to `lease` at `revision`.
     pub fn keys_of(&self, lease: i64, revision: i64) -> BTreeSet<Bytes> {
         let keys = self.leased.get(&lease).into_iter().flatten();
         let hangs = |key: &&Bytes| self.get(key, revision).is_some_and(|is| is.lease == lease);
@@ -106,7 +106,7 @@ impl ReferenceHistory {
         self.keys.range(keys.key.clone()..).take_while(|(key, _)| keys.contains(key)).map(|(_, is)| is)
     }
 
-    /// Everything up to a revision, as a store that was never compacted.
+    /// Returns an uncompacted store with all versions up to `revision`.
     pub fn store_at(&self, revision: i64) -> Store {
         let until = self.revisions.range(..=revision).map(|(_, recorded)| &recorded.events);
         let version = |(sub, event): (i64, &WatchEvent)| Version { is: event.kv.clone(), sub };
@@ -114,8 +114,8 @@ impl ReferenceHistory {
         Store::of(versions, revision)
     }
 
-    /// A reference model at revision `base`, and has the keys in these ranges as they were then and at the
-    /// revisions `read`. The reference store scans all that it has, so it gets no more.
+    /// Builds a reference model at revision `base`. It has only the keys in `ranges`, as of `base` and the
+    /// revisions in `read`, because the reference store scans all its contents.
     pub fn cluster_at(&self, ranges: &[KeyRange], read: &[i64], base: i64) -> Cluster {
         let mut versions: BTreeMap<(i64, Bytes), &KeyValue> = BTreeMap::new();
         for is in ranges.iter().flat_map(|keys| self.versions_of(keys)) {
@@ -134,12 +134,12 @@ fn live_at(versions: &[KeyValue], revision: i64) -> Option<&KeyValue> {
     versions[..until].last().filter(|is| is.version > 0)
 }
 
-/// The ranges that a write looks at, the leases that it names, and the old revisions that it reads.
+/// The ranges that a write accesses, the leases that it names, and the old revisions that it reads.
 #[derive(Debug, Default)]
 pub(super) struct Interest {
     pub(super) ranges: Vec<KeyRange>,
     pub(super) leases: BTreeSet<i64>,
-    /// Revisions other than the present that it reads.
+    /// The revisions that it reads, other than the current one.
     pub(super) revisions: Vec<i64>,
 }
 

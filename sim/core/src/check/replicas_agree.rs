@@ -1,7 +1,7 @@
-//! Promise: at every applied index all members have the same state, whether they reached it by applying entries, by
-//! a snapshot of their own and the log behind it, or by a snapshot of another member.
+//! Checks that all members have the same state at every applied index, whether they reached it by applying
+//! entries, by recovering from a local snapshot and the log, or by installing a peer's snapshot.
 //!
-//! It is checked at every turn of every member, so a difference is found at the entry that caused it.
+//! The check runs on every turn of every member, so it finds a divergence at the entry that caused it.
 
 use super::auth_history::AuthHistory;
 use super::leases::Clocks;
@@ -24,7 +24,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
-/// The state hashes that all members reported. Cheap to clone; all clones are the same.
+/// The state hashes that all members have reported. Clones share state.
 #[derive(Clone, Debug, Default)]
 pub struct ReplicasAgree {
     inner: Arc<Mutex<Inner>>,
@@ -43,7 +43,7 @@ struct Inner {
     memberships: Memberships,
     compared: u64,
     snapshots_sent: usize,
-    /// Hashes of states that an intruder made up.
+    /// Hashes of states that an intruder has forged.
     forbidden: BTreeSet<u128>,
 }
 
@@ -57,17 +57,17 @@ impl ReplicasAgree {
         self.lock().memberships.clone()
     }
 
-    /// The checks of raft.
+    /// Returns the Raft checker.
     pub fn raft(&self) -> &Raft {
         &self.raft
     }
 
-    /// By how much their clocks ran ahead.
+    /// Returns the record of how far the members' clocks ran ahead.
     pub fn clocks(&self) -> &Clocks {
         &self.clocks
     }
 
-    /// What the log says of users and roles.
+    /// Returns the history of users and roles.
     pub fn auth(&self) -> &AuthHistory {
         &self.auth
     }
@@ -87,15 +87,15 @@ impl ReplicasAgree {
         self.lock().states.keys().next_back().copied().unwrap_or(0)
     }
 
-    /// An intruder made a state up; no member may have it.
+    /// Registers a forged state, which no member may adopt.
     pub fn forbid_state(&self, hash: u128) {
         self.lock().forbidden.insert(hash);
     }
 
-    /// A member reports the hash of its state at an index.
+    /// Records a member's state hash at `index`.
     ///
     /// # Panics
-    /// Another reported a different one, or an intruder made that state up.
+    /// Panics if another member reported a different hash, or if the state is forged.
     pub fn report_state(&self, member: &str, index: u64, hash: u128) {
         let mut inner = self.lock();
         let is_made_up = inner.forbidden.contains(&hash);
@@ -109,10 +109,10 @@ impl ReplicasAgree {
         assert!(first_hash == hash, "{}", Promise::ReplicasAgree.broken(how()));
     }
 
-    /// A member reports that it leads.
+    /// Records that `member` is the leader in `term`.
     ///
     /// # Panics
-    /// Another one led in that term.
+    /// Panics if the term already has another leader.
     pub fn leads(&self, member: &str, term: u64) {
         let leader = self.lock().leaders.entry(term).or_insert_with(|| member.to_owned()).clone();
         let how = || format!("in term {term} there are {leader} and {member}");
@@ -147,15 +147,15 @@ struct Last {
     is_leader: bool,
     /// A leader has proved to this process that it lacks entries.
     knows_of_loss: bool,
-    /// What its clock showed when true time was zero, in milliseconds, as far as was noticed.
+    /// The last observed offset of the member's clock from true time, in milliseconds.
     clock_offset_ms: i64,
 }
 
-/// Less is how a clock is read: in whole milliseconds.
+/// Smaller clock gains are treated as rounding, because clocks have millisecond resolution.
 const NOTICED_MS: i64 = 3;
 
 impl MemberObserver {
-    /// At the member of this id, place and name.
+    /// Creates an observer for the member with this ID, index and name.
     pub fn new(
         id: MemberId,
         place: usize,
@@ -183,7 +183,7 @@ impl MemberObserver {
         effects.applied.iter().try_for_each(|node| descent.reaches(*node, installed == Some(node.0)))
     }
 
-    /// I28.
+    /// I28: a member that knows that it lacks entries neither votes nor campaigns.
     fn require_no_vote(&self, effects: &Effects) {
         let is_vote = |message: &&PeerMessage| {
             matches!(&message.body, PeerBody::Raft(raft)
@@ -195,7 +195,7 @@ impl MemberObserver {
         }
     }
 
-    /// The clock's offset to go on with. What it ran ahead since the last turn is recorded for the checker of leases.
+    /// Returns the clock's new offset, and records any gain since the last turn for the lease checker.
     fn update_clock_offset(&self, now: Time, before_ms: Option<i64>) -> i64 {
         let truth = crate::clock::simulated_now();
         let truth_ms = i64::try_from(truth.as_millis()).expect("a run is short");
@@ -244,7 +244,8 @@ impl Observer for MemberObserver {
         if !self.agreement.raft().admits_turn(self.id, self.directory, status) {
             return;
         }
-        // A directory from before a restore is a second history, and may ask for the alarm in its own name.
+        // A directory from before a restore is a second history, and its member may raise the alarm for
+        // itself.
         let is_explained =
             || status.alarms.iter().any(|alarm| self.agreement.raft().is_survivor(alarm.member));
         let how = format_args!("{} has the alarm", self.member);
@@ -281,7 +282,8 @@ impl Observer for MemberObserver {
                     .raft()
                     .starts_with(&self.member, self.agreement.membership().at(status.applied));
             }
-            // Before its turn is looked at: one that votes alone may lead in it already, and take commands.
+            // This must precede the check of the turn, in which a sole voter may already lead and accept
+            // commands.
             self.agreement.raft().recovers(self.id, &self.member, status);
         }
         if !self.id.is_witness() {

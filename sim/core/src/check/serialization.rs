@@ -1,12 +1,12 @@
-//! Promises: what a client received stays true; nothing is written that no client requested, and nothing twice.
+//! Checks that every response agrees with the history, and that every write was requested and applied once.
 //!
-//! Every reply names a revision: the one that its request created, or the one that it read. So the order of revisions
-//! is a serialization of all requests, and none has to be searched for: each request is applied to the reference model
-//! at its place in that order and must be answered alike, and what the model then changes must be what the event log
-//! has for that revision. (That the order agrees with real time is checked by `real_time`.)
+//! Every response has a revision: the one that its request created or read. The order of revisions is
+//! therefore a serialization of all requests, and no search is needed. Each request is applied to the
+//! reference model at its position in that order. The model must return the same response, and its changes
+//! must match the event log for that revision. `real_time` checks that the order agrees with real time.
 //!
-//! A revision that no reply names was created by the end of a lease, or by a request whose outcome its client does not
-//! know. A matching finds which one: each such request creates one revision at most.
+//! A revision that no response accounts for was created by the end of a lease, or by a request with an
+//! unknown outcome. A bipartite matching finds the request, since each creates at most one revision.
 
 use super::conversion;
 use super::matching::match_each;
@@ -21,19 +21,19 @@ use detcd_proptests::reference::mvcc::Version;
 use detcd_proptests::reference::{Cluster, Write};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// What follows from the event log and the replies together.
+/// The inferred causes of the revisions that no response accounts for.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Places {
-    /// The revisions of requests whose outcome no client knows, by their place among the operations.
+    /// The revision of each request with an unknown outcome, by operation index.
     pub unknown: BTreeMap<usize, i64>,
-    /// Leases that ended with keys, and the revision that this created.
+    /// The revision that deleted each ended lease's keys, by lease ID.
     pub ends: BTreeMap<i64, i64>,
 }
 
-/// Checks that every reply fits its place, and that every revision has a cause.
+/// Checks that every response is correct at its revision, and that every revision has a cause.
 ///
 /// # Errors
-/// The promise, and what breaks it.
+/// Returns the violated invariant and the details.
 pub fn check(operations: &[Operation], reference: &ReferenceHistory) -> Result<Places, String> {
     let mut makers: BTreeMap<i64, &Operation> = BTreeMap::new();
     for operation in operations {
@@ -103,12 +103,12 @@ fn check_reply(
 
 type Answer = Result<detcd_proptests::reference::Answer, detcd_proptests::reference::Refusal>;
 
-/// What a write is answered on the store as it was at `base`, and what it then changes.
+/// Applies a write to the reference model at revision `base`, and returns the response and the changes.
 fn apply_to_reference(write: &Write, reference: &ReferenceHistory, base: i64) -> (Answer, Vec<Version>) {
     let interest = Interest::of(write);
     let mut cluster: Cluster = reference.cluster_at(&interest.ranges, &interest.revisions, base);
     for lease in interest.leases {
-        // Whether a lease is there, no revision says: `leases` checks that.
+        // Revisions do not show whether a lease exists, so assume that it does. `leases` checks that.
         cluster.leases.grant(lease, 1).expect("each once");
     }
     let answer = cluster.apply(write);
@@ -121,7 +121,7 @@ fn are_recorded(changes: &[Version], events: &[WatchEvent]) -> bool {
     changes.len() == events.len() && changes.iter().zip(events).all(|(change, event)| change.is == event.kv)
 }
 
-/// The revisions that no answer names.
+/// Finds a cause for every revision that no response accounts for.
 fn explain(
     operations: &[Operation],
     makers: &BTreeMap<i64, &Operation>,
@@ -141,7 +141,7 @@ fn explain(
         let candidates: Vec<usize> = open.for_events(&recorded.events).into_iter().filter(makes).collect();
         match (ended_lease(&recorded.events, revision, reference), candidates.is_empty()) {
             (Some(lease), true) => drop(places.ends.insert(lease, revision)),
-            // Either is possible: nothing follows.
+            // Either a lease or a request may be the cause, so nothing can be inferred.
             (Some(_), false) => {}
             (None, false) => wanted.push((revision, candidates)),
             (None, true) => return Err(unexplained(revision, &recorded.events, reference)),
@@ -179,7 +179,7 @@ fn unexplained(revision: i64, events: &[WatchEvent], reference: &ReferenceHistor
     Promise::OnlyAsked.broken(format!("no client requested revision {revision}: {events:?}"))
 }
 
-/// The lease whose keys these deletions are: all of them, and no others.
+/// Returns the lease whose keys are exactly those that `events` deletes.
 fn ended_lease(events: &[WatchEvent], revision: i64, reference: &ReferenceHistory) -> Option<i64> {
     let first = events.first().filter(|event| event.is_delete)?;
     let lease = reference.get(&first.kv.key, revision - 1)?.lease;
@@ -189,8 +189,8 @@ fn ended_lease(events: &[WatchEvent], revision: i64, reference: &ReferenceHistor
     (lease != 0 && is_whole).then_some(lease)
 }
 
-/// By revision: the request that created it was sent before this point of the history, for then a client received it or
-/// of a later one.
+/// Returns, for each revision, the first point in the history at which a client saw that revision or a later
+/// one. The request that created the revision must have been sent before then.
 fn latest_invocations(operations: &[Operation], head: i64) -> Vec<u64> {
     let length = usize::try_from(head + 1).expect("positive");
     let mut latest = vec![u64::MAX; length];
@@ -206,12 +206,12 @@ fn latest_invocations(operations: &[Operation], head: i64) -> Vec<u64> {
     latest
 }
 
-/// Requests that may have been done, by what they may have changed.
+/// Requests with an unknown outcome, indexed by their possible changes.
 #[derive(Default)]
 struct Open {
-    /// By a value that they put.
+    /// Operation indexes, by a value that they put.
     by_value: BTreeMap<Bytes, Vec<usize>>,
-    /// Those that may change something and put no value.
+    /// Operations that can change the store without putting a value of their own.
     others: Vec<usize>,
 }
 
@@ -242,7 +242,8 @@ impl Open {
     }
 }
 
-/// The values that a write may put, and whether it may change something without putting one of them.
+/// Collects the values that a write may put. Returns whether it can change the store without putting any of
+/// them.
 fn collect_values(write: &Write, values: &mut BTreeSet<Bytes>) -> bool {
     match write {
         Write::Put(put) => match &put.value {
@@ -310,7 +311,7 @@ mod tests {
     }
 
     #[test]
-    fn what_was_received_fits_its_place() {
+    fn response_must_match_history_at_its_revision() {
         let both = [put("a", 2), put("b", 3)];
         for (third, expected) in [
             (read(1, None), None),
@@ -331,7 +332,7 @@ mod tests {
     }
 
     #[test]
-    fn what_nobody_received_was_asked_for_and_once() {
+    fn unacknowledged_write_must_be_requested_and_applied_once() {
         let reference = a_then_b();
         let (a, b) = (unknown(1, fixtures::put("k", "a")), unknown(1, fixtures::put("k", "b")));
         let places = check(&[a.clone(), b.clone()], &reference).unwrap();
@@ -342,13 +343,13 @@ mod tests {
             vec![event(key_value("k", "a", (2, 3), 2))],
         ]);
         assert_eq!(broken(std::slice::from_ref(&a), &twice), Some(Promise::Once));
-        assert_eq!(broken(&[a.clone(), a.clone()], &twice), None, "a retry may be done too");
+        assert_eq!(broken(&[a.clone(), a.clone()], &twice), None, "a retry may also be applied");
         let too_late = unknown(9, fixtures::put("k", "a"));
         assert_eq!(broken(&[too_late, put("b", 3)], &reference), Some(Promise::OnlyAsked));
     }
 
     #[test]
-    fn a_delete_that_may_have_been_one_of_two_is_matched() {
+    fn ambiguous_delete_is_matched() {
         let reference =
             fixtures::reference_history(vec![vec![event(fresh("k", "a", 2))], vec![gone("k", 3)]]);
         let deletes = [put("a", 2), unknown(3, delete()), unknown(4, delete())];
@@ -357,7 +358,7 @@ mod tests {
     }
 
     #[test]
-    fn a_lease_ends_with_all_of_its_keys() {
+    fn lease_end_must_delete_all_its_keys() {
         let on_lease = |key, revision| KeyValue { lease: 7, ..fresh(key, "a", revision) };
         let first = vec![vec![event(on_lease("k", 2))], vec![event(on_lease("l", 3))]];
         let whole =

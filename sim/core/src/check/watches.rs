@@ -1,11 +1,12 @@
-//! Promises: a watch is ordered, unique, reliable, atomic, resumable and bookmarkable, and reports what happened.
+//! Checks that watches are ordered, unique, reliable, atomic, resumable and bookmarkable, and that their
+//! events are correct.
 //!
-//! What a watcher must receive follows from the event log: the events from its start on, in its range, not filtered.
-//! What it received is compared with that, event by event. Resuming needs no check of its own: a watcher that resumes
-//! another starts at an old revision like any other, and must miss nothing either.
+//! The event log determines what a watcher must receive: the unfiltered events in its range from its start
+//! revision on. The received events are compared with those one by one. Resuming needs no separate check,
+//! because a resumed watcher is an ordinary watcher that starts at an old revision.
 //!
-//! Progress is a promise about what comes before it and about when it comes: a watcher that waits for a revision of
-//! the future receives none, and one that asked for it receives it as long as nothing else happens.
+//! A progress notification must follow all earlier events. A watcher that starts at a future revision
+//! receives none, and an idle watcher that requested them must receive them.
 
 use super::conversion;
 use super::event_log::Revision;
@@ -26,29 +27,29 @@ struct Watcher {
     keys: KeyRange,
     /// The first revision that it may still receive.
     next: i64,
-    /// Of that revision, what was received already in fragments.
+    /// The number of events of revision `next` that were already received in fragments.
     received_of_next: usize,
-    /// More of `next` must follow at once.
+    /// The last response was a fragment, so the rest of revision `next` must follow.
     is_torn: bool,
 }
 
-/// One stream, read from its beginning.
+/// Replays one stream's log from the start.
 #[derive(Debug)]
 struct Reader<'a> {
     reference: &'a ReferenceHistory,
     log: &'a StreamLog,
-    /// The highest revision that any client had requested a compaction to, by when.
+    /// The highest requested compaction revision over time.
     compactions: &'a [(Moment, i64)],
     created: VecDeque<&'a WatchCreate>,
     watchers: BTreeMap<WatchId, Watcher>,
-    /// Ended by compaction. They keep their ids until the client cancels them too.
+    /// Watchers cancelled by compaction. Their IDs stay in use until the client also cancels them.
     compacted_ids: BTreeSet<WatchId>,
 }
 
-/// Whether every stream received what it should have.
+/// Checks the responses of every stream.
 ///
 /// # Errors
-/// The promise, and what breaks it.
+/// Returns the violated invariant and the details.
 pub fn check(
     streams: &[StreamLog],
     operations: &[Operation],
@@ -58,10 +59,10 @@ pub fn check(
     streams.iter().try_for_each(|log| Reader::new(log, reference, &compactions).read().map(|_| ()))
 }
 
-/// What an open stream did not receive yet; `None` where it received everything.
+/// Describes an event that an open stream has yet to receive. Returns `None` if the stream is up to date.
 pub fn unreceived(log: &StreamLog, reference: &ReferenceHistory) -> Option<String> {
     let all = [(Moment { order: 0, at: std::time::Duration::ZERO }, i64::MAX)];
-    // Its other faults are reported at the end.
+    // Other violations are reported at the end of the run.
     let watchers = Reader::new(log, reference, &all).read().ok()?;
     watchers.into_iter().find_map(|(id, watcher)| {
         let missing = watcher.expected(reference).next()?;
@@ -72,11 +73,11 @@ pub fn unreceived(log: &StreamLog, reference: &ReferenceHistory) -> Option<Strin
     })
 }
 
-/// A watcher of an open stream that asked for progress and received none since nothing happens any more; `None`
-/// where all were. One that waits for a revision of the future gets no progress.
+/// Describes a watcher of an open stream that requested progress notifications but has received none after
+/// `since`, when the cluster became idle. Watchers that start at a future revision are exempt.
 pub fn unreported(log: &StreamLog, since: Moment, reference: &ReferenceHistory) -> Option<String> {
     let all = [(Moment { order: 0, at: std::time::Duration::ZERO }, i64::MAX)];
-    // Its other faults are reported at the end.
+    // Other violations are reported at the end of the run.
     let watchers = Reader::new(log, reference, &all).read().ok()?;
     let late = log.received.iter().rev().take_while(|(at, _)| *at > since);
     let reported: BTreeSet<WatchId> = late
@@ -105,7 +106,7 @@ fn compactions(operations: &[Operation]) -> Vec<(Moment, i64)> {
 }
 
 impl Watcher {
-    /// The revision that comes next and what of it is for this watcher, without end.
+    /// Iterates over the remaining revisions that have events for this watcher.
     fn expected<'a>(
         &'a self,
         reference: &'a ReferenceHistory,
@@ -145,7 +146,7 @@ impl<'a> Reader<'a> {
         }
     }
 
-    /// The watchers that remain at its end.
+    /// Checks all responses and returns the watchers that remain at the end of the stream.
     fn read(mut self) -> Result<BTreeMap<WatchId, Watcher>, String> {
         let log = self.log;
         for (at, response) in &log.received {
@@ -202,7 +203,7 @@ impl<'a> Reader<'a> {
             WatchRefusal::EmptyRange => create.range.is_empty(),
             WatchRefusal::DuplicateId => create.id.is_some_and(|id| self.is_taken(id)),
             WatchRefusal::Compacted => create.start_revision < 0,
-            // Whether it had to say so is checked by `permissions`.
+            // `permissions` checks whether these errors are justified.
             WatchRefusal::InvalidAuthToken
             | WatchRefusal::AuthOldRevision
             | WatchRefusal::UserEmpty
@@ -227,7 +228,7 @@ impl<'a> Reader<'a> {
         let last = events.last().map_or(0, |event| event.kv.mod_revision);
         let (revision, left) =
             watcher.expected(reference).next().map_or((0, 0), |(at, left)| (at, left.len()));
-        // Between two events of a revision only one who takes fragments is left, and only until the next response.
+        // A response may end within a revision only if the watcher accepts fragments and it is marked as one.
         let is_torn = revision == last && left > watcher.received_of_next && watcher.received_of_next > 0;
         if is_torn && !(watcher.create.fragment && fragment) {
             return Err((Promise::WatchAtomic, format!("revision {revision} goes on")));
@@ -255,7 +256,7 @@ impl<'a> Reader<'a> {
                 let how = format!("watcher {} begins at {start} only", id.0);
                 return Err((Promise::WatchBookmarks, how));
             }
-            // Nothing up to here may follow.
+            // No event at or below this revision may follow.
             if watcher.next <= revision {
                 (watcher.next, watcher.received_of_next) = (revision + 1, 0);
             }
@@ -290,14 +291,14 @@ impl<'a> Reader<'a> {
         ))
     }
 
-    /// The highest revision that any client had requested a compaction to.
+    /// Returns the highest compaction revision that any client had requested before `at`.
     fn compacted_by(&self, at: Moment) -> i64 {
         let until = self.compactions.partition_point(|(asked, _)| *asked < at);
         self.compactions[..until].last().map_or(0, |(_, revision)| *revision)
     }
 }
 
-/// A watcher that is owed the rest of a revision, and receives something else.
+/// Returns the watcher's ID if `response` is a progress notification between the fragments of a revision.
 fn torn(watchers: &BTreeMap<WatchId, Watcher>, response: &WatchResponse) -> Option<WatchId> {
     let (WatchResponse::Progress { id, .. }
     | WatchResponse::Canceled { id, .. }
@@ -314,7 +315,7 @@ fn gone(id: WatchId) -> (Promise, String) {
     (Promise::WatchCancels, format!("there is no watcher {}", id.0))
 }
 
-/// One event, against what is due.
+/// Checks one event against the next expected event.
 fn receive(
     watcher: &mut Watcher,
     event: &WatchEvent,
@@ -327,7 +328,7 @@ fn receive(
             if at < watcher.create.start_revision { Promise::WatchOrdered } else { Promise::WatchUnique };
         return Err((promise, format!("it was to go on at revision {}", watcher.next)));
     }
-    // What is left of a revision comes before the next.
+    // A revision must be complete before the next one starts.
     if at > watcher.next {
         let skipped = watcher.expected(reference).next().filter(|(revision, _)| *revision < at);
         if let Some((revision, wanted)) = skipped
@@ -356,7 +357,7 @@ fn receive(
     if right.kv != event.kv || right.is_delete != event.is_delete {
         return Err((Promise::WatchEvents, format!("it was {right:?}")));
     }
-    // A transaction may delete a key and put it anew: nothing is before a key that is new.
+    // A transaction may delete a key and recreate it. The new key has no previous value.
     let is_new = !event.is_delete && event.kv.create_revision == at;
     let before = reference.get(&event.kv.key, at - 1).filter(|_| !is_new);
     let is_right = match &event.prev {

@@ -1,4 +1,5 @@
-//! No user data reaches a witness, and it never leads. Every way in is checked: frames, snapshots and repair calls.
+//! Checks that no user data reaches a witness through frames, snapshots or repair calls, and that it never
+//! leads.
 
 use super::Promise;
 use detcd_engine::effects::Effects;
@@ -9,7 +10,7 @@ use detcd_engine::raft::RaftMessageKind;
 use futures_util::{StreamExt, TryStreamExt};
 use server_sim::peer::Fetched;
 
-/// The kinds of the sections of a snapshot that has no users, leases or keys (docs/data-format.md).
+/// The section kinds of a snapshot without users, leases or keys (docs/data-format.md).
 const HEADER: u8 = 1;
 const END: u8 = 4;
 

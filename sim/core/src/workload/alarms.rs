@@ -6,7 +6,7 @@ use detcd_engine::request::{Alarm, AlarmKind, AlarmRequest, Request};
 use madsim::time::sleep;
 use std::time::Duration;
 
-/// It names no member, so it cannot be mistaken for an alarm that a member has raised.
+/// Its member ID does not exist, so it cannot be mistaken for an alarm that a member has raised.
 pub(crate) const ALARM: Alarm = Alarm { kind: AlarmKind::Corrupt, member: MemberId(7) };
 /// Bounds the last attempts, because the cluster may have lost its quorum.
 const LAST_ATTEMPTS_MAX: usize = 20;
@@ -17,7 +17,7 @@ pub(crate) async fn run(mut client: Client) {
             client.ask(Request::Alarm(AlarmRequest::Activate(ALARM))).await;
         }
         sleep(Duration::from_millis(client.stream.within(1..1000))).await;
-        // Also without a new alarm: one whose request has timed out may be applied at any time.
+        // Disarm even if no alarm was just raised, because a timed-out request may be applied at any time.
         disarm(&mut client).await;
     }
     for _ in 0..LAST_ATTEMPTS_MAX {

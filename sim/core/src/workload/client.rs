@@ -1,5 +1,5 @@
-//! One client: what all workloads share. It sends a request, waits for its timeout at most, records what it received,
-//! and uses another member when it received nothing.
+//! The client that all workloads use. It sends a request with a timeout, records the outcome, and switches to
+//! another member if there is no response.
 
 use super::keys::{everything, prefix};
 use super::load::Load;
@@ -19,46 +19,45 @@ use madsim::time::{sleep, timeout};
 use std::sync::Arc;
 use std::time::Duration;
 
-/// How often a client retries a request, at most.
+/// The maximum number of retries per request.
 const RETRIES_MAX: usize = 3;
-/// Between two checks of the phase.
+/// The interval at which a paused client polls the phase.
 const WAITS: Duration = Duration::from_millis(100);
 /// The second shortest timeout that a run draws.
 const SATURATED_TIMEOUT: Duration = Duration::from_secs(3);
 
-/// One client.
+/// A simulated client.
 pub struct Client {
-    /// Its place among the clients.
+    /// The client's index.
     pub place: usize,
-    /// Connects it to the members.
+    /// The transport to the members.
     pub transport: Arc<dyn ClientTransport>,
-    /// Where it records what it received.
+    /// The history that records its requests and responses.
     pub history: History,
-    /// The event log: nothing may be compacted that is not in it.
+    /// The event log. Only revisions that it contains may be compacted.
     pub event_log: EventLog,
     /// The settings of the workload.
     pub load: Arc<Load>,
-    /// Its random numbers.
+    /// The client's random stream.
     pub stream: Stream,
     /// The trace of the run.
     pub trace: Trace,
     /// The phase of the run.
     pub phase: Phase,
-    /// The member that it uses.
+    /// The index of the member that it sends requests to.
     pub member: usize,
     /// How many values it has created.
     pub values: u64,
     /// How many more requests it sends while faults are injected; `None` for no limit.
     pub calls_left: Option<u64>,
-    /// 0, but for a session that sends requests at the same time as the client's first.
+    /// The session number: 0 for the client itself, and nonzero for a concurrent session.
     pub session: u8,
     /// Seeds the random numbers of its concurrent sessions.
     pub sessions: Stream,
 }
 
 impl Client {
-    /// A session of the same client that sends requests concurrently, to the next member, and has its own random
-    /// numbers.
+    /// Creates a concurrent session of this client, which uses the next member and its own random stream.
     pub fn concurrent_session(&mut self) -> Client {
         let chance = Seed(self.sessions.any());
         Client {
@@ -83,7 +82,7 @@ impl Client {
         self.member = self.stream.index(self.transport.members());
     }
 
-    /// Waits for the think time. Whether the client is to continue.
+    /// Sleeps for the think time and returns whether the client should continue.
     pub async fn goes_on(&mut self) -> bool {
         sleep(self.stream.delay(self.load.think())).await;
         while self.calls_left == Some(0) && self.phase.has_faults() {
@@ -92,12 +91,12 @@ impl Client {
         !self.phase.is_quiet()
     }
 
-    /// Sends a request once. Where the outcome is unknown, it uses another member next time.
+    /// Sends a request once. If the outcome is unknown, the next request goes to another member.
     pub async fn ask(&mut self, request: Request) -> Outcome {
         self.ask_again(request, false).await
     }
 
-    /// Sends a request, and where the outcome is unknown, retries it now and then.
+    /// Sends a request, and sometimes retries it if the outcome is unknown.
     pub async fn ask_with_retries(&mut self, request: Request) -> Outcome {
         let mut outcome = self.ask_again(request.clone(), false).await;
         for _ in 0..RETRIES_MAX {
@@ -109,7 +108,7 @@ impl Client {
         outcome
     }
 
-    /// The answer, if it was done.
+    /// Sends a request with retries and returns the reply if it succeeded.
     pub async fn done(&mut self, request: Request) -> Option<Reply> {
         match self.ask_with_retries(request).await {
             Outcome::Done(reply) => Some(reply),
@@ -122,7 +121,7 @@ impl Client {
         self.calls_left = self.calls_left.map(|left| left.saturating_sub(1));
         let lane = match self.session {
             0 => format!("client {}", self.place),
-            // The hash of the trace contains an older word for it.
+            // "hand" means session. The label is part of the trace hash, so it must not change.
             session => format!("client {}, hand {session}", self.place),
         };
         self.trace.begins(&lane, "call", format_args!("at m{}: {request:?}", self.member));
@@ -149,14 +148,14 @@ impl Client {
         };
         self.trace.ends(&lane, kind, format_args!("{outcome:?}"));
         if matches!(outcome, Outcome::Unknown | Outcome::NotDone) {
-            // Another member may know more.
+            // Another member may be available.
             self.use_next_member();
         }
         self.history.answer(open, outcome.clone());
         outcome
     }
 
-    /// Uses another member from now on.
+    /// Switches to the next member.
     pub fn use_next_member(&mut self) {
         self.member = (self.member + 1) % self.transport.members();
     }
@@ -166,21 +165,20 @@ impl Client {
         CallMetadata { require_leader, token: None }
     }
 
-    /// Opens a watch stream at the member that it uses. A member that cannot be reached may never answer
-    /// that.
+    /// Opens a watch stream on the current member, with a timeout in case the member is unreachable.
     pub async fn open_watch(&mut self) -> Option<Box<dyn WatchFeed>> {
         let metadata = self.metadata();
         let open = self.transport.watch(self.member, metadata);
         timeout(self.load.patience(), open).await.ok().flatten()
     }
 
-    /// The Lock and Election services of the member that it uses.
+    /// Returns the Lock and Election services of the current member.
     pub(super) fn services(&mut self) -> Option<Services> {
         let metadata = self.metadata();
         self.transport.services(self.member, metadata)
     }
 
-    /// The keys of a range now, by a linearizable read.
+    /// Reads a range, and returns the response's revision and keys.
     pub async fn read(&mut self, range: RangeRequest) -> Option<(i64, Vec<crate::history::KeyValue>)> {
         let reply = self.done(Request::Range(range)).await?;
         let Response::Range(found) = reply.response else {
@@ -189,7 +187,7 @@ impl Client {
         Some((reply.revision, found.kvs.iter().map(crate::history::key_value).collect()))
     }
 
-    /// One of the keys that all clients share.
+    /// Draws one of the keys that all clients share.
     pub fn key(&mut self) -> Bytes {
         let keys = self.load.keys;
         let draws = 1 + self.load.skew;
@@ -197,7 +195,7 @@ impl Client {
         Bytes::from(format!("k{index}"))
     }
 
-    /// One key, mostly; else several.
+    /// Draws a key range, which is usually a single key.
     pub fn some_keys(&mut self) -> KeyRange {
         let (one, other) = (self.key(), self.key());
         match self.stream.index(10) {
@@ -209,7 +207,7 @@ impl Client {
         }
     }
 
-    /// A value that no client has written before.
+    /// Returns a value that no client has written before.
     pub fn value(&mut self) -> Bytes {
         self.values += 1;
         let mut value = format!("{}.{}", self.place, self.values).into_bytes();
@@ -219,7 +217,7 @@ impl Client {
     }
 }
 
-/// A put of a value, on no lease.
+/// Builds a put without a lease.
 pub fn put(key: &Bytes, value: Bytes) -> PutRequest {
     PutRequest {
         key: key.clone(),

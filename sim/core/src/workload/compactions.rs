@@ -1,7 +1,8 @@
-//! A client that compacts: to the head, to the last tombstone, to some revision of the past, again to where it was,
-//! and beyond the head. Where the store outgrows its quota, it disarms the alarm as well, whether or not there is room.
+//! A client that compacts to the head, to the last tombstone, to a random past revision, to the compacted
+//! revision again, and beyond the head. In runs that exceed the quota, it also disarms the NOSPACE alarm,
+//! whether or not space is available.
 //!
-//! Nothing is compacted that the event log has not seen: its revisions could not be read any more.
+//! It compacts only revisions that the event log has seen, because they cannot be read afterwards.
 
 use super::client::Client;
 use crate::history::Outcome;
@@ -9,12 +10,12 @@ use detcd_engine::request::{AlarmKind, AlarmRequest, CompactRequest, Request, Re
 use madsim::time::sleep;
 use std::time::Duration;
 
-/// One client, to the end.
+/// Runs one client until the run ends.
 pub async fn run(mut client: Client) {
     let mut is_refused = false;
     while client.goes_on().await {
-        // Compactions are rare, but a client that an overloaded member refused retries at the rate of the other
-        // clients: with one retry a second it would not be served for long beside them.
+        // Compactions are rare, but a client that an overloaded member rejected retries as often as the other
+        // clients. With one retry per second, they would starve it.
         if !is_refused {
             let pause = Duration::from_millis(client.stream.within(50..1500));
             sleep(pause).await;
@@ -26,7 +27,7 @@ pub async fn run(mut client: Client) {
         let revision = match client.stream.index(8) {
             0 => head,
             1 => compacted,
-            // The revision after the head may be created meanwhile; what is below it has been seen.
+            // The revision after the head may be created meanwhile. All earlier revisions have been seen.
             2 => head + 1,
             3 => client.event_log.last_delete().unwrap_or(head),
             _ => compacted + client.stream.within(0..span + 1).cast_signed(),

@@ -1,9 +1,9 @@
-//! Locks and elections as etcd's clients build them: a lease, and a key of one's own under a prefix that all share,
-//! created once. The client whose key is the oldest holds the lock or the election. Who waits, watches for the end of
-//! the key before its own.
+//! The client-side lock and election recipes of etcd. Each client grants a lease and creates its own key
+//! under a shared prefix. The client with the oldest key holds the lock or the election. The others watch for
+//! the deletion of the preceding key.
 //!
-//! The create revision of the own key is the fence: what it guards is written on condition that it still
-//! stands. A lock guards another key; an election guards the own key, into which the winner proclaims.
+//! The key's create revision is the fencing token: guarded writes are conditional on it being unchanged. A
+//! lock guards a separate key. An election guards the winner's own key, to which it proclaims values.
 
 use super::client::{Client, put};
 use super::keys::prefix;
@@ -21,20 +21,20 @@ use std::time::Duration;
 
 /// How long a waiting client waits for a watch response before it reads the prefix again.
 const LOOK_AGAIN: Duration = Duration::from_secs(2);
-/// How often it looks, before it gives up.
+/// How many times a client reads the prefix before it gives up.
 const LOOKS_MAX: usize = 4;
 
-/// What a client waits for.
+/// The recipe that a client runs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Kind {
-    /// It guards a key.
+    /// A lock, which guards a key.
     Lock,
-    /// Its winner proclaims a value.
+    /// An election, whose winner proclaims a value.
     Election,
 }
 
 impl Kind {
-    /// The prefix of the keys of those who wait.
+    /// Returns the prefix of the contenders' keys.
     pub fn prefix(self) -> Bytes {
         match self {
             Kind::Lock => Bytes::from_static(b"lock/"),
@@ -42,20 +42,20 @@ impl Kind {
         }
     }
 
-    /// The key with which a lease waits.
+    /// Returns the key of the contender that holds `lease`.
     pub(super) fn key(self, lease: LeaseId) -> Bytes {
         Bytes::from(format!("{}{:x}", String::from_utf8_lossy(&self.prefix()), lease.0))
     }
 }
 
-/// The own key.
+/// A contender's key, lease and fencing token.
 pub(super) struct Place {
     pub(super) key: Bytes,
     pub(super) lease: LeaseId,
     pub(super) fence: i64,
 }
 
-/// One client, to the end.
+/// Runs one client until the run ends.
 pub async fn run(mut client: Client, kind: Kind) {
     while client.goes_on().await {
         let Some(place) = join(&mut client, kind).await else { continue };
@@ -74,7 +74,7 @@ pub(super) async fn grant(client: &mut Client) -> Option<LeaseId> {
     Some(granted.id)
 }
 
-/// A lease, and a key on it.
+/// Grants a lease and creates the contender's key with it.
 async fn join(client: &mut Client, kind: Kind) -> Option<Place> {
     let lease = grant(client).await?;
     let key = kind.key(lease);
@@ -92,7 +92,7 @@ async fn join(client: &mut Client, kind: Kind) -> Option<Place> {
     let fence = if done.succeeded {
         reply.revision
     } else {
-        // An earlier try has put it after all.
+        // An earlier attempt has already created the key.
         match done.responses.first() {
             Some(detcd_engine::request::TxnOpResponse::Range { response, .. }) => {
                 response.kvs.first()?.create_revision()
@@ -103,7 +103,7 @@ async fn join(client: &mut Client, kind: Kind) -> Option<Place> {
     Some(Place { key, lease, fence })
 }
 
-/// Until the key before it is gone. Whether its own key then was the oldest, as far as it knows.
+/// Waits until all older keys are deleted. Returns `false` if the client gives up first.
 async fn wait(client: &mut Client, kind: Kind, place: &Place) -> bool {
     for _ in 0..LOOKS_MAX {
         if client.phase.is_quiet() {
@@ -124,7 +124,7 @@ async fn wait(client: &mut Client, kind: Kind, place: &Place) -> bool {
     false
 }
 
-/// Returns when the key is gone, or it may be worth looking again.
+/// Waits until `key` is deleted, the watch fails, or `LOOK_AGAIN` elapses.
 async fn watch_until_deleted(client: &mut Client, key: Bytes, start_revision: i64) {
     let Some(mut feed) = client.open_watch().await else { return };
     let stream = client.history.open_stream(client.place, client.member);
@@ -148,12 +148,12 @@ async fn watch_until_deleted(client: &mut Client, key: Bytes, start_revision: i6
             }
         }
     };
-    // Too long, or gone: the prefix is read again in either case.
+    // The caller reads the prefix again whether or not this times out.
     let _ = timeout(LOOK_AGAIN, waiting).await;
     client.history.close_stream(stream);
 }
 
-/// Writes what the lock or the election guards, a few times.
+/// Makes a few fenced writes to the guarded key.
 pub(super) async fn hold(client: &mut Client, kind: Kind, place: &Place) {
     for _ in 0..1 + client.stream.index(4) {
         if !client.goes_on().await {
@@ -180,7 +180,7 @@ pub(super) async fn hold(client: &mut Client, kind: Kind, place: &Place) {
     }
 }
 
-/// In order, mostly; else the lease is left to end.
+/// Usually deletes the key or revokes the lease, and otherwise lets the lease expire.
 async fn leave(client: &mut Client, place: &Place) {
     let request = match client.stream.index(4) {
         0 => return,

@@ -1,5 +1,6 @@
-//! Users with few rights, who try what they may and what they may not: reads, writes, transactions inside transactions,
-//! watchers, leases of their own and of each other with keys that the other one may not touch, and to become administrators.
+//! Unprivileged users that attempt both permitted and forbidden operations: reads, writes, nested
+//! transactions and watches. They also use each other's leases, which may have keys that they cannot access,
+//! and try to grant themselves the root role.
 
 use super::client::{Client, put};
 use super::load::{ROOT, Role};
@@ -15,17 +16,17 @@ use detcd_engine::watch::{WatchCreate, WatchInput};
 use detcd_proptests::reference::auth::World;
 use madsim::time::timeout;
 
-/// What their keys are made of.
+/// The bytes that guests' keys consist of.
 const ALPHABET: &[u8] = b"\0ab";
-/// Of their keys, and of what ranges begin and end in.
+/// The maximum length of a key or a range bound.
 const KEY_BYTES_MAX: usize = 2;
 
-/// Every key that tells two of their ranges apart.
+/// Returns a set of keys large enough to distinguish any two of the guests' ranges.
 pub fn world() -> World {
     World::of(ALPHABET, KEY_BYTES_MAX + 1)
 }
 
-/// One of their keys, or a range of them: `key` and `range_end`.
+/// Draws a key or a range, as `key` and `range_end`.
 pub fn keys(client: &mut Client) -> (Bytes, Bytes) {
     let (one, other) = (key(client), key(client));
     match client.stream.index(8) {
@@ -45,7 +46,7 @@ fn range(client: &mut Client) -> KeyRange {
     KeyRange::parse(key, range_end)
 }
 
-/// One client, to the end.
+/// Runs one client until the run ends.
 pub async fn run(mut client: Client) {
     let mut leases = Leases { granted: 0 };
     while client.goes_on().await {
@@ -77,7 +78,7 @@ pub async fn run(mut client: Client) {
     }
 }
 
-/// The leases that this client has asked for.
+/// Counts this client's lease grant requests.
 struct Leases {
     granted: i64,
 }
@@ -89,12 +90,12 @@ impl Leases {
         Request::LeaseGrant(LeaseGrantRequest { id, ttl_secs: client.load.lease_ttl_secs })
     }
 
-    /// Of that client, which asked for so many by then.
+    /// Returns the ID of the `number`th lease of client `place`.
     fn id(place: usize, number: i64) -> LeaseId {
         LeaseId(place.cast_signed() as i64 * 1_000_000 + number)
     }
 
-    /// One of the last, of this guest or of another, who has asked for about as many.
+    /// Draws a recent lease of any guest, assuming that all guests have requested about as many.
     fn any(&self, client: &mut Client) -> LeaseId {
         let clients = client.load.clients.iter().enumerate();
         let guests: Vec<usize> =
@@ -128,7 +129,8 @@ fn write(client: &mut Client, leases: &Leases) -> TxnOp {
     }
 }
 
-/// What is not allowed may be anywhere: in a comparison, in the branch that is not taken, a transaction further in.
+/// Draws a transaction. A forbidden access can be in a compare, in the branch not taken, or in a nested
+/// transaction.
 fn txn(client: &mut Client, leases: &Leases) -> Txn {
     let is_compared = client.stream.happens(300_000);
     let compare =
@@ -147,7 +149,7 @@ fn txn(client: &mut Client, leases: &Leases) -> Txn {
     Txn { compares, success, failure }
 }
 
-/// Asks for one watcher and waits for the answer.
+/// Creates one watcher and waits for the response.
 async fn watch(client: &mut Client) {
     let Some(mut feed): Option<Box<dyn WatchFeed>> = client.open_watch().await else { return };
     let stream = client.history.open_stream(client.place, client.member);

@@ -1,4 +1,4 @@
-//! Ranges of keys that clients ask for.
+//! Key ranges used by the workloads.
 
 use bytes::Bytes;
 use detcd_engine::key_range::KeyRange;
@@ -8,7 +8,7 @@ pub fn everything() -> KeyRange {
     KeyRange::From(Bytes::from_static(&[0]))
 }
 
-/// All keys that begin with this.
+/// All keys with the given prefix.
 pub fn prefix(prefix: &[u8]) -> KeyRange {
     let mut end = prefix.to_vec();
     *end.last_mut().expect("a prefix is not empty") += 1;

@@ -1,9 +1,9 @@
-//! Leases: granted with an id or without, kept alive for a while and then not, asked about, revoked; with keys that
-//! are attached by a put, moved to another lease, and detached.
+//! The lease workload. Leases are granted with or without an ID, renewed for a while, queried and revoked.
+//! Puts attach keys, move them to another lease, and detach them.
 //!
-//! An id may be any number but zero: half of those that are chosen are as far below it as can be. One that is revoked
-//! is now and then renewed at the same moment, at another member: a deposed leader that does not know it yet must not
-//! answer from its own memory.
+//! An ID can be any nonzero number, so half of the client-chosen IDs are near `i64::MIN`. A lease is
+//! sometimes revoked and concurrently renewed at another member, to check that a deposed leader does not
+//! respond from its stale state.
 
 use super::client::{Client, put};
 use crate::history::Outcome;
@@ -20,13 +20,13 @@ struct Lease {
     ttl: Duration,
 }
 
-/// How often a concurrent session renews, at most, until it receives that the lease is gone.
+/// The maximum number of renewals that a concurrent session sends while waiting for the lease to end.
 const RENEWALS_MAX: usize = 60;
 
-/// One client, to the end.
+/// Runs one client until the run ends.
 pub async fn run(mut client: Client) {
     let mut chosen = 0;
-    // Revokes what it was just granted, again and again, while leaders change.
+    // Some clients revoke each lease right after its grant, so that many revocations meet leader changes.
     let is_brief = client.stream.happens(300_000);
     while client.goes_on().await {
         let Some(held) = grant(&mut client, &mut chosen).await else { continue };
@@ -41,7 +41,7 @@ pub async fn run(mut client: Client) {
         match client.stream.index(3) {
             0 => revoke(&mut client, &held).await,
             1 => outlive(&mut client, &held).await,
-            // Left to end alone.
+            // Let the lease expire.
             _ => {}
         }
     }
@@ -51,7 +51,7 @@ async fn grant(client: &mut Client, chosen: &mut i64) -> Option<Lease> {
     let id = if client.stream.happens(500_000) {
         LeaseId(0)
     } else {
-        // Now and then one that is taken.
+        // Occasionally reuse the previous ID.
         *chosen += i64::from(*chosen == 0 || client.stream.happens(900_000));
         let number = client.place.cast_signed() as i64 * 1_000_000 + *chosen;
         LeaseId(if *chosen % 2 == 0 { number } else { i64::MIN + number })
@@ -77,7 +77,7 @@ async fn attach(client: &mut Client, lease: LeaseId, number: usize) {
     client.ask_with_retries(Request::Put(put)).await;
 }
 
-/// Renews the lease every third of its time, a few times.
+/// Renews the lease a few times, at intervals of a third of its TTL.
 async fn keep(client: &mut Client, held: &Lease) {
     for _ in 0..client.stream.index(8) {
         if client.phase.is_quiet() {
@@ -95,8 +95,8 @@ async fn keep(client: &mut Client, held: &Lease) {
     }
 }
 
-/// Revokes the lease, half of the time while it is renewed at another member; now and then when most of its time has
-/// gone by, so that its remaining TTL is recorded.
+/// Revokes the lease, half of the time while it is being renewed at another member. Sometimes waits for most
+/// of the TTL first, so that the remaining TTL is checkpointed.
 async fn revoke(client: &mut Client, held: &Lease) {
     let mut session = client.concurrent_session();
     if session.stream.happens(500_000) {
@@ -110,7 +110,7 @@ async fn revoke(client: &mut Client, held: &Lease) {
     futures_util::future::join(revokes, renew_until_gone(&mut session, held)).await;
 }
 
-/// A deposed leader that does not know it yet may still have the lease.
+/// Renews the lease until it has ended. A deposed leader may still have it in its stale state.
 async fn renew_until_gone(session: &mut Client, held: &Lease) {
     for _ in 0..RENEWALS_MAX {
         sleep(session.stream.delay(Duration::from_millis(5))).await;
@@ -129,7 +129,8 @@ async fn renew_until_gone(session: &mut Client, held: &Lease) {
 /// Queries the lease until it has ended.
 async fn outlive(client: &mut Client, held: &Lease) {
     while !client.phase.is_quiet() {
-        // A delay has a tail: a client that sleeps for a minute is not served within the bound.
+        // Cap the heavy-tailed delay, because a client that sleeps for a minute would fail the progress
+        // check.
         let pause = client.stream.delay(held.ttl / 4).min(held.ttl);
         sleep(pause).await;
         let keys = client.stream.happens(500_000);

@@ -4,53 +4,53 @@ use crate::random::{Seed, Stream};
 use serde::{Deserialize, Serialize};
 use std::time::Duration;
 
-/// Who may do everything.
+/// The user with all permissions.
 pub(super) const ROOT: &str = "root";
-/// Those who may touch what they were granted.
+/// The users with limited permissions.
 pub(super) const GUESTS: [&str; 2] = ["ann", "bob"];
-/// Faults end a little after 20 s; no lease of a workload outlives that by much.
+/// Faults end shortly after 20 s, and no workload lease may last much longer.
 const LEASE_TTLS_SECS: &[i64] = &[1, 2, 5];
 
-/// What clients do.
+/// The workload settings.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Load {
-    /// One for each client, who waits for its answer before it asks again.
+    /// The role of each client. A client has one request in flight at a time.
     pub clients: Vec<Role>,
-    /// Keys that all share.
+    /// The number of shared keys.
     pub keys: usize,
-    /// 0 where all of them are used alike; the higher, the more often the first ones.
+    /// The skew of the key distribution. 0 is uniform, and higher values favour the first keys.
     pub skew: u32,
-    /// Between an answer and the next request, usually.
+    /// The typical delay between a response and the next request.
     pub think_ms: u64,
-    /// Of the requests of registers, in a million: linearizable reads.
+    /// The share of register requests that are reads, per million.
     pub reads_per_million: u32,
-    /// Deletes.
+    /// The share of register requests that are deletes, per million.
     pub deletes_per_million: u32,
-    /// Puts on condition that the key is as the client last saw it. The rest are puts.
+    /// The share of register requests that are compare-and-swaps, per million. The remainder are puts.
     pub swaps_per_million: u32,
-    /// Of all ranges, those that read the member as it is.
+    /// The share of ranges that are serializable, per million.
     pub serializable_per_million: u32,
-    /// Values are so long at most.
+    /// The maximum size of a value.
     pub value_bytes_max: usize,
-    /// How long a client waits for an answer.
+    /// The request timeout.
     pub patience_ms: u64,
-    /// Replies that are lost.
+    /// The share of responses that are lost, per million.
     pub lost_answers_per_million: u32,
-    /// How often a client that does not know the outcome asks the same again.
+    /// The probability of retrying a request with an unknown outcome, per million.
     pub retries_per_million: u32,
-    /// Requests that will not wait for a leader.
+    /// The share of requests that fail instead of waiting for a leader, per million.
     pub require_leader_per_million: u32,
-    /// Of leases.
+    /// The TTL of leases.
     pub lease_ttl_secs: i64,
     /// How long slow watchers leave a response unread.
     pub slow_watch_ms: u64,
-    /// Clients that compact disarm the alarm of a store that has outgrown its quota.
+    /// Whether clients that compact also disarm the NOSPACE alarm.
     #[serde(default)]
     pub frees_space: bool,
 }
 
-/// What one client does.
+/// The workload that a client runs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Role {
@@ -62,21 +62,21 @@ pub enum Role {
     Sets,
     /// Reads ranges: limits, orders, filters, counts, old revisions.
     Ranges,
-    /// Compacts.
+    /// Compacts the store.
     Compactions,
-    /// Watches.
+    /// Watches keys.
     Watches,
-    /// Grants, keeps alive, attaches, revokes, or lets expire.
+    /// Grants, renews and revokes leases, attaches keys to them, and lets them expire.
     Leases,
-    /// Waits for a lock, and writes what it guards.
+    /// Acquires a lock and writes the guarded key.
     Locks,
-    /// Waits for an election, and proclaims.
+    /// Campaigns in an election and proclaims values.
     Elections,
-    /// Puts elements into a queue, and takes them out.
+    /// Enqueues and dequeues elements.
     Queues,
     /// Administers users and roles, with auth on.
     Users,
-    /// Tries what it may touch and what not.
+    /// Attempts permitted and forbidden operations as an unprivileged user.
     Guests,
     /// Calls the Lock service. Needs gRPC.
     LockService,
@@ -84,7 +84,7 @@ pub enum Role {
     ElectionService,
 }
 
-/// Which roles a run may have, how many clients of each at most, and how likely.
+/// The optional roles, each with its maximum number of clients and its probability per million.
 const ROLES: [(Role, usize, u32); 10] = [
     (Role::Registers, 3, 700_000),
     (Role::Txns, 2, 400_000),
@@ -99,7 +99,7 @@ const ROLES: [(Role, usize, u32); 10] = [
 ];
 
 impl Load {
-    /// The load of a seed.
+    /// Draws the workload settings from `seed`.
     pub fn draw(seed: Seed) -> Load {
         let mut stream = seed.stream("swarm/load");
         let mut clients = draw_roles(&mut seed.stream("swarm/roles"));
@@ -124,7 +124,7 @@ impl Load {
         }
     }
 
-    /// For a store that outgrows its quota: a client compacts, and disarms.
+    /// Ensures that a client compacts and disarms the NOSPACE alarm, for runs that exceed the quota.
     pub(crate) fn make_space(&mut self) {
         self.frees_space = true;
         if !self.clients.contains(&Role::Compactions) {
@@ -132,7 +132,7 @@ impl Load {
         }
     }
 
-    /// For a run that serves gRPC: in half of them each, adds clients of the Lock and of the Election service.
+    /// Adds Lock clients and Election clients, each with probability one half. For runs that serve gRPC.
     pub(crate) fn add_service_clients(&mut self, seed: Seed) {
         let mut stream = seed.stream("swarm/services");
         for role in [Role::LockService, Role::ElectionService] {
@@ -142,25 +142,25 @@ impl Load {
         }
     }
 
-    /// Which user a client is; `None` in a run without users.
+    /// Returns the user that a client logs in as, or `None` in a run without auth.
     pub fn user_of(&self, client: usize) -> Option<&'static str> {
         let is_guest = self.clients.get(client) == Some(&Role::Guests);
         let user = if is_guest { GUESTS[client % GUESTS.len()] } else { ROOT };
         self.clients.contains(&Role::Users).then_some(user)
     }
 
-    /// Between an answer and the next request, usually.
+    /// Returns the typical delay between a response and the next request.
     pub fn think(&self) -> Duration {
         Duration::from_millis(self.think_ms)
     }
 
-    /// How long a client waits for an answer.
+    /// Returns the request timeout.
     pub fn patience(&self) -> Duration {
         Duration::from_millis(self.patience_ms)
     }
 }
 
-/// In one run of eight there are users, and auth is on.
+/// Draws the auth clients. One run in eight has them.
 fn draw_users(stream: &mut Stream) -> Vec<Role> {
     if !stream.happens(125_000) {
         return Vec::new();
@@ -169,7 +169,7 @@ fn draw_users(stream: &mut Stream) -> Vec<Role> {
     [Role::Users].into_iter().chain(std::iter::repeat_n(Role::Guests, guests)).collect()
 }
 
-/// At least one client writes registers, or there would be nothing to watch.
+/// Draws the clients' roles. At least one client writes the shared keys, so that watchers receive events.
 fn draw_roles(stream: &mut Stream) -> Vec<Role> {
     let mut roles = vec![if stream.happens(800_000) { Role::Registers } else { Role::Txns }];
     for (role, most, per_million) in ROLES {

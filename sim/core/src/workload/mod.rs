@@ -1,5 +1,5 @@
-//! What clients do while faults are injected: one file a workload. Each client does one of them, one request at a time,
-//! and draws from a stream of its own. All use a `client_transport::ClientTransport` and write into one `History`.
+//! Client workloads, one per file. Each client runs one workload, sends one request at a time, and has its
+//! own random stream. All clients use a `client_transport::ClientTransport` and record into one `History`.
 
 pub(crate) mod alarms;
 pub mod client;
@@ -22,7 +22,7 @@ pub use load::{Load, Role};
 
 use client::Client;
 
-/// One client does the work of its role until the run ends.
+/// Runs the workload of `role` until the run ends.
 pub async fn run(mut client: Client, role: Role) {
     client.choose_member();
     match role {

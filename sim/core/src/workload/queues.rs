@@ -1,5 +1,5 @@
-//! A queue: elements are keys under a prefix, taken out by whoever deletes the oldest as it was seen. Each element is
-//! taken by one client at most.
+//! The queue workload. Elements are keys under a prefix. A client dequeues the oldest by deleting it if it is
+//! unchanged, so each element is dequeued at most once.
 
 use super::client::{Client, put};
 use super::keys::prefix;
@@ -11,7 +11,7 @@ use detcd_engine::request::{
     SortTarget, Txn, TxnOp,
 };
 
-/// One client, to the end.
+/// Runs one client until the run ends.
 pub async fn run(mut client: Client) {
     let mut made = 0;
     while client.goes_on().await {
@@ -33,7 +33,8 @@ async fn enqueue(client: &mut Client, number: u64) {
     };
     let put = TxnOp::Put(put(&element, value));
     let txn = Txn { compares: vec![is_new], success: vec![put], failure: Vec::new() };
-    // Without retries: an element that was put, taken and put again would rightly be taken twice.
+    // No retries, because an element that is enqueued, dequeued and enqueued again could validly be dequeued
+    // twice.
     if let Outcome::Done(reply) = client.ask(Request::Txn(txn)).await
         && matches!(reply.response, Response::Txn(txn) if txn.succeeded)
     {
@@ -57,7 +58,7 @@ async fn dequeue(client: &mut Client) {
     };
     let take = TxnOp::DeleteRange(DeleteRangeRequest { range: KeyRange::One(key.clone()), prev_kv: true });
     let txn = Txn { compares: vec![is_there], success: vec![take], failure: Vec::new() };
-    // A retry that finds the element gone says nothing: the first try may have taken it.
+    // A retry that finds the element deleted proves nothing, because the first attempt may have deleted it.
     if let Some(reply) = client.done(Request::Txn(txn)).await
         && matches!(reply.response, Response::Txn(txn) if txn.succeeded)
     {

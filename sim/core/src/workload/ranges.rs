@@ -1,11 +1,11 @@
-//! Range reads in all their forms: limits, orders, filters, counts, keys alone; of now, of the past, of revisions
-//! that are compacted or yet to come.
+//! Range reads with all options (limits, sorting, filters, count-only and keys-only) at current, past,
+//! compacted and future revisions.
 
 use super::client::Client;
 use super::keys::{everything, prefix};
 use detcd_engine::request::{RangeRequest, Request, SortOrder, SortTarget};
 
-/// One client, to the end.
+/// Runs one client until the run ends.
 pub async fn run(mut client: Client) {
     let mut newest = 1;
     while client.goes_on().await {
@@ -19,7 +19,7 @@ pub async fn run(mut client: Client) {
     }
 }
 
-/// A range; the newest revision that the client knows is where the past begins.
+/// Draws a range request. `newest` is the latest revision that the client has seen.
 pub(super) fn draw(client: &mut Client, newest: i64) -> RangeRequest {
     let range = match client.stream.index(6) {
         0 => everything(),
@@ -55,7 +55,8 @@ pub(super) fn draw(client: &mut Client, newest: i64) -> RangeRequest {
     }
 }
 
-/// Now, mostly; else about the compacted revision, or one of the past or the future.
+/// Draws the revision to read: usually the current one, otherwise one near the compacted revision, in the
+/// past or in the future.
 fn draw_revision(client: &mut Client, newest: i64) -> i64 {
     let compacted = client.event_log.compacted();
     match client.stream.index(10) {

@@ -1,5 +1,5 @@
-//! Clients that read, put, delete and swap a few keys, one at a time. Some read right after a change from another
-//! member: a deposed leader that does not know it yet must not answer from its own state.
+//! Clients that read, put, delete and compare-and-swap a few keys, one at a time. Some read from another
+//! member right after a write, to check that a deposed leader does not respond from its stale state.
 
 use super::client::{Client, put};
 use crate::check::real_time::writes;
@@ -12,12 +12,12 @@ use detcd_engine::request::{
 };
 use std::collections::BTreeMap;
 
-/// Of clients in a million: those that read their changes from another member.
+/// The share of clients that read their writes back from another member.
 const OBSERVED_PER_MILLION: u32 = 250_000;
-/// Of their changes in a million: those that are read so.
+/// The share of such a client's writes that it reads back.
 const OBSERVATIONS_PER_MILLION: u32 = 300_000;
 
-/// One client, to the end.
+/// Runs one client until the run ends.
 pub async fn run(mut client: Client) {
     // The revision at which the client thinks each key was last changed.
     let mut last_seen: BTreeMap<Bytes, i64> = BTreeMap::new();
@@ -35,7 +35,7 @@ pub async fn run(mut client: Client) {
     }
 }
 
-/// At any member but the one that was asked, which is the next where there are no more.
+/// Reads `key` from a random member other than `asked`, unless that is the only one.
 async fn read_elsewhere(observer: &mut Client, asked: usize, key: &Bytes) {
     let members = observer.transport.members();
     observer.member = (asked + 1 + observer.stream.index(members.max(2) - 1)) % members;
@@ -60,7 +60,7 @@ fn draw(client: &mut Client, key: &Bytes, expected: i64) -> Request {
     if die < reads + deletes + swaps { swap(expected, put) } else { Request::Put(put) }
 }
 
-/// A put on condition that the key was last changed at this revision; 0 where it is not there.
+/// Builds a put that requires the key's mod revision to be `expected`, which is 0 for an absent key.
 fn swap(expected: i64, put: detcd_engine::request::PutRequest) -> Request {
     let range = KeyRange::One(put.key.clone());
     Request::Txn(Txn {

@@ -26,7 +26,7 @@ const REPEATS_PER_MILLION: u32 = 200_000;
 /// Holders that leave their lease to expire instead of releasing, per million.
 const ABANDONS_PER_MILLION: u32 = 200_000;
 
-/// Takes the lock, writes what it guards, and releases it, until the run ends.
+/// Acquires the lock, writes the guarded key, and releases the lock, until the run ends.
 pub(super) async fn run_locks(mut client: Client) {
     while client.goes_on().await {
         let Some(lease) = fencing::grant(&mut client).await else { continue };
@@ -115,7 +115,7 @@ async fn campaign(client: &mut Client, lease: LeaseId) -> Option<LeaderKey> {
 }
 
 async fn query_leader(client: &mut Client) {
-    // Also counts as progress in elections that nobody leads.
+    // This read also counts as progress if the election has no leader.
     let Some((floor, _)) = client.read(RangeRequest::of(KeyRange::One(name(Kind::Election)))).await else {
         return;
     };
@@ -136,14 +136,15 @@ async fn observe(client: &mut Client) {
             leaders.push(leader);
         }
     };
-    // The stream has no end of its own.
+    // The stream never ends by itself.
     let _ = timeout(OBSERVE_FOR, follow).await;
     probe!("election_service_observed_a_change", leaders.len() > 1);
     client.trace.event(&format!("client {}", client.place), format_args!("observed {leaders:?}"), &[]);
     client.history.service_result(client.place, ServiceResult::Observed(leaders));
 }
 
-/// Makes one call that may cause `writes`. `None` if it failed or timed out: a failed call may have made them too.
+/// Makes one call that may cause `writes`. Returns `None` if it failed or timed out, in which case the writes
+/// may still have happened.
 async fn call<T: Debug, F: Future<Output = Result<T, Status>>>(
     client: &mut Client,
     method: &str,
@@ -168,7 +169,7 @@ async fn call<T: Debug, F: Future<Output = Result<T, Status>>>(
     result.ok()
 }
 
-/// The services add the slash themselves.
+/// Returns the prefix without its trailing slash, which the services append.
 fn name(kind: Kind) -> Bytes {
     let prefix = kind.prefix();
     prefix.slice(..prefix.len() - 1)

@@ -1,14 +1,14 @@
-//! A set: elements are keys under a prefix that only ever get added, and reads of the whole.
+//! The set workload. Clients add keys under a prefix, never delete them, and read the whole set.
 
 use super::client::{Client, put};
 use super::keys::prefix;
 use bytes::Bytes;
 use detcd_engine::request::{RangeRequest, Request};
 
-/// Elements that one client adds: reads of a set grow with it.
+/// The maximum number of elements that one client adds, which bounds the size of reads.
 const ELEMENTS_MAX: usize = 60;
 
-/// One client, to the end.
+/// Runs one client until the run ends.
 pub async fn run(mut client: Client) {
     let mut added = 0;
     while client.goes_on().await {

@@ -1,5 +1,5 @@
-//! Transactions over several keys: comparisons of every field, of single keys and of ranges; puts, deletes and ranges
-//! (of old revisions too) in both branches; transactions inside.
+//! Multi-key transactions. They compare every field of single keys and ranges, and both branches have puts,
+//! deletes, ranges (including at old revisions) and nested transactions.
 
 use super::client::{Client, put};
 use super::ranges;
@@ -8,17 +8,17 @@ use detcd_engine::request::{
 };
 use detcd_engine::txn;
 
-/// Operations in a branch, at most.
+/// The maximum number of operations in a branch.
 const OPS_MAX: usize = 4;
-/// Transactions inside transactions, at most.
+/// The maximum nesting depth.
 const DEPTH_MAX: usize = 2;
 
-/// One client, to the end.
+/// Runs one client until the run ends.
 pub async fn run(mut client: Client) {
     let mut newest = 1;
     while client.goes_on().await {
         let drawn = draw(&mut client, newest, 0);
-        // What the wire would refuse (a key put twice on one path) never gets here.
+        // Skip transactions that the gRPC layer would reject, such as those that put a key twice.
         let Ok(txn) = txn::check(drawn, 128) else { continue };
         if let Some(reply) = client.done(Request::Txn(txn)).await {
             newest = newest.max(reply.revision);

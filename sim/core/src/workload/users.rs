@@ -1,7 +1,7 @@
-//! The administrator: makes users and roles, turns auth on, and goes on changing who may touch what. The other clients
-//! of such a run are user `root`, but for `guests`.
+//! The administrator, which creates users and roles, enables auth, and keeps changing permissions. All other
+//! clients of such a run, except `guests`, log in as `root`.
 //!
-//! A user's first password is its name.
+//! A user's initial password is its name.
 
 use super::client::Client;
 use super::guests;
@@ -12,10 +12,10 @@ use madsim::time::sleep;
 use std::time::Duration;
 
 const ROLES: [&str; 2] = ["one", "two"];
-/// Between two changes, usually: each makes everybody prove anew who it is.
+/// The typical delay between changes. Each change forces all clients to authenticate again.
 const THINKS: Duration = Duration::from_millis(200);
 
-/// One client, to the end.
+/// Runs one client until the run ends.
 pub async fn run(mut client: Client) {
     for change in beginning() {
         let change = Request::Auth(AuthRequest::Change(change));
@@ -66,7 +66,7 @@ fn draw(client: &mut Client, granted: &mut Vec<(String, Permission)>) -> AuthCha
         }
         13..16 => grant_role((user, &role)),
         16 => AuthChange::UserRevokeRole { user: user.to_owned(), role },
-        // One who had made itself an administrator.
+        // Demote a guest that has granted itself the root role.
         17 => AuthChange::UserRevokeRole { user: user.to_owned(), role: ROOT.to_owned() },
         18 => AuthChange::UserDelete(user.to_owned()),
         19 => AuthChange::RoleDelete(role),

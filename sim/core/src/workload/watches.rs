@@ -1,5 +1,6 @@
-//! Watchers: from the past, from now, from the future; filtered; with previous values, progress and fragments; read
-//! at once or slowly; cancelled; and resumed at another member, from the revision after the last one seen.
+//! The watch workload. Watchers start at past, current and future revisions, and use filters, previous
+//! values, progress notifications and fragments. They are read promptly or slowly, cancelled, and resumed at
+//! another member from the revision after the last one seen.
 
 use super::client::Client;
 use super::keys::{everything, prefix};
@@ -15,20 +16,20 @@ use std::time::Duration;
 
 /// How long a client waits for a response before it checks whether there is something else to do.
 const LOOK: Duration = Duration::from_millis(200);
-/// Watchers on one stream, at most.
+/// The maximum number of watchers on a stream.
 const WATCHERS_MAX: usize = 4;
 
 /// One stream, as its client sees it.
 struct Session {
     place: StreamPlace,
     feed: Box<dyn WatchFeed>,
-    /// Asked for and not answered yet.
+    /// Create requests that await a response.
     asked: VecDeque<WatchCreate>,
-    /// Each with the first revision that it has not seen.
+    /// The active watchers. Each start revision is the first revision that the watcher has not seen.
     watchers: BTreeMap<WatchId, WatchCreate>,
 }
 
-/// One client, to the end.
+/// Runs one client until the run ends.
 pub async fn run(mut client: Client) {
     let mut resumes: Vec<WatchCreate> = Vec::new();
     while client.goes_on().await {
@@ -65,7 +66,8 @@ impl Session {
         self.ask(client, WatchInput::Create(create));
     }
 
-    /// Until the stream ends, or its time is over; to the end of the run where the clients become quiet meanwhile.
+    /// Reads the stream until it ends or a random deadline passes. In the quiet phase, reads until the run
+    /// ends.
     async fn follow(&mut self, client: &mut Client) {
         let leaves = crate::clock::simulated_now() + Duration::from_millis(client.stream.within(300..9000));
         let is_slow = client.load.slow_watch_ms > 0 && client.stream.happens(500_000);
@@ -109,7 +111,7 @@ impl Session {
         }
     }
 
-    /// Whether the stream goes on.
+    /// Handles a response and returns whether to keep the stream open.
     fn take(&mut self, response: WatchResponse) -> bool {
         let mut has_seen = |id: WatchId, revision: i64| {
             if let Some(create) = self.watchers.get_mut(&id) {
@@ -119,7 +121,7 @@ impl Session {
         match response {
             WatchResponse::Created { id, revision } => {
                 let mut create = self.asked.pop_front().expect("created as often as asked at most");
-                // It may be resumed on a stream where its id is in use.
+                // Clear the ID, because the watcher may be resumed on a stream where the ID is in use.
                 create.id = None;
                 if create.start_revision == 0 {
                     create.start_revision = revision + 1;
@@ -127,7 +129,7 @@ impl Session {
                 self.watchers.insert(id, create);
             }
             WatchResponse::Rejected { .. } => drop(self.asked.pop_front()),
-            // The rest of the revision is missing: it begins there again.
+            // The revision is incomplete, so a resumed watcher must start at it.
             WatchResponse::Events { id, events, fragment: true, .. } => {
                 if let Some(last) = events.last() {
                     has_seen(id, last.kv.mod_revision - 1);
@@ -140,7 +142,7 @@ impl Session {
             }
             WatchResponse::Progress { id, revision } => has_seen(id, revision),
             WatchResponse::Canceled { id, .. } => drop(self.watchers.remove(&id)),
-            // It goes on where it can: what lies between is lost to this client, and it knows.
+            // Resume at the compacted revision on a new stream, skipping the compacted events.
             WatchResponse::Compacted { id, compact_revision } => {
                 if let Some(create) = self.watchers.get_mut(&id) {
                     create.start_revision = compact_revision;

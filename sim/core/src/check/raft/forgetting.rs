@@ -33,21 +33,22 @@ pub(crate) struct Directory {
 
 #[derive(Debug, Default)]
 pub(super) struct Forgetting {
-    /// The one that each member last ran on.
+    /// The volume that each member last ran on.
     volumes: BTreeMap<MemberId, VolumeId>,
-    /// Of each member's first directory, and of any other that an entry names.
+    /// The incarnation of each member's first directory, and any others that a log entry names.
     pub(super) incarnations: BTreeMap<MemberId, BTreeSet<Incarnation>>,
-    /// With the highest term that each had promised anything in.
+    /// The unaware members, each with the highest term in which it had sent a vote or an acknowledgement.
     unaware: BTreeMap<MemberId, u64>,
-    /// Members that have ever ended because a leader proved a loss.
+    /// Members that have ever exited because a leader proved a loss.
     proven: BTreeSet<MemberId>,
     /// The newest entry that each member has acknowledged in that entry's term. It may have been committed.
     promised: BTreeMap<MemberId, LogEnd>,
-    /// By candidate and term.
+    /// The candidate's log end, by candidate and term.
     candidacies: BTreeMap<(MemberId, u64), LogEnd>,
-    /// The log with which each member's current process has asked for a vote or a pre-vote since its last promise.
+    /// The log end in the latest vote or pre-vote request of each member's current process since its last
+    /// promise.
     offered: BTreeMap<MemberId, LogEnd>,
-    /// It has a directory from before the cluster was restored.
+    /// The member whose directory predates the cluster's restore, if any.
     survivor: Option<MemberId>,
     frames: u64,
     /// The number of the last frame to each member, by the incarnation that its sender expected.
@@ -57,12 +58,13 @@ pub(super) struct Forgetting {
 }
 
 impl Raft {
-    /// The forgotten promise that was broken. Nothing is checked from then on.
+    /// Returns the reason for the safety waiver, if a forgotten promise was broken. No checks run after that.
     pub(crate) fn waiver(&self) -> Option<String> {
         self.with(|inner| inner.forgetting.waiver.clone())
     }
 
-    /// This member's directory is from before the cluster was restored. It gets votes only from members that it never knew.
+    /// Marks `member` as having a directory from before the restore. Only members unknown to it can vote for
+    /// it.
     pub(crate) fn survives(&self, member: MemberId) {
         self.with(|inner| inner.forgetting.survivor = Some(member));
     }
@@ -71,22 +73,23 @@ impl Raft {
         self.with(|inner| inner.forgetting.survivor == Some(member))
     }
 
-    /// A copy of the only voter's volume has elected itself, for which it asks nobody.
+    /// Waives safety because a copy of the only voter's volume has elected itself, which needs no votes.
     pub(crate) fn copy_leads(&self, term: u64) {
         self.with(|inner| inner.forgetting.waive(format!("a copy of the only voter leads in term {term}")));
     }
 
-    /// How many frames members have sent.
+    /// Returns the number of frames that members have sent.
     pub(crate) fn frames(&self) -> u64 {
         self.with(|inner| inner.forgetting.frames)
     }
 
-    /// Returns once there is a waiver.
+    /// Waits until safety is waived.
     pub(crate) async fn waived(&self) {
         self.with(|inner| Arc::clone(&inner.forgetting.waived)).notified().await;
     }
 
-    /// A member has ended because its WAL lacks entries, and is aware from now on. Returns whether it can have lost any.
+    /// Records that a member has exited because its WAL lacks entries, which makes it aware of the loss.
+    /// Returns whether it can have lost any.
     pub(crate) fn has_recorded_loss(&self, member: MemberId) -> bool {
         self.with(|inner| {
             probe!("old_image_noticed");
@@ -101,7 +104,8 @@ impl Raft {
         self.with(|inner| member.is_some_and(|member| is_among(&inner.forgetting, member)))
     }
 
-    /// The log that a member can be elected with. A leader may have committed entries that never reached its own disk.
+    /// Returns the log end that a member can be elected with. A leader may have committed entries that never
+    /// reached its own disk.
     pub(crate) fn electable_log(&self, member: MemberId) -> LogEnd {
         let offered = self.with(|inner| inner.forgetting.offered.get(&member).copied());
         offered.into_iter().fold(self.promised_log(member), LogEnd::min)
@@ -111,7 +115,7 @@ impl Raft {
         self.with(|inner| inner.forgetting.promised.get(&member).copied().unwrap_or_default())
     }
 
-    /// Whether an unaware member campaigns with less than it has promised.
+    /// Whether an unaware member campaigns with a shorter log than it has acknowledged.
     pub(crate) fn has_shortened_log(&self, member: MemberId) -> bool {
         self.with(|inner| inner.forgetting.is_unaware(member))
             && self.electable_log(member) < self.promised_log(member)
@@ -122,7 +126,7 @@ impl Raft {
         self.with(|inner| inner.forgetting.recorded_incarnation(member))
     }
 
-    /// The recorded one, or else those that an unapplied entry may name.
+    /// Returns the recorded incarnation, or else those that an unapplied entry may name.
     pub(crate) fn expected_incarnations(&self, member: MemberId) -> BTreeSet<Incarnation> {
         match self.recorded_incarnation(member) {
             Some(recorded) => [recorded].into(),
@@ -132,7 +136,7 @@ impl Raft {
         }
     }
 
-    /// A process of this member takes its first turn.
+    /// Records the directory of a new process, on its first turn.
     pub(crate) fn opens(&self, member: MemberId, directory: Directory) {
         self.with(|inner| {
             let Forgetting { volumes, incarnations, unaware, offered, .. } = &mut inner.forgetting;
@@ -144,10 +148,11 @@ impl Raft {
         });
     }
 
-    /// Precedes the other checks of a turn. Returns whether they apply.
+    /// Runs before the other checks of a turn, and returns whether they apply.
     ///
     /// # Panics
-    /// A member with a replaced directory follows a leader, although all its peers knew the old one.
+    /// Panics if a member with a replaced directory follows a leader, although all its peers knew the old
+    /// directory.
     pub(crate) fn admits_turn(
         &self,
         member: MemberId,
@@ -218,7 +223,7 @@ impl Forgetting {
 }
 
 impl Inner {
-    /// Precedes the other checks of a frame. Returns whether they apply.
+    /// Runs before the other checks of a frame, and returns whether they apply.
     pub(super) fn admits_frame(&mut self, message: &PeerMessage) -> bool {
         let (from, all) = (message.from, &mut self.forgetting);
         all.frames += 1;
@@ -253,7 +258,7 @@ impl Inner {
             }
             RaftMessageKind::AppendResponse if self.entries.contains_key(&(raft.index, raft.term)) => {
                 all.promise(from, (raft.term, raft.index));
-                // It has everything that was committed before this term.
+                // The member has caught up with all entries committed before this term.
                 if spoken.is_some_and(|spoken| raft.term > spoken) {
                     all.unaware.remove(&from);
                 }

@@ -1,7 +1,7 @@
 //! I28: decides from the messages that a process receives whether it must know that it lacks entries.
 //!
-//! A leader's heartbeat commits only what its receiver has acknowledged. If the process ignored such a proof, `forgetting` would
-//! call its loss undetectable, and waive what follows.
+//! A leader's heartbeat commits only entries that its receiver has acknowledged. If the process ignored such
+//! a proof, `forgetting` would consider the loss undetectable and waive the remaining checks.
 
 use detcd_engine::engine::Status;
 use detcd_engine::ids::{Incarnation, MemberId};
@@ -9,12 +9,12 @@ use detcd_engine::membership::Member;
 use detcd_engine::peer_message::{PeerBody, PeerMessage};
 use detcd_engine::raft::RaftMessageKind;
 
-/// What one process has received.
+/// The relevant messages that one process has received.
 #[derive(Debug, Default)]
 pub(crate) struct Received {
     /// The sender, the term and the commit index of each heartbeat in this turn.
     heartbeats: Vec<(MemberId, u64, u64)>,
-    /// It has left Raft.
+    /// The member was notified of its removal and has left Raft.
     is_told_of_removal: bool,
 }
 
@@ -30,7 +30,7 @@ impl Received {
         }
     }
 
-    /// Ends a turn. Returns the commit index beyond its log, if one of the `members` that it knows has sent one.
+    /// Ends a turn. Returns a commit index beyond the end of the log, if one of `members` has sent one.
     pub(crate) fn take_proof(&mut self, status: &Status, members: impl Fn() -> Vec<Member>) -> Option<u64> {
         let is_proof = |(from, term, commit): &(MemberId, u64, u64)| {
             *term >= status.term && *commit > status.last_index && members().iter().any(|it| it.id == *from)

@@ -1,7 +1,7 @@
-//! Whether two commands in the logs can stem from one request.
+//! Decides whether two logged commands can stem from the same request.
 //!
-//! A leader replaces costly compares with their result, and may swap the branches. If the request is sent again, the next
-//! leader can do that differently. The operations of both branches always stay.
+//! A leader replaces costly compares with their result, and may swap the branches. If the request is resent,
+//! the next leader can rewrite it differently. The operations of both branches are always preserved.
 
 use detcd_engine::command::Command;
 use detcd_engine::request::{Compare, CompareOperand, CompareResult, Txn, TxnOp};
@@ -26,7 +26,7 @@ fn is_decided(txn: &Txn) -> bool {
 }
 
 fn is_swap_of(swapped: &Txn, other: &Txn) -> bool {
-    // A leader appends a range to tell equal branches apart.
+    // A leader appends a range to distinguish equal branches.
     let failure = match &swapped.failure[..] {
         [ops @ .., TxnOp::Range(_)]
             if ops.len() == other.success.len() && are_same_ops(ops, &swapped.success) =>
@@ -70,7 +70,7 @@ mod tests {
     }
 
     #[test]
-    fn only_the_rewrites_of_a_leader_are_the_same_request() {
+    fn only_leader_rewrites_count_as_same_request() {
         let original = txn(Some(5), "a", "b");
         for same in [txn(Some(5), "a", "b"), txn(None, "a", "b"), txn(Some(0), "a", "b"), txn(None, "b", "a")]
         {

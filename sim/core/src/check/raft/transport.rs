@@ -1,4 +1,4 @@
-//! Passes what a member sends to the checkers.
+//! Passes a member's outgoing messages to the checkers.
 
 use super::Raft;
 use crate::check::{Promise, witness};
@@ -12,7 +12,7 @@ use server_sim::peer::pb::fetch_request::Wanted;
 use server_sim::peer::pb::{FetchRequest, SnapshotAck, SnapshotChunk};
 use server_sim::peer::{Fetched, PeerInbox, Transport};
 
-/// A transport to the other members whose messages are checked.
+/// A peer transport that checks every outgoing message.
 #[derive(Debug)]
 pub struct CheckedTransport<T> {
     inner: T,
@@ -22,7 +22,7 @@ pub struct CheckedTransport<T> {
 }
 
 impl<T> CheckedTransport<T> {
-    /// Checks what is sent over it.
+    /// Wraps `inner`.
     pub fn new(inner: T, raft: Raft) -> CheckedTransport<T> {
         CheckedTransport { inner, raft, disk: None, is_planned_restart: false }
     }

@@ -5,7 +5,7 @@ use crate::workload::keys::everything;
 
 const ID: WatchId = WatchId(0);
 
-/// k is put, put again beside l, and deleted.
+/// Puts `k`, puts `k` and `l` in one revision, and then deletes `k`.
 fn reference_history() -> ReferenceHistory {
     let second = vec![event(key_value("k", "b", (2, 3), 2)), event(fresh("l", "x", 3))];
     fixtures::reference_history(vec![
@@ -60,7 +60,7 @@ fn broken(responses: Vec<WatchResponse>) -> Option<Promise> {
 }
 
 #[test]
-fn what_is_right_is_believed() {
+fn accepts_valid_streams() {
     assert_eq!(broken(vec![events(&[2, 3, 4])]), None);
     assert_eq!(
         broken(vec![events(&[2]), WatchResponse::Progress { id: ID, revision: 2 }, events(&[3, 4])]),
@@ -78,7 +78,7 @@ fn what_is_right_is_believed() {
 }
 
 #[test]
-fn each_guarantee_is_found_broken() {
+fn detects_violation_of_each_guarantee() {
     for (responses, promise) in [
         (vec![events(&[3]), events(&[2])], Promise::WatchReliable),
         (vec![events(&[2]), events(&[2])], Promise::WatchUnique),
@@ -110,7 +110,7 @@ fn each_guarantee_is_found_broken() {
 }
 
 #[test]
-fn an_event_tells_what_happened() {
+fn detects_wrong_event_contents() {
     let changed = |change: fn(&mut WatchEvent), prev_kv: bool| {
         let mut event = reference_history().events(4)[0].clone();
         event.prev = prev_kv.then(|| key_value("k", "b", (2, 3), 2));
@@ -127,7 +127,7 @@ fn an_event_tells_what_happened() {
 }
 
 #[test]
-fn compaction_cancels_who_was_overtaken() {
+fn compaction_cancels_only_overtaken_watchers() {
     use detcd_engine::request::{CompactRequest, Response};
     let compact = Request::Compact(CompactRequest { revision: 3, physical: false });
     let compacted = [fixtures::done((1, 2), compact, 4, Response::Compact)];
@@ -141,27 +141,27 @@ fn compaction_cancels_who_was_overtaken() {
     };
     assert!(is_allowed(2, 3));
     assert!(!is_allowed(3, 3), "it was not overtaken");
-    assert!(!is_allowed(2, 4), "nobody asked for that");
+    assert!(!is_allowed(2, 4), "no client requested that compaction");
 }
 
 #[test]
-fn who_does_not_receive_everything_is_found() {
+fn detects_undelivered_events() {
     assert_eq!(unreceived(&log(create(), vec![events(&[2, 3, 4])]), &reference_history()), None);
     let found = unreceived(&log(create(), vec![events(&[2, 3])]), &reference_history());
     assert!(found.is_some_and(|text| text.contains("did not receive (4")));
 }
 
 #[test]
-fn who_receives_no_progress_while_nothing_happens_is_found() {
+fn detects_idle_watcher_without_progress_notification() {
     let asks = WatchCreate { progress_notify: true, ..create() };
     let is_owed = |create: &WatchCreate, responses: Vec<WatchResponse>| {
-        // The events are the second of its responses.
+        // The events are the stream's second response.
         unreported(&log(create.clone(), responses), moment(2), &reference_history()).is_some()
     };
     let progress = |id| WatchResponse::Progress { id, revision: 4 };
     assert!(is_owed(&asks, vec![events(&[2, 3, 4])]));
-    assert!(is_owed(&asks, vec![events(&[2, 3, 4]), progress(WatchId(-1))]), "somebody asked for that");
+    assert!(is_owed(&asks, vec![events(&[2, 3, 4]), progress(WatchId(-1))]), "on-demand progress");
     assert!(!is_owed(&asks, vec![events(&[2, 3, 4]), progress(ID)]));
     assert!(!is_owed(&create(), vec![events(&[2, 3, 4])]));
-    assert!(!is_owed(&WatchCreate { start_revision: 5, ..asks.clone() }, Vec::new()), "its time is to come");
+    assert!(!is_owed(&WatchCreate { start_revision: 5, ..asks.clone() }, Vec::new()), "future start revision");
 }
