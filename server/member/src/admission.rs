@@ -1,8 +1,8 @@
 //! Admits writes fairly by bytes: across users, and across the connections of each user.
 //!
-//! The log is first in, first out, so a write waits for all that was admitted before it. The `Window` keeps that
-//! backlog short, and the writes beyond it wait in a `FairQueue`, where a small one can pass a bulk load. Reads,
-//! keepalives and all other requests are not queued here.
+//! The log is first in, first out, so a write waits for every write admitted before it. The `Window` keeps
+//! that backlog short, and further writes wait in a `FairQueue`, where a small one can overtake a bulk load.
+//! Reads, keepalives and all other requests are not queued here.
 
 pub(crate) mod queue;
 #[cfg(test)]
@@ -22,7 +22,7 @@ use std::sync::{Arc, Mutex, MutexGuard};
 use tokio::sync::oneshot;
 use window::Window;
 
-/// What an operation counts for besides its keys and value.
+/// The fixed cost of an operation, in addition to its keys and value.
 const OPERATION_BYTES: u64 = 64;
 
 tokio::task_local! {
@@ -55,7 +55,7 @@ struct State {
     progress_at: Option<Time>,
 }
 
-/// A write's place in the queue, and then in the window. Dropping it gives that up.
+/// A write's slot in the queue, and then in the window. Dropping the permit releases the slot.
 #[derive(Debug)]
 pub(crate) struct Permit<'a> {
     admission: &'a Admission,
@@ -69,7 +69,8 @@ pub(crate) struct Permit<'a> {
 }
 
 impl Admission {
-    /// A write waits until no other has been applied for `timeout_ms`. The frontend bounds the memory of those that wait.
+    /// A queued write times out once no write has been applied for `timeout_ms`. The frontend bounds the
+    /// memory of queued writes.
     pub(crate) fn new(clock: Arc<dyn Clock>, timeout_ms: u64) -> Admission {
         Admission { state: Mutex::default(), clock, timeout_ms }
     }
@@ -155,7 +156,7 @@ impl Drop for Permit<'_> {
     }
 }
 
-/// About the size in the log of a request that writes keys; `None` for other requests.
+/// The approximate size in the log of a request that writes keys; `None` for other requests.
 pub(crate) fn write_bytes(request: &Request) -> Option<u64> {
     match request {
         Request::Put(put) => Some(put_bytes(put)),

@@ -7,16 +7,17 @@ use detcd_engine::request::{AuthRequest, Caller, Request, RequestError};
 use detcd_engine::watch::WatchRefusal;
 use std::fmt;
 
-/// Is told.
+/// Receives audit events.
 pub trait Audit: Send + Sync + fmt::Debug {
-    /// Something was refused to this user, for want of a proof or of a right. Nobody's name is empty.
+    /// Records that a request failed authentication or authorization. `user` is empty for an anonymous
+    /// caller.
     fn refused(&self, user: &str, refusal: &dyn fmt::Display);
 
-    /// This user logged in, or administered.
+    /// Records a successful login or administrative request.
     fn served(&self, user: &str);
 }
 
-/// A request that is to be told of, once it is decided.
+/// A request whose outcome is reported to the audit log.
 #[derive(Debug)]
 pub(crate) struct Audited<'a> {
     audit: &'a dyn Audit,
@@ -25,8 +26,8 @@ pub(crate) struct Audited<'a> {
 }
 
 impl<'a> Audited<'a> {
-    /// `None` for what no client asks by itself: the two steps of a log-in, which says itself how it ended, and what the
-    /// process asks.
+    /// Returns `None` for internal requests: the two steps of a login, which reports its own outcome, and
+    /// requests from the process itself.
     pub(crate) fn new(audit: &'a dyn Audit, caller: &Caller, request: &Request) -> Option<Audited<'a>> {
         if matches!(caller, Caller::Member)
             || matches!(request, Request::Auth(AuthRequest::PasswordOf(_) | AuthRequest::Authenticate(_)))
@@ -45,7 +46,7 @@ impl<'a> Audited<'a> {
     }
 }
 
-/// The name of a user; nobody's is empty.
+/// The caller's user name, or an empty string if the caller is not a user.
 pub(crate) fn name(caller: &Caller) -> &str {
     match caller {
         Caller::User(identity) => &identity.name,
@@ -65,7 +66,7 @@ fn administers(request: &Request) -> bool {
     )
 }
 
-/// Whether it says that somebody may not.
+/// Whether the error is an authentication or authorization failure.
 pub(crate) fn is_about_rights(refusal: &RequestError) -> bool {
     matches!(
         refusal,
@@ -77,7 +78,7 @@ pub(crate) fn is_about_rights(refusal: &RequestError) -> bool {
     )
 }
 
-/// Likewise, of a watcher.
+/// Whether a watch was rejected by authentication or authorization.
 pub(crate) fn is_watch_about_rights(refusal: &WatchRefusal) -> bool {
     !matches!(refusal, WatchRefusal::EmptyRange | WatchRefusal::DuplicateId | WatchRefusal::Compacted)
 }

@@ -36,7 +36,7 @@ use tokio::task::JoinHandle;
 const LOAD_RETRY_MS: u64 = 200;
 const RECORD_RETRY_MS: u64 = 1000;
 
-/// Starts the tasks, each with what it needs of the member.
+/// Spawns the background tasks and holds the resources that they share.
 #[derive(Debug)]
 pub(crate) struct Background {
     pub(crate) cluster: ClusterId,
@@ -53,11 +53,11 @@ pub(crate) struct Background {
     pub(crate) tasks: Vec<JoinHandle<()>>,
     /// Closed when the last task of `record` has ended.
     pub(crate) recording: Option<oneshot::Receiver<()>>,
-    /// Of the snapshot that is on its way to each member: dropped where another takes its place.
+    /// Cancels the snapshot transfer in progress to each member. Dropped when a newer transfer replaces it.
     pub(crate) sending: BTreeMap<MemberId, oneshot::Sender<()>>,
 }
 
-/// What a checkpoint's task needs of the member.
+/// The resources that a checkpoint task uses.
 struct CheckpointTask {
     disk: Arc<dyn Disk>,
     dir: PathBuf,
@@ -69,7 +69,7 @@ struct CheckpointTask {
 }
 
 impl CheckpointTask {
-    /// A checkpoint that finds no room is abandoned. Any other error ends the member.
+    /// Abandons the checkpoint if the disk is full. Any other error stops the member.
     async fn run(self, mut checkpoint: Checkpoint, cleanup: Option<CleanupPlan>) -> Result<(), WriteError> {
         let (index, _held) = (checkpoint.meta.index, self.metrics.views.hold());
         let (mut is_disk_full, mut released) = (self.store.reserve.is_disk_full(), None);
@@ -81,7 +81,8 @@ impl CheckpointTask {
             if is_disk_full && frees_space(&self.store, &checkpoint.state).await {
                 released = Some(self.store.reserve.release().await?);
             } else if is_disk_full {
-                // The last checkpoint may have released it, and the WAL task looks only once a second.
+                // The last checkpoint may have released the reserve, and the WAL task checks it only once a
+                // second.
                 self.store.reserve.restore().await?;
             }
             let error = match self.write(&mut checkpoint).await {
@@ -89,7 +90,7 @@ impl CheckpointTask {
                 Err(WriteError::Disk(error)) if error.is_no_room() => error,
                 Err(error) => return Err(error),
             };
-            // The manifest has no name yet, and the log before it stays.
+            // The manifest has not been renamed into place, so the log before it is retained.
             SnapshotWriter::remove(&*self.disk, &self.dir, CHECKPOINT).await?;
             self.store.collect(&self.store.unused()).await?;
             if std::mem::replace(&mut is_disk_full, true)
@@ -112,7 +113,7 @@ impl CheckpointTask {
         let urgency = Urgency { is_disk_full, corrupt_files: self.store.damage.files() };
         let is_due = |state: &StateView| rewrites_index || is_cleanup_due(&self.store, state, &urgency);
         let Some(state) = state.filter(is_due) else {
-            // First, so that the next checkpoint may run a cleanup.
+            // Report this first, so that the next checkpoint may run a cleanup.
             self.report(StorageEvent::CleanupEnded);
             self.report(input);
             return Ok(());
@@ -134,7 +135,7 @@ impl CheckpointTask {
         drop(self.events.send(event.into()));
     }
 
-    /// Leaves the checkpoint's state flushed.
+    /// Writes the checkpoint, and updates its state to refer to the flushed files.
     async fn write(&self, checkpoint: &mut Checkpoint) -> Result<(), WriteError> {
         let (index, began) = (checkpoint.meta.index, Stopwatch::start());
         let flushed = self.store.flush(&checkpoint.state).await;
@@ -155,7 +156,7 @@ impl CheckpointTask {
 }
 
 impl Background {
-    /// Makes the state durable without the log before it, which may then go.
+    /// Writes a checkpoint, which makes the state durable so that the log before it can be deleted.
     pub(crate) fn write_checkpoint(&mut self, checkpoint: Checkpoint, cleanup: Option<CleanupPlan>) {
         let task = CheckpointTask {
             disk: Arc::clone(&self.disk),
@@ -226,7 +227,7 @@ impl Background {
         });
     }
 
-    /// Deletes those of the unused files that no manifest names.
+    /// Deletes the unused files that no manifest references.
     pub(crate) fn collect(&mut self, unused: Vec<u64>) {
         let (store, events) = (Arc::clone(&self.store), self.events.clone());
         self.spawn_fallible(async move {
@@ -238,7 +239,8 @@ impl Background {
         });
     }
 
-    /// I28, I33: creates or removes each marker after those of earlier calls, and only then ends the member with `failure`.
+    /// I28, I33: creates or removes each marker, in order across calls, and only then stops the member with
+    /// `failure`.
     pub(crate) fn record(&mut self, markers: Vec<(Marker, bool)>, failure: Option<MemberError>) {
         let (disk, member_dir, failed) =
             (Arc::clone(&self.disk), self.snap_dir.with_file_name(""), self.failed.clone());
@@ -255,7 +257,8 @@ impl Background {
                     marker.remove(&*disk, &member_dir).await?;
                     continue;
                 }
-                // Only this process knows of it, so a full disk must not end the process.
+                // The condition is recorded only in memory so far, so the process must not exit on a full
+                // disk.
                 while let Err(error) = marker.create(&*disk, &member_dir).await {
                     if !error.is_no_room() {
                         return Err(error.into());
@@ -272,7 +275,8 @@ impl Background {
         });
     }
 
-    /// I36. It does not wait for space, because the member must not go on voting.
+    /// I36: stops the member if it turns out to be a duplicate. Does not wait for disk space, because the
+    /// member must stop voting.
     pub(crate) fn exit_if_duplicate(&mut self, identity: Arc<Identity>) {
         let (disk, member_dir) = (Arc::clone(&self.disk), self.snap_dir.with_file_name(""));
         self.spawn_fallible(async move {
@@ -284,7 +288,8 @@ impl Background {
         });
     }
 
-    /// Keeps a conversion from handing a gate to an earlier release. On a full disk, the next start tries again.
+    /// Creates the gate marker, which prevents converting a gated data directory for an earlier release. If
+    /// the disk is full, the next start retries.
     pub(crate) fn record_gate(&mut self) {
         let (disk, member_dir) = (Arc::clone(&self.disk), self.snap_dir.with_file_name(""));
         self.spawn_fallible(async move {
@@ -295,7 +300,7 @@ impl Background {
         });
     }
 
-    /// An error ends the member.
+    /// Spawns a task whose failure stops the member.
     fn spawn_fallible(&mut self, work: impl Future<Output = Result<(), WriteError>> + Send + 'static) {
         let failed = self.failed.clone();
         self.spawn(async move {
@@ -307,9 +312,11 @@ impl Background {
         });
     }
 
-    /// Sends the state to a member in pieces, then tells the engine whether it arrived. Of one that was begun in an earlier term
-    /// it is told nothing: it would take that for the end of this one and send a third, which would take the place of this one at
-    /// the member, and so on for ever.
+    /// Sends the state to a member in chunks, then reports to the engine whether it was delivered.
+    ///
+    /// Cancels any transfer to that member from an earlier term without reporting it. The engine would
+    /// mistake that report for the result of this transfer and start a third, which would replace this one,
+    /// and so on indefinitely.
     pub(crate) fn send_snapshot(&mut self, outgoing: OutgoingSnapshot, pending: PendingReads) {
         let (to, snapshot_index) = (outgoing.message.to, outgoing.meta.index);
         let (sending, replaced) = oneshot::channel();
@@ -346,7 +353,8 @@ impl Background {
                 false
             });
             metrics.sending.end(to, delivered, began.elapsed());
-            // In etcd's words, which scripts look for. Why it failed is told where it did.
+            // These messages match etcd's because scripts search for them. The cause of a failure is logged
+            // where it occurs.
             if delivered {
                 tracing::info!(snapshot_index, remote_peer_id, "sent database snapshot");
             } else {
@@ -363,8 +371,8 @@ impl Background {
 }
 
 impl Drop for Background {
-    /// The member stops: an unfinished file is a stray that the next start removes. What was asked of the disk for it
-    /// is still done, up to the end of the disk's use.
+    /// Aborts all tasks. The next start removes any partial files. Disk operations that were already
+    /// submitted still run until the disk is closed.
     fn drop(&mut self) {
         for task in &self.tasks {
             task.abort();

@@ -1,4 +1,4 @@
-//! Snapshots to the disk and to members, and what is told of them.
+//! Tests of writing checkpoints and sending snapshots, and of the events that report their results.
 
 use super::*;
 use crate::background::log_task::tests::run;
@@ -17,7 +17,7 @@ use detcd_engine::state::State;
 use prometheus::TextEncoder;
 use std::sync::Mutex;
 
-/// Members that take their time: each piece of a snapshot waits for its answer.
+/// A transport that holds each snapshot chunk until the test acknowledges it.
 #[derive(Debug, Default)]
 struct Slow(Mutex<Vec<Piece>>);
 
@@ -36,7 +36,7 @@ impl Transport for Slow {
 }
 
 impl Slow {
-    /// The next piece that somebody sends.
+    /// Waits for the next chunk to be sent.
     async fn piece(&self) -> Piece {
         loop {
             if let Some(piece) = self.0.lock().expect("no panic while it is held").pop() {
@@ -47,7 +47,7 @@ impl Slow {
     }
 }
 
-/// Background work with all that it tells.
+/// A `Background` and the receivers of its output.
 struct Working {
     background: Background,
     machine: Machine,
@@ -86,7 +86,7 @@ impl Working {
         format!("{input:?}")
     }
 
-    /// Sends a member its state, in a message of this term.
+    /// Sends a snapshot to member `to` in the given term.
     fn send(&mut self, to: u64, term: u64) {
         let state = first_state();
         let message = PeerMessage {
@@ -100,7 +100,7 @@ impl Working {
         self.background.send_snapshot(OutgoingSnapshot { message, meta, state }, PendingReads::default());
     }
 
-    /// Whether this is among what was measured.
+    /// Whether the metrics output contains this line.
     fn has_measured(&self, line: &str) -> bool {
         let text = TextEncoder::new().encode_to_string(&self.metrics.registry().gather());
         text.expect("names of ours").lines().any(|found| found == line)
@@ -122,9 +122,9 @@ fn checkpoint(state: &State) -> Checkpoint {
     Checkpoint { meta, state: paged.view() }
 }
 
-/// Where the newer one is damaged, a start needs the older one and all that came after it.
+/// If the newer snapshot is corrupt, recovery needs the older one and the log after it.
 #[test]
-fn the_log_is_kept_from_the_older_of_two_snapshots_on() {
+fn log_is_retained_from_older_of_two_snapshots() {
     run(async {
         let mut working = Working::new();
         for (index, state) in [State::joining(&cluster()), first_state()].iter().enumerate() {
@@ -138,23 +138,23 @@ fn the_log_is_kept_from_the_older_of_two_snapshots_on() {
 }
 
 #[test]
-fn a_snapshot_that_there_is_no_room_for_leaves_nothing_and_is_written_later() {
+fn checkpoint_on_full_disk_is_removed_and_succeeds_later() {
     run(async {
         let mut working = Working::new();
-        // Its file can be made, and not filled.
+        // Enough space to create the file, but not to write it.
         working.machine.has_room_for(Some(100));
         working.background.write_checkpoint(checkpoint(&first_state()), None);
         assert_eq!(working.told().await, "CheckpointAbandoned");
-        assert_eq!(working.machine.left(Kept::All, Kept::All).len(), 1, "the directory alone");
+        assert_eq!(working.machine.left(Kept::All, Kept::All).len(), 1, "only the directory remains");
         working.machine.has_room_for(None);
         working.background.write_checkpoint(checkpoint(&first_state()), None);
         assert_eq!(working.told().await, "CheckpointWritten { index: 1 }");
     });
 }
 
-/// The engine would take the end of the first for that of the second.
+/// The engine would mistake the result of the first transfer for that of the second.
 #[test]
-fn of_two_snapshots_for_a_member_the_second_counts_alone() {
+fn second_snapshot_to_member_cancels_first() {
     run(async {
         let mut working = Working::new();
         working.send(8, 1);
@@ -166,7 +166,7 @@ fn of_two_snapshots_for_a_member_the_second_counts_alone() {
         loop {
             let (chunk, answer) = working.members.piece().await;
             let ack = SnapshotAck { offset: chunk.offset + chunk.piece.len() as u64, refused: false };
-            answer.send(ack).expect("somebody waits");
+            answer.send(ack).expect("the sender is waiting");
             if chunk.last {
                 break;
             }
@@ -174,16 +174,16 @@ fn of_two_snapshots_for_a_member_the_second_counts_alone() {
         assert_eq!(working.told().await, "SnapshotSent { to: 8, delivered: true }");
         working.send(8, 3);
         let refusal = SnapshotAck { offset: 0, refused: true };
-        working.members.piece().await.1.send(refusal).expect("somebody waits");
+        working.members.piece().await.1.send(refusal).expect("the sender is waiting");
         assert_eq!(working.told().await, "SnapshotSent { to: 8, delivered: false }");
         assert!(working.has_measured("etcd_network_snapshot_send_success{To=\"8\"} 1"));
         assert!(working.has_measured("etcd_network_snapshot_send_inflights_total{To=\"8\"} 0"));
     });
 }
 
-/// A member that stops waits for none of it.
+/// Shutdown does not wait for background tasks.
 #[test]
-fn all_that_is_under_way_ends_with_the_member() {
+fn drop_aborts_running_tasks() {
     run(async {
         let mut working = Working::new();
         working.machine.get_stuck();
@@ -192,6 +192,6 @@ fn all_that_is_under_way_ends_with_the_member() {
         let (_, mut answer) = working.members.piece().await;
         drop(working.background);
         answer.closed().await;
-        assert!(working.log.recv().await.is_none(), "the log ends once nobody can ask it for more");
+        assert!(working.log.recv().await.is_none(), "all senders of log jobs are dropped");
     });
 }

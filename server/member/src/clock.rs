@@ -6,15 +6,15 @@ use std::future::Future;
 use std::pin::Pin;
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
-/// A future behind a pointer, as the traits of the shell return it: the simulator's clock, disk and network are
-/// other types behind the same traits.
+/// A boxed future. The clock, disk and network traits return it so that they can be trait objects, which the
+/// simulator replaces with its own implementations.
 pub type BoxFuture<'a, T> = Pin<Box<dyn Future<Output = T> + Send + 'a>>;
 
 /// Monotonic time and a way to wait for it.
 pub trait Clock: Send + Sync + fmt::Debug {
-    /// Milliseconds since the member started. Never goes back.
+    /// Milliseconds since the member started. Never decreases.
     fn now(&self) -> Time;
-    /// Ends at `when`, or at once where that has passed. May end late, never early.
+    /// Completes at `when`, or immediately if that has passed. May complete late, but never early.
     fn sleep_until(&self, when: Time) -> BoxFuture<'static, ()>;
 
     /// Lets other tasks run between two slices of long work. A simulated clock should advance, as the work takes time.
@@ -29,12 +29,13 @@ pub(crate) fn next_multiple(now: Time, interval_ms: u64) -> Time {
     now.plus_ms(interval_ms - now.as_ms() % interval_ms)
 }
 
-/// Seconds since 1970, by the machine's calendar. It may be wrong, and go back: nothing is measured by it.
+/// Wall-clock seconds since the Unix epoch. May be wrong or jump backwards, so it is not used to measure
+/// durations.
 pub fn unix_secs() -> u64 {
     unix_ms().cast_unsigned() / 1000
 }
 
-/// Likewise, in milliseconds.
+/// Wall-clock milliseconds since the Unix epoch.
 pub(crate) fn unix_ms() -> i64 {
     SystemTime::now().duration_since(UNIX_EPOCH).map_or(0, |since| since.as_millis() as i64)
 }
@@ -48,17 +49,17 @@ pub(crate) fn steady_ms() -> i64 {
     Duration::try_from(now).map_or(0, |now| now.as_millis() as i64)
 }
 
-/// How long something took, finer than the clock tells: for metrics alone.
+/// Measures a duration with finer resolution than `Clock`. For metrics only.
 #[derive(Clone, Copy, Debug)]
 pub struct Stopwatch(Instant);
 
 impl Stopwatch {
-    /// Begins now.
+    /// Starts measuring.
     pub fn start() -> Stopwatch {
         Stopwatch(Instant::now())
     }
 
-    /// Since it began.
+    /// The time since the start.
     pub fn elapsed(self) -> Duration {
         self.0.elapsed()
     }
@@ -71,7 +72,7 @@ pub struct RealClock {
 }
 
 impl RealClock {
-    /// A clock that stands at zero now.
+    /// Creates a clock that starts at zero.
     pub fn start() -> RealClock {
         RealClock { start: Instant::now() }
     }
@@ -84,7 +85,8 @@ impl Clock for RealClock {
     }
 
     fn sleep_until(&self, when: Time) -> BoxFuture<'static, ()> {
-        // Not from `now`, which is rounded down: a sleep could end a millisecond early.
+        // Compute the deadline from `start`, because `now` is rounded down and the sleep could end a
+        // millisecond early.
         match self.start.checked_add(Duration::from_millis(when.as_ms())) {
             Some(end) => Box::pin(tokio::time::sleep_until(end.into())),
             None => Box::pin(std::future::pending()),
@@ -103,7 +105,7 @@ pub(crate) mod tests {
     use std::sync::Arc;
     use std::sync::atomic::{AtomicU64, Ordering};
 
-    /// A clock for tests: every sleep ends at its time, once all others have had a turn. Cheap to clone.
+    /// A test clock whose sleeps yield once and then advance the time to their deadline. Cheap to clone.
     #[derive(Clone, Debug, Default)]
     pub(crate) struct Hasty {
         now_ms: Arc<AtomicU64>,
@@ -115,7 +117,7 @@ pub(crate) mod tests {
             self.now_ms.fetch_add(ms, Ordering::Relaxed);
         }
 
-        /// How many there were.
+        /// The number of sleeps so far.
         pub(crate) fn sleeps(&self) -> u64 {
             self.sleeps.load(Ordering::Relaxed)
         }
@@ -136,7 +138,7 @@ pub(crate) mod tests {
         }
     }
 
-    /// Stands where it is put, in milliseconds, and no sleep ends.
+    /// A test clock that is set manually, in milliseconds. Its sleeps never complete.
     #[derive(Debug, Default)]
     pub(crate) struct Standing(pub(crate) AtomicU64);
 
@@ -150,7 +152,7 @@ pub(crate) mod tests {
         }
     }
 
-    /// What comes of a future that sleeps by a hasty clock alone. One that waits for ever fails.
+    /// Runs a future that sleeps only on a `Hasty` clock. Panics if the future hangs.
     pub(crate) async fn in_time<T>(future: impl Future<Output = T>) -> T {
         let turns = async {
             for _ in 0..100_000 {
@@ -160,12 +162,12 @@ pub(crate) mod tests {
         tokio::select! {
             biased;
             done = future => done,
-            () = turns => panic!("it waits for ever"),
+            () = turns => panic!("the future did not complete"),
         }
     }
 
     #[tokio::test]
-    async fn a_sleep_lasts_as_long_as_was_asked_for() {
+    async fn sleep_never_ends_early() {
         let (clock, took) = (RealClock::start(), Stopwatch::start());
         for ms in [10, 0, 3] {
             let until = clock.now().plus_ms(ms);
@@ -177,7 +179,7 @@ pub(crate) mod tests {
     }
 
     #[test]
-    fn the_calendar_counts_from_1970() {
+    fn unix_secs_counts_from_epoch() {
         let (first_release, far) = (1_700_000_000, 1 << 36);
         assert!((first_release..far).contains(&unix_secs()), "{}", unix_secs());
     }

@@ -9,15 +9,16 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use tokio::sync::watch;
 
-/// Those of the highest revisions, as many as etcd's.
+/// The number of hashes cached, as in etcd. Those of the highest revisions are kept.
 const REMEMBERED_MAX: usize = 10;
-/// Each keeps in memory what its compaction forgets. One that comes while so many are computed is not remembered.
+/// Each scan pins the versions that its compaction removes in memory. A compaction that starts while this
+/// many scans are running is not cached.
 const COMPUTED_AT_ONCE_MAX: usize = 2;
 
-/// `None` while it is computed.
+/// `None` while the scan is running.
 type Scanned = watch::Receiver<Option<Arc<Compaction>>>;
 
-/// See the module. Cheap to clone: all clones are one.
+/// The cache of pre-compaction hashes. Cheap to clone; clones share the cache.
 #[derive(Clone, Debug)]
 pub(crate) struct CompactionHashes {
     readers: Arc<dyn Readers>,
@@ -29,9 +30,9 @@ impl CompactionHashes {
         CompactionHashes { readers, by_revision: Arc::default() }
     }
 
-    /// Begins to compute the hash of a revision by the store as it was `before` the compaction to it.
+    /// Starts computing the hash of `revision` from `before`, the store as it was before the compaction.
     pub(crate) fn remember(&self, revision: i64, before: View) {
-        // A request for 0 is one for the newest.
+        // In a request, revision 0 means the latest.
         if revision <= 0 {
             return;
         }
@@ -49,7 +50,7 @@ impl CompactionHashes {
         self.readers.run(Box::new(move || go_on(CompactionScan::begin(before, revision), readers, done)));
     }
 
-    /// That hash, if the compaction is remembered. `view` is the current store.
+    /// Returns the pre-compaction hash of `revision`, if it is cached. `view` is the current store.
     pub(crate) async fn of(&self, revision: i64, view: View) -> Option<KvHash> {
         let scanned = async |mut scan: Scanned| scan.wait_for(Option::is_some).await.ok()?.clone();
         let scan = self.lock().get(&revision)?.clone();
@@ -106,13 +107,13 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_revision_keeps_its_hash_through_a_compaction() {
+    async fn revision_hash_survives_compaction() {
         let mut store = store();
         let hashes = CompactionHashes::new(Arc::new(OnTheSpot));
         assert_eq!(hashes.of(7, store.view()).await, None);
         for revision in 7..20 {
-            let before = HashKv::begin(store.current(), revision).expect("it is there").finish();
-            store.compact(revision).expect("it is there");
+            let before = HashKv::begin(store.current(), revision).expect("the revision exists").finish();
+            store.compact(revision).expect("the revision exists");
             hashes.remember(revision, store.before_compaction());
             while store.compact_slice(100) {}
             assert_eq!(hashes.of(revision, store.view()).await, Some(before));
@@ -122,7 +123,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_large_store_computes_the_hashes_of_small_compactions_on_request() {
+    async fn large_store_hashes_small_compactions_on_demand() {
         let (mut store, hashes) = (store(), CompactionHashes::new(Arc::new(OnTheSpot)));
         let mut expected = Vec::new();
         for keys in [0..2 * LOOKS_AT_ONCE, 5..8, 7..12, 100..101] {
@@ -137,7 +138,7 @@ mod tests {
         }
     }
 
-    /// Readers that come to nothing before the test does it.
+    /// Readers that only queue their jobs, for the test to run.
     #[derive(Default)]
     struct Busy(Mutex<Vec<Job>>);
 
@@ -158,19 +159,19 @@ mod tests {
     }
 
     #[test]
-    fn compactions_in_a_row_keep_little_in_memory() {
+    fn concurrent_scans_are_limited() {
         let mut store = store();
         let busy = Arc::new(Busy::default());
         let hashes = CompactionHashes::new(Arc::<Busy>::clone(&busy));
         for revision in 2..20 {
-            store.compact(revision).expect("it is there");
+            store.compact(revision).expect("the revision exists");
             hashes.remember(revision, store.before_compaction());
         }
         assert_eq!(busy.waiting(), COMPUTED_AT_ONCE_MAX);
     }
 
     #[tokio::test]
-    async fn whoever_asks_early_waits_and_others_reads_go_on_meanwhile() {
+    async fn early_request_waits_while_scan_runs_in_steps() {
         let mut store = store();
         for number in 0..2 * LOOKS_AT_ONCE as u64 {
             let mut write = store.write();
@@ -180,9 +181,9 @@ mod tests {
         let busy = Arc::new(Busy::default());
         let hashes = CompactionHashes::new(Arc::<Busy>::clone(&busy));
         let revision = store.current().revision();
-        let before = HashKv::begin(store.current(), revision).expect("it is there").finish();
+        let before = HashKv::begin(store.current(), revision).expect("the revision exists").finish();
         hashes.remember(revision, store.current().clone());
-        // Whoever asks for revision 0 means the newest.
+        // In a request, revision 0 means the latest.
         hashes.remember(0, store.current().clone());
         assert_eq!(hashes.of(0, store.view()).now_or_never(), Some(None));
         let mut pieces = 0;

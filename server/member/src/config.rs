@@ -8,22 +8,22 @@ use detcd_engine::membership::{ChangeRules, InitialCluster, member_id};
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 
-// Release b3f1ceb defined it here.
+// Re-exported for compatibility with release b3f1ceb, which defined it here.
 pub use crate::url::Url;
 pub use joining::{JoinError, has_started, listed};
 
-/// As etcd's `HealthInterval`.
+/// Matches etcd's `HealthInterval`.
 const HEALTHY_AFTER_MS: u64 = 5000;
 
-/// One member's settings, checked one by one; what depends on each other is checked by `check_first_start`, and
-/// only where there is no data directory yet: a member that has one ignores the `initial-*` flags.
+/// A member's settings, each validated on its own. `check_first_start` checks their consistency, but only if
+/// there is no data directory yet, because a member that has one ignores the `initial-*` flags.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ServerConfig {
     /// `--name`.
     pub name: String,
     /// `--data-dir`.
     pub data_dir: PathBuf,
-    /// `--wal-dir`; `None`: the log is in the data directory.
+    /// `--wal-dir`. If `None`, the WAL is in the data directory.
     pub wal_dir: Option<PathBuf>,
     /// `--unsafe-no-fsync`.
     pub is_without_syncs: bool,
@@ -57,7 +57,8 @@ pub struct ServerConfig {
     pub learner_serves_reads: bool,
     /// `--auto-compaction-mode` and `--auto-compaction-retention`.
     pub auto_compaction: AutoCompaction,
-    /// `--quota-backend-bytes`, its 0 replaced by the default; `u64::MAX` where it was negative (no quota).
+    /// `--quota-backend-bytes`, with 0 replaced by the default, and a negative value (no quota) by
+    /// `u64::MAX`.
     pub quota_bytes: u64,
     /// `--watch-progress-notify-interval`.
     pub watch_progress_interval_ms: u64,
@@ -68,13 +69,13 @@ pub struct ServerConfig {
 /// `--initial-cluster-state`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum InitialClusterState {
-    /// The members of `--initial-cluster` found a cluster.
+    /// The members in `--initial-cluster` bootstrap a new cluster.
     New,
-    /// They have one already, to which this member was added.
+    /// This member was added to an existing cluster.
     Existing,
 }
 
-/// Why no member can begin by these settings.
+/// An inconsistency in the settings that prevents a member from starting.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ConfigError {
     /// `--initial-cluster` does not name this member.
@@ -92,12 +93,12 @@ pub enum ConfigError {
     AdvertisedDiffers {
         /// `--name`.
         name: String,
-        /// By `--initial-cluster`.
+        /// The URLs in `--initial-cluster`.
         listed: String,
-        /// By `--initial-advertise-peer-urls`.
+        /// The URLs in `--initial-advertise-peer-urls`.
         advertised: String,
     },
-    /// Two members of `--initial-cluster` have a URL in common, and would have each other's messages.
+    /// Two members in `--initial-cluster` share a URL, and would receive each other's messages.
     #[error("--initial-cluster: duplicate URL {url}")]
     UrlTwice {
         /// The URL.
@@ -106,19 +107,19 @@ pub enum ConfigError {
 }
 
 impl ServerConfig {
-    /// Whether a member without a data directory could start by the `initial-*` flags, as far as they say it themselves.
+    /// Checks that the `initial-*` flags are consistent, for a member without a data directory.
     ///
     /// # Errors
-    /// They contradict each other.
+    /// Fails if the flags contradict each other.
     pub fn check_first_start(&self) -> Result<(), ConfigError> {
         match self.initial_cluster_state {
             InitialClusterState::New => self.first_cluster().map(drop),
-            // Where it is reached is what the cluster says.
+            // The cluster's membership determines the peer URLs, so the advertised ones are not checked.
             InitialClusterState::Existing => self.own_listed_urls().map(drop),
         }
     }
 
-    /// The cluster that the `initial-*` flags found, and who this member is in it.
+    /// Returns the cluster that the `initial-*` flags define, and this member's ID in it.
     pub fn first_cluster(&self) -> Result<(InitialCluster, MemberId), ConfigError> {
         let (name, listed) = (self.name.clone(), self.own_listed_urls()?);
         let advertised = sorted_texts(&self.initial_advertise_peer_urls);
@@ -132,7 +133,7 @@ impl ServerConfig {
         Ok((cluster, member_id(&listed, token)))
     }
 
-    /// This member's URLs by `--initial-cluster`, which names it and no URL twice.
+    /// This member's URLs in `--initial-cluster`. Fails if the member is not listed or any URL is duplicated.
     fn own_listed_urls(&self) -> Result<Vec<String>, ConfigError> {
         let Some(listed) = self.initial_cluster.get(&self.name) else {
             return Err(ConfigError::NameNotInCluster { name: self.name.clone() });
@@ -145,7 +146,8 @@ impl ServerConfig {
         }
     }
 
-    /// What the engine is told. Member, cluster, incarnation and boot are the data directory's to say.
+    /// The engine's configuration. The member ID, cluster ID, incarnation and boot are filled in later from
+    /// the data directory.
     pub fn engine(&self) -> Config {
         Config {
             name: self.name.clone(),
@@ -166,7 +168,7 @@ impl ServerConfig {
     }
 }
 
-/// A word that a POSIX shell with `$'...'` reads back as `bytes`, for a suggested command.
+/// Quotes `bytes` as one word for a POSIX shell that supports `$'...'`. Used in suggested commands.
 #[doc(hidden)]
 pub fn shell_word(bytes: &[u8]) -> String {
     let is_plain = |byte: &u8| byte.is_ascii_alphanumeric() || b"/._-:,".contains(byte);
@@ -176,7 +178,7 @@ pub fn shell_word(bytes: &[u8]) -> String {
     format!("$'{}'", bytes.escape_ascii())
 }
 
-/// The URLs as member ids are derived from them.
+/// The URLs as sorted strings, the form from which member IDs are derived.
 pub fn sorted_texts(urls: &[Url]) -> Vec<String> {
     let mut texts: Vec<String> = urls.iter().map(|url| url.text.clone()).collect();
     texts.sort();

@@ -4,7 +4,7 @@ use bytes::Bytes;
 use detcd_engine::watch::EventRange;
 use std::sync::Arc;
 
-/// Some events of a batch that is encoded and shared: to refer to them costs no allocation.
+/// A range of events in a shared, encoded batch. Creating one does not allocate.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct EncodedEvents {
     batch: Arc<[Bytes]>,
@@ -13,7 +13,8 @@ pub struct EncodedEvents {
 }
 
 impl EncodedEvents {
-    /// The events of a range. `encoded` are all batches that the range may refer to, as `wire::encode_batch` makes them.
+    /// Selects the events in `range`. `encoded` holds every batch that the range may refer to, as produced by
+    /// `wire::encode_batch`.
     pub fn new(range: EventRange, encoded: &[Arc<[Bytes]>]) -> EncodedEvents {
         let EventRange { batch, first, end } = range;
         EncodedEvents { batch: Arc::clone(&encoded[batch]), first, end }

@@ -7,42 +7,44 @@ use detcd_engine::state::MemoryDamage;
 use std::io;
 use std::path::Path;
 
-/// What to do about the directory of a member that was removed.
+/// Advice to the operator about the data directory of a removed member.
 pub(crate) const NEXT_STEP_OF_REMOVED: &str = "to bring it back, run `detcd recover join`. Otherwise \
      delete its data directory, once the cluster is known to have the data (see docs/disaster-recovery.md#undoing-a-recovery)";
 
-/// What to do about a member whose state is wrong.
+/// Advice to the operator about a member whose state has diverged.
 const NEXT_STEP_OF_DIVERGED: &str = "restart the member to rebuild its state from disk; if the error recurs, \
      run `detcd recover join --force`, which keeps a copy of its data (see docs/disaster-recovery.md#state-divergence)";
 
-/// Why a running member ended. Nothing can be done within the process.
+/// A fatal error of a running member. The process cannot recover from it.
 #[derive(Debug, thiserror::Error)]
 pub enum MemberError {
-    /// A write or a sync failed: what the disk holds is unknown until it is read again.
+    /// A write or fsync failed, so the contents of the disk are unknown until they are read again.
     #[error("{0}; fix the cause and restart the member, which then recovers from disk")]
     Disk(#[from] DiskError),
-    /// What it acknowledged is gone: it must not vote until a start has fetched the leader's state.
+    /// The member has lost log entries that it acknowledged. It must not vote until a restart has fetched the
+    /// leader's state.
     #[error("{0}; the next start fetches the leader's state. If that fails, {NEXT_STEP_OF_A_LOSS}")]
     LogLost(#[from] LogLost),
-    /// It would answer what the cluster does not hold.
+    /// The member's state differs from the cluster's, so it would serve wrong data.
     #[error("{0}; {NEXT_STEP_OF_DIVERGED}")]
     Diverged(#[from] Diverged),
-    /// A version of a key is not what came with the log.
+    /// A key version in memory no longer matches what was applied from the log.
     #[error("{0}; {NEXT_STEP_OF_DIVERGED}")]
     MemoryDamaged(#[from] MemoryDamage),
-    /// The others run a later release.
+    /// The other members run a newer release.
     #[error(transparent)]
     TooNew(#[from] TooNew),
-    /// It is no member any more, nor will it be again: no id comes back.
+    /// The member was removed from the cluster. This is permanent, because IDs are never reused.
     #[error("the member has been permanently removed from the cluster; {NEXT_STEP_OF_REMOVED}")]
     Removed,
-    /// The main loop is gone: an assertion did not hold, its message is in the log.
+    /// The main loop panicked on a failed assertion, whose message is in the log.
     #[error("the main loop exited unexpectedly; restart the member, which then recovers from disk")]
     MainLoop,
 }
 
 impl MemberError {
-    /// The cause, if the member has ended only to fetch a peer's state at its next start (`Options::may_restart`).
+    /// The cause, if the member stopped only to fetch a peer's state at its next start
+    /// (`Options::may_restart`).
     #[doc(hidden)]
     pub fn planned_restart(&self) -> Option<String> {
         let MemberError::Disk(error) = self else { return None };
@@ -50,21 +52,21 @@ impl MemberError {
     }
 }
 
-/// I36.
+/// I36: the error for a copied data directory that ran at the same time as its original.
 pub(crate) fn duplicate(dir: &Path) -> DiskError {
     let cause = "it is a copy, and has run while its original did, at the member's registered peer URLs; delete the copy, or to move \
                  the member, stop the original and copy it again (see docs/disaster-recovery.md#volumes-and-disk-images)";
     DiskError { operation: "run a member from", path: dir.to_owned(), cause: io::Error::other(cause) }
 }
 
-/// I34: a repair sets the data aside, which a running member cannot.
+/// I34: the repair must move the data aside, which a running member cannot do.
 pub(crate) fn unknown_history(dir: &Path) -> MemberError {
     let cause = "the leader's history does not reach back to this member's; the next start copies this member's data, and fetches the state";
     DiskError { operation: "install a snapshot in", path: dir.to_owned(), cause: io::Error::other(cause) }
         .into()
 }
 
-/// It travels in `MemberError::Disk`, because that released enum cannot gain a variant.
+/// Wrapped in `MemberError::Disk`, because that released enum cannot gain a variant.
 #[derive(Debug, thiserror::Error)]
 #[error("the leader's snapshot does not fit in the memory budget beside this member's own keys")]
 pub(crate) struct NoRoomForIndex;

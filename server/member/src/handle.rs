@@ -76,7 +76,7 @@ pub struct MemberHandle {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Origin {
     Application,
-    /// A migration or a backup, whose requests release no lease of the standby.
+    /// A migration or a backup, whose requests do not release leases from standby.
     Tool,
     /// The migration that a shadow follows.
     Replay,
@@ -92,7 +92,7 @@ impl Origin {
     }
 }
 
-/// What client tasks and the main loop share without a wake-up.
+/// State that client tasks and the main loop share without waking each other.
 #[derive(Debug, Default)]
 pub(crate) struct Flags {
     /// A copy of `Status::is_learner`, which every request checks.
@@ -216,18 +216,19 @@ impl MemberHandle {
     #[doc(hidden)]
     pub fn health(&self) -> Health {
         let mut health = *self.flags.health();
-        // The engine learns of damage a turn after the client whose read has failed.
+        // The engine learns of corruption only one turn after a client's read has failed.
         health.is_damaged = self.damaged_values() > 0;
         health
     }
 
-    /// Ends at the member's next whole second, when its other periodic tasks wake too.
+    /// Completes at the next whole second of the member's clock, when its other periodic tasks wake too.
     #[doc(hidden)]
     pub fn next_second(&self) -> BoxFuture<'static, ()> {
         self.clock.sleep_until(next_multiple(self.clock.now(), 1000))
     }
 
-    /// Adds NOSPACE while puts are rejected for lack of disk space. That alarm is not replicated, so it ends by itself.
+    /// Adds NOSPACE while puts are rejected for lack of disk space. That alarm is not replicated, and clears
+    /// automatically.
     #[doc(hidden)]
     pub fn add_disk_alarm(&self, alarms: &mut Vec<Alarm>) {
         if self.health().is_out_of_space && alarms.iter().all(|alarm| alarm.kind != AlarmKind::NoSpace) {
@@ -241,7 +242,8 @@ impl MemberHandle {
         self.state().await.is_ok_and(|state| state.is_unused())
     }
 
-    /// Runs long work on a reader thread and waits for it. It is skipped if the caller has left by then.
+    /// Runs long work on a reader thread and waits for it. The work is skipped if the future is dropped
+    /// before it starts.
     pub(crate) async fn elsewhere<T: Send + 'static>(
         &self,
         work: impl FnOnce() -> T + Send + 'static,
@@ -249,8 +251,8 @@ impl MemberHandle {
         run_on(&*self.readers, work).await
     }
 
-    /// Calls `piece` on the reader threads until it returns a result, and returns that with `work`. Other long reads run
-    /// between the calls, and the work ends if the caller leaves.
+    /// Calls `piece` on the reader threads until it returns a result, and returns that with `work`. Other
+    /// long reads run between the calls. Dropping the future cancels the remaining calls.
     pub(crate) async fn elsewhere_in_pieces<W: Send + 'static, T: Send + 'static>(
         &self,
         mut work: W,
@@ -270,13 +272,13 @@ impl MemberHandle {
         MemberHandle { proof, ..self.clone() }
     }
 
-    /// The same member, for requests that release no lease of the standby.
+    /// A handle whose requests do not release leases from standby.
     #[doc(hidden)]
     pub fn for_migration(&self) -> MemberHandle {
         MemberHandle { origin: Origin::Tool, ..self.clone() }
     }
 
-    /// The same member, for writes that only a shadow accepts.
+    /// A handle for replayed writes, which only a shadow accepts.
     #[doc(hidden)]
     pub fn for_replay(&self) -> MemberHandle {
         MemberHandle { origin: Origin::Replay, ..self.clone() }
@@ -308,7 +310,7 @@ impl MemberHandle {
         };
         let audited = self.callers.audit().and_then(|audit| Audited::new(audit, &caller, &request));
         let (kind, began) = (Kind::of(&request), Stopwatch::start());
-        // The probes must fail if the main loop is stuck.
+        // Health probes go through the main loop, so that they fail if it is stuck.
         let may_skip_turn = matches!(request, Request::Range(_)) && !matches!(proof, Proof::OfTheProcess);
         let answer = match (may_skip_turn.then(|| self.published.get()).flatten(), request) {
             (Some(state), Request::Range(range)) if state.serves(&range) => {
@@ -376,7 +378,7 @@ impl MemberHandle {
         self.watches.closed().await;
     }
 
-    /// How many long reads wait for a thread.
+    /// The number of long reads that are waiting for a thread.
     pub fn reads_waiting(&self) -> usize {
         self.readers.waiting()
     }
@@ -386,7 +388,7 @@ impl MemberHandle {
         self.status.borrow().clone()
     }
 
-    /// How many values this member cannot read, and has not got from a peer.
+    /// The number of unreadable values that have not yet been repaired from a peer.
     #[doc(hidden)]
     pub fn damaged_values(&self) -> usize {
         self.store.damage.version_count()
@@ -441,7 +443,8 @@ impl MemberHandle {
         while self.reaches(|status| status.is_ready || self.health().has_conflict).await {
             let latest = Request::MemberList { linearizable: true };
             match of_the_process.request(latest, false).await {
-                // A member that has met a second history rejects every request, which its clients must learn.
+                // A member that has detected a conflicting history rejects every request, and clients must
+                // see that error.
                 Ok(_) | Err(RequestError::Corrupt) => return true,
                 Err(RequestError::Stopped) => break,
                 Err(_) => {}

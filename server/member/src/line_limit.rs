@@ -4,10 +4,10 @@
 use detcd_engine::time::Time;
 use std::sync::Mutex;
 
-/// Between two lines of one kind.
+/// The minimum interval between two lines of one kind.
 const LINE_EVERY_MS: u64 = 1000;
 
-/// One kind of line.
+/// The rate limiter for one kind of log line.
 #[derive(Debug, Default)]
 pub struct LineLimit(Mutex<Lines>);
 
@@ -18,13 +18,13 @@ struct Lines {
 }
 
 impl LineLimit {
-    /// Nothing logged yet.
+    /// Creates a limiter that allows the first line immediately.
     pub const fn new() -> LineLimit {
         LineLimit(Mutex::new(Lines { logged_at: None, left_out: 0 }))
     }
 
-    /// Whether a line may be written now: how many were left out since the last one; `None` where this one is left
-    /// out, too.
+    /// If a line may be logged now, returns the number of lines suppressed since the last one. Otherwise
+    /// counts this line as suppressed and returns `None`.
     pub fn due(&self, now: Time) -> Option<u64> {
         self.due_every(now, LINE_EVERY_MS)
     }
@@ -45,10 +45,10 @@ mod tests {
     use super::*;
 
     #[test]
-    fn one_line_a_second_says_how_many_were_left_out() {
+    fn allows_one_line_per_second_and_counts_suppressed() {
         let limit = LineLimit::new();
         let due: Vec<_> = (0..3000).filter_map(|ms| limit.due(Time::from_ms(ms))).collect();
         assert_eq!(due, [0, 999, 999]);
-        assert_eq!(limit.due(Time::from_ms(3500)), Some(999), "the last second's, however late");
+        assert_eq!(limit.due(Time::from_ms(3500)), Some(999), "the count survives a pause");
     }
 }

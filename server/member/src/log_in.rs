@@ -12,13 +12,13 @@ use detcd_engine::request::{
 };
 use std::sync::Arc;
 
-/// How often a log-in is begun again while users change.
+/// The maximum number of attempts at a login that races with auth changes.
 const TRIES_MAX: usize = 20;
 
-/// The token of a user with this password.
+/// Verifies a user's password and returns a new token.
 ///
 /// # Errors
-/// As etcd refuses a log-in.
+/// Returns the same errors as etcd for a rejected login.
 pub async fn log_in(
     member: &MemberHandle,
     name: String,
@@ -35,7 +35,7 @@ pub async fn log_in(
 }
 
 async fn token(member: &MemberHandle, name: String, password: String) -> Result<Reply<String>, RequestError> {
-    // Whoever was told of a password elsewhere is let in here: what was acknowledged before is known.
+    // A linearizable read, so that a password change acknowledged by another member is visible here.
     ask(member, detcd_engine::request::AuthStatus).await?;
     let password: Arc<str> = Arc::from(password);
     for _ in 0..TRIES_MAX {
@@ -69,15 +69,15 @@ pub(crate) async fn verify(member: &MemberHandle, name: &str, password: &str) ->
         == Ok(true)
 }
 
-/// The hash of a new password.
+/// Hashes a new password.
 ///
 /// # Errors
-/// It is too long, or too many are hashed at once.
+/// Fails if the password is too long or the hashing queue is full.
 pub(crate) async fn hashed(member: &MemberHandle, password: String) -> Result<Secret, RequestError> {
     on_a_thread(member, move |callers| callers.passwords().hash(&password)).await?
 }
 
-/// Runs what takes long. Where the caller has left it is not begun.
+/// Runs slow work on a password thread. The work is skipped if the future is dropped before it starts.
 async fn on_a_thread<T: Send + 'static>(
     member: &MemberHandle,
     work: impl FnOnce(&Callers) -> T + Send + 'static,

@@ -38,7 +38,7 @@ pub(crate) struct Logs {
     releases: ReleaseLog,
     space: SpaceLog,
     refusals: LineLimit,
-    /// A fork may be reported only once, right after another refusal.
+    /// Limited separately, because a fork may be reported only once, right after another refusal.
     forks: LineLimit,
     slow_turns: LineLimit,
     large_deletes: LineLimit,

@@ -58,21 +58,21 @@ use tokio::sync::{mpsc, watch};
 pub(crate) use turn::Inboxes;
 use turn::Turn;
 
-/// The longest sleep, even if the engine asks for no wake-up.
+/// The longest sleep, even if the engine requests no wake-up.
 const IDLE_MS: u64 = 1000;
-/// Between two `StorageEvent::Surveyed`.
+/// The interval between `StorageEvent::Surveyed` events.
 const SURVEY_INTERVAL_MS: u64 = 500;
 
-/// Sees the effects of every turn before they are carried out. It is meant for the simulator's checkers.
+/// Observes the effects of every turn before they are dispatched. Intended for the simulator's checkers.
 pub trait Observer: Send + Sync + fmt::Debug {
-    /// `status` is the engine's after the turn.
+    /// Called after each turn, with the engine's resulting `status`.
     fn turn(&self, now: Time, effects: &Effects, status: &Status);
-    /// The engine gets this message in the current turn.
+    /// Called for each peer message that the engine receives in the current turn.
     #[doc(hidden)]
     fn receives(&self, _message: &PeerMessage) {}
 }
 
-/// Where the engine's output goes.
+/// The destinations of the engine's output.
 #[derive(Debug)]
 pub(crate) struct Outlets {
     pub(crate) transport: Arc<dyn Transport>,
@@ -103,17 +103,17 @@ pub(crate) struct MainLoop {
     outlets: Outlets,
     replies: Replies,
     streams: BTreeMap<StreamId, mpsc::UnboundedSender<Box<QueuedResponse>>>,
-    /// Received snapshots that wait for the engine's verdict.
+    /// Received snapshots that the engine has yet to accept or reject.
     offered: Vec<TakenSnapshot>,
     /// The store's revision after the previous turn.
     dispatched_revision: i64,
     /// The gate after the previous turn.
     dispatched_gate: Option<Gate>,
-    /// As it is stored, or is being stored.
+    /// The evidence that has been persisted, or is being persisted.
     evidence: Evidence,
     wake_at: Time,
     survey_at: Time,
-    /// The most that the index has taken since the last survey.
+    /// The peak size of the index since the last survey.
     index_peak_bytes: u64,
 }
 
@@ -143,7 +143,7 @@ impl MainLoop {
         }
     }
 
-    /// Runs until the member stops. `first_output` is that of recovery.
+    /// Runs until the member stops. `first_output` is the output of recovery.
     pub(crate) async fn run(mut self, first_output: Box<Output>) {
         let mut turn = Turn::default();
         self.dispatch(*first_output);
@@ -174,7 +174,7 @@ impl MainLoop {
         turn.queries.drain(..).for_each(|query| self.answer(now, query, queues));
         turn.watches.drain(..).for_each(|(stream, call)| self.handle_watch(now, stream, call));
         turn.requests.drain(..).for_each(|call| self.handle_request(now, call));
-        // The flag is cleared first, so that the next turn finds a client that leaves during the scan.
+        // Clear the flag first, so that a request abandoned during the scan is found in the next turn.
         if self.outlets.flags.has_abandoned.swap(false, Ordering::AcqRel) {
             for id in self.replies.abandoned() {
                 self.engine.handle(now, Input::Abandon(id).into());
@@ -215,7 +215,7 @@ impl MainLoop {
         self.engine.handle(now, event);
     }
 
-    /// An error from `send` means that the asker has stopped waiting.
+    /// Answers a query. Send errors are ignored, because they only mean that the caller has stopped waiting.
     fn answer(&mut self, now: Time, query: Query, queues: QueueLengths) {
         let state = self.engine.state();
         match query {

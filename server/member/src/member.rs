@@ -52,10 +52,10 @@ use tokio::task::JoinHandle;
 /// A member's configuration.
 #[derive(Clone, Debug)]
 pub struct MemberConfig {
-    /// Its identity and limits. `incarnation` and `boot` come from the data directory, and so do `member` and `cluster`
-    /// after the first start.
+    /// The member's identity and limits. `incarnation` and `boot` come from the data directory, and so do
+    /// `member` and `cluster` after the first start.
     pub engine: Config,
-    /// Its data directory.
+    /// The data directory.
     pub data_dir: PathBuf,
     /// The cluster's members, including this one. Only the first start uses it.
     pub initial_cluster: InitialCluster,
@@ -66,9 +66,9 @@ pub struct MemberConfig {
 /// A member's environment, real or simulated.
 #[derive(Clone, Debug)]
 pub struct Deps {
-    /// Its disk.
+    /// The disk that holds the data directory.
     pub disk: Arc<dyn Disk>,
-    /// Its clock.
+    /// The member's source of time.
     pub clock: Arc<dyn Clock>,
     /// Sends to the other members.
     pub transport: Arc<dyn Transport>,
@@ -76,7 +76,7 @@ pub struct Deps {
     pub encode_events: fn(&EventBatch) -> Arc<[Bytes]>,
     /// Where long reads are evaluated.
     pub readers: Arc<dyn Readers>,
-    /// Its metrics.
+    /// The member's metrics.
     pub metrics: Metrics,
     /// Authenticates clients.
     pub callers: Arc<Callers>,
@@ -91,7 +91,7 @@ pub struct Member {
     files: FilesAtRest,
     membership: BTreeMap<MemberId, membership::Member>,
     inbox: PeerInbox,
-    /// The store and the inbox only refer to it.
+    /// Keeps the repairer alive. The store and the inbox do not own it.
     _repairer: Arc<Repairer>,
     transport: Arc<dyn Transport>,
     clock: Arc<dyn Clock>,
@@ -120,10 +120,10 @@ pub async fn found(
     initialize::found(&Opening::with(config, state, Limits::default()), None, &disk, seed).await
 }
 
-/// Like [`found`], for a state that `Contents::read_paged` built.
+/// Like [`found`], for a state built by `Contents::read_paged`.
 ///
 /// # Errors
-/// As `found`, and the first error among `values`.
+/// Fails like `found`, or with the first error in `values`.
 #[doc(hidden)]
 pub async fn found_paged(
     config: MemberConfig,

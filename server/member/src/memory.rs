@@ -1,7 +1,8 @@
 //! The account from which requests and responses reserve memory (docs/storage.md#memory-budget). Not a stable API.
 //!
-//! Its capacity is what the program, the index and the log leave of the budget. A reservation that does not fit waits, and `ledger`
-//! decides for how long. No [`Use`] can starve another, so a request may hold one while it waits for another.
+//! Its capacity is the budget minus the memory of the program, the index and the log. A reservation that does
+//! not fit waits, and `ledger` decides for how long. No [`Use`] can starve another, so a request may hold a
+//! reservation for one use while it waits for another.
 
 mod ledger;
 
@@ -14,7 +15,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::task::{Context, Poll};
 
-/// What memory is reserved for.
+/// The purpose of a reservation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Use {
@@ -22,9 +23,10 @@ pub enum Use {
     Requests,
     /// The records and values that a read sorts or compares, until its client has read them.
     Sorts,
-    /// Large values while they are read from disk. They never wait for a client.
+    /// Large values while they are read from disk. Never held while waiting for a client.
     Loads,
-    /// Large values that wait for their clients. Responses do without them rather than wait.
+    /// Large values that are held until their clients read them. A response proceeds without this memory
+    /// instead of waiting for it.
     Responses,
 }
 
@@ -49,7 +51,7 @@ impl Account {
         Arc::new(account)
     }
 
-    /// The member's current limits. Do not keep them, because the budget can change.
+    /// The member's current limits. Do not cache them, because the budget can change.
     pub fn limits(&self) -> Limits {
         *self.limits.lock().expect("no panic while it is held")
     }
@@ -64,7 +66,7 @@ impl Account {
         ledger
     }
 
-    /// Takes the memory, or a place in the queue for it. The caller must hold no reservation for the same use.
+    /// Reserves the memory, or queues for it. The caller must not hold another reservation for the same use.
     pub fn ask(self: &Arc<Self>, purpose: Use, size_bytes: u64) -> Reservation {
         let place = self.ledger().ask(purpose, size_bytes, current_connection());
         if matches!(place, Place::Queued(_)) && purpose != Use::Requests {
@@ -87,12 +89,13 @@ impl Account {
         Some(Reservation { account: Arc::clone(self), purpose: Use::Responses, size_bytes, place })
     }
 
-    /// Records a change in memory that is taken without asking, such as the windows of requests that wait.
+    /// Records a change in memory that is used without a reservation, such as the flow-control windows of
+    /// waiting requests.
     pub fn note_unreserved(&self, old_bytes: u64, new_bytes: u64) {
         self.unreserved_bytes.fetch_add(new_bytes.wrapping_sub(old_bytes), Ordering::Relaxed);
     }
 
-    /// Whether such memory, and that of reads, leaves enough for the requests that it waits for.
+    /// Whether unreserved memory and reads together leave enough room for the waiting requests.
     pub fn has_room_for_unreserved(&self) -> bool {
         let ledger = self.ledger();
         let read_bytes = ledger.reserved_bytes() - ledger.used_bytes(Use::Requests);
@@ -119,13 +122,13 @@ impl Account {
         self.ledger().capacity_bytes
     }
 
-    /// What the cache may take.
+    /// The unused capacity, which is available to the cache.
     pub(crate) fn free_bytes(&self) -> u64 {
         let ledger = self.ledger();
         ledger.capacity_bytes.saturating_sub(ledger.reserved_bytes() + ledger.unreserved_bytes)
     }
 
-    /// What each of this many streamed responses may hold without a reservation.
+    /// The memory that each of `streams` streamed responses may hold without a reservation.
     pub(crate) fn share_bytes(&self, streams: usize) -> u64 {
         self.ledger().part_bytes(Use::Responses) / streams.max(1) as u64
     }
@@ -142,7 +145,7 @@ impl Account {
     }
 }
 
-/// Memory, or a place in its queue, until this is dropped.
+/// Granted memory, or a position in the queue for it. Released on drop.
 #[derive(Debug)]
 pub struct Reservation {
     account: Arc<Account>,
@@ -152,7 +155,7 @@ pub struct Reservation {
 }
 
 impl Reservation {
-    /// As of the last poll.
+    /// Whether the memory was granted as of the last poll.
     pub fn is_granted(&self) -> bool {
         matches!(self.place, Place::Granted(_))
     }
@@ -165,7 +168,7 @@ impl Reservation {
         if self.is_granted() { Poll::Ready(()) } else { Poll::Pending }
     }
 
-    /// Returns all but this much.
+    /// Releases all but `size_bytes` of the reservation.
     pub(crate) fn shrink_to(&mut self, size_bytes: u64) {
         assert!(self.is_granted(), "a reservation of {} bytes shrinks while it waits", self.size_bytes);
         let returned_bytes = self.size_bytes.saturating_sub(size_bytes);
@@ -180,7 +183,7 @@ impl Drop for Reservation {
     }
 }
 
-/// Memory that is taken without waiting, and counted until this is dropped.
+/// Memory that is used without a reservation, and is accounted for until this is dropped.
 #[derive(Debug)]
 pub(crate) struct Unreserved {
     account: Arc<Account>,

@@ -1,4 +1,4 @@
-//! What a member measures about itself and its keys, for operators. Nothing here affects the replicated state.
+//! A member's measurements of itself and its keys, for operators. Nothing here affects the replicated state.
 
 pub mod activity;
 pub mod cost;

@@ -33,5 +33,5 @@ pub mod detcdpb {
     tonic::include_proto!("detcdpb");
 }
 
-/// The encoded `FileDescriptorSet` of all of them, for server reflection.
+/// The encoded `FileDescriptorSet` of these packages, for server reflection.
 pub const DESCRIPTORS: &[u8] = include_bytes!(concat!(env!("OUT_DIR"), "/etcdserverpb.descriptors"));

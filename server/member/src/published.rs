@@ -1,12 +1,12 @@
 //! Shares the engine's `ReadState` with the client threads, so that most reads need no turn of the main loop.
 //!
-//! The state is withdrawn during each turn, when reads take the queue instead. That keeps it current (I30), and lets the engine
-//! change its trees in place.
+//! The state is withdrawn during each turn, and reads then go through the queue. That keeps it current (I30),
+//! and lets the engine change its trees in place.
 
 use detcd_engine::engine::ReadState;
 use std::sync::{Arc, Mutex, MutexGuard};
 
-/// The client tasks' end.
+/// The reading side, used by client tasks.
 #[derive(Debug, Default)]
 pub(crate) struct Published(Mutex<Option<Arc<ReadState>>>);
 
@@ -20,7 +20,8 @@ impl Published {
     }
 }
 
-/// The main loop's end. Dropping it withdraws the state, so a stopped member answers no read.
+/// The writing side, used by the main loop. Dropping it withdraws the state, so a stopped member serves no
+/// reads.
 #[derive(Debug)]
 pub(crate) struct Publisher(pub(crate) Arc<Published>);
 

@@ -1,4 +1,4 @@
-//! Questions that the member's other tasks put to the main loop, each with the channel for its answer.
+//! Queries from the member's other tasks to the main loop, each with a channel for its response.
 
 use crate::storage::snapshot_file::{SnapshotName, SnapshotTmp};
 use detcd_engine::engine::Measurements;
@@ -21,7 +21,7 @@ pub(crate) enum Query {
     LaggingWatchers { limit: usize, answer: oneshot::Sender<Vec<LaggingWatcher>> },
     /// Whether the snapshot that this message announces may be received.
     AdmitSnapshot { announcement: PeerMessage, answer: oneshot::Sender<Result<(), String>> },
-    /// Offers a snapshot that is complete and durable. The file comes back unless the engine installs it.
+    /// Offers a snapshot that is complete and durable. The file is returned unless the engine installs it.
     InstallSnapshot {
         received: ReceivedSnapshot,
         file: SnapshotTmp,
@@ -50,7 +50,7 @@ pub(crate) enum Fate {
     Installed,
     /// The member's state is at least as new.
     NotNeeded(SnapshotTmp),
-    /// The main loop has logged the reason.
+    /// The engine has rejected it, and the main loop has logged the reason.
     Refused(SnapshotTmp),
 }
 

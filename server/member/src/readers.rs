@@ -8,13 +8,15 @@ use std::pin::Pin;
 use tokio::sync::oneshot;
 use tokio::task::JoinHandle;
 
-/// Evaluates one read and sends the answer.
+/// A unit of work for a reader thread, which sends its own result.
 pub type Job = Box<dyn FnOnce() + Send>;
 
-/// The most keys that a client's task looks at for a read: below half a millisecond. A read of more goes to the readers.
+/// The maximum number of keys that a read scans on a client's task, which takes under half a millisecond.
+/// Larger reads move to the reader threads.
 pub const KEYS_HERE_MAX: u64 = 2_000;
 
-/// Keys or changes that a reader's thread looks at before it turns to others' reads: a few milliseconds.
+/// The number of keys or changes that a reader thread scans before it yields to other reads. Takes a few
+/// milliseconds.
 pub(crate) const LOOKS_AT_ONCE: usize = 10_000;
 
 /// Threads for long reads.
@@ -22,7 +24,7 @@ pub trait Readers: Send + Sync + fmt::Debug {
     /// Queues a job. Jobs are started in order and run a few at a time.
     fn run(&self, job: Job);
 
-    /// How many jobs wait to be started.
+    /// The number of queued jobs.
     fn waiting(&self) -> usize;
 
     /// Starts a task that can use much CPU time, such as a checkpoint, where it does not delay the main loop.
@@ -38,21 +40,23 @@ pub trait Readers: Send + Sync + fmt::Debug {
     }
 }
 
-/// A job that does this work, unless whoever waits for it has left before it begins; and where they wait.
+/// Wraps `work` in a job, and returns it with the receiver of its result. The work is skipped if the receiver
+/// is dropped before the job starts.
 pub(crate) fn answering<T: Send + 'static>(
     work: impl FnOnce() -> T + Send + 'static,
 ) -> (Job, oneshot::Receiver<T>) {
     let (asker, done) = oneshot::channel();
     let job = Box::new(move || {
         if !asker.is_closed() {
-            // Left meanwhile: the answer is nobody's.
+            // The caller may have gone away in the meantime.
             drop(asker.send(work()));
         }
     });
     (job, done)
 }
 
-/// Runs `work` on a reader thread and waits for it. It is skipped if the caller has left by then.
+/// Runs `work` on a reader thread and waits for it. The work is skipped if the future is dropped before it
+/// starts.
 pub(crate) async fn run_on<T: Send + 'static>(
     readers: &dyn Readers,
     work: impl FnOnce() -> T + Send + 'static,
@@ -86,11 +90,11 @@ mod tests {
     use super::*;
 
     #[test]
-    fn work_that_nobody_waits_for_is_not_begun() {
+    fn work_is_skipped_if_receiver_is_dropped() {
         let (job, mut done) = answering(|| 5);
         job();
         assert_eq!(done.try_recv(), Ok(5));
-        let (job, done) = answering(|| panic!("it is begun"));
+        let (job, done) = answering(|| panic!("the work was not skipped"));
         drop::<oneshot::Receiver<()>>(done);
         job();
     }

@@ -58,10 +58,10 @@ pub(crate) mod grpc {
     use tonic::metadata::MetadataMap;
 
     impl Service {
-        /// Answers a Range in pieces, with all its values in memory.
+        /// Handles a Range, returning the response in pieces with all its values in memory.
         ///
         /// # Errors
-        /// As etcd: codes and texts are `wire::error`'s.
+        /// Returns etcd's status codes and messages; see `wire::error`.
         pub async fn range_in_pieces(
             &self,
             metadata: &MetadataMap,
@@ -70,10 +70,10 @@ pub(crate) mod grpc {
             self.range_answer(metadata, request).await?.into_loaded().await
         }
 
-        /// Answers a Txn with what `encode` makes of the whole response.
+        /// Handles a Txn, and passes the whole response through `encode`.
         ///
         /// # Errors
-        /// As etcd: codes and texts are `wire::error`'s.
+        /// Returns etcd's status codes and messages; see `wire::error`.
         pub async fn txn<T: Send + 'static>(
             &self,
             metadata: &MetadataMap,
@@ -105,23 +105,25 @@ pub(crate) mod member {
     use detcd_engine::config::Config;
     use std::path::PathBuf;
 
-    /// Starts a member: recovers what its directory holds, or begins a new one as one of the first members of its cluster.
+    /// Starts a member: recovers it from its data directory, or bootstraps it as one of its cluster's initial
+    /// members.
     ///
-    /// `seed` feeds election timeouts, lease ids and, on a first start, the incarnation: never the same twice.
+    /// `seed` seeds election timeouts, lease IDs and, on a first start, the incarnation. It must never be
+    /// reused.
     pub async fn start(config: MemberConfig, deps: Deps, seed: u64) -> Result<Member, StartError> {
         Options::default().start(config, deps, seed).await
     }
 
-    /// As `start`, for a member that was added to a running cluster. `config.initial_cluster` is who the members are, as one
-    /// of them told it.
+    /// Like `start`, for a member that was added to a running cluster. `config.initial_cluster` is the
+    /// membership as reported by an existing member.
     pub async fn join(config: MemberConfig, deps: Deps, seed: u64) -> Result<Member, StartError> {
         Options::default().join(config, deps, seed).await
     }
 
-    /// As `start`, for a member that has a directory.
+    /// Like `start`, for a member that already has a data directory.
     ///
     /// # Errors
-    /// `StartError::NotBegun` where no member ever started in the directory, of which nothing is changed then.
+    /// `StartError::NotBegun` if no member has ever started in the directory, which is then left unchanged.
     pub async fn restart(
         engine: Config,
         data_dir: PathBuf,
@@ -132,11 +134,12 @@ pub(crate) mod member {
         Options::default().restart(engine, data_dir, wal_segment_bytes, deps, seed).await
     }
 
-    /// As `restart`, for the one member that is left of its cluster: it is a cluster of its own from now on, and the others are
-    /// removed for ever. Where it is the only member already, nothing changes.
+    /// Like `restart`, for the sole survivor of a cluster. It becomes a single-member cluster, and the other
+    /// members are removed permanently. Changes nothing if it is already the only member.
     ///
     /// # Errors
-    /// `StartError::NoSurvivor` where it has no state that a cluster could go on from; else as `restart`.
+    /// `StartError::NoSurvivor` if it has no state from which a cluster could continue. Otherwise fails like
+    /// `restart`.
     pub async fn survive(
         engine: Config,
         data_dir: PathBuf,

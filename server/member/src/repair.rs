@@ -42,7 +42,7 @@ use futures_util::stream::FuturesUnordered;
 use std::io::ErrorKind;
 use std::sync::{Arc, Mutex};
 
-/// The most values in one request to a peer.
+/// The maximum number of values in one request to a peer.
 const VALUES_MAX: usize = 256;
 const RETRY_MS: u64 = 1000;
 /// An I/O error that lasts this long counts as corruption.
@@ -185,7 +185,7 @@ impl Repairer {
         }
     }
 
-    /// Tells the engine and the metrics, and starts the retries.
+    /// Reports the damage to the engine and the metrics, and starts the retry task if needed.
     pub(crate) fn damage_changed(self: &Arc<Self>) {
         let (damage, mut progress) = (&self.member.store.damage, self.progress());
         let count = damage.version_count();
@@ -223,7 +223,7 @@ impl Repairer {
             if waits.is_power_of_two() || waits > 0 && waits.is_multiple_of(REWRITE_WAITS_MAX) {
                 member.renew_files(1);
             }
-            // It logs what is left.
+            // `recover` logs any values that are still missing.
             _ = Arc::clone(&self).recover(stubs.iter_mut().collect()).await;
             member.clock.sleep_until(member.clock.now().plus_ms(RETRY_MS)).await;
             let mut progress = self.progress();

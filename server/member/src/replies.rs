@@ -11,7 +11,7 @@ use detcd_engine::request::{Reply, RequestError};
 use std::collections::VecDeque;
 use tokio::sync::oneshot;
 
-/// What the main loop sends to the task of a client.
+/// The main loop's response to a client's task.
 #[derive(Debug)]
 pub(crate) enum Answer {
     /// The engine has answered.
@@ -22,7 +22,8 @@ pub(crate) enum Answer {
     Read(Box<Read>),
 }
 
-/// The waiting clients of one boot of one member. Whoever waits as this is dropped knows by that that the member stops.
+/// The waiting clients of one boot of one member. Dropping it closes their channels, which signals that the
+/// member has stopped.
 #[derive(Debug)]
 pub(crate) struct Replies {
     member: MemberId,
@@ -37,23 +38,23 @@ impl Replies {
         Replies { member, boot, front: numbers_offset + 1, ring: VecDeque::new() }
     }
 
-    /// A client begins to wait.
+    /// Registers a waiting client and allocates its request ID.
     pub(crate) fn expect(&mut self, client: oneshot::Sender<Answer>) -> RequestId {
         let counter = self.front + self.ring.len() as u64;
         self.ring.push_back(Some(client));
         self.id(counter)
     }
 
-    /// Answers a client. One that stopped waiting is passed over.
+    /// Sends the response to a client, unless it has stopped waiting.
     pub(crate) fn answer(&mut self, id: RequestId, answer: Answer) {
         assert!((id.member, id.boot) == (self.member, self.boot), "{id} is not a request of this boot");
         if let Some(client) = self.take(id.counter) {
-            // An error means that the client has left.
+            // The send fails only if the client has stopped waiting.
             drop(client.send(answer));
         }
     }
 
-    /// Forgets the clients that stopped waiting, and names their requests.
+    /// Removes the clients that have stopped waiting, and returns their request IDs.
     pub(crate) fn abandoned(&mut self) -> Vec<RequestId> {
         let gone = |client: &Option<oneshot::Sender<Answer>>| {
             client.as_ref().is_some_and(oneshot::Sender::is_closed)
@@ -90,7 +91,7 @@ mod tests {
     }
 
     #[test]
-    fn each_client_gets_its_own_answer_in_whatever_order() {
+    fn out_of_order_responses_reach_their_clients() {
         let mut replies = member();
         let (clients, mut waiting): (Vec<_>, Vec<_>) = (0..3).map(|_| oneshot::channel()).unzip();
         let ids: Vec<RequestId> = clients.into_iter().map(|client| replies.expect(client)).collect();
@@ -107,7 +108,7 @@ mod tests {
     }
 
     #[test]
-    fn clients_that_left_are_named_once() {
+    fn abandoned_requests_are_reported_once() {
         let mut replies = member();
         let (staying, _kept) = oneshot::channel();
         let (leaving, gone) = oneshot::channel();

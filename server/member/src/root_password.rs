@@ -6,11 +6,11 @@ use crate::log_in::{ask, hashed, verify};
 use detcd_engine::auth::ROOT;
 use detcd_engine::request::{AuthChange, AuthStatus, RequestError};
 
-/// Creates what is missing of the root user and role, and enables authentication. It can be repeated after any failure, and on
-/// several members at once; the first password stays.
+/// Creates the root user and role if they are missing, and enables authentication. Safe to repeat after any
+/// failure, and to run on several members at once; the first password wins.
 ///
 /// # Errors
-/// The cluster has no quorum, or another member has enabled authentication meanwhile.
+/// Fails if the cluster has no quorum, or if another member has enabled authentication meanwhile.
 pub async fn enable(member: &MemberHandle, password: &str) -> Result<(), RequestError> {
     let (member, root) = (member.on_behalf_of(Proof::OfTheProcess).for_migration(), || ROOT.to_owned());
     if ask(&member, AuthStatus).await?.response.enabled {

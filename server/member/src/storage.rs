@@ -1,7 +1,7 @@
 //! The files of a data directory (docs/data-format.md), on top of [`Disk`](crate::disk::Disk).
 //!
-//! The engine defines the formats and decides what to write and when; `detcd_engine::storage` describes the life of a
-//! value. These modules do the I/O, in an order that is safe at every point of a crash.
+//! The engine defines the formats and decides what to write and when; `detcd_engine::storage` describes the
+//! life of a value. These modules do the I/O, in an order that is crash-safe at every point.
 
 pub mod at_rest;
 pub(crate) mod checkpoint;

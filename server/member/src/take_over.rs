@@ -1,5 +1,5 @@
-//! What the member, its cutover service and its listeners know of each other while it takes over etcd's client addresses.
-//! Not a stable API.
+//! State that the member, its cutover service and its listeners share while it takes over etcd's client
+//! addresses. Not a stable API.
 
 use detcd_engine::gate::{AddressUse, Gate};
 use std::sync::{Arc, Mutex, MutexGuard};
@@ -8,18 +8,18 @@ use tokio::sync::Notify;
 /// The state of `--take-over-client-urls`.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub enum Addresses {
-    /// They are not bound.
+    /// The addresses are not bound.
     #[default]
     Released,
-    /// They are wanted, and binding them fails with this error.
+    /// The addresses are requested, but binding them fails with this error.
     Unavailable(String),
-    /// They are bound, and have no connections.
+    /// The addresses are bound, and have no connections.
     Held,
-    /// Clients are served there.
+    /// Clients are served on the addresses.
     Served,
 }
 
-/// Shared by one member's tasks.
+/// The takeover state, shared by one member's tasks.
 #[derive(Debug, Default)]
 pub struct TakeOver {
     state: Mutex<State>,
@@ -30,13 +30,13 @@ pub struct TakeOver {
 struct State {
     /// `None` while the member is joining.
     gate: Option<Gate>,
-    /// The attempt of each cutover that asks for the addresses.
+    /// The attempt number of each cutover that has requested the addresses.
     requests: Vec<u32>,
     urls: Vec<String>,
     addresses: Addresses,
 }
 
-/// Asks for the addresses until it is dropped, or its attempt is superseded.
+/// A request for the addresses, which lasts until it is dropped or its attempt is superseded.
 #[derive(Debug)]
 pub(crate) struct AddressRequest {
     take_over: Arc<TakeOver>,
@@ -64,7 +64,7 @@ impl TakeOver {
         AddressRequest { take_over: Arc::clone(self), attempt }
     }
 
-    /// What the listeners should do now.
+    /// How the listeners should currently use the addresses.
     pub fn wanted(&self) -> AddressUse {
         let State { gate, requests, .. } = &*self.state();
         gate.map_or(AddressUse::Release, |gate| gate.address_use(requests.contains(&gate.attempt)))
@@ -75,7 +75,7 @@ impl TakeOver {
         self.changed.notified().await;
     }
 
-    /// Records what the listeners have done.
+    /// Records the current state of the listeners.
     pub fn report(&self, urls: Vec<String>, addresses: Addresses) {
         let mut state = self.state();
         (state.urls, state.addresses) = (urls, addresses);

@@ -3,33 +3,35 @@
 use std::fmt;
 use std::path::PathBuf;
 
-/// A URL, kept as it was written: member ids are hashes of these texts.
+/// A parsed URL. The original text is kept because member IDs are hashes of it.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Url {
-    /// As written, but for a slash at its end.
+    /// The original text, without a trailing slash.
     pub text: String,
-    /// `https` or `unixs`.
+    /// Whether the scheme is `https` or `unixs`.
     pub is_tls: bool,
-    /// Where it leads.
+    /// The address that the URL refers to.
     pub place: Place,
 }
 
-/// What can be listened on and connected to.
+/// An address to listen on or connect to.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Place {
     /// `http` and `https`.
     Tcp {
-        /// Name or address, without the brackets of IPv6.
+        /// The host name or IP address, without IPv6 brackets.
         host: String,
-        /// Port.
+        /// The TCP port.
         port: u16,
     },
-    /// `unix` and `unixs`: a socket's file. `unix://localhost:1` is the file `localhost:1` of the working directory.
+    /// `unix` and `unixs`: the path of a Unix socket. `unix://localhost:1` is the file `localhost:1` in the
+    /// working directory.
     Socket(PathBuf),
 }
 
 impl Url {
-    /// Parses `scheme://host:port` or `unix://path`. What is wrong is said without the text, which the caller names.
+    /// Parses `scheme://host:port` or `unix://path`. The error describes what was expected and omits the
+    /// input, which the caller adds.
     pub fn parse(text: &str) -> Result<Url, &'static str> {
         let (is_tls, rest) = match text.split_once("://") {
             Some(("http", rest)) => (false, rest),
@@ -63,7 +65,7 @@ impl Url {
         Ok(Url { text: text.to_owned(), is_tls, place: Place::Tcp { host: host.to_owned(), port } })
     }
 
-    /// Name or address; `None` for a socket's file.
+    /// The host name or IP address, or `None` for a Unix socket.
     pub fn host(&self) -> Option<&str> {
         match &self.place {
             Place::Tcp { host, .. } => Some(host),

@@ -111,7 +111,7 @@ mod tests {
     }
 
     #[test]
-    fn a_batch_wakes_the_relay_once_and_the_relay_wakes_every_task() {
+    fn batch_wakes_relay_once_and_relay_wakes_every_task() {
         for panics in [false, true] {
             let (relay, thread, tasks) = <(Arc<WakeRelay>, Arc<Wakes>, Arc<Wakes>)>::default();
             let counts = || [&thread, &tasks].map(|wakes| wakes.0.load(Ordering::Relaxed));

@@ -3,8 +3,9 @@
 //! Each item gets a virtual finish time: that of its flow's previous item, or the current virtual time, plus its cost.
 //! Items leave in that order. Every cost is positive, so virtual time reaches each item however many others arrive.
 //!
-//! Users share equally, then the connections of a user, and then the sizes of a connection's items, in steps of up to a quarter. A small item
-//! therefore passes a burst of large ones on its own connection too.
+//! Bytes are shared equally among users, then among a user's connections, and then among a connection's size
+//! classes, which are up to 25% apart. A small item therefore also overtakes a burst of large ones on its own
+//! connection.
 
 use std::collections::BTreeMap;
 
@@ -46,7 +47,7 @@ pub(crate) struct FairQueue<T> {
     waiting: BTreeMap<Ticket, Waiting<T>>,
     /// By user, then by connection, and then by the class of the size.
     backlogs: BTreeMap<Option<String>, BTreeMap<u64, BTreeMap<u64, Backlog>>>,
-    /// The finish time of the last item that left.
+    /// The finish time of the last dequeued item.
     now: u128,
     last_number: u64,
 }
@@ -94,7 +95,7 @@ impl<T> FairQueue<T> {
         self.remove(ticket)
     }
 
-    /// `None` if the item has left already.
+    /// Returns `None` if the item is no longer queued.
     pub(crate) fn remove(&mut self, ticket: Ticket) -> Option<T> {
         let Waiting { flow, bytes, item } = self.waiting.remove(&ticket)?;
         let connections = self.backlogs.get_mut(&flow.user).expect("the user has an item");

@@ -25,7 +25,7 @@ fn shares(flows: &[(Flow, u64, usize)]) -> Vec<f64> {
 }
 
 #[test]
-fn connections_get_equal_bytes_whatever_their_sizes_and_concurrency() {
+fn connections_get_equal_bytes_regardless_of_size_and_concurrency() {
     for seed in 0..10 {
         let mut random = Random::new(seed);
         let draw = |number| (flow(None, number), KIB << random.below(6), 1 + random.below(200) as usize);
@@ -36,7 +36,7 @@ fn connections_get_equal_bytes_whatever_their_sizes_and_concurrency() {
 }
 
 #[test]
-fn a_write_of_another_size_passes_a_burst_on_its_own_connection() {
+fn write_of_other_size_overtakes_burst_on_same_connection() {
     for (size_bytes, passed_max) in [(100, 0), (7 * KIB, 0), (12 * KIB, 1), (20 * KIB, 2), (150 * KIB, 20)] {
         let mut queue = FairQueue::default();
         (0..2000).for_each(|_| _ = queue.push(flow(None, 0), 15 * KIB, false));
@@ -47,7 +47,7 @@ fn a_write_of_another_size_passes_a_burst_on_its_own_connection() {
 }
 
 #[test]
-fn a_user_gains_nothing_from_more_connections() {
+fn user_gains_nothing_from_more_connections() {
     let mut flows: Vec<_> = (1..20).map(|number| (flow(Some("bulk"), number), KIB, 5)).collect();
     flows.push((flow(Some("other"), 20), KIB, 5));
     let found = shares(&flows);
@@ -65,8 +65,8 @@ fn new_connections_do_not_starve_a_large_write() {
     assert_eq!(passed.count(), 255);
 }
 
-/// Keeps the window full for a cluster that takes `base_ms` plus 1 ms for each write in turn. Returns the writes and
-/// their median latency in the last of ten seconds.
+/// Keeps the window full for ten seconds, against a cluster with a latency of `base_ms` that processes one
+/// write per millisecond. Returns the number of writes in the last second and their median latency.
 fn saturate(base_ms: u64) -> (usize, u64) {
     let (mut window, mut in_flight, mut latencies) = (Window::default(), VecDeque::new(), Vec::new());
     let mut busy_until_ms = 0;
@@ -86,7 +86,7 @@ fn saturate(base_ms: u64) -> (usize, u64) {
 }
 
 #[test]
-fn the_window_fills_a_slow_cluster_without_building_a_queue() {
+fn window_saturates_slow_cluster_without_queueing() {
     for base_ms in [0, 1, 5, 20, 50] {
         let (writes, latency_ms) = saturate(base_ms);
         assert!(writes >= 990 && latency_ms <= 4 * (base_ms + 1), "{base_ms} ms: {writes}, {latency_ms} ms");
@@ -94,7 +94,7 @@ fn the_window_fills_a_slow_cluster_without_building_a_queue() {
 }
 
 #[tokio::test]
-async fn a_small_write_passes_a_bulk_load_and_a_large_one_times_out() {
+async fn small_write_overtakes_bulk_load_and_large_write_times_out() {
     let admission = Admission::new(Arc::new(Hasty::default()), 7000);
     let _bulk = admission.admit(&Caller::Anonymous, 1024 * KIB).await.unwrap();
     let mut waiting = Box::pin(admission.admit(&Caller::Anonymous, 256 * KIB));

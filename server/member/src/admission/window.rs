@@ -1,7 +1,8 @@
 //! Limits the bytes of writes between admission and response.
 //!
-//! A small window leaves slow disks and distant peers idle, and a large one is a queue that nobody can pass. So the
-//! window grows only while writes take less than `DELAY_FACTOR` times the latency of an unloaded cluster.
+//! A small window leaves slow disks and distant peers idle, and a large one becomes a queue in which no write
+//! can overtake another. So the window grows only while writes take less than `DELAY_FACTOR` times the
+//! latency of an unloaded cluster.
 
 const LIMIT_BYTES_MIN: u64 = 512 * 1024;
 /// Raft keeps no more than a few megabytes in flight to a follower.
@@ -35,7 +36,7 @@ impl Window {
         self.used_bytes == 0
     }
 
-    /// A write of any size fits while there is some room.
+    /// Admits a write of any size as long as the window is not full.
     pub(super) fn try_take(&mut self, bytes: u64) -> bool {
         let competing_bytes = if bytes <= SMALL_BYTES_MAX { self.small_bytes } else { self.used_bytes };
         let fits = competing_bytes < self.limit_bytes;

@@ -7,15 +7,15 @@
 use detcd_engine::time::Time;
 use std::collections::BTreeMap;
 
-/// In a row: fingers slip.
+/// The number of consecutive failures allowed without a lockout, to tolerate typos.
 const FREE: u32 = 3;
-/// For the first that is not free.
+/// The duration of the first lockout.
 const FIRST_MS: u64 = 1_000;
 
-/// Wrong passwords of users that there are; of others nothing is kept.
+/// Tracks failed logins of existing users. Attempts for unknown users are not recorded.
 #[derive(Debug, Default)]
 pub(super) struct Lockout {
-    /// 0: nobody is ever locked out.
+    /// The maximum lockout. 0 disables lockouts.
     longest_ms: u64,
     by_user: BTreeMap<String, Failures>,
 }
@@ -31,12 +31,12 @@ impl Lockout {
         Lockout { longest_ms, by_user: BTreeMap::new() }
     }
 
-    /// Whether no password of this user is looked at now.
+    /// Whether the user is locked out at `now`.
     pub(super) fn is_locked(&self, now: Time, user: &str) -> bool {
         self.by_user.get(user).is_some_and(|failures| now < failures.locked_until)
     }
 
-    /// A password was looked at.
+    /// Records the result of a password check.
     pub(super) fn tried(&mut self, now: Time, user: &str, is_right: bool) {
         let longest_ms = self.longest_ms;
         self.by_user.retain(|name, failures| {
@@ -59,7 +59,7 @@ impl Lockout {
 mod tests {
     use super::*;
 
-    /// How long a user is locked out by each of so many wrong passwords, each tried as soon as it can be.
+    /// The lockout duration after each of `count` failed logins, each attempted as early as possible.
     fn locks(longest_ms: u64, count: usize) -> Vec<u64> {
         let (mut lockout, mut now_ms) = (Lockout::new(longest_ms), 0);
         let mut lock = || {
@@ -75,13 +75,13 @@ mod tests {
     }
 
     #[test]
-    fn each_wrong_password_more_locks_for_longer() {
+    fn lockout_doubles_up_to_maximum() {
         assert_eq!(locks(5_000, 8), [0, 0, 0, 1_000, 2_000, 4_000, 5_000, 5_000]);
         assert_eq!(locks(0, 5), [0; 5]);
     }
 
     #[test]
-    fn a_log_in_and_time_are_forgiving() {
+    fn successful_login_or_timeout_resets_failures() {
         let at = Time::from_ms;
         for forgiven_at_ms in [5_000, 1_000] {
             let mut lockout = Lockout::new(4_000);
@@ -91,12 +91,12 @@ mod tests {
                 lockout.tried(at(forgiven_at_ms), "alice", true);
             }
             (0..3).for_each(|_| lockout.tried(at(forgiven_at_ms), "alice", false));
-            assert!(!lockout.is_locked(at(forgiven_at_ms), "alice"), "free again");
+            assert!(!lockout.is_locked(at(forgiven_at_ms), "alice"), "the count was reset");
         }
     }
 
     #[test]
-    fn who_guesses_for_ever_is_locked_out_for_the_longest_whoever_else_logs_in() {
+    fn lockout_is_capped_and_unaffected_by_other_users() {
         let at = Time::from_ms;
         let mut lockout = Lockout::new(4_000);
         (0..100).for_each(|_| lockout.tried(at(0), "alice", false));

@@ -22,71 +22,72 @@ use std::fmt;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-/// `--auth-token-ttl`, in seconds, where it is not given or is 0.
+/// The default for `--auth-token-ttl`, in seconds. Also used if the flag is 0.
 pub const TOKEN_TTL_SECS: u64 = 300;
 
-/// What came with a call to show who it is from.
+/// The credentials of a request.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Proof {
-    /// Nothing.
+    /// No credentials.
     None,
-    /// A token, of whichever kind.
+    /// A simple or signed token.
     Token(Secret),
-    /// The connection's certificate, which has this common name and was verified.
+    /// The common name of the connection's verified client certificate.
     Certificate(String),
-    /// None is needed: the process asks its own member whether it answers.
+    /// An internal request, such as the process's health check of its own member. Needs no credentials.
     OfTheProcess,
 }
 
-/// Passwords, and chance for tokens.
+/// Password hashing, and randomness for tokens.
 pub trait Passwords: Send + Sync + fmt::Debug {
-    /// Runs what takes long by design, on a thread for that; only so much runs at once, so that log-ins take no more of
-    /// the machine than that.
+    /// Runs a deliberately slow hashing job on a dedicated thread. Concurrency is limited, to bound the CPU
+    /// that logins can use.
     ///
     /// # Errors
-    /// `TooManyRequests` where too much waits already.
+    /// `TooManyRequests` if the queue is full.
     fn run(&self, job: Job) -> Result<(), RequestError>;
 
-    /// The hash of a password. Takes long.
+    /// Hashes a password. This is slow.
     ///
     /// # Errors
     /// `PasswordTooLong`.
     fn hash(&self, password: &str) -> Result<Secret, RequestError>;
 
-    /// Whether it is the hash of this password. Takes long.
+    /// Whether `password` matches `hash`. This is slow.
     fn matches(&self, password: &str, hash: &Secret) -> bool;
 
-    /// 16 letters that nobody can guess.
+    /// Generates 16 unguessable random letters.
     fn token_letters(&self) -> String;
 }
 
-/// Tokens that say themselves whose they are, and for which auth revision.
+/// Self-contained tokens that carry their user name and auth revision.
 pub trait SignedTokens: Send + Sync + fmt::Debug {
-    /// A new token.
+    /// Issues a token for `identity`.
     ///
     /// # Errors
-    /// There is no key to sign with.
+    /// Fails if there is no signing key.
     fn sign(&self, identity: &Identity) -> Result<String, RequestError>;
 
-    /// Whose token it is, where its signature and its time are good.
+    /// Returns the token's identity if its signature is valid and it has not expired.
     fn verify(&self, token: &[u8]) -> Option<Identity>;
 }
 
-/// Looks proofs up. One for each member.
+/// Resolves credentials to callers. Each member has one.
 #[derive(Debug)]
 pub struct Callers {
     clock: Arc<dyn Clock>,
     passwords: Arc<dyn Passwords>,
-    /// In the place of simple tokens.
+    /// If set, replaces simple tokens.
     signed: Option<Arc<dyn SignedTokens>>,
     simple: Mutex<SimpleTokens>,
     lockout: Mutex<Lockout>,
-    /// With `--auth-audit`.
+    /// Set if `--auth-audit` is enabled.
     audit: Option<Arc<dyn Audit>>,
 }
 
 impl Callers {
-    /// With simple tokens that are good for so many seconds after their last use; with `signed`, with those instead.
+    /// Uses `signed` tokens if given, and otherwise simple tokens that expire `token_ttl_secs` after their
+    /// last use.
     pub fn new(
         clock: Arc<dyn Clock>,
         passwords: Arc<dyn Passwords>,
@@ -97,13 +98,13 @@ impl Callers {
         Callers { clock, passwords, signed, simple, lockout: Mutex::default(), audit: None }
     }
 
-    /// With `--auth-lockout`: the longest that wrong passwords lock their user out.
+    /// Sets the maximum lockout after failed logins (`--auth-lockout`).
     #[must_use]
     pub fn with_lockout(self, longest_ms: u64) -> Callers {
         Callers { lockout: Mutex::new(Lockout::new(longest_ms)), ..self }
     }
 
-    /// With `--auth-audit`: who is told of refusals and of what administrators do.
+    /// Sets the audit log for rejected and administrative requests (`--auth-audit`).
     #[must_use]
     pub fn with_audit(self, audit: Option<Arc<dyn Audit>>) -> Callers {
         Callers { audit, ..self }
@@ -113,20 +114,19 @@ impl Callers {
         self.audit.as_deref()
     }
 
-    /// With simple tokens and passwords that are their own hashes: for simulations and tests.
+    /// Uses simple tokens and unhashed passwords. For simulations and tests.
     pub fn plain(clock: Arc<dyn Clock>) -> Callers {
         Callers::new(clock, Arc::new(PlainPasswords::default()), TOKEN_TTL_SECS, None)
     }
 
-    /// For passwords.
     pub(crate) fn passwords(&self) -> &Arc<dyn Passwords> {
         &self.passwords
     }
 
-    /// Whether a password is the user's. Takes long.
+    /// Verifies a user's password. This is slow.
     ///
     /// # Errors
-    /// It is another, or this one is not looked at after too many wrong ones.
+    /// `AuthFailed` if the password is wrong, or `TooManyRequests` if the user is locked out.
     pub(crate) fn check_password(
         &self,
         user: &str,
@@ -141,7 +141,7 @@ impl Callers {
         if is_right { Ok(()) } else { Err(RequestError::AuthFailed) }
     }
 
-    /// Takes in what the log says of simple tokens, before anybody hears how far the member has come.
+    /// Applies simple token changes from the log. Must be called before the new applied index is published.
     pub(crate) fn on_changes(&self, changes: Vec<TokenChange>) {
         if self.signed.is_some() || changes.is_empty() {
             return;
@@ -158,7 +158,7 @@ impl Callers {
         is_held.then(|| HeldToken(Arc::clone(self), token.clone()))
     }
 
-    /// The log index that this member must have applied before it can know this proof: a simple token names it.
+    /// The log index in a simple token, which this member must have applied before it can validate the token.
     pub(crate) fn index_of(&self, proof: &Proof) -> Option<u64> {
         match proof {
             Proof::Token(token) if self.signed.is_none() => simple::index_of(token),
@@ -166,7 +166,7 @@ impl Callers {
         }
     }
 
-    /// Whose proof it is, at a member that stands there.
+    /// Resolves credentials to a caller, given the member's current status.
     ///
     /// # Errors
     /// `InvalidAuthToken`.
@@ -189,10 +189,10 @@ impl Callers {
         }
     }
 
-    /// The token of a log-in that went through the log: `letters` and the index at which it did, or a signed one.
+    /// Builds the token for a login that was applied at `index`: either `letters.index` or a signed token.
     ///
     /// # Errors
-    /// There is no key to sign with.
+    /// Fails if there is no signing key.
     pub(crate) fn token(
         &self,
         letters: &str,
@@ -217,18 +217,19 @@ impl Drop for HeldToken {
 }
 
 fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    // Nothing that panics runs while one is held; what is behind it is whole at every step.
+    // Nothing panics while these locks are held, and the data is consistent after every step.
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
-/// Passwords that are their own hashes, and letters that count: for simulations and tests, where nobody is kept out.
+/// Stores passwords unhashed and derives token letters from a counter. Insecure; for simulations and tests.
 #[derive(Debug, Default)]
 pub struct PlainPasswords {
     tokens: AtomicU64,
 }
 
 impl PlainPasswords {
-    /// One for each member of a cluster: in one entry of the log there must not be the same letters twice.
+    /// Starts the counter at `tokens`. Each member of a cluster needs a different start, because the tokens
+    /// in one log entry must be distinct.
     pub fn counting_from(tokens: u64) -> PlainPasswords {
         PlainPasswords { tokens: AtomicU64::new(tokens) }
     }
@@ -268,7 +269,7 @@ mod tests {
         Callers::plain(Arc::new(RealClock::start()))
     }
 
-    /// Tokens that are names.
+    /// Uses the user name as the token.
     #[derive(Debug)]
     struct Names;
 
@@ -296,14 +297,14 @@ mod tests {
     }
 
     #[test]
-    fn nobody_is_looked_at_while_auth_is_off() {
+    fn credentials_are_ignored_while_auth_is_disabled() {
         assert_eq!(callers().caller(&token("nonsense"), &status(false)), Ok(Caller::Anonymous));
         let named = Proof::Certificate("alice".to_owned());
         assert_eq!(callers().caller(&named, &status(false)), Ok(Caller::Anonymous));
     }
 
     #[test]
-    fn a_caller_is_who_its_proof_says() {
+    fn credentials_resolve_to_caller() {
         let callers = callers();
         callers.on_changes(vec![issued("alice", "abc.5")]);
         let alice = Caller::User(Identity { name: "alice".to_owned(), auth_revision: 7 });
@@ -323,7 +324,7 @@ mod tests {
     }
 
     #[test]
-    fn a_simple_token_is_good_for_so_many_seconds_and_names_its_index() {
+    fn simple_token_has_ttl_and_contains_index() {
         let clock = Arc::new(Standing::default());
         let callers = Callers::new(Arc::clone(&clock) as _, Arc::new(PlainPasswords::default()), 300, None);
         let identity = Identity { name: "alice".to_owned(), auth_revision: 7 };
@@ -337,7 +338,7 @@ mod tests {
     }
 
     #[test]
-    fn a_signed_token_says_itself_whose_it_is() {
+    fn signed_token_carries_its_identity() {
         let (clock, passwords) = (Arc::new(Standing::default()), Arc::new(PlainPasswords::default()));
         let callers = Callers::new(clock, passwords, 300, Some(Arc::new(Names)));
         callers.on_changes(vec![issued("alice", "abc.5")]);
@@ -346,6 +347,6 @@ mod tests {
         assert_eq!(callers.caller(&token("bob"), &status(true)), Ok(Caller::User(bob)));
         let simple = token("abc.5");
         assert_eq!(callers.caller(&simple, &status(true)), Err(RequestError::InvalidAuthToken));
-        assert_eq!(callers.index_of(&simple), None, "nothing is waited for");
+        assert_eq!(callers.index_of(&simple), None, "there is no index to wait for");
     }
 }

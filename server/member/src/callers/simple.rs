@@ -1,6 +1,6 @@
-//! Simple tokens: an unguessable random string and the log index at which every member learned of it. These are bearer
-//! tokens. Each member expires a token a fixed time after its last use there, by its own clock. An open stream is a
-//! use, because its client cannot send another token on it.
+//! Simple tokens: an unguessable random string and the log index at which it was issued. These are bearer
+//! tokens. Each member expires a token a fixed time after its last use on that member, by its own clock. An
+//! open stream counts as use, because its client cannot send another token on it.
 
 use detcd_engine::request::Secret;
 use detcd_engine::state::TokenChange;
@@ -8,10 +8,10 @@ use detcd_engine::time::Time;
 use std::collections::BTreeMap;
 use std::fmt;
 
-/// Those past their time are forgotten so often: until then they only take memory.
+/// The minimum interval between sweeps of expired tokens. Until swept, they only occupy memory.
 const SWEEP_MS: u64 = 1_000;
 
-/// All tokens that this member knows.
+/// The simple tokens that are known to this member.
 pub(super) struct SimpleTokens {
     ttl_ms: u64,
     by_token: BTreeMap<Vec<u8>, Token>,
@@ -79,7 +79,7 @@ impl SimpleTokens {
     }
 }
 
-/// The index in a token; `None` where it can be no token of this kind.
+/// Parses the log index from a token. Returns `None` if it is not a well-formed simple token.
 pub(super) fn index_of(token: &Secret) -> Option<u64> {
     let text = std::str::from_utf8(token.expose()).ok()?;
     let (_, index) = text.split_once('.')?;
@@ -95,13 +95,13 @@ mod tests {
     }
 
     #[test]
-    fn a_token_is_good_for_a_time_after_its_last_use() {
+    fn token_expires_after_last_use() {
         let mut tokens = SimpleTokens::new(1_000);
         let at = Time::from_ms;
         let secret = Secret::new("a.1");
         tokens.change(at(0), issued("alice", "a.1"));
         assert_eq!(tokens.user_of(at(999), &secret).as_deref(), Some("alice"));
-        // The others are looked through.
+        // Issuing a token triggers a sweep.
         tokens.change(at(1_000), issued("carol", "c.3"));
         assert_eq!(tokens.user_of(at(1_998), &secret).as_deref(), Some("alice"));
         assert_eq!(tokens.user_of(at(2_998), &secret), None);
@@ -110,7 +110,7 @@ mod tests {
     }
 
     #[test]
-    fn a_held_token_expires_only_after_its_last_stream_but_can_be_revoked() {
+    fn held_token_expires_after_last_stream_but_can_be_revoked() {
         let (mut tokens, at) = (SimpleTokens::new(1_000), Time::from_ms);
         let [alice, bob, carol] = ["a.1", "b.2", "c.3"].map(Secret::new);
         for (user, token) in [("alice", "a.1"), ("bob", "b.2"), ("carol", "c.3")] {
@@ -128,7 +128,7 @@ mod tests {
     }
 
     #[test]
-    fn void_tokens_are_nobodys() {
+    fn revoked_tokens_have_no_user() {
         let mut tokens = SimpleTokens::new(1_000);
         let at = Time::from_ms(0);
         for (user, token) in [("alice", "a.1"), ("alice", "b.2"), ("bob", "c.3")] {
@@ -144,7 +144,7 @@ mod tests {
     }
 
     #[test]
-    fn a_token_tells_its_index() {
+    fn index_is_parsed_from_token() {
         for (token, index) in
             [("abc.17", Some(17)), ("abc", None), ("abc.x", None), ("a.1.2", None), (".3", Some(3))]
         {

@@ -15,12 +15,12 @@ pub enum JoinError {
          members, including this one, as printed by etcdctl member add"
     )]
     OtherMembers {
-        /// The members by the cluster's word, as `--initial-cluster` has them.
+        /// The cluster's actual members, in the format of `--initial-cluster`.
         cluster: String,
-        /// Of the two lists.
+        /// How the two lists differ.
         difference: String,
     },
-    /// The member ran before. Under the same id it would vote without what it had promised.
+    /// The member has run before. Reusing its ID without its persisted votes and log would be unsafe.
     #[error(
         "member {id} has already been bootstrapped with another data directory: start it with its original \
          --data-dir; if that is lost, run `detcd recover join`, which will remove the member and add it again (see \
@@ -33,10 +33,11 @@ pub enum JoinError {
 }
 
 impl ServerConfig {
-    /// Who this member is in a cluster with these members.
+    /// Finds this member's ID in `cluster`.
     ///
     /// # Errors
-    /// It is none of them, or has started before.
+    /// Fails if `--initial-cluster` does not match the cluster's members, or if this member has started
+    /// before.
     pub fn member_of(&self, cluster: &InitialCluster) -> Result<MemberId, JoinError> {
         let differs = |difference| {
             let cluster = listed(cluster.members.values());
@@ -69,7 +70,7 @@ impl ServerConfig {
     }
 }
 
-/// Whether a member has told the cluster what it says of itself when it starts.
+/// Whether a member has ever started and published its attributes to the cluster.
 pub fn has_started(member: &Member) -> bool {
     member.has_started()
 }
@@ -80,7 +81,7 @@ fn sorted(urls: &[String]) -> Vec<String> {
     urls
 }
 
-/// As `--initial-cluster` would have them, with the id of a member whose name is not known yet.
+/// Formats members in the syntax of `--initial-cluster`. Uses the ID of a member that has no name yet.
 pub fn listed<'a>(members: impl Iterator<Item = &'a Member>) -> String {
     let name = |member: &Member| match member.name.as_str() {
         "" => member.id.to_string(),

@@ -13,7 +13,7 @@ use tonic::metadata::MetadataMap;
 use tonic::{Request, Response, Status};
 
 impl Service {
-    /// Makes a change, and heads the answer.
+    /// Applies an auth change and returns the response header.
     async fn change(
         &self,
         metadata: &MetadataMap,
@@ -24,7 +24,8 @@ impl Service {
         Ok(self.header(revision, term))
     }
 
-    /// A new password's hash, for who may give one: hashing takes long by design, and is done for nobody else.
+    /// Hashes a new password. Checks first that the caller is an administrator, because hashing is
+    /// deliberately slow.
     async fn hashed(&self, metadata: CallMetadata, password: String) -> Result<Secret, Status> {
         self.administrator(metadata).await?;
         log_in::hashed(&self.member, password).await.map_err(status)
@@ -65,7 +66,7 @@ impl pb::auth_server::Auth for Service {
         }))
     }
 
-    /// Whatever token comes with it is not looked at: who logs in may have one that is no longer good.
+    /// Ignores any token in the request, because a client that logs in may still send an expired one.
     async fn authenticate(
         &self,
         request: Request<pb::AuthenticateRequest>,
@@ -73,7 +74,8 @@ impl pb::auth_server::Auth for Service {
         self.call_metadata(request.metadata())?;
         let pb::AuthenticateRequest { name, password } = request.into_inner();
         let token = log_in::log_in(&self.member, name, password).await.map_err(|error| match error {
-            // clientv3 authenticates before it resumes a watch, and gives the watch up on any of etcd's own error texts.
+            // clientv3 authenticates before it resumes a watch, and abandons the watch on any of etcd's own
+            // error texts.
             RequestError::Stopped => Status::unavailable("the server is shutting down"),
             error => status(error),
         })?;
@@ -96,7 +98,7 @@ impl pb::auth_server::Auth for Service {
         Ok(Response::new(pb::AuthUserAddResponse { header }))
     }
 
-    /// Without a password, the request's hash is stored, as in etcd. Nothing matches an empty one.
+    /// Without a password, the request's hash is stored, as in etcd. No password matches an empty hash.
     async fn user_change_password(
         &self,
         request: Request<pb::AuthUserChangePasswordRequest>,

@@ -16,46 +16,46 @@ use detcd_engine::tunable;
 use sha2::{Digest, Sha256};
 use std::vec::IntoIter;
 
-/// Bytes of the file in a message, as etcd sends them.
+/// The number of file bytes per message, as in etcd.
 fn blob_bytes() -> usize {
     tunable!(BackupMessageBytes, 32 * 1024)
 }
 
-/// What is made at once: some messages.
+/// The number of bytes produced per job, which fill several messages.
 fn piece_bytes() -> usize {
     8 * blob_bytes()
 }
 
-/// A file on its way to a client.
+/// A backup that is being streamed to a client.
 #[derive(Debug)]
 pub struct Backup {
     member: MemberHandle,
-    /// Messages that were made and not yet taken.
+    /// Messages that have been produced but not yet consumed.
     ready: IntoIter<pb::SnapshotResponse>,
-    /// `None` once its last message is ready.
+    /// `None` once the last message has been produced.
     rest: Option<Rest>,
 }
 
-/// What is still to be made.
+/// The state for producing the remaining messages.
 #[derive(Debug)]
 struct Rest {
     export: Export,
     source: Source,
     _held: (HeldView, OpenBackup),
-    /// Of the file.
+    /// The file's storage version.
     version: String,
     sha256: Sha256,
-    /// Of the file, not in messages yet.
+    /// The number of file bytes that are not yet in a message.
     left_bytes: u64,
     waiting: BytesMut,
     is_over: bool,
 }
 
 impl Backup {
-    /// Of the state as it is.
+    /// Starts a backup of the current state.
     ///
     /// # Errors
-    /// The member has stopped, or its memory is damaged.
+    /// Fails if the member has stopped or its memory is corrupt.
     pub async fn begin(member: MemberHandle) -> Result<Backup, RequestError> {
         let held = (member.metrics().views.hold(), member.store.open_backup());
         let state = member.state().await?;
@@ -79,10 +79,10 @@ impl Backup {
         Ok(Backup { member, ready: Vec::new().into_iter(), rest: Some(rest) })
     }
 
-    /// The next message; `None` behind the last.
+    /// Returns the next message, or `None` after the last.
     ///
     /// # Errors
-    /// The member has stopped, or a value cannot be read.
+    /// Fails if the member has stopped or a value cannot be read.
     pub async fn next(&mut self) -> Result<Option<pb::SnapshotResponse>, RequestError> {
         Ok(self.next_message().await?)
     }
@@ -109,7 +109,7 @@ impl Backup {
 }
 
 impl Rest {
-    /// Some messages; the checksum of all is the blob of the last one.
+    /// Produces the next batch of messages. The blob of the final message is the file's checksum.
     fn messages(&mut self) -> Vec<pb::SnapshotResponse> {
         let mut messages = Vec::new();
         while self.waiting.len() < piece_bytes()

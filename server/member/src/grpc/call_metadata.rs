@@ -5,12 +5,12 @@ use crate::handle::Origin;
 use detcd_engine::request::{RequestError, Secret};
 use tonic::metadata::MetadataMap;
 
-/// What it asks for.
+/// The parsed metadata of a call.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct CallMetadata {
-    /// Refuse rather than wait where there is no leader; end a stream that has been without one for long.
+    /// Fail instead of waiting if there is no leader, and end a stream after a prolonged time without one.
     pub(super) require_leader: bool,
-    /// Who it is from.
+    /// The caller's credentials.
     pub(super) proof: Proof,
     /// See `MIGRATION`.
     pub(super) origin: Origin,
@@ -35,7 +35,8 @@ pub(super) fn read(metadata: &MetadataMap) -> Result<CallMetadata, RequestError>
     })
 }
 
-/// A token, as clients send it, or as HTTP has it; else the certificate.
+/// Extracts the token from the `token` or HTTP `authorization` header, falling back to the client
+/// certificate.
 fn proof(metadata: &MetadataMap) -> Proof {
     let Some(value) = metadata.get("token").or_else(|| metadata.get("authorization")) else {
         let name = metadata.get(super::CERTIFICATE_NAME);
@@ -59,7 +60,7 @@ mod tests {
     }
 
     #[test]
-    fn only_the_word_true_asks_for_a_leader() {
+    fn hasleader_must_be_true_to_require_leader() {
         for (key, value, expected) in [
             ("hasleader", b"true".as_slice(), true),
             ("hasleader", b"false", false),
@@ -71,7 +72,7 @@ mod tests {
     }
 
     #[test]
-    fn a_token_is_found_where_clients_put_it() {
+    fn credentials_are_read_from_supported_headers() {
         let token = |text: &'static str| Proof::Token(Secret::new(text));
         for (key, value, expected) in [
             ("token", b"abc.5".as_slice(), token("abc.5")),
@@ -89,7 +90,7 @@ mod tests {
     }
 
     #[test]
-    fn a_client_api_version_must_be_utf8() {
+    fn client_api_version_must_be_utf8() {
         assert_eq!(
             read(&metadata("client-api-version", b"3.7\xff")),
             Err(RequestError::InvalidClientApiVersion)

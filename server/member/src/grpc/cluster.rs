@@ -11,7 +11,7 @@ use tonic::metadata::MetadataMap;
 use tonic::{Request, Response, Status};
 
 impl Service {
-    /// The members as a change left them, and a header.
+    /// Applies a membership change. Returns the response header and the resulting members.
     async fn change_members(
         &self,
         metadata: &MetadataMap,

@@ -14,7 +14,8 @@ use tonic::{Request, Response, Status};
 impl pb::election_server::Election for Service {
     type ObserveStream = Pin<Box<dyn Stream<Item = Result<pb::LeaderResponse, Status>> + Send>>;
 
-    /// The header is that of the claim, as in etcd, however long the candidate waited.
+    /// As in etcd, the header is from when the candidate's key was created, however long the candidate then
+    /// waited.
     async fn campaign(
         &self,
         request: Request<pb::CampaignRequest>,

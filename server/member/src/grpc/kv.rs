@@ -20,10 +20,11 @@ use tonic::metadata::MetadataMap;
 use tonic::{Request, Response, Status};
 
 impl Service {
-    /// Answers a Range, for every transport. A large response is found and loaded as `StreamedResponse::into_pieces` is polled.
+    /// Handles a Range on any transport. A large response is evaluated and loaded as
+    /// `StreamedResponse::into_pieces` is polled.
     ///
     /// # Errors
-    /// As etcd: codes and texts are `wire::error`'s.
+    /// Returns etcd's status codes and messages; see `wire::error`.
     #[doc(hidden)]
     pub async fn range_answer(
         &self,
@@ -56,10 +57,10 @@ impl Service {
         }
     }
 
-    /// Answers a Put.
+    /// Handles a Put.
     ///
     /// # Errors
-    /// As etcd: codes and texts are `wire::error`'s.
+    /// Returns etcd's status codes and messages; see `wire::error`.
     pub async fn put(
         &self,
         metadata: &MetadataMap,
@@ -71,10 +72,10 @@ impl Service {
         Ok(kv::put_response(self.header(revision, term), response))
     }
 
-    /// Answers a DeleteRange, for every transport.
+    /// Handles a DeleteRange on any transport.
     ///
     /// # Errors
-    /// As etcd: codes and texts are `wire::error`'s.
+    /// Returns etcd's status codes and messages; see `wire::error`.
     #[doc(hidden)]
     pub async fn delete_range_answer(
         &self,
@@ -86,10 +87,10 @@ impl Service {
         Ok(self.call_outgoing(metadata, delete, kv::delete_range_response).await?)
     }
 
-    /// Answers a Txn, for every transport.
+    /// Handles a Txn on any transport.
     ///
     /// # Errors
-    /// As etcd: codes and texts are `wire::error`'s.
+    /// Returns etcd's status codes and messages; see `wire::error`.
     #[doc(hidden)]
     pub async fn txn_answer(
         &self,
@@ -105,7 +106,7 @@ impl Service {
         Ok(self.call_outgoing(metadata, txn, txn::txn_response).await?)
     }
 
-    /// Like `call`, for a response of any size. `convert` makes the message of a small one.
+    /// Like `call`, but streams a large response. `convert` builds the message for a small one.
     async fn call_outgoing<C: Call, M>(
         &self,
         metadata: CallMetadata,
@@ -144,8 +145,8 @@ impl Service {
     }
 }
 
-/// The next chunk, and what is left. One that looks at keys is made on a reader's thread; nothing is done ahead of a client
-/// that does not read.
+/// Returns the next chunk and the remaining ones. A chunk that scans keys is built on a reader thread.
+/// Nothing is computed ahead of the client.
 async fn next_chunk(
     member: MemberHandle,
     source: Source,

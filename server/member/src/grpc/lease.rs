@@ -17,14 +17,14 @@ use tokio_stream::Stream;
 use tonic::metadata::MetadataMap;
 use tonic::{Request, Response, Status, Streaming};
 
-/// The responses to a stream of renewals, in order. An error is the last.
+/// The responses to a stream of renewals, in order. An error ends the stream.
 pub type KeepAliveStream = Pin<Box<dyn Stream<Item = Result<pb::LeaseKeepAliveResponse, Status>> + Send>>;
 
 impl Service {
-    /// Answers a `LeaseTimeToLive`, which can list any number of keys, for every transport.
+    /// Handles a `LeaseTimeToLive` on any transport. The response can list any number of keys.
     ///
     /// # Errors
-    /// As etcd: codes and texts are `wire::error`'s.
+    /// Returns etcd's status codes and messages; see `wire::error`.
     #[doc(hidden)]
     pub async fn time_to_live_answer(
         &self,
@@ -47,7 +47,8 @@ impl Service {
         let metadata = self.call_metadata(metadata)?;
         let leader_watch = metadata.require_leader.then(|| self.member.open_watch(true));
         let service = Arc::clone(&self);
-        // It is taken after a renewal, because this member may not have applied the login yet.
+        // The token is held only after the first renewal, because this member may not have applied the login
+        // before.
         let token = matches!(metadata.proof, Proof::Token(_)).then(|| Arc::new(OnceLock::new()));
         let renew = move |id| {
             let (service, metadata, token) = (Arc::clone(&service), metadata.clone(), token.clone());
@@ -144,8 +145,8 @@ impl KeepAlives {
     }
 }
 
-/// The header tells the revision before the lease's time started again: a client must not be told of a revision
-/// in which its lease, renewed after all, was already gone.
+/// Renews a lease. The header has the revision from before the renewal, because a successful response must
+/// not report a revision at which the lease was already gone.
 async fn keep_alive(
     service: &Service,
     metadata: CallMetadata,
@@ -157,7 +158,7 @@ async fn keep_alive(
     Ok(pb::LeaseKeepAliveResponse { header, id: id.0, ttl: reply.response })
 }
 
-/// Returns when the member gives the stream up.
+/// Completes when the member ends the stream, because it has stopped or has no leader.
 async fn ended_by_member(service: &Service, leader_watch: &mut Option<WatchStream>) -> RequestError {
     let Some(watch) = leader_watch else {
         service.member.stopped().await;

@@ -40,7 +40,7 @@ impl pb::maintenance_server::Maintenance for Service {
         let request = request.into_inner();
         let is_read = request.action == i32::from(pb::alarm_request::AlarmAction::Get);
         let Some(asked) = maintenance::alarm_request(request).map_err(status)? else {
-            // An alarm that there is not: nothing is asked of the engine.
+            // No alarm can match the request, so it bypasses the engine.
             if is_read {
                 self.somebody(metadata).await?
             } else {
@@ -110,7 +110,7 @@ impl pb::maintenance_server::Maintenance for Service {
         request: Request<pb::SnapshotRequest>,
     ) -> Result<Response<Self::SnapshotStream>, Status> {
         let metadata = self.call_metadata_at_any(request.metadata())?;
-        // An archiver reports what it has stored, and a migration makes no backup.
+        // An archiver reports its own backups, and a migration's snapshot is not a backup.
         let diagnostics =
             (metadata.origin == Origin::Application).then(|| Arc::clone(&self.member.diagnostics));
         self.administrator(metadata).await?;
@@ -169,7 +169,7 @@ impl pb::maintenance_server::Maintenance for Service {
         let metadata = self.call_metadata(request.metadata())?;
         let asked = match maintenance::downgrade_request(request.get_ref()) {
             Ok(asked) => asked,
-            // Who may not ask does not learn what is wrong with the question.
+            // Authorize first, so that an unauthorized caller does not see validation errors.
             Err(refusal) => {
                 self.administrator(metadata).await?;
                 return Err(status(refusal));

@@ -35,14 +35,15 @@ use tonic::metadata::MetadataMap;
 
 pub use crate::peer::certificates::CERTIFICATE_NAME;
 
-/// Metadata of the calls of `detcd migrate`, `verify` and `backup`, which release no lease of the standby.
+/// The metadata key that marks calls from `detcd migrate`, `verify` and `backup`. These calls do not release
+/// leases from standby.
 #[doc(hidden)]
 pub const MIGRATION: &str = "detcd-migration";
-/// Its value in the calls that replay revisions on a shadow.
+/// The value of that key in calls that replay revisions on a shadow.
 #[doc(hidden)]
 pub const REPLAY: &str = "replay";
 
-/// What the services are told once.
+/// The static configuration of the services.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ServiceConfig {
     /// `--max-txn-ops`.
@@ -51,8 +52,9 @@ pub struct ServiceConfig {
     pub learner_serves_reads: bool,
 }
 
-/// All of a member's services: `pb::kv_server::KvServer::new(service.clone())` and its like make them ready to be
-/// added to a server of either world. The two worlds' wrappers have different parameters, so none is named here.
+/// Implements all of a member's gRPC services. Wrap it with `pb::kv_server::KvServer::new(service.clone())`
+/// and the like to add it to a real or simulated server. The wrappers are left to the caller, because their
+/// parameters differ between real and simulated tonic.
 #[derive(Clone, Debug)]
 pub struct Service {
     member: MemberHandle,
@@ -62,7 +64,7 @@ pub struct Service {
     config: ServiceConfig,
 }
 
-/// The services of this member.
+/// Creates the services for a member.
 pub fn service(member: MemberHandle, config: impl Into<ServiceConfig>) -> Service {
     let headers = Headers { cluster: member.cluster_id(), member: member.member_id() };
     let (member_for_migration, member_for_replay) =
@@ -70,8 +72,8 @@ pub fn service(member: MemberHandle, config: impl Into<ServiceConfig>) -> Servic
     Service { member, member_for_migration, member_for_replay, headers, config: config.into() }
 }
 
-/// A recipe's refusal, as etcd sends it: its recipes are a client of its own, whose errors carry no code. Where the
-/// member cannot serve, the code says so all the same: clients turn to another member.
+/// Converts a recipe's error to a status. etcd's recipes use an internal client, so their errors have the
+/// code `Unknown`. Errors that mean this member is unavailable keep their code, so that clients fail over.
 fn refused(refusal: Refusal) -> Status {
     match refusal {
         Refusal::Request(error @ (RequestError::Stopped | RequestError::NoLeader)) => {
@@ -82,7 +84,7 @@ fn refused(refusal: Refusal) -> Status {
 }
 
 impl Service {
-    /// The member that it serves.
+    /// The member that these services belong to.
     #[doc(hidden)]
     pub fn member(&self) -> &MemberHandle {
         &self.member
@@ -102,14 +104,15 @@ impl Service {
         }
     }
 
-    /// Reads a call's metadata. A learner refuses the call: what it answers comes by `call_metadata_at_any`.
+    /// Parses a call's metadata, and rejects the call on a learner. Calls that learners serve use
+    /// `call_metadata_at_any`.
     fn call_metadata(&self, metadata: &MetadataMap) -> Result<CallMetadata, Status> {
         self.refuse_at_learner()?;
         self.call_metadata_at_any(metadata)
     }
 
-    /// Likewise, of a call that reads. Where it takes what this member has, however old that is, a learner answers it if its
-    /// operator wants that.
+    /// Like `call_metadata`, for a read. A learner serves a serializable read if `--learner-serves-reads` is
+    /// set.
     fn read_metadata(&self, metadata: &MetadataMap, is_serializable: bool) -> Result<CallMetadata, Status> {
         if is_serializable && self.config.learner_serves_reads {
             self.call_metadata_at_any(metadata)
@@ -133,7 +136,8 @@ impl Service {
         self.call_metadata_without_data(metadata)
     }
 
-    /// For a call that a witness serves too. With `hasleader: true`, it fails at once if this member knows no leader.
+    /// For a call that a witness serves too. With `hasleader: true`, fails immediately if this member has no
+    /// leader.
     fn call_metadata_without_data(&self, metadata: &MetadataMap) -> Result<CallMetadata, Status> {
         let metadata = call_metadata::read(metadata).map_err(wire::error::status)?;
         if metadata.require_leader && self.member.status().leader.is_none() {
@@ -142,7 +146,7 @@ impl Service {
         Ok(metadata)
     }
 
-    /// The handle that takes a call's requests.
+    /// The handle for the call's origin.
     fn handle_for(&self, metadata: &CallMetadata) -> &MemberHandle {
         match metadata.origin {
             Origin::Application => &self.member,
@@ -151,19 +155,20 @@ impl Service {
         }
     }
 
-    /// The member, asked on behalf of a caller.
+    /// A handle whose requests carry the caller's credentials.
     fn member_for(&self, metadata: &MetadataMap) -> Result<MemberHandle, Status> {
         Ok(self.member.on_behalf_of(self.call_metadata(metadata)?.proof))
     }
 
-    /// One unary request: the caller's metadata has been looked at, the request is well formed.
+    /// Executes a unary request whose metadata and message have been validated.
     async fn call<C: Call>(&self, metadata: CallMetadata, call: C) -> Result<Reply<C::Response>, Status> {
         let member = self.handle_for(&metadata);
         let reply = member.request_by(&metadata.proof, call.into_request(), metadata.require_leader).await;
         Ok(reply?.to::<C>())
     }
 
-    /// For what the engine is not asked: only administrators may.
+    /// Requires the caller to be an administrator. For calls that bypass the engine, which authorizes the
+    /// others.
     async fn administrator(&self, metadata: CallMetadata) -> Result<(), Status> {
         if !self.member.status().auth_enabled {
             return Ok(());
@@ -171,7 +176,7 @@ impl Service {
         self.call(metadata, MayAdminister).await.map(drop)
     }
 
-    /// Likewise: every user may.
+    /// Like `administrator`, but accepts any authenticated user.
     async fn somebody(&self, metadata: CallMetadata) -> Result<(), Status> {
         if !self.member.status().auth_enabled {
             return Ok(());
@@ -179,7 +184,7 @@ impl Service {
         self.call(metadata, IsSomebody).await.map(drop)
     }
 
-    /// The header of an answer.
+    /// Builds a response header.
     fn header(&self, revision: i64, term: u64) -> Option<pb::ResponseHeader> {
         self.headers.at(revision, term)
     }

@@ -1,7 +1,8 @@
 //! Runs the renewals of one keepalive stream concurrently, and returns their results in order.
 //!
-//! clientv3 repeats a renewal every 500 ms until it has a response. If each repeat took a turn, a backlog would grow by itself until
-//! the leases expire. Requests for a lease whose renewal has not begun therefore share that renewal, which begins after all of them.
+//! clientv3 repeats a renewal every 500 ms until it has a response. If each repeat were executed, a backlog
+//! would keep growing until the leases expire. Requests for a lease whose renewal has not started therefore
+//! share that renewal, which starts after all of them have arrived.
 
 use detcd_engine::request::LeaseId;
 use futures_util::stream::{self, FuturesOrdered};
@@ -10,7 +11,8 @@ use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, VecDeque};
 use std::task::{Poll, ready};
 
-/// Enough to share a turn of the main loop and a read-index round, and a small part of the main loop's queue.
+/// Large enough to amortize a main loop turn and a read-index round, but a small part of the main loop's
+/// queue.
 const IN_FLIGHT_MAX: usize = 256;
 /// How far a stream is read ahead to find repeats. Each request takes about 50 bytes.
 const UNANSWERED_MAX: usize = 32 * 1024;
@@ -21,7 +23,8 @@ enum Source {
     Shared(LeaseId),
 }
 
-/// An error among the requests follows the responses before it, and nothing more is read.
+/// If `requests` yields an error, stops reading, and yields that error after the responses to earlier
+/// requests.
 pub(super) fn renewals<T: Clone, E: Clone, F: Future<Output = Result<T, E>>>(
     requests: impl Stream<Item = Result<LeaseId, E>> + Unpin,
     renew: impl Fn(LeaseId) -> F,
@@ -91,7 +94,7 @@ mod tests {
         #![proptest_config(ProptestConfig::with_cases(32))]
 
         #[test]
-        fn each_request_is_answered_in_order_by_a_renewal_that_began_after_it(
+        fn requests_are_answered_in_order_by_later_renewals(
             bursts in prop::collection::vec((prop::collection::vec(0..400_i64, 0..900), 0..900_usize), 1..5),
         ) {
             let ((sender, requests), sent) = (mpsc::unbounded_channel(), Cell::new(0));
@@ -116,7 +119,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_backlog_of_repeats_takes_about_one_renewal_per_lease() {
+    async fn repeated_requests_share_one_renewal_per_lease() {
         let (requests, begun) = ((0..10_000).map(|number| Ok::<_, ()>(LeaseId(number % 1000))), Cell::new(0));
         let renew = |_| std::future::ready(Ok(begun.replace(begun.get() + 1)));
         assert_eq!(renewals(stream::iter(requests), renew).count().await, 10_000);

@@ -32,10 +32,11 @@ struct OpenStream {
 }
 
 impl Service {
-    /// Opens a watch stream, for every transport. An error ends the responses. `address` is the client's, for `detcd ctl top`.
+    /// Opens a watch stream on any transport. An error ends the stream. `address` is the client's address,
+    /// for `detcd ctl top`.
     ///
     /// # Errors
-    /// As etcd: codes and texts are `wire::error`'s.
+    /// Returns etcd's status codes and messages; see `wire::error`.
     #[doc(hidden)]
     pub async fn watch_answers(
         &self,
@@ -44,7 +45,7 @@ impl Service {
         requests: Requests,
     ) -> Result<BoxStream<'static, Result<Outgoing<pb::WatchResponse>, Status>>, Status> {
         let call = self.read_metadata(metadata, true)?;
-        // The token is looked up for each watcher, so this waits until the member has heard of it.
+        // The token is looked up for each watcher, so wait until this member has applied the login.
         let member = self.handle_for(&call).on_behalf_of(call.proof);
         member.heard_of_caller().await;
         let member = member.open_watch(call.require_leader);
@@ -80,9 +81,9 @@ impl pb::watch_server::Watch for Service {
 impl OpenStream {
     /// The next response.
     ///
-    /// The client's requests are read first, so that it can cancel however many events come; but after each request one
-    /// response that waits is sent. Responses are taken only as fast as the client reads them, so requests of a client
-    /// that never reads are soon not read either, and its responses do not accumulate here.
+    /// Requests have priority, so that a client can cancel a busy watch, but one pending response is sent
+    /// after each request. Responses are pulled only as fast as the client reads them. If it never reads, its
+    /// requests soon stop being read too, so responses do not accumulate here.
     async fn next(&mut self) -> Result<Outgoing<pb::WatchResponse>, Status> {
         let response = loop {
             tokio::select! {
@@ -105,7 +106,8 @@ impl OpenStream {
         Ok(outgoing(&self.service, response?).await?)
     }
 
-    /// Logs a watch that starts beyond the cluster's next revision, as those of clients do that outlive a restore.
+    /// Logs a watch that starts beyond the cluster's next revision, which is typical of a client that
+    /// outlived a restore.
     fn check_start(&self, input: &WatchInput) {
         let WatchInput::Create(WatchCreate { start_revision, .. }) = *input else { return };
         let member = &self.service.member;
@@ -116,7 +118,7 @@ impl OpenStream {
         let (member, remote_addr) =
             (member.on_behalf_of(Proof::OfTheProcess).for_migration(), self.address.clone());
         tokio::spawn(async move {
-            // This member may only be behind.
+            // Confirm with a linearizable read, because this member may just be lagging.
             if let Ok(Reply { revision, .. }) = member.request(MemberList { linearizable: true }, true).await
                 && start_revision > revision.saturating_add(1)
             {
@@ -154,7 +156,7 @@ async fn outgoing(
     })
 }
 
-/// etcd's words for a client that went away; other faults of the stream are passed on.
+/// Maps a client's cancellation to etcd's message. Other stream errors pass through.
 fn canceled(error: Status) -> Status {
     match error.code() {
         Code::Cancelled => Status::cancelled("etcdserver: watch canceled"),

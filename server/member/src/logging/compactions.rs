@@ -4,7 +4,7 @@ use crate::metrics::TaskMetrics;
 use detcd_engine::effects::CompactionStep;
 use detcd_engine::time::Time;
 
-/// The compactions that have begun and not finished, with when they began.
+/// The revisions and start times of the compactions in progress.
 #[derive(Debug, Default)]
 pub(crate) struct CompactionLog {
     begun: Vec<(i64, Time)>,

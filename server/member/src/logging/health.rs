@@ -9,7 +9,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 use tracing::{info, warn};
 
-/// How often a lasting wait is logged.
+/// The interval between warnings about an ongoing wait.
 const REPEAT_MS: u64 = 5000;
 /// A checkpoint writes many megabytes.
 const SLOW_CHECKPOINT: Duration = Duration::from_secs(10);

@@ -4,7 +4,7 @@ use detcd_engine::ids::{ClusterId, MemberId};
 use detcd_engine::membership::Member;
 use std::collections::BTreeMap;
 
-/// The members as the log knows them.
+/// The membership as last logged.
 #[derive(Debug)]
 pub(crate) struct MembershipLog {
     cluster: ClusterId,
@@ -21,7 +21,8 @@ impl MembershipLog {
         MembershipLog { cluster, me, members }
     }
 
-    /// The members are these from now on; after a leader's snapshot several may have changed.
+    /// Logs the differences from the previous membership. A leader's snapshot can change several members at
+    /// once.
     pub(crate) fn note(&mut self, members: &[Member]) {
         let (cluster_id, local_member_id) = (self.cluster.to_string(), self.me.to_string());
         let mut left = std::mem::take(&mut self.members);

@@ -4,13 +4,13 @@ use detcd_engine::engine::Status;
 use detcd_engine::ids::{ClusterId, MemberId};
 use detcd_engine::release::Release;
 
-/// The versions as the log knows them.
+/// The versions as last logged.
 #[derive(Debug)]
 pub(crate) struct ReleaseLog {
     cluster: ClusterId,
     me: MemberId,
     version: Release,
-    /// A release that the cluster goes back to, and that could start here.
+    /// The downgrade target, once that release can open this member's data.
     ready_for: Option<Release>,
 }
 

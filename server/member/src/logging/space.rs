@@ -13,7 +13,7 @@ const REMEDY: &str = "compact the history or set --compact-on-pressure, delete k
 
 #[derive(Debug, Default)]
 pub(super) struct SpaceLog {
-    /// The members in whose names NOSPACE is raised, and whether that alarm clears itself.
+    /// The members that have a NOSPACE alarm, and whether that alarm clears automatically.
     alarms: Vec<(MemberId, bool)>,
     compactions: LineLimit,
     overtaken: LineLimit,

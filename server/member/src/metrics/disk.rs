@@ -5,19 +5,19 @@ use prometheus::{Histogram, IntGauge};
 use std::path::Path;
 use std::time::Duration;
 
-/// Of the real disk's files.
+/// Write and fsync metrics of the real disk.
 #[derive(Debug)]
 pub struct DiskMetrics {
     pub(crate) wal_fsync: Histogram,
     wal_fsync_fine: Histogram,
     wal_write: Histogram,
-    /// A gauge, as etcd has it.
+    /// A gauge, to match etcd.
     wal_write_bytes: IntGauge,
     checkpoint_fsync: Histogram,
     received_fsync: Histogram,
 }
 
-/// What a file is for.
+/// The type of a file, which selects its metrics.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum FileKind {
     /// A segment of the log.
@@ -31,7 +31,7 @@ pub enum FileKind {
 }
 
 impl FileKind {
-    /// By where the file lies, and by the name under which it is made.
+    /// Classifies a file by its directory and the name that it is created with.
     pub fn of(path: &Path) -> FileKind {
         let name = path.file_name().unwrap_or_default().to_string_lossy();
         match path.parent().and_then(Path::file_name).and_then(|dir| dir.to_str()) {
@@ -77,7 +77,7 @@ impl DiskMetrics {
         }
     }
 
-    /// So many bytes were written to a file.
+    /// Records a write of `bytes` bytes to a file.
     pub fn wrote(&self, kind: FileKind, bytes: usize, took: Duration) {
         if kind == FileKind::Wal {
             self.wal_write.observe(took.as_secs_f64());
@@ -85,7 +85,7 @@ impl DiskMetrics {
         }
     }
 
-    /// A file was synced.
+    /// Records an fsync.
     pub fn synced(&self, kind: FileKind, took: Duration) {
         let secs = took.as_secs_f64();
         match kind {

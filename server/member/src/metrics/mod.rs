@@ -28,26 +28,26 @@ use prometheus::{
 use prometheus::{Registry, exponential_buckets};
 use std::sync::Arc;
 
-/// All of one member. Cheap to clone.
+/// All metrics of one member. Cheap to clone.
 #[derive(Clone, Debug)]
 pub struct Metrics {
     registry: Registry,
-    /// Of the real disk.
+    /// Disk metrics.
     pub disk: Arc<DiskMetrics>,
-    /// Of the way to the other members.
+    /// Peer transport metrics.
     pub peers: Arc<PeerMetrics>,
-    /// Of clients' requests and watches.
+    /// Client request and watch metrics.
     pub requests: Arc<RequestMetrics>,
-    /// Of the member's own tasks.
+    /// Metrics of the member's internal tasks.
     pub tasks: Arc<TaskMetrics>,
-    /// Of what long work holds.
+    /// The state views held by long-running work.
     pub views: HeldViews,
     pub(crate) storage: Arc<StorageMetrics>,
     pub(crate) cutover_phase: IntGauge,
 }
 
 impl Metrics {
-    /// All at zero.
+    /// Creates all metrics, at zero.
     pub fn new() -> Metrics {
         let registry = Registry::new();
         let names = Names(&registry);
@@ -70,7 +70,7 @@ impl Metrics {
         }
     }
 
-    /// Where whoever serves the member registers what it measures itself, and where all of it is gathered.
+    /// The registry from which all metrics are gathered. The server registers its own metrics here too.
     pub fn registry(&self) -> &Registry {
         &self.registry
     }
@@ -82,26 +82,26 @@ impl Default for Metrics {
     }
 }
 
-/// A histogram's bounds: so many, each twice the one before.
+/// Exponential histogram buckets, each bound twice the previous one.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub struct Bounds {
-    /// The first.
+    /// The upper bound of the first bucket.
     pub start: f64,
-    /// How many, without the last one that takes all.
+    /// The number of buckets, excluding `+Inf`.
     pub count: usize,
 }
 
 impl Bounds {
-    /// Powers of two from `start` on.
+    /// Creates `count` bounds that double from `start`.
     pub const fn doubling(start: f64, count: usize) -> Bounds {
         Bounds { start, count }
     }
 }
 
-/// From a millisecond to eight seconds: what etcd measures disks and calls in.
+/// Buckets from 1 ms to 8 s, which etcd uses for disk and request latencies.
 pub const MILLISECONDS: Bounds = Bounds::doubling(0.001, 14);
 
-/// Registers metrics by their whole names, each once.
+/// Creates and registers metrics under their full names. Each name may be registered only once.
 #[derive(Clone, Copy, Debug)]
 pub struct Names<'a>(pub &'a Registry);
 
@@ -112,32 +112,32 @@ impl Names<'_> {
         metric
     }
 
-    /// Counts up.
+    /// Registers a counter.
     pub fn counter(self, name: &str, help: &str) -> IntCounter {
         self.register(IntCounter::new(name, help))
     }
 
-    /// A counter for each combination of labels.
+    /// Registers a counter with labels.
     pub fn counters(self, name: &str, help: &str, labels: &[&str]) -> IntCounterVec {
         self.register(IntCounterVec::new(Opts::new(name, help), labels))
     }
 
-    /// Goes up and down.
+    /// Registers a gauge.
     pub fn gauge(self, name: &str, help: &str) -> IntGauge {
         self.register(IntGauge::new(name, help))
     }
 
-    /// A gauge for each combination of labels.
+    /// Registers a gauge with labels.
     pub fn gauges(self, name: &str, help: &str, labels: &[&str]) -> IntGaugeVec {
         self.register(IntGaugeVec::new(Opts::new(name, help), labels))
     }
 
-    /// Counts values by how large they are.
+    /// Registers a histogram.
     pub fn histogram(self, name: &str, help: &str, bounds: Bounds) -> Histogram {
         self.register(Histogram::with_opts(options(name, help, bounds)))
     }
 
-    /// A histogram for each combination of labels.
+    /// Registers a histogram with labels.
     pub fn histograms(self, name: &str, help: &str, labels: &[&str], bounds: Bounds) -> HistogramVec {
         self.register(HistogramVec::new(options(name, help, bounds), labels))
     }

@@ -11,7 +11,7 @@ use detcd_engine::ids::MemberId;
 use prometheus::{Histogram, HistogramVec, IntCounterVec, IntGaugeVec};
 use sending::SendingMetrics;
 
-/// Of the way to the other members.
+/// Peer transport metrics.
 #[derive(Debug)]
 pub struct PeerMetrics {
     sent_bytes: IntCounterVec,
@@ -21,7 +21,7 @@ pub struct PeerMetrics {
     active: IntGaugeVec,
     known: IntGaugeVec,
     disconnected: IntCounterVec,
-    /// Snapshots on their way out.
+    /// Metrics of outgoing snapshots.
     pub(crate) sending: SendingMetrics,
     arriving: ArrivingMetrics,
     round_trip: HistogramVec,
@@ -76,12 +76,12 @@ impl PeerMetrics {
         }
     }
 
-    /// This member itself is one of those it knows, as in etcd.
+    /// Lists this member among its own known peers, as etcd does.
     pub fn is(&self, local: MemberId) {
         self.known.with_label_values(&[local.to_string(), local.to_string()]).set(1);
     }
 
-    /// Messages to this member are meant to be sent from now on, to where it was not before: its figures are there.
+    /// Marks a new peer as known, and initializes its time series.
     pub fn knows(&self, local: MemberId, remote: MemberId) {
         let (from, to) = (local.to_string(), remote.to_string());
         self.known.with_label_values(&[&from, &to]).set(1);
@@ -98,17 +98,17 @@ impl PeerMetrics {
         }
     }
 
-    /// It is no member any more.
+    /// Records that a peer was removed from the cluster.
     pub fn forgets(&self, local: MemberId, remote: MemberId) {
         self.known.with_label_values(&[local.to_string(), remote.to_string()]).set(0);
     }
 
-    /// A stream of messages to a member is open.
+    /// Records that the outgoing stream to a peer has connected.
     pub fn connected(&self, local: MemberId, remote: MemberId) {
         self.active.with_label_values(&[local.to_string(), remote.to_string()]).set(1);
     }
 
-    /// It broke.
+    /// Records that the outgoing stream to a peer has disconnected.
     pub fn disconnected(&self, local: MemberId, remote: MemberId) {
         let labels = [local.to_string(), remote.to_string()];
         self.active.with_label_values(&labels).set(0);
@@ -125,22 +125,22 @@ impl PeerMetrics {
         self.received_bytes.with_label_values(&[from.to_string()]).inc_by(bytes as u64);
     }
 
-    /// A message of so many bytes went to a member.
+    /// Counts a message sent to a peer.
     pub fn sent(&self, to: &str, bytes: usize) {
         self.sent_bytes.with_label_values(&[to]).inc_by(bytes as u64);
     }
 
-    /// A message to a member was given up.
+    /// Counts a message to a peer that was dropped.
     pub fn not_sent(&self, to: &str) {
         self.sent_failures.with_label_values(&[to]).inc();
     }
 
-    /// A stream of messages from a member broke.
+    /// Counts a failure of an incoming stream from a peer.
     pub fn not_received(&self, from: MemberId) {
         self.received_failures.with_label_values(&[from.to_string()]).inc();
     }
 
-    /// A snapshot is on its way from a member, until what is answered here is dropped.
+    /// Tracks an incoming snapshot until the returned guard is dropped.
     pub(crate) fn receiving_snapshot(&self, from: MemberId) -> Arriving {
         self.arriving.begin(from)
     }

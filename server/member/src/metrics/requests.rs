@@ -7,13 +7,13 @@ use prometheus::{Histogram, IntCounter, IntCounterVec, IntGauge};
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-/// Each kind of request by its name, and how it is told.
+/// Defines the request kinds from pairs of a label and the pattern that it matches.
 macro_rules! kinds {
     ($($kind:literal = $request:pat),* $(,)?) => {
         const KINDS: &[&str] = &[$($kind),*];
 
         impl Kind {
-            /// What is asked.
+            /// Classifies a request.
             pub fn of(request: &Request) -> Kind {
                 Kind(match request { $($request => $kind),* })
             }
@@ -21,7 +21,7 @@ macro_rules! kinds {
     };
 }
 
-// By etcd's names. Of what etcd does not count as one, the name is our own.
+// The labels are etcd's. Requests that etcd does not count have labels of our own.
 kinds! {
     "Range" = Request::Range(_),
     "Put" = Request::Put(_),
@@ -68,7 +68,7 @@ struct ByOutcome {
     failed: Histogram,
 }
 
-/// Of clients' requests and watches.
+/// Client request and watch metrics.
 #[derive(Debug)]
 pub struct RequestMetrics {
     durations: BTreeMap<&'static str, ByOutcome>,
@@ -80,11 +80,11 @@ pub struct RequestMetrics {
     events_sent: IntCounter,
     events_pending: IntGauge,
     promotions: IntCounter,
-    /// By the refusal's text.
+    /// Labelled by error message.
     promotions_refused: IntCounterVec,
 }
 
-/// A request that waits for its answer.
+/// The type of a request, as used in metric labels.
 #[derive(Clone, Copy, Debug)]
 pub struct Kind(&'static str);
 
@@ -148,38 +148,38 @@ impl RequestMetrics {
         }
     }
 
-    /// A request was decided.
+    /// Records a request's outcome and latency.
     pub fn decided(&self, kind: Kind, is_ok: bool, took: Duration) {
         self.durations[kind.0].observe(is_ok, took);
     }
 
-    /// A read was evaluated.
+    /// Records the evaluation of a read.
     pub fn evaluated(&self, is_ok: bool, took: Duration) {
         self.ranges.inc();
         self.range.observe(is_ok, took);
     }
 
-    /// How many reads were evaluated.
+    /// The number of reads evaluated so far.
     pub fn reads(&self) -> u64 {
         self.ranges.get()
     }
 
-    /// The hash of a revision was computed.
+    /// Records the time to hash a revision.
     pub(crate) fn hashed(&self, took: Duration) {
         self.hash.observe(took.as_secs_f64());
     }
 
-    /// The hash of a whole state was computed.
+    /// Records the time to hash the whole state.
     pub(crate) fn hashed_all(&self, took: Duration) {
         self.hash_of_all.observe(took.as_secs_f64());
     }
 
-    /// A client has all of a backup.
+    /// Records the duration of a completed backup.
     pub(crate) fn backed_up(&self, took: Duration) {
         self.backup.observe(took.as_secs_f64());
     }
 
-    /// A learner was promoted, or not for this reason.
+    /// Counts a learner promotion, or its failure with the reason.
     pub(crate) fn promoted(&self, outcome: Result<(), &str>) {
         match outcome {
             Ok(()) => self.promotions.inc(),
@@ -187,12 +187,12 @@ impl RequestMetrics {
         }
     }
 
-    /// So many events wait for their stream.
+    /// Counts events that were queued on a watch stream.
     pub(crate) fn events_wait(&self, events: usize) {
         self.events_pending.add(events as i64);
     }
 
-    /// A stream took so many of them, to be sent; or it is gone, and they are not.
+    /// Counts events that left a watch stream's queue, either to be sent or because the stream closed.
     pub(crate) fn events_taken(&self, events: usize, are_sent: bool) {
         self.events_pending.sub(events as i64);
         if are_sent {

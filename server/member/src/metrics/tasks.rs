@@ -9,10 +9,10 @@ use std::sync::Mutex;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-/// Where no `--warning-apply-duration` is given.
+/// The default for `--warning-apply-duration`.
 const SLOW_TURN_MS: u64 = 100;
 
-/// Of the member's own tasks.
+/// Metrics of the member's internal tasks.
 #[derive(Debug)]
 pub struct TaskMetrics {
     pub(crate) turn: Histogram,
@@ -28,7 +28,7 @@ pub struct TaskMetrics {
     degraded: IntGauge,
     /// The wrapper keeps the auto traits of this released type.
     handovers: AssertUnwindSafe<IntCounterVec>,
-    /// In milliseconds, as etcd has it.
+    /// In milliseconds, to match etcd.
     compaction_ms: Histogram,
     last_compaction: Mutex<Option<Stopwatch>>,
 }
@@ -110,12 +110,12 @@ impl TaskMetrics {
         self.handovers.with_label_values(&[cause]).inc();
     }
 
-    /// Turns that take longer are slow from now on.
+    /// Sets the duration above which a turn counts as slow.
     pub fn call_slow_after(&self, turn: Duration) {
         self.slow_turn_ms.store(u64::try_from(turn.as_millis()).unwrap_or(u64::MAX), Ordering::Relaxed);
     }
 
-    /// A turn of the main loop with so many inputs. What it should have taken at most, where it was slow.
+    /// Records a turn of the main loop. Returns the threshold if the turn exceeded it.
     pub(crate) fn turned(&self, inputs: usize, took: Duration) -> Option<Duration> {
         self.turn.observe(took.as_secs_f64());
         self.turn_inputs.observe(inputs as f64);
@@ -125,30 +125,30 @@ impl TaskMetrics {
         is_slow.then_some(expected)
     }
 
-    /// So many writes are durable.
+    /// Records that a batch of WAL writes is durable.
     pub(crate) fn persisted(&self, writes: usize, took: Duration) {
         self.log_batch.observe(writes as f64);
         self.log_round.observe(took.as_secs_f64());
     }
 
-    /// What a compaction forgot is gone.
+    /// Records that a physical compaction has finished.
     pub(crate) fn compacted(&self, took_ms: u64) {
         self.compaction_ms.observe(took_ms as f64);
         *self.last_compaction.lock().expect("no panic while it is held") = Some(Stopwatch::start());
     }
 
-    /// How long ago that was; `None` where it was not since the start.
+    /// The time since the last compaction finished, or `None` if none has since startup.
     pub fn since_compaction(&self) -> Option<Duration> {
         let last = *self.last_compaction.lock().expect("no panic while it is held");
         last.map(Stopwatch::elapsed)
     }
 
-    /// So many files do not hold what was written to them.
+    /// Counts corrupt files.
     pub(crate) fn found_damaged(&self, files: usize) {
         self.damaged_files.inc_by(files as u64);
     }
 
-    /// A snapshot of the state is written.
+    /// Records the time to write a checkpoint.
     pub(crate) fn checkpointed(&self, took: Duration) {
         self.checkpoint.observe(took.as_secs_f64());
     }

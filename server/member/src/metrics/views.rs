@@ -6,19 +6,19 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
-/// Those that are held. Cheap to clone.
+/// The set of views that are currently held. Cheap to clone.
 #[derive(Clone, Debug, Default)]
 pub struct HeldViews(Arc<Mutex<Held>>);
 
 #[derive(Debug, Default)]
 struct Held {
-    /// Counts them.
+    /// The number of the most recently held view.
     begun: u64,
-    /// By their numbers, so that the oldest comes first.
+    /// Start times by view number, so the oldest is first.
     since: BTreeMap<u64, Stopwatch>,
 }
 
-/// One of them, until this is dropped: it belongs to whatever has the view.
+/// Marks a view as held until this guard is dropped. Store it alongside the view.
 #[derive(Debug)]
 pub struct HeldView {
     views: HeldViews,
@@ -26,7 +26,7 @@ pub struct HeldView {
 }
 
 impl HeldViews {
-    /// A view is held from now on.
+    /// Starts tracking a held view.
     pub fn hold(&self) -> HeldView {
         let mut held = self.held();
         held.begun += 1;
@@ -35,7 +35,7 @@ impl HeldViews {
         HeldView { views: self.clone(), number }
     }
 
-    /// For how long the oldest has been held; `None` where none is.
+    /// How long the oldest view has been held, or `None` if none is held.
     pub fn oldest(&self) -> Option<Duration> {
         self.held().since.first_key_value().map(|(_, since)| since.elapsed())
     }
@@ -56,7 +56,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_oldest_counts_until_it_is_let_go() {
+    fn oldest_view_is_reported_until_released() {
         let views = HeldViews::default();
         assert_eq!(views.oldest(), None);
         let first = views.hold();

@@ -24,7 +24,7 @@ const LARGE_CALL_US: u64 = 500;
 const CALLS_PER_PERIOD: u64 = 256;
 const PERIOD_MAX: u64 = 64;
 
-/// What a request is counted as.
+/// The category in which a request is counted.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Operation {
     Range,
@@ -49,11 +49,11 @@ pub struct Traffic<'a> {
 /// A client's address and user name.
 pub(crate) type Client = (String, String);
 
-/// One per member.
+/// Records a member's client load. Each member has one.
 #[derive(Debug, Default)]
 pub struct Activity {
     is_recording: AtomicBool,
-    /// Since the newest recording began.
+    /// The number of calls since the newest recording began.
     calls: AtomicU64,
     recordings: Mutex<BTreeMap<usize, Tables>>,
     watch_clients: Mutex<BTreeMap<StreamId, Client>>,
@@ -92,7 +92,7 @@ impl Activity {
         }
     }
 
-    /// `None` if `RECORDINGS_MAX` are running.
+    /// Starts a recording. Returns `None` if `RECORDINGS_MAX` are already running.
     pub(crate) fn start(&self, request: TopRequest) -> Option<Recording<'_>> {
         let mut recordings = lock(&self.recordings);
         let slot = (0..RECORDINGS_MAX).find(|slot| !recordings.contains_key(slot))?;
@@ -196,7 +196,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_sample_estimates_alternating_clients_and_includes_every_large_call() {
+    fn sampling_estimates_alternating_clients_and_includes_large_calls() {
         let activity = Activity::default();
         let traffic = |user, sent_bytes| Traffic {
             address: None,

@@ -11,15 +11,16 @@ use std::{fmt, io};
 
 /// A member's response to a call from outside its cluster.
 pub(crate) const UNKNOWN_CALLER: &str = "unknown cluster, member or incarnation";
-/// The response to a request of a later release.
+/// The response to a request that only a later release supports.
 pub(crate) const UNKNOWN_REQUEST: &str = "unknown request";
 
-/// The program that runs the member.
+/// Describes the program that hosts the member.
 pub trait Describe: Send + Sync + fmt::Debug {
-    /// Its flags and its current certificates.
+    /// The program's flags and current certificates.
     fn configuration(&self) -> Configuration;
 
-    /// Where the etcd on this host listens, apart from the addresses that this member takes over. It may block.
+    /// The addresses on which this host's etcd listens, other than those that this member takes over. May
+    /// block.
     #[doc(hidden)]
     fn other_listeners(&self) -> OtherListeners {
         OtherListeners::default()
@@ -31,7 +32,7 @@ pub trait Describe: Send + Sync + fmt::Debug {
 #[derive(Debug, Default)]
 pub struct OtherListeners {
     pub certain: Vec<String>,
-    /// etcd or its user listens there, for an unknown purpose.
+    /// Addresses on which etcd, or another process of its user, listens for an unknown purpose.
     pub possible: Vec<String>,
 }
 

@@ -1,7 +1,7 @@
 //! Diagnoses the cluster for `detcd doctor` and the console (docs/doctor.md).
 //!
-//! The member that is asked has every member measure itself over the same interval. It collects the reports over the
-//! peer connections, which need no quorum, and applies the checks to them.
+//! The member that receives the request has every member measure itself over the same interval. It collects
+//! the reports over the peer connections, which need no quorum, and applies the checks to them.
 
 mod finding;
 mod health;
@@ -62,7 +62,7 @@ async fn examine(local: &MemberHandle, member: &Member, interval_ms: u32) -> Exa
     let leader =
         report.as_ref().map_or(local.status().leader.map(|leader| leader.0), |report| Some(report.leader));
     let role = match member {
-        // The place that a recovery keeps for a witness has no vote yet.
+        // The slot that a recovery reserves for a witness has no vote yet.
         _ if member.is_learner => "learner",
         _ if member.id.is_witness() => "witness",
         _ if leader == Some(member.id.0) => "leader",

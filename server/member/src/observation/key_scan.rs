@@ -9,8 +9,8 @@ pub(crate) mod usage;
 use crate::readers::LOOKS_AT_ONCE;
 use detcd_engine::mvcc::{RecordRef, View};
 
-/// Visits the next slice of versions from `next_key` on, by key and then oldest first. `visit` is told whether a version is
-/// its key's newest. Returns whether the range has ended.
+/// Visits the next slice of versions from `next_key` on, by key and then oldest first. The second argument of
+/// `visit` is whether the version is its key's newest. Returns whether the range has ended.
 fn visit_slice(
     view: &View,
     next_key: &mut Vec<u8>,

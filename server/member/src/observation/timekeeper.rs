@@ -12,11 +12,11 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 const OBSERVE_MS: u64 = 1000;
-/// Until the first observation, which should precede the first write if it can.
+/// The retry interval until the first observation, which should precede the first write if possible.
 const FIRST_RETRY_MS: u64 = 50;
 const SAVE_MS: u64 = 30_000;
 
-/// See the module.
+/// Updates the member's timeline and saves it periodically.
 #[derive(Debug)]
 pub struct Timekeeper {
     member: MemberHandle,

@@ -1,8 +1,8 @@
 //! A bounded map between times and revisions, for `history` and `revert`, and the time of the last backup.
 //!
-//! It holds observations of the cluster's revision. Every answer is an interval between two of them, so a missing
-//! observation makes an answer less precise, but never wrong. Times are on a steady clock, and clients exchange ages,
-//! so the wall clock matters only for the file that carries the map across a restart.
+//! It holds observations of the cluster's revision. Every lookup yields an interval between two of them, so a
+//! missing observation makes a result less precise, but never wrong. Times are on a steady clock, and clients
+//! exchange ages, so the wall clock matters only for the file that carries the map across a restart.
 
 mod file;
 #[cfg(test)]
@@ -12,7 +12,7 @@ pub(crate) use file::{BYTES_MAX, NAME};
 
 /// No observation of the last hour is dropped.
 const EXACT_MS: i64 = 3_600_000;
-/// Dropping older ones may leave a gap of this fraction of its age.
+/// Thinning older observations may leave a gap of up to its age divided by this number.
 const AGE_PER_GAP: i64 = 100;
 /// Enough for ten years. Beyond it, the oldest are dropped.
 const MARKS_MAX: usize = 8192;
@@ -23,9 +23,9 @@ const GAP_MS_MAX: i64 = 3000;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 struct Mark {
     revision: i64,
-    /// The revision existed by then.
+    /// The revision existed by this time.
     first_ms: i64,
-    /// No later revision had been acknowledged by then.
+    /// No later revision had been acknowledged by this time.
     last_ms: i64,
 }
 

@@ -14,14 +14,14 @@ use std::mem::take;
 use std::sync::{Arc, Mutex, MutexGuard};
 use tokio::sync::{Notify, mpsc, oneshot};
 
-/// Senders that are no members; the one heard of first is forgotten for the next.
+/// The maximum number of non-members ("strangers") whose addresses are kept. The oldest is evicted first.
 pub(super) const STRANGERS_MAX: usize = 8;
-/// All peer URLs of such a one together.
+/// The maximum total length of a non-member's peer URLs.
 const URLS_BYTES_MAX: usize = 4096;
-/// For the headers of a frame, its entry and its command.
+/// An allowance for the headers of a frame, its entry and its command.
 const WRITE_HEADERS_BYTES: u64 = 1024;
 
-/// Shared by all that deal with other members.
+/// The address book, shared by all tasks that communicate with peers.
 #[derive(Debug)]
 pub(crate) struct Addresses {
     me: MemberId,
@@ -30,13 +30,14 @@ pub(crate) struct Addresses {
 
 #[derive(Debug, Default)]
 struct Known {
-    /// Once it was removed, where this member was reached last: whoever is to tell it may have forgotten.
+    /// This member's peer URLs. Kept after its removal, because the peer that reports the removal may no
+    /// longer have them.
     own: Vec<String>,
     others: BTreeMap<MemberId, Vec<String>>,
     strangers: VecDeque<(MemberId, Vec<String>)>,
     incoming: BTreeMap<MemberId, Incoming>,
     identities: Identities,
-    /// The largest frame of each member that ran an earlier release when it last responded.
+    /// The frame size limit of each member that ran an earlier release when it last responded.
     frame_limits: BTreeMap<MemberId, usize>,
 }
 
@@ -69,7 +70,7 @@ impl Addresses {
         addresses
     }
 
-    /// The members are these from now on. Those that left may have to be told so.
+    /// Replaces the membership. Removed members are kept as non-members, so that they can be notified.
     pub(crate) fn set_members(&self, members: &[Member]) {
         let mut known = self.lock();
         let mut others: BTreeMap<_, _> =
@@ -112,7 +113,7 @@ impl Addresses {
         self.lock().identities.check(certificate, claimed)
     }
 
-    /// What a sender says of itself.
+    /// Records the URLs that a sender announced, if it is not a member.
     pub(super) fn note(&self, from: MemberId, urls: Vec<String>) {
         let mut known = self.lock();
         let bytes: usize = urls.iter().map(String::len).sum();
@@ -166,7 +167,7 @@ impl Addresses {
         self.lock().subscription(id)?.chunks.clone()
     }
 
-    /// Returns what this member's own pings have found at that member's URLs.
+    /// Records a ping from a member. Returns what this member's own pings have found at that member's URLs.
     pub(super) fn pinged_by(&self, id: MemberId) -> Option<Sighting> {
         let mut known = self.lock();
         let incoming = known.incoming(id)?;
@@ -201,7 +202,7 @@ impl Addresses {
         self.lock().incoming(id).is_some_and(|incoming| incoming.lines.due(now).is_some())
     }
 
-    /// Where this member is reached.
+    /// This member's peer URLs.
     pub(super) fn own(&self) -> Vec<String> {
         self.lock().own.clone()
     }
@@ -211,12 +212,12 @@ impl Addresses {
         known.strangers.iter().find(|(stranger, _)| *stranger == id).map(|(_, urls)| urls.clone())
     }
 
-    /// Whether this is another member.
+    /// Whether `id` is a member other than this one.
     pub(super) fn is_other(&self, id: MemberId) -> bool {
         self.lock().others.contains_key(&id)
     }
 
-    /// How many other members there are.
+    /// The number of other members.
     pub(super) fn others(&self) -> usize {
         self.lock().others.len()
     }
@@ -253,7 +254,7 @@ pub(super) mod tests {
         vec![format!("http://m{id}:2380")]
     }
 
-    /// Member 1 of a cluster of these.
+    /// The addresses of member 1 in a cluster with these members.
     pub(in crate::peer) fn of(members: &[u64]) -> Addresses {
         Addresses::new(MemberId(1), &listed(members))
     }
@@ -264,7 +265,7 @@ pub(super) mod tests {
     }
 
     #[test]
-    fn a_member_that_left_is_still_reached() {
+    fn removed_member_stays_reachable() {
         let addresses = of(&[1, 2, 3]);
         assert_eq!((addresses.own(), addresses.others(), addresses.is_other(MemberId(3))), (url(1), 2, true));
         addresses.set_members(&listed(&[1, 2]));
@@ -273,7 +274,7 @@ pub(super) mod tests {
     }
 
     #[test]
-    fn whoever_stays_takes_no_place_of_one_that_left() {
+    fn remaining_members_do_not_evict_removed_one() {
         let members: Vec<u64> = (1..=2 * STRANGERS_MAX as u64).collect();
         let addresses = of(&members);
         addresses.set_members(&listed(&[&members[..1], &members[2..]].concat()));
@@ -281,7 +282,7 @@ pub(super) mod tests {
     }
 
     #[test]
-    fn the_first_subscriber_is_kept_until_the_cluster_records_another_incarnation() {
+    fn first_subscriber_is_kept_until_another_incarnation_is_recorded() {
         let (addresses, id) = (of(&[1, 2]), MemberId(2));
         let subscribe = |incarnation| {
             let (queue, messages) = mpsc::channel(1);
@@ -301,9 +302,9 @@ pub(super) mod tests {
     }
 
     #[test]
-    fn strangers_are_few_and_what_they_say_is_short() {
+    fn non_member_count_and_url_length_are_limited() {
         let addresses = of(&[1, 2]);
-        // What a member says of itself counts less than what the cluster knows.
+        // The membership takes precedence over the URLs that a member announces.
         addresses.note(MemberId(2), url(9));
         addresses.note(MemberId(4), vec!["x".repeat(URLS_BYTES_MAX + 1)]);
         assert_eq!([2, 4].map(|id| addresses.of_stranger(MemberId(id))), [None, None]);
@@ -314,6 +315,6 @@ pub(super) mod tests {
         assert_eq!([10, 11].map(|id| addresses.of_stranger(MemberId(id))), [None, Some(url(11))]);
         addresses.set_members(&listed(&[2, 11]));
         assert_eq!(addresses.of_stranger(MemberId(11)), None, "it is a member now");
-        assert_eq!(addresses.own(), url(1), "it was removed, and is to hear of it");
+        assert_eq!(addresses.own(), url(1), "a removed member keeps its own URLs");
     }
 }

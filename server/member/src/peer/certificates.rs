@@ -1,7 +1,9 @@
-//! Keeps the witness's certificate from acting as a data member. Incarnations cannot, because the witness learns them all.
+//! Prevents the witness's certificate from being used as a data member's. Incarnations cannot prevent that,
+//! because the witness learns all of them.
 //!
-//! A certificate with [`WITNESS_NAME`] is a witness's, whatever the membership is. So is one that has the current witness's name or
-//! peer host, and that of no data member. Members may share a certificate, so any other is unrestricted.
+//! A certificate with [`WITNESS_NAME`] is a witness's, regardless of the membership. So is one that has the
+//! current witness's name or peer host and no data member's. Members may share a certificate, so any other is
+//! unrestricted.
 
 use crate::url::Url;
 use detcd_engine::ids::MemberId;
@@ -14,7 +16,7 @@ use tonic::{Request, Status};
 pub const CERTIFICATE_NAME: &str = "x-detcd-certificate-name";
 /// The SAN that marks a witness's certificate. RFC 2606 reserves the domain, so no host has this name.
 pub const WITNESS_NAME: &str = "witness.detcd.invalid";
-/// Most certificates have these, so they identify nobody.
+/// Most certificates have these names, so they do not identify a member.
 const LOOPBACK: [&str; 3] = ["localhost", "127.0.0.1", "::1"];
 
 /// The common name and the SANs of a caller's verified certificate. Empty without mutual TLS.
@@ -87,7 +89,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_a_certificate_that_singles_out_the_witness_is_restricted() {
+    fn only_witness_specific_certificate_is_restricted() {
         let ids = [MemberId(1), MemberId(2).to_witness()];
         for (hosts, names, is_restricted) in [
             (["10.0.0.1", "10.0.0.3"], "peer,10.0.0.3,localhost", true),

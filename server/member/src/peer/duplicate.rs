@@ -1,16 +1,18 @@
-//! I36: notices that a second process runs with this member's identity, from a copy of its directory.
+//! I36: detects a second process that runs with this member's identity, from a copy of its data directory.
 //!
-//! Both would vote, and a member that is cut off could lead with the vote of one while the other serves the real leader. The process
-//! that responds at the registered peer URLs is the member. Any other one exits, and its directory does not start again.
+//! Both would vote, and a partitioned member could lead with the vote of one while the other serves the real
+//! leader. The process that responds at the registered peer URLs is the member. Any other one exits, and its
+//! directory cannot be started again.
 //!
-//! No clock is involved. A process is a duplicate if another one answers a ping that was sent while it ran, whether by itself or by a peer.
+//! No clock is involved. A process is a duplicate if another one answers a ping that was sent during its
+//! lifetime, either by itself or by a peer.
 
 use super::pb::Process;
 use detcd_engine::ids::Incarnation;
 use sha2::{Digest, Sha256};
 use tokio::sync::Notify;
 
-/// This process.
+/// The identity of this process.
 #[derive(Debug)]
 pub(crate) struct Identity {
     incarnation: Incarnation,
@@ -18,7 +20,7 @@ pub(crate) struct Identity {
     is_duplicate: Notify,
 }
 
-/// Anybody can ping, so a response proves the incarnation without revealing it.
+/// Pings are unauthenticated, so a response proves the incarnation without revealing it.
 fn sign(incarnation: Incarnation, boot: u32, nonce: u64) -> Process {
     let digest = Sha256::digest([incarnation.0, boot.into(), nonce].map(u64::to_le_bytes).concat());
     Process { nonce, boot, proof: u64::from_le_bytes(*digest.first_chunk().expect("it has 32 bytes")) }
@@ -31,7 +33,8 @@ impl Identity {
         Identity { incarnation, process, is_duplicate: Notify::new() }
     }
 
-    /// Call it with a process that was at the registered URLs while this one ran. Returns whether this one is its duplicate.
+    /// Returns whether this process is a duplicate of `registered`, which must have been seen at the
+    /// registered URLs while this one was running.
     pub(super) fn yields_to(&self, registered: Option<Process>) -> bool {
         let is_duplicate = registered.is_some_and(|other| self.shares_identity_with(other));
         if is_duplicate {
@@ -40,7 +43,8 @@ impl Identity {
         is_duplicate
     }
 
-    /// Whether an earlier process cannot have been this one's predecessor, because this directory has not counted its start.
+    /// Whether `earlier` has this identity but cannot be this process's predecessor, because its start is not
+    /// included in this directory's boot count.
     pub(super) fn has_branched_from(&self, earlier: Process) -> bool {
         self.shares_identity_with(earlier) && earlier.boot >= self.process.boot
     }
@@ -59,7 +63,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_another_process_of_the_same_directory_counts() {
+    fn only_another_process_with_same_incarnation_is_duplicate() {
         let (own, twin, other) = (
             Identity::new(Incarnation(7), 3, 1),
             Identity::new(Incarnation(7), 3, 2),

@@ -54,9 +54,9 @@ use tokio::task::JoinHandle;
 use tonic::transport::{Channel, Endpoint};
 use tonic::{Request, Response, Status, Streaming};
 
-/// Messages to one member that wait to be written; more are dropped.
+/// The capacity of the send queue to one member. Further messages are dropped.
 const QUEUE_MESSAGES: usize = 4096;
-/// Messages to one that is no member.
+/// The capacity of the send queue to a non-member.
 const STRANGER_QUEUE_MESSAGES: usize = 64;
 /// The timeout of one connection attempt by [`DialPlain`]. The server derives its own from `--election-timeout`.
 pub const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
@@ -68,18 +68,19 @@ const RETRY_MS: u64 = 1000;
 const UNKNOWN_SUBSCRIBER: &str = "unknown member or incarnation";
 const STREAM_SUPERSEDED: &str = "stream superseded by a newer one";
 
-/// How a peer URL is connected to: with TLS or without is the caller's to decide.
+/// Connects to peer URLs. The implementation decides whether to use TLS.
 pub trait Dial: Send + Sync + fmt::Debug {
-    /// Connects; `None` where that fails.
+    /// Connects to `url`. Returns `None` on failure.
     fn dial(&self, url: &str) -> BoxFuture<'static, Option<Channel>>;
-    /// As `dial`, with the cause of a failure for the log.
+    /// Like `dial`, but returns the cause of a failure for the log.
     fn try_dial(&self, url: &str) -> BoxFuture<'static, Result<Channel, String>> {
         let dialing = self.dial(url);
         Box::pin(async move { dialing.await.ok_or_else(|| "connection failed".to_owned()) })
     }
-    /// A channel that connects when it is first used, and again after a failure; `None` where the URL is none.
+    /// Returns a channel that connects on first use and reconnects after a failure, or `None` if the URL is
+    /// invalid.
     fn dial_lazily(&self, url: &str) -> Option<Channel>;
-    /// As `try_dial`. The error's kind is `ConnectionRefused` only if nothing listens at the URL.
+    /// Like `try_dial`. The error's kind is `ConnectionRefused` only if nothing listens at the URL.
     #[doc(hidden)]
     fn open(&self, url: &str) -> BoxFuture<'static, io::Result<Channel>> {
         let dialing = self.try_dial(url);
@@ -101,7 +102,8 @@ pub trait Dial: Send + Sync + fmt::Debug {
     fn response_timeout(&self) -> Duration {
         2 * CONNECT_TIMEOUT
     }
-    /// Makes the call of a frame stream. The server's dialer sends the batches as they are, which the simulator's tonic cannot.
+    /// Starts the RPC for a frame stream. The server's dialer sends the batches without re-encoding them,
+    /// which the simulator's tonic cannot do.
     #[doc(hidden)]
     fn send_frames(
         &self,
@@ -144,7 +146,7 @@ impl Dial for DialPlain {
     }
 }
 
-/// tonic channels to the peer URLs.
+/// A `Transport` over tonic channels to the peer URLs.
 #[derive(Debug)]
 pub struct GrpcTransport {
     clock: Arc<dyn Clock>,
@@ -159,10 +161,10 @@ pub struct GrpcTransport {
 
 #[derive(Debug, Default)]
 struct Peers {
-    /// While it is attached.
+    /// Set while the transport is attached.
     inbox: Option<PeerInbox>,
     others: BTreeMap<MemberId, Outgoing>,
-    /// Messages to some that are no members. Each of these ends by itself.
+    /// The send queues to non-members. Their tasks exit on their own.
     strangers: BTreeMap<MemberId, mpsc::Sender<PeerMessage>>,
 }
 
@@ -175,12 +177,13 @@ struct Outgoing {
     acks: RepeatedAcks,
     control: Router,
     task: JoinHandle<()>,
-    /// The last one passed to `Addresses::record`, so that sending a message does not take that lock.
+    /// The last incarnation passed to `Addresses::record`, cached so that sending a message does not take
+    /// that lock.
     recorded: Option<Incarnation>,
 }
 
 impl GrpcTransport {
-    /// Without peers, until it is attached.
+    /// Creates a transport, which has no peers until it is attached.
     pub fn new(clock: Arc<dyn Clock>, dialer: Arc<dyn Dial>, metrics: Arc<PeerMetrics>) -> GrpcTransport {
         let (peers, configured, starting, runtime) = Default::default();
         GrpcTransport { clock, dialer, metrics, peers, configured, starting, runtime }
@@ -192,7 +195,7 @@ impl GrpcTransport {
         self.starting.clone()
     }
 
-    /// With the peer URLs of the other members in `--initial-cluster`.
+    /// Sets the peer URLs of the other members in `--initial-cluster`.
     #[doc(hidden)]
     #[must_use]
     pub fn with_configured_peers(self, urls: impl Iterator<Item = Vec<String>>) -> GrpcTransport {
@@ -251,7 +254,7 @@ impl GrpcTransport {
         strangers.retain(|_, queue| !queue.is_closed());
         let to = message.to;
         if let Some(queue) = strangers.get(&to) {
-            // Full: lost, as any message may be.
+            // Drop the message if the queue is full. Any message may be lost.
             drop(queue.try_send(message));
         } else if let Some(urls) = inbox.addresses.of_stranger(to)
             && strangers.len() < STRANGERS_MAX
@@ -292,7 +295,8 @@ impl Transport for GrpcTransport {
             };
             peers.others.insert(member.id, outgoing);
         }
-        // Whoever left is sent what waits for it, which may say that it was removed: without its queue a stream ends.
+        // Dropping a removed member's queue ends its stream, but only after the queued messages are sent.
+        // They may include the notice of its removal.
         drop(before);
     }
 
@@ -306,7 +310,8 @@ impl Transport for GrpcTransport {
         match others.get_mut(&message.to) {
             Some(peer) => {
                 if let (Some(inbox), Some(incarnation)) = (&inbox, message.to_incarnation)
-                    // A claim is addressed to the directory that has sent a message, which may be any.
+                    // A claim is addressed to whichever incarnation sent a message, which need not be the
+                    // recorded one.
                     && !message.body.is_claim()
                     && peer.recorded.replace(incarnation) != Some(incarnation)
                 {
@@ -316,7 +321,7 @@ impl Transport for GrpcTransport {
                 let fallback = inbox.and_then(|inbox| inbox.addresses.subscription(message.to));
                 let queue = peer.control.route(&message).or(fallback.as_ref()).unwrap_or(&peer.queue);
                 if queue.try_send(message).is_err() {
-                    // Full, or the member is being detached: lost, as any message may be.
+                    // The queue is full or the transport is detaching. Any message may be lost.
                     self.metrics.not_sent(&peer.label);
                 }
             }
@@ -353,7 +358,8 @@ impl Transport for GrpcTransport {
     }
 
     fn fetch(&self, from: &Member, request: FetchRequest) -> Fetched {
-        // An applicant is no member, so there is no link to it. The doctor tests whether a new connection still works.
+        // An applicant is not a member, so it has no link. The doctor dials to test whether new connections
+        // work.
         let dials = matches!(request.wanted, Some(Wanted::ApplicantNonce(_) | Wanted::ReportIntervalMs(_)));
         match self.peers().others.get(&from.id).filter(|_| !dials) {
             Some(peer) => repair::fetch(peer.link.bulk().map_err(io::Error::other), request),
@@ -381,7 +387,8 @@ fn endpoint(url: &str) -> Option<Endpoint> {
     Some(found.connect_timeout(CONNECT_TIMEOUT))
 }
 
-/// The receiving side, a tonic service for the peer URLs. Whoever serves it allows messages of `FRAME_BYTES_MAX`.
+/// The receiving side: a tonic service for the peer URLs. The server must allow messages of
+/// `FRAME_BYTES_MAX`.
 #[derive(Clone, Debug)]
 pub struct PeerService {
     inbox: PeerInbox,
@@ -390,7 +397,7 @@ pub struct PeerService {
 }
 
 impl PeerService {
-    /// Puts what arrives into this inbox.
+    /// Creates a service that delivers incoming messages to `inbox`.
     pub fn new(inbox: PeerInbox) -> PeerService {
         let [streams, control_streams] = [(); 2].map(|()| Streams::new(Arc::clone(&inbox.addresses)));
         PeerService { inbox, streams, control_streams }
@@ -399,7 +406,7 @@ impl PeerService {
     /// Serves `Peer/Messages` for a server that decodes the messages itself.
     ///
     /// # Errors
-    /// The stream fails, has an invalid frame, or is superseded.
+    /// Fails if the stream breaks, contains an invalid frame, or is superseded.
     #[doc(hidden)]
     pub async fn receive_log(
         &self,
@@ -416,7 +423,8 @@ impl PeerService {
         let (certificate, mut frames) = (Certificate::of(&request), request.into_inner());
         let mut parts = Parts::default();
         loop {
-            // The other side has no reason to end this, and a server that stops waits for its calls.
+            // End the call on shutdown, because the sender never would and a stopping server waits for its
+            // calls.
             let frame = tokio::select! {
                 biased;
                 () = self.inbox.closed() => None,

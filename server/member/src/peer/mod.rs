@@ -38,28 +38,31 @@ use std::io;
 use std::sync::{Arc, Weak};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, oneshot};
 
-/// Of messages that wait for the main loop, all members' together. A member that sends as fast as it can has 4 MiB of
-/// appends on their way; what does not fit is dropped, as where the main loop is behind.
+/// The limit on the bytes of messages from all peers that are queued for the main loop. A peer that sends at
+/// full speed has 4 MiB of appends in flight. Messages that do not fit are dropped, as when the queue is
+/// full.
 pub(crate) const WAITING_BYTES_MAX: usize = Limits::PEER_QUEUE_BYTES;
-/// Of pieces of snapshots that wait for their turn: a leader sends one of 256 KiB or of one large value at a time.
+/// The limit on the bytes of queued snapshot chunks. A leader sends one chunk at a time, of 256 KiB or one
+/// large value.
 pub(crate) const WAITING_PIECES_BYTES_MAX: usize = Limits::PEER_QUEUE_BYTES;
 
-/// How far a frame may exceed `--max-request-bytes`: an entry's layout, and the entries before it in an append.
+/// How far a frame may exceed `--max-request-bytes`, to allow for an entry's encoding and the entries before
+/// it in an append.
 const FRAME_OVERHEAD_BYTES: usize = 6 * 1024 * 1024;
 
-/// The way to the other members.
+/// Sends messages to the other members and receives theirs.
 pub trait Transport: Send + Sync + fmt::Debug {
-    /// Begins: what arrives goes to `inbox`. Called once, before anything else.
+    /// Starts delivering incoming messages to `inbox`. Called once, before anything is sent.
     fn attach(&self, inbox: PeerInbox);
-    /// The members are these from now on, this one among them; their peer URLs say where they are reached. What is on its
-    /// way to those that stay where they were is not disturbed.
+    /// Replaces the membership, which includes this member. Messages in flight to members whose peer URLs
+    /// have not changed are unaffected.
     fn set_members(&self, members: &[Member]);
-    /// Sends a message, soon or never. Does not wait.
+    /// Sends a message without blocking. Delivery is not guaranteed.
     fn send(&self, message: PeerMessage);
-    /// Hands a piece of a snapshot over and waits for the answer; `None` where none will come. The messages of
-    /// `send` do not queue behind it.
+    /// Sends a snapshot chunk and waits for its acknowledgement. Returns `None` on failure. Messages passed
+    /// to `send` do not queue behind the chunk.
     fn send_chunk(&self, to: MemberId, chunk: SnapshotChunk) -> BoxFuture<'static, Option<SnapshotAck>>;
-    /// As `send_chunk`, with the cause of a failure for the log.
+    /// Like `send_chunk`, but returns the cause of a failure for the log.
     #[doc(hidden)]
     fn try_send_chunk(
         &self,
@@ -82,7 +85,7 @@ pub trait Transport: Send + Sync + fmt::Debug {
     fn configured_peers(&self) -> Vec<Member> {
         Vec::new()
     }
-    /// Ends all connections.
+    /// Closes all connections.
     fn detach(&self);
 }
 
@@ -100,7 +103,7 @@ pub trait Donor: Send + Sync + fmt::Debug {
     }
 }
 
-/// Where a transport puts what arrives. Cheap to clone.
+/// Receives a transport's incoming messages. Cheap to clone.
 #[derive(Clone, Debug)]
 pub struct PeerInbox {
     pub(crate) cluster: ClusterId,
@@ -123,7 +126,7 @@ pub struct PeerInbox {
     pub(crate) metrics: Arc<PeerMetrics>,
 }
 
-/// What waits for the main loop, in the order of arrival.
+/// An item in the main loop's peer queue, which preserves the order of arrival.
 #[derive(Debug)]
 #[expect(clippy::large_enum_variant, reason = "nearly all are messages")]
 pub(crate) enum Delivered {
@@ -131,20 +134,20 @@ pub(crate) enum Delivered {
         message: PeerMessage,
         _room: OwnedSemaphorePermit,
     },
-    /// This member's process has ended.
+    /// The given member's process has exited.
     Gone(MemberId),
 }
 
 impl PeerInbox {
-    /// This member's cluster: the sender of frames.
+    /// The ID of this member's cluster, which outgoing frames carry.
     pub fn cluster(&self) -> ClusterId {
         self.cluster
     }
 
-    /// A frame arrived; answers who sent it. Where the main loop is behind, it is dropped.
+    /// Delivers an incoming frame and returns its sender. Drops the message if the main loop is behind.
     ///
     /// # Errors
-    /// It is not for this member, or damaged: the connection is to be closed.
+    /// Fails if the frame is corrupt or not addressed to this member. The caller must close the connection.
     pub fn deliver(&self, bytes: Bytes) -> Result<MemberId, FrameError> {
         let length = bytes.len();
         Ok(self.enqueue(self.decode(bytes)?, length, Vec::new()))
@@ -159,8 +162,9 @@ impl PeerInbox {
         self.addresses.check_certificate(certificate, claimed).inspect_err(log)
     }
 
-    /// A frame takes several times its length to decode. The sender's `--max-request-bytes` may be larger than this member's, but
-    /// then it must know this member's incarnation, which only members do.
+    /// Rejects oversized frames, because decoding takes several times a frame's length in memory. The
+    /// sender's `--max-request-bytes` may be larger than this member's, but then it must know this member's
+    /// incarnation, which only members do.
     fn check_frame_length(&self, start: &Bytes, length: usize) -> Result<(), tonic::Status> {
         let bytes_max = self.request_bytes_max.saturating_add(FRAME_OVERHEAD_BYTES);
         if length <= bytes_max || frame::recipient_incarnation(start) == Some(self.incarnation) {
@@ -187,24 +191,26 @@ impl PeerInbox {
             self.metrics.received(from, length);
         }
         if let Some(_room) = room(&self.waiting_bytes, length) {
-            // Full: raft sends again what is lost, and an unbounded queue would only make messages older.
+            // Drop the message if the queue is full. Raft retransmits, and an unbounded queue would only add
+            // latency.
             drop(self.messages.try_send(Delivered::Message { message, _room }));
         }
         from
     }
 
-    /// Returns when this member has stopped: nothing that arrives will be looked at any more.
+    /// Completes when this member has stopped and no longer processes incoming messages.
     pub async fn closed(&self) {
         self.messages.closed().await;
     }
 
-    /// A member cannot be reached.
+    /// Reports that a member is unreachable.
     pub fn unreachable(&self, member: MemberId) {
-        // Only a stopped member has no main loop.
+        // The send fails only if this member has stopped.
         drop(self.events.send(Input::PeerUnreachable(member).into()));
     }
 
-    /// A connection to this member was closed, and the next one was refused. If it led, an election begins at once.
+    /// Reports that `member` closed a connection and refused the next one. If it was the leader, an election
+    /// starts immediately.
     #[doc(hidden)]
     pub fn connection_refused(&self, member: MemberId) {
         // If the queue is full, the election timeout applies.
@@ -218,7 +224,8 @@ impl PeerInbox {
         self.identity.yields_to(Some(registered.identity.process))
     }
 
-    /// A piece of a snapshot arrived. Once begun it is taken to its end, whether or not its sender waits.
+    /// Delivers a snapshot chunk and returns its acknowledgement. Once started, processing continues even if
+    /// the caller stops waiting.
     pub async fn deliver_chunk(&self, chunk: SnapshotChunk) -> SnapshotAck {
         let refusal = SnapshotAck { offset: 0, refused: true };
         let Ok(message) = self.decode(chunk.announcement.clone()) else {
@@ -240,7 +247,7 @@ impl PeerInbox {
                 tokio::spawn(give_up_when_idle(Arc::downgrade(&receiver), clock, number));
             }
         }));
-        // It ends early only with the whole process.
+        // The task is cancelled only when the process exits.
         acknowledged.await.unwrap_or(refusal)
     }
 
@@ -253,12 +260,13 @@ impl PeerInbox {
         }
     }
 
-    /// The member's term, applied index and state hash; `None` when it stops.
+    /// The member's term, applied index and state hash, or `None` if it has stopped.
     pub async fn inspect(&self) -> Option<Inspection> {
         ask(&self.queries, Query::Inspection).await.ok()
     }
 
-    /// Container entrypoints take this line as proof of membership, so it needs a peer that treats this member as one.
+    /// Container entrypoints take this line as proof of membership, so log it only for a peer that treats
+    /// this process as a member.
     fn log_established(&self, peer: MemberId) {
         if self.addresses.may_log(peer, self.clock.now()) {
             tracing::info!(local_member_id = %self.me, remote_peer_id = %peer, "established TCP streaming connection with remote peer");
@@ -274,13 +282,14 @@ impl PeerInbox {
     }
 }
 
-/// Room for so many bytes, if there is; one that could never fit is let in alone.
+/// Reserves `length` bytes of queue capacity, if available. An item larger than the whole capacity is
+/// admitted only when the queue is empty.
 fn room(bytes: &Arc<Semaphore>, length: usize) -> Option<OwnedSemaphorePermit> {
     let wanted = u32::try_from(length.clamp(1, WAITING_BYTES_MAX)).expect("the bound fits");
     Arc::clone(bytes).try_acquire_many_owned(wanted).ok()
 }
 
-/// Logs why a message was refused, one line a second at most.
+/// Logs why a message was rejected, at most once per second.
 pub(crate) fn log_refusal(lines: &LineLimit, now: Time, reason: &str) {
     if let Some(left_out) = lines.due(now) {
         tracing::warn!(reason, left_out, "rejected a peer message");

@@ -44,7 +44,7 @@ mod tests {
     use std::future::{pending, ready};
 
     #[tokio::test]
-    async fn a_silent_attempt_costs_its_head_start_and_a_failed_one_costs_nothing() {
+    async fn hanging_attempt_costs_head_start_and_failed_one_costs_nothing() {
         let clock = Hasty::default();
         let unused = async { panic!("an earlier attempt succeeded") };
         let attempts = vec![pending().boxed(), ready(Err(())).boxed(), ready(Ok(3)).boxed(), unused.boxed()];
@@ -53,7 +53,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_slow_attempt_continues_after_its_head_start() {
+    async fn slow_attempt_continues_after_head_start() {
         for (slow, expected) in [(Ok(1), Ok(1)), (Err("slow"), Err(vec!["slow", "fast"]))] {
             let clock = Hasty::default();
             let slow = async {

@@ -22,20 +22,21 @@ use futures_util::future::{OptionFuture, join};
 use receiver::RESUME_OFFSET;
 use std::sync::Arc;
 
-/// How long a piece may take: longer than any sync of its few bytes.
+/// The timeout for a chunk's acknowledgement. Longer than any fsync of so little data.
 const ANSWER_MS: u64 = 5000;
 /// A large value is sent in several chunks, each of which fits a peer message and its timeout.
 const CHUNK_BYTES_MAX: usize = 4 * 1024 * 1024;
-/// Between two attempts.
+/// The delay between attempts.
 const RETRY_MS: u64 = 200;
-/// Attempts without progress before it is given up; raft asks again when it hears of the member.
+/// The number of attempts without progress before a transfer is aborted. Raft requests a new one when it next
+/// hears from the member.
 const ATTEMPTS_MAX: u32 = 10;
 
-/// Sends a snapshot; `true` when all of it is durable at the other member.
+/// Sends a snapshot. Returns `true` once all of it is durable on the receiver.
 ///
 /// # Errors
-/// This member's memory is damaged: the other one would refuse what it has. The last piece is not sent. Or a value
-/// cannot be read.
+/// Fails if a value cannot be read, or if this member's memory is corrupt. In that case the last chunk is not
+/// sent, because the receiver would reject the snapshot.
 pub(crate) async fn send(
     outgoing: OutgoingSnapshot,
     loader: Loader,
@@ -47,7 +48,7 @@ pub(crate) async fn send(
     let to = outgoing.message.to;
     let announcement = Bytes::from(frame::encode(&outgoing.message, cluster));
     let has_files = outgoing.state.store().values().files().next().is_some();
-    // `None` until the receiver has said which values it has.
+    // `None` until the receiver has reported which values it has.
     let mut started = if has_files { None } else { Some(Pieces::of(&outgoing, loader.clone(), 0).await?) };
     let mut attempts = 0;
     let error = loop {
@@ -119,7 +120,7 @@ async fn answer(
     }
 }
 
-/// The pieces of a snapshot with a look at the next one, which tells the last.
+/// The chunks of a snapshot, with lookahead to detect the last one.
 struct Pieces {
     writer: Writer,
     loader: Loader,
@@ -127,9 +128,9 @@ struct Pieces {
     offset: u64,
     current: Option<Bytes>,
     next: Option<Bytes>,
-    /// The piece after `next`, which is encoded while `current` is on its way.
+    /// The piece after `next`, which is encoded while `current` is in flight.
     ahead: Option<Bytes>,
-    /// What follows `ahead` in the writer's last piece.
+    /// The remainder of the writer's last piece, after `ahead`.
     uncut: Bytes,
 }
 
@@ -175,7 +176,7 @@ impl Pieces {
         Ok(())
     }
 
-    /// Goes to where the receiver is; `false` where no piece begins there.
+    /// Seeks to the receiver's offset. Returns `false` if that is not a chunk boundary.
     async fn seek(&mut self, outgoing: &OutgoingSnapshot, offset: u64) -> Result<bool, DiskError> {
         if offset < self.offset {
             *self = Pieces::of(outgoing, self.loader.clone(), self.resume_revision).await?;

@@ -9,10 +9,11 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard};
 use tokio::sync::oneshot;
 
-/// Streams that no frame has named a sender on, besides one for each other member: followers send each other little.
+/// The number of streams with an unidentified sender that are allowed in addition to one per peer. Followers
+/// rarely send to each other, so their streams can stay unidentified.
 const UNNAMED_SPARE: usize = 2;
 
-/// All that are open. Cheap to clone.
+/// The open incoming streams. Cheap to clone.
 #[derive(Clone, Debug)]
 pub(super) struct Streams {
     addresses: Arc<Addresses>,
@@ -28,13 +29,13 @@ struct Open {
 
 #[derive(Debug)]
 struct Stream {
-    /// Once a frame of another member's has come on it.
+    /// Set once a frame from another member has arrived on the stream.
     from: Option<MemberId>,
-    /// Dropped to end it.
+    /// Dropping this ends the stream.
     _end: oneshot::Sender<()>,
 }
 
-/// One stream's place; given back when it is dropped.
+/// One stream's slot, which is released on drop.
 #[derive(Debug)]
 pub(super) struct Place {
     streams: Streams,
@@ -48,7 +49,7 @@ impl Streams {
         Streams { addresses, open: Arc::default() }
     }
 
-    /// A place for a new stream.
+    /// Allocates a slot for a new stream.
     pub(super) fn enter(&self) -> Place {
         let (_end, end) = oneshot::channel();
         let others = self.addresses.others();
@@ -76,7 +77,7 @@ impl Open {
 }
 
 impl Place {
-    /// A frame of this member's came on the stream.
+    /// Attributes the stream to the sender of a frame, if that is a member.
     pub(super) fn named(&mut self, from: MemberId) {
         if self.from == Some(from) || !self.streams.addresses.is_other(from) {
             return;
@@ -89,12 +90,12 @@ impl Place {
         }
     }
 
-    /// Whose frames came on the stream.
+    /// The stream's sender, if it has been identified.
     pub(super) fn from(&self) -> Option<MemberId> {
         self.from
     }
 
-    /// Returns when the stream is to end for newer ones.
+    /// Completes when the stream is evicted by newer ones.
     pub(super) async fn ended(&mut self) {
         // Nothing is ever sent.
         let _ = (&mut self.end).await;
@@ -124,7 +125,7 @@ mod tests {
     }
 
     #[test]
-    fn of_one_sender_the_newest_stream_stays() {
+    fn only_newest_stream_per_sender_is_kept() {
         let streams = of([2, 3]);
         let mut places: Vec<Place> = (0..3).map(|_| streams.enter()).collect();
         places.iter_mut().zip([2, 3, 2]).for_each(|(place, from)| place.named(MemberId(from)));
@@ -132,16 +133,16 @@ mod tests {
     }
 
     #[test]
-    fn strangers_end_strangers_and_nobody_else() {
+    fn unidentified_streams_evict_only_each_other() {
         let streams = of([2, 3]);
         let mut honest = streams.enter();
         honest.named(MemberId(2));
         let mut strangers: Vec<Place> = (0..40).map(|_| streams.enter()).collect();
-        // Whoever speaks in nobody's name has not said who it is.
+        // A stream whose frames come from a non-member stays unidentified.
         strangers.iter_mut().for_each(|place| place.named(MemberId(9)));
         let ended = strangers.iter_mut().map(has_ended).filter(|ended| *ended).count();
         assert_eq!((ended, has_ended(&mut honest)), (36, false));
         strangers.clear();
-        assert_eq!(streams.lock().streams.len(), 1, "places are given back");
+        assert_eq!(streams.lock().streams.len(), 1, "slots are released");
     }
 }

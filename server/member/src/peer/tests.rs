@@ -1,4 +1,4 @@
-//! What arrives at a member's inbox, without its main loop.
+//! Tests of a member's peer inbox, without a main loop.
 
 use super::snapshot::receiver::ReceiverConfig;
 use super::*;
@@ -15,7 +15,7 @@ use std::path::PathBuf;
 const CLUSTER: ClusterId = ClusterId(0xc);
 const MESSAGES_WAITING: usize = 50;
 
-/// Where it arrives what came to a member's inbox, and what was measured.
+/// The receiving ends of an inbox's channels, and its metrics.
 pub(super) struct Arrived {
     pub(super) messages: mpsc::Receiver<Delivered>,
     pub(super) inputs: mpsc::UnboundedReceiver<Event>,
@@ -23,7 +23,7 @@ pub(super) struct Arrived {
     pub(super) metrics: Metrics,
 }
 
-/// The inbox of a member without a main loop, which knows these.
+/// Creates the inbox of member `me` with the given membership, without a main loop.
 pub(super) fn inbox(me: u64, members: &[Member]) -> (PeerInbox, Arrived) {
     let (metrics, clock): (_, Arc<dyn Clock>) = (Metrics::new(), Arc::new(RealClock::start()));
     let (delivered, messages) = mpsc::channel(MESSAGES_WAITING);
@@ -62,7 +62,7 @@ pub(super) fn inbox(me: u64, members: &[Member]) -> (PeerInbox, Arrived) {
     (inbox, Arrived { messages, inputs, queries, metrics })
 }
 
-/// Two of the same sender's differ by their number.
+/// A test message. `number` distinguishes messages from the same sender.
 pub(super) fn message(from: u64, to: u64, number: u64) -> PeerMessage {
     PeerMessage {
         from: MemberId(from),
@@ -78,32 +78,32 @@ fn frame() -> Bytes {
 }
 
 #[test]
-fn what_waits_is_bounded_by_its_bytes() {
+fn queue_is_bounded_by_bytes() {
     let bytes = Arc::new(Semaphore::new(WAITING_BYTES_MAX));
     let most = WAITING_BYTES_MAX;
     let first = room(&bytes, most / 2 + 1);
     assert!(first.is_some() && room(&bytes, most / 2).is_none() && room(&bytes, 1000).is_some());
     drop(first);
-    assert!(room(&bytes, 10 * most).is_some(), "one larger than all room is let in alone");
+    assert!(room(&bytes, 10 * most).is_some(), "an oversized item fits an empty queue");
 }
 
 #[test]
-fn all_that_six_members_may_have_on_its_way_has_room() {
+fn queue_fits_appends_in_flight_from_six_members() {
     let bytes = Arc::new(Semaphore::new(WAITING_BYTES_MAX));
     let waiting: Option<Vec<_>> = (0..6).map(|_| room(&bytes, 4 << 20)).collect();
     assert!(waiting.is_some());
 }
 
 #[tokio::test]
-async fn messages_that_find_no_room_are_lost_and_those_that_were_taken_make_some() {
+async fn full_inbox_drops_messages_until_drained() {
     let (mut inbox, mut arrived) = inbox(1, &[]);
     let waiting = |arrived: &mut Arrived| {
         std::iter::from_fn(|| arrived.messages.try_recv().ok()).collect::<Vec<_>>().len()
     };
-    // In all.
+    // Limited by count.
     (0..60).for_each(|_| assert_eq!(inbox.deliver(frame()), Ok(MemberId(2))));
     assert_eq!(waiting(&mut arrived), MESSAGES_WAITING);
-    // By their bytes.
+    // Limited by bytes.
     inbox.waiting_bytes = Arc::new(Semaphore::new(2 * frame().len() + 1));
     for _ in 0..2 {
         (0..5).for_each(|_| assert_eq!(inbox.deliver(frame()), Ok(MemberId(2))));
@@ -112,7 +112,7 @@ async fn messages_that_find_no_room_are_lost_and_those_that_were_taken_make_some
 }
 
 #[tokio::test]
-async fn a_piece_goes_on_without_its_sender_and_few_wait() {
+async fn chunk_outlives_its_caller_and_chunk_queue_is_bounded() {
     let (mut inbox, mut arrived) = inbox(1, &[]);
     inbox.waiting_piece_bytes = Arc::new(Semaphore::new(100));
     let raft = RaftMessage {
@@ -135,10 +135,10 @@ async fn a_piece_goes_on_without_its_sender_and_few_wait() {
         assert_eq!(second, Some(SnapshotAck { offset: 0, refused: true }), "there is no room for it");
         drop(busy);
         let Some(Query::AdmitSnapshot { answer, .. }) = arrived.queries.recv().await else {
-            panic!("the first one is whole already")
+            panic!("expected the admission query for the first chunk")
         };
-        answer.send(Err("nobody leads".to_owned())).expect("somebody waits");
-        // What it took is given back with its end, for which nothing has to wait.
+        answer.send(Err("nobody leads".to_owned())).expect("the caller waits");
+        // Let the chunk's task finish and release its queue capacity. It waits for nothing else.
         for _ in 0..100 {
             tokio::task::yield_now().await;
         }

@@ -18,7 +18,7 @@ use std::sync::Arc;
 
 /// A Range response that is encoded as the client reads it.
 pub(crate) trait RangeEncoding: Send + 'static {
-    /// For a range that is small, or whose keys must all be found before the first is known.
+    /// For a range that is small, or whose keys must all be found before the first can be sent.
     fn of_found(header: Option<pb::ResponseHeader>, found: RangeResponse) -> Self;
 
     /// For a range whose keys are found as they are sent. It runs on a reader thread.
@@ -35,7 +35,7 @@ impl RangeEncoding for StreamedResponse {
     }
 }
 
-/// What a read needs of its member.
+/// The parts of a member that are needed to evaluate a read.
 #[derive(Clone, Copy)]
 pub(crate) struct Evaluator<'a> {
     pub(crate) store: &'a Arc<ValueStore>,
@@ -99,7 +99,7 @@ impl Evaluator<'_> {
         Ok((response, source))
     }
 
-    /// `None` if the read looks at too many keys, or needs a value that is not in memory.
+    /// Returns `None` if the read scans too many keys, or needs a value that is not in memory.
     fn evaluate_small(self, read: &Read) -> Option<Result<Reply, RequestError>> {
         let (Read { view, query, term, .. }, began) = (read, Stopwatch::start());
         let mut keys_max = tunable!(SmallReadKeys, KEYS_HERE_MAX);
@@ -143,7 +143,7 @@ impl Evaluator<'_> {
             let began = Stopwatch::start();
             let evaluated = evaluate(*read, held);
             metrics.evaluated(evaluated.is_ok(), began.elapsed());
-            // The job holds the memory, because it goes on if its client leaves.
+            // The job owns the reservation, because it keeps running if the client disconnects.
             (evaluated, memory)
         };
         let (evaluated, memory) = run_on(self.readers, timed).await?;

@@ -1,4 +1,4 @@
-//! Watch events on their way from the engine to a client.
+//! Carries watch events from the engine to a client.
 
 use super::error::ReadError;
 use super::event_cursor::{EventCursor, records};
@@ -16,7 +16,8 @@ use std::sync::Arc;
 
 /// Encoding more events than this would delay the main loop, or a client thread, by milliseconds.
 const ENCODED_EVENTS_MAX: usize = 4096;
-/// The most that streams pool for a batch. One that stalls keeps the whole batch.
+/// The limit on the memory that streams pool for a shared batch, because one stalled stream retains the whole
+/// batch.
 const SHARED_BYTES_MAX: usize = 64 * 1024;
 
 /// The events of one response.
@@ -69,7 +70,7 @@ pub(crate) struct LargeEvents {
     range: Range<usize>,
     pub(super) source: Source,
     pub(super) encoded_bytes: usize,
-    /// What the engine counts for the response. `split_to` does not lower it.
+    /// The response's size in the engine's accounting. `split_to` does not lower it.
     pub(crate) size_bytes: usize,
 }
 
@@ -82,7 +83,7 @@ impl LargeEvents {
             || size_bytes() > shared_bytes.min(4 * small_bytes_max()) as u64
     }
 
-    /// Takes time for each event.
+    /// Computes the sizes of the events, in linear time.
     pub(crate) fn measure(batch: Arc<EventBatch>, range: Range<usize>, source: Source) -> LargeEvents {
         let events = EventRange { batch: 0, first: range.start, end: range.end };
         let response = WatchResponse::Events { id: WatchId(0), revision: 0, events, fragment: false };

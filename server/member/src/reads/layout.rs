@@ -51,7 +51,7 @@ pub(super) struct RecordField {
     pub(super) bytes_left: usize,
 }
 
-/// A message. No part is empty.
+/// The parts of one message. No part is empty.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Layout {
     pub(super) parts: VecDeque<Part>,

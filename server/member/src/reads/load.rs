@@ -22,7 +22,7 @@ const WINDOW_RECORDS_MAX: usize = 4096;
 const CACHED_BYTES_MAX: u64 = 4 * 1024 * 1024;
 /// A value is read, verified and encoded in three copies, and the allocator keeps freed ones for a while.
 const LOAD_COPIES: u64 = 8;
-/// Less is not reserved, so that small reads do not queue behind large ones.
+/// Smaller amounts need no reservation, so that small reads do not queue behind large ones.
 const RESERVED_BYTES_MIN: u64 = 64 * 1024;
 
 /// Memory that a response holds until this is dropped.
@@ -42,9 +42,9 @@ impl Purpose {
     pub(crate) const STREAM: Purpose = Purpose::Part { response_bytes: u64::MAX };
 }
 
-/// Something that is sent with the values of its records.
+/// A response or batch whose records must be loaded before it is sent.
 pub(crate) trait Records: Send {
-    /// Those that are not loaded.
+    /// The records that are not loaded yet.
     fn stubs(&mut self) -> Vec<&mut RecordRef>;
 }
 
@@ -85,10 +85,10 @@ impl Records for &mut [KeyValue] {
 pub(crate) struct Source {
     store: Arc<ValueStore>,
     values: Values,
-    /// The request has been applied. It can no longer be rejected, so there is no limit, and no error may say that it
-    /// failed. The values are not cached, because most are obsolete.
+    /// Whether the request has been applied. If so, it can no longer be rejected, so there is no limit, and
+    /// no error may imply that it failed. The values are not cached, because most are obsolete.
     is_after_write: bool,
-    /// For records that were found before they are sent.
+    /// Covers records that were found ahead of being sent.
     reservation: Option<Held>,
 }
 
@@ -104,7 +104,7 @@ impl Source {
     /// Returns `item` with all its values.
     ///
     /// # Errors
-    /// The values exceed the limit of `purpose`, or cannot be read. The cause has been logged.
+    /// Fails if the values exceed the limit of `purpose` or cannot be read. The cause has been logged.
     pub(crate) async fn load<T: Records>(&self, mut item: T, purpose: Purpose) -> Result<T, ReadError> {
         let mut stubs = item.stubs();
         stubs.retain_mut(|stub| !self.store.load_from_memory(&self.values, stub));
@@ -130,7 +130,7 @@ impl Source {
         self.load(&mut records[..length], purpose).await.map(drop)
     }
 
-    /// What a streamed response may hold without `try_hold`.
+    /// The number of bytes that a streamed response may hold without `try_hold`.
     pub(super) fn window_bytes(&self) -> usize {
         tunable!(LoadWindowBytes, self.store.window_bytes())
     }
@@ -139,7 +139,7 @@ impl Source {
         self.store.window_bytes()
     }
 
-    /// Memory for a large value or response, if some is free.
+    /// Reserves memory for a large value or response, if it is available without waiting.
     pub(super) fn try_hold(&self, size_bytes: usize) -> Option<Held> {
         self.store.memory.try_hold(size_bytes as u64).map(Arc::new)
     }
@@ -257,7 +257,7 @@ pub(crate) enum MaybeLoaded<T> {
     Unloaded(Box<Unloaded<T>>),
 }
 
-/// Something with stubs, and where their values are.
+/// An item that contains stubs, and the source of their values.
 #[derive(Debug)]
 pub(crate) struct Unloaded<T> {
     pub(crate) item: T,
@@ -265,7 +265,7 @@ pub(crate) struct Unloaded<T> {
 }
 
 impl<T: Records> MaybeLoaded<T> {
-    /// Loads what takes no I/O.
+    /// Loads the values that are available without I/O.
     pub(crate) fn new(mut item: T, store: &Arc<ValueStore>, values: &Values) -> MaybeLoaded<T> {
         match item.stubs().into_iter().all(|stub| store.load_from_memory(values, stub)) {
             true => MaybeLoaded::Loaded(item),

@@ -1,7 +1,8 @@
 //! The RangeStream response: a Range response split into messages that the client merges.
 //!
-//! Each message carries its own keys. As in etcd, only the last has the header, `more` and `count`. Between messages,
-//! memory holds only a view, a cursor and the keys of one lookahead scan, which tells whether a message is the last.
+//! Each message carries its own keys. As in etcd, only the last has the header, `more` and `count`. Between
+//! messages, memory holds only a view, a cursor and the keys of one lookahead scan, which detects the last
+//! message.
 
 use super::evaluate::RangeEncoding;
 use super::records::{Records, field_bytes, key_value};
@@ -12,15 +13,15 @@ use crate::wire::kv::count;
 use detcd_engine::mvcc::Scan;
 use detcd_engine::request::{RangeResponse, RecordRef};
 
-/// Chunks of a RangeResponse, to be made one after the other.
+/// Produces the chunks of a RangeResponse one at a time.
 #[derive(Debug)]
 pub struct RangeChunks {
     header: Option<pb::ResponseHeader>,
     records: Records,
-    /// Goes into the next chunk.
+    /// The first record of the next chunk.
     ahead: Option<RecordRef>,
     keys_only: bool,
-    /// Of records that are scanned it is known at their end.
+    /// `None` for a scan, where it is known only at the end.
     more: Option<bool>,
     count: u64,
     is_over: bool,
@@ -37,16 +38,16 @@ impl RangeEncoding for RangeChunks {
 }
 
 impl RangeChunks {
-    /// A chunk ends with the record that reaches this.
+    /// A chunk ends with the record that brings it to this size.
     pub const CHUNK_BYTES: usize = 256 * 1024;
 
-    /// Of keys that were found already.
+    /// Chunks a response whose keys have already been found.
     pub fn of_found(header: Option<pb::ResponseHeader>, found: RangeResponse) -> RangeChunks {
         let RangeResponse { kvs, keys_only, more, count } = found;
         RangeChunks::new(header, Records::of_found(kvs), keys_only, Some(more), count)
     }
 
-    /// Of keys that are found as they are sent. Looks at the first of them, and counts all.
+    /// Chunks a scan, whose keys are found as they are sent. Fetches the first key and counts all of them.
     pub fn of_scan(header: Option<pb::ResponseHeader>, scan: Scan, held: HeldView) -> RangeChunks {
         let (keys_only, count) = (scan.request().keys_only, scan.count());
         RangeChunks::new(header, Records::of_scan(scan, held), keys_only, None, count)
@@ -63,12 +64,13 @@ impl RangeChunks {
         RangeChunks { header, records, ahead, keys_only, more, count, is_over: false }
     }
 
-    /// Whether the next chunk takes more than putting together what was found.
+    /// Whether building the next chunk scans keys, as opposed to only assembling records that were already
+    /// found.
     pub fn looks_at_keys(&self) -> bool {
         !self.records.are_all_found()
     }
 
-    /// The next chunk; `None` when the last was made.
+    /// Returns the next chunk, or `None` after the last.
     pub fn next_chunk(&mut self) -> Option<pb::RangeStreamResponse> {
         if self.is_over {
             return None;

@@ -12,14 +12,14 @@ use prost::Message;
 const HEADER: Option<pb::ResponseHeader> =
     Some(pb::ResponseHeader { cluster_id: 1, member_id: 2, revision: 3, raft_term: 4 });
 const KEYS: u64 = 80;
-/// With it a full range takes about ten chunks, and a value may take one alone.
+/// Large enough that a full range takes about ten chunks, and that one value can fill a chunk.
 const VALUE_BYTES_MAX: u64 = 300_000;
 
 fn key(number: u64) -> Bytes {
     format!("{number:03}").into()
 }
 
-/// Keys with values of many sizes, some of them gone, with history and a compaction.
+/// A store with values of many sizes, deleted keys, history and a compaction.
 fn store(random: &mut Random) -> Store {
     let mut store = Store::new();
     for _ in 0..KEYS * 3 {
@@ -60,15 +60,15 @@ fn request(random: &mut Random, view: &View) -> RangeRequest {
     range_stream_request(asked).unwrap_or_else(|_| RangeRequest::of(KeyRange::From(key(0))))
 }
 
-/// Chunks as a client merges them, and how many they are.
+/// Merges the chunks as a client would. Also returns their number.
 fn merged(mut chunks: RangeChunks) -> (pb::RangeResponse, usize) {
     let (mut merged, mut count) = (pb::RangeResponse::default(), 0);
     while let Some(chunk) = chunks.next_chunk() {
         let chunk = chunk.range_response.unwrap();
         let (encoded, largest) = (chunk.encode_to_vec(), VALUE_BYTES_MAX as usize + 1000);
         assert!(encoded.len() < RangeChunks::CHUNK_BYTES + largest, "a chunk of {} bytes", encoded.len());
-        assert!(merged.header.is_none(), "a chunk behind the last");
-        assert!(chunk.header.is_some() || !chunk.kvs.is_empty(), "a chunk of nothing");
+        assert!(merged.header.is_none(), "a chunk follows the last one");
+        assert!(chunk.header.is_some() || !chunk.kvs.is_empty(), "an empty chunk");
         assert!(chunk.header.is_some() || (!chunk.more && chunk.count == 0), "only the last has these");
         merged.merge(encoded.as_slice()).unwrap();
         count += 1;
@@ -76,7 +76,7 @@ fn merged(mut chunks: RangeChunks) -> (pb::RangeResponse, usize) {
     (merged, count)
 }
 
-/// The pieces of an answer, one behind the other.
+/// Concatenates the pieces of a response.
 fn joined(mut answer: RangeAnswer) -> BytesMut {
     let (mut joined, length) = (BytesMut::new(), answer.encoded_len());
     let mut before = 0;
@@ -90,7 +90,7 @@ fn joined(mut answer: RangeAnswer) -> BytesMut {
 }
 
 #[test]
-fn merged_chunks_and_joined_pieces_are_the_answer_to_the_range() {
+fn merged_chunks_and_joined_pieces_match_range_response() {
     let mut random = Random::new(7);
     let mut chunks_max = 0;
     for _ in 0..5 {

@@ -9,14 +9,14 @@ use prost::Message;
 use prost::encoding::encoded_len_varint;
 use std::sync::Arc;
 
-/// The keys that are scanned for one piece, at most: below a tenth of a millisecond.
+/// The maximum number of keys scanned for one piece, which takes under a tenth of a millisecond.
 pub(super) fn piece_keys() -> usize {
     tunable!(RangePieceKeys, 500)
 }
 
 #[derive(Clone, Debug)]
 pub(super) struct Records {
-    /// Found and not taken yet.
+    /// Records that have been found but not yet consumed.
     pub(super) found: std::vec::IntoIter<RecordRef>,
     pub(super) rest: Rest,
 }
@@ -51,7 +51,7 @@ impl Records {
         matches!(&self.rest, Rest::Scan { scan, .. } if scan.has_more())
     }
 
-    /// The next record, however many keys are before it.
+    /// Returns the next record, scanning as many keys as that takes.
     pub(super) fn next(&mut self) -> Option<RecordRef> {
         loop {
             let found = self.found.next();
@@ -61,7 +61,8 @@ impl Records {
         }
     }
 
-    /// Replaces `found`, which must be empty, with the next records. They may be none. Returns false at the end.
+    /// Replaces `found`, which must be empty, with the next batch of records, which may be empty. Returns
+    /// false at the end.
     pub(super) fn find_more(&mut self) -> bool {
         let found = match &mut self.rest {
             Rest::Scan { scan, .. } if !scan.is_done() => Some(scan.next_keys(piece_keys())),

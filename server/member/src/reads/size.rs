@@ -11,7 +11,7 @@ pub(super) fn small_bytes_max() -> usize {
     tunable!(RangeFoundBytes, SMALL_BYTES_MAX)
 }
 
-/// Whether a response may be loaded and encoded as a whole. It looks only at the records that fit.
+/// Whether a response may be loaded and encoded as a whole. Stops at the first record that exceeds the limit.
 pub(crate) fn is_small(response: &Response) -> bool {
     let mut room_bytes = small_bytes_max().min(UNCOUNTED_BYTES_MAX);
     match response {

@@ -13,9 +13,9 @@ use detcd_engine::probe;
 /// The part of a record that has not been sent.
 #[derive(Clone, Debug)]
 pub(super) struct Sliced {
-    /// Or the loaded record of an event, which all its watchers share.
+    /// The record's stub, or the loaded record of an event, which all its watchers share.
     stub: RecordRef,
-    /// In the value.
+    /// The offset of the next slice in the value.
     offset: usize,
     /// The encoded fields after the value.
     tail: Bytes,
@@ -30,7 +30,7 @@ impl Sliced {
         (head, Sliced { stub, offset: 0, tail: Bytes::copy_from_slice(tail) })
     }
 
-    /// The next slice, which is all the rest if there is memory for it by now.
+    /// Returns the next slice, or all of the remainder if memory has become available.
     pub(super) async fn next(
         &mut self,
         source: &Source,

@@ -28,7 +28,7 @@ use prost::Message;
 use tokio::task::yield_now;
 use tonic::Status;
 
-/// A response of type `M`, on its way to a transport.
+/// A response of type `M` that is ready for a transport, either whole or streamed.
 #[doc(hidden)]
 #[derive(Debug)]
 pub enum Outgoing<M> {
@@ -48,7 +48,7 @@ impl<M: Message + Default> Outgoing<M> {
     /// For a transport that needs the whole message in memory.
     ///
     /// # Errors
-    /// A value cannot be read.
+    /// Fails if a value cannot be read.
     pub async fn into_message(self) -> Result<M, Status> {
         match self {
             Outgoing::Whole(message) => Ok(message),
@@ -67,13 +67,13 @@ pub struct StreamedResponse {
     encoded_bytes: usize,
     /// `None` if all records are loaded.
     source: Option<Box<(Source, OpenStream)>>,
-    /// For all records if they are loaded, and otherwise for a large value in the last piece.
+    /// The reservation for all records if they are loaded, and otherwise for a large value in the last piece.
     held: Option<Held>,
     sliced: Option<Box<Sliced>>,
 }
 
 impl StreamedResponse {
-    /// A piece ends with the record that reaches this size.
+    /// A piece ends with the record that brings it to this size.
     pub const PIECE_BYTES: usize = 64 * 1024;
     /// A response up to this size is found once, and loaded before it is sent.
     pub const FOUND_BYTES_MAX: usize = SMALL_BYTES_MAX;
@@ -105,7 +105,7 @@ impl StreamedResponse {
         }))
     }
 
-    /// The response to a Txn or a DeleteRange. This takes time for each record.
+    /// The response to a Txn or a DeleteRange. Takes time linear in the number of records.
     pub(crate) fn of_reply(header: Option<pb::ResponseHeader>, response: Response) -> StreamedResponse {
         probe!("reply_streamed");
         StreamedResponse::new(match response {
@@ -120,7 +120,7 @@ impl StreamedResponse {
         StreamedResponse::new(Layout::of_lease(response))
     }
 
-    /// `head` with these events.
+    /// A watch response that consists of `head` and `events`.
     pub(crate) async fn of_events(head: &pb::WatchResponse, events: LargeEvents) -> Result<Self, ReadError> {
         probe!("watch_events_streamed");
         let mut response =
@@ -129,7 +129,7 @@ impl StreamedResponse {
         Ok(response)
     }
 
-    /// How many bytes all pieces have together.
+    /// The total length of all pieces.
     pub fn encoded_len(&self) -> usize {
         self.layout.length
     }
@@ -200,7 +200,7 @@ impl StreamedResponse {
     /// The same response with all its values in memory, so that `next_piece` alone can encode it. It must have no events.
     ///
     /// # Errors
-    /// The values exceed the memory limit, or cannot be read.
+    /// Fails if the values exceed the memory limit or cannot be read.
     #[doc(hidden)]
     pub async fn into_loaded(mut self) -> Result<StreamedResponse, Status> {
         self.admit_whole()?;
@@ -272,7 +272,7 @@ impl StreamedResponse {
     /// Reads all values once, for a transport that cannot report an error after the response has begun.
     ///
     /// # Errors
-    /// A value cannot be read.
+    /// Fails if a value cannot be read.
     #[doc(hidden)]
     pub async fn check_values(&self) -> Result<(), Status> {
         Ok(self.read_ahead().await?)
@@ -339,7 +339,7 @@ impl RecordField {
 
     /// Appends loaded records until the piece reaches `end`, and returns whether the field is complete.
     fn encode(&mut self, piece: &mut BytesMut, end: usize, window_bytes: usize, may_scan: &mut bool) -> bool {
-        // The length decides, because many keys that do not match may follow the last record.
+        // Stop at the announced length, because many keys that do not match may follow the last record.
         while self.bytes_left > 0 {
             if piece.len() >= end || self.needs_values(window_bytes) {
                 return false;

@@ -19,7 +19,8 @@ const HEADER: Option<pb::ResponseHeader> =
     Some(pb::ResponseHeader { cluster_id: 1, member_id: 2, revision: 3, raft_term: 4 });
 const KEYS: usize = 20_000;
 
-/// All keys are old, but for one of so many, which has a large value.
+/// A store in which every `new_each`th key has a newer, large value. Also returns the revision of those
+/// values.
 fn store(new_each: usize) -> (Store, i64) {
     let mut store = Store::new();
     let mut put = |numbers: &mut dyn Iterator<Item = usize>, value: &[u8]| {
@@ -33,7 +34,7 @@ fn store(new_each: usize) -> (Store, i64) {
     (store, newest)
 }
 
-/// The pieces' lengths. Together they are what was announced, and the answer.
+/// Returns the lengths of the pieces, after checking that they match the announced length and the response.
 fn pieces(new_each: usize) -> Vec<usize> {
     let (store, newest) = store(new_each);
     let view = store.view();
@@ -53,15 +54,15 @@ fn pieces(new_each: usize) -> Vec<usize> {
 }
 
 #[test]
-fn keys_that_nobody_asks_for_are_passed_over_in_pieces() {
-    // Twenty values; between two of them a thousand keys, of which a piece looks at half.
+fn filtered_keys_are_skipped_across_pieces() {
+    // Twenty values, a thousand keys apart. Each piece scans half that many keys.
     let lengths = pieces(1000);
     let in_vain = lengths.iter().filter(|length| **length == 0).count();
     assert!(in_vain >= 19, "{lengths:?}");
 }
 
 #[test]
-fn what_is_found_of_a_small_answer_is_not_looked_for_again() {
+fn small_response_is_scanned_only_once() {
     // Four values, and many keys between them.
     assert!(pieces(5000).iter().all(|length| *length > 0));
 }
@@ -108,20 +109,20 @@ fn encoded(mut response: StreamedResponse) -> Vec<u8> {
 
 proptest! {
     #[test]
-    fn the_pieces_of_a_lease_are_what_prost_encodes(key_lengths in vec(1..50_000_usize, 0..6)) {
+    fn lease_pieces_match_prost_encoding(key_lengths in vec(1..50_000_usize, 0..6)) {
         let keys = key_lengths.into_iter().map(|length| vec![b'k'; length].into()).collect();
         let response = pb::LeaseTimeToLiveResponse { header: HEADER, id: 7, ttl: 8, granted_ttl: 9, keys };
         prop_assert!(encoded(StreamedResponse::of_lease(response.clone())) == response.encode_to_vec());
     }
 
     #[test]
-    fn the_pieces_of_a_txn_are_what_prost_encodes(txn in txn()) {
+    fn txn_pieces_match_prost_encoding(txn in txn()) {
         let expected = txn_response(HEADER, txn.clone()).encode_to_vec();
         prop_assert!(encoded(StreamedResponse::of_reply(HEADER, Response::Txn(txn))) == expected);
     }
 
     #[test]
-    fn the_pieces_of_events_are_what_prost_encodes(
+    fn event_pieces_match_prost_encoding(
         events in vec((option::of(record()), option::of(record())), 1..8),
         first in 0..8_usize,
     ) {

@@ -15,52 +15,52 @@ use std::convert::Infallible;
 use std::future::Future;
 use tokio::sync::oneshot;
 
-/// Of a lease that a claim comes without: etcd's.
+/// The TTL of the lease granted to a claim that has none, as in etcd.
 const SESSION_TTL_SECS: i64 = 60;
-/// A lease is renewed so often within its TTL, as etcd's clients do.
+/// The number of renewals per TTL, as in etcd's clients.
 const RENEWALS_PER_TTL: u64 = 3;
-/// How often it is tried to give a claim up. Each try takes the time of a request without a quorum.
+/// The maximum number of attempts to withdraw a claim. Without a quorum, each takes a full request timeout.
 const LEAVES_MAX: usize = 5;
-/// Between two of them.
+/// The delay between those attempts.
 const LEAVE_AGAIN_MS: u64 = 1_000;
 
-/// What is claimed.
+/// A request for a lock or leadership.
 #[derive(Debug)]
 pub(super) struct Claim {
     pub(super) name: Bytes,
-    /// 0: one is granted.
+    /// If 0, a new lease is granted.
     pub(super) lease: LeaseId,
-    /// Put with the claim; where the claim is there already, only if it is given.
+    /// The value of the claim's key. If the key already exists, `None` leaves its value unchanged.
     pub(super) value: Option<Bytes>,
-    /// Of a claim that went before its turn came.
+    /// The error to return if the claim's key is deleted before it reaches the front of the queue.
     pub(super) if_lost: Refusal,
 }
 
-/// A claim whose turn has come.
+/// A claim that has acquired the lock or leadership.
 #[derive(Debug)]
 pub struct Acquired {
-    /// In the queue.
+    /// The claim's key in the queue.
     pub key: Bytes,
-    /// The claim is another one where the key has another create revision.
+    /// The key's create revision, which distinguishes this claim from others with the same key.
     pub create_revision: i64,
-    /// Its own, or the one that was granted.
+    /// The client's lease, or the one granted for the claim.
     pub lease: LeaseId,
-    /// When the claim was made, or found.
+    /// The revision and term at which the claim was created or found.
     pub joined: Reply<()>,
-    /// When its turn had come.
+    /// The revision and term at which the claim was first in the queue.
     pub reached: Reply<()>,
 }
 
 /// The lease of a claim.
 #[derive(Clone, Copy, Debug)]
 enum Session {
-    /// The client's, who renews it.
+    /// The client's lease, which the client renews.
     Given(LeaseId),
-    /// Ours for as long as the client waits.
+    /// A lease granted for this claim, which this member renews while the client waits.
     Granted { lease: LeaseId, ttl_secs: u64 },
 }
 
-/// Claims, and waits for the turn. Dropping the future gives the claim up.
+/// Joins the queue and waits until the claim is first. Dropping the future withdraws the claim.
 pub(super) async fn claim(member: &MemberHandle, asked: Claim) -> Result<Acquired, Refusal> {
     let (caller, answer) = oneshot::channel();
     tokio::spawn(answer_or_leave(member.clone(), asked, caller));
@@ -74,11 +74,11 @@ async fn answer_or_leave(
 ) {
     let session = match Session::open(&member, asked.lease).await {
         Ok(session) => session,
-        // Nobody hears it where the client has left.
+        // The send fails if the client has disconnected.
         Err(refusal) => return drop(caller.send(Err(refusal.into()))),
     };
     let queue = Queue::of(&asked.name);
-    // Not ended when the caller leaves: the claim may be in the log already.
+    // Not cancelled if the caller disconnects, because the claim may already be in the log.
     let joined = queue.join(&member, session.lease(), asked.value.clone().unwrap_or_default()).await;
     let outcome = match &joined {
         Err(refusal) => Err(Refusal::from(*refusal)),
@@ -91,14 +91,15 @@ async fn answer_or_leave(
     let refused = match outcome {
         Ok(held) => match caller.send(Ok(held)) {
             Ok(()) => return,
-            // Left at the last moment. What it had before, it was answered before.
+            // The caller has just disconnected. Keep a claim that already existed, because an earlier call
+            // returned it.
             Err(_) if joined.as_ref().is_ok_and(|joined| !joined.response.is_new) => return,
             Err(_) => None,
         },
         Err(refusal) => Some((caller, refusal)),
     };
     let place = joined.ok().map(|joined| joined.response.place);
-    // Before it is answered: a client that claims again with the same lease makes another claim.
+    // Withdraw before responding, so that a client that retries with the same lease creates a new claim.
     let mut has_left = session.has_left(&member, place.as_ref()).await;
     if let Some((caller, refusal)) = refused {
         drop(caller.send(Err(refusal)));
@@ -112,7 +113,7 @@ async fn answer_or_leave(
     }
 }
 
-/// Waits for the turn of a claim that was made, or found with another value.
+/// Waits until a claim is first in the queue. First updates an existing claim that has a different value.
 async fn turn(
     member: &MemberHandle,
     queue: &Queue,
@@ -149,7 +150,7 @@ impl Session {
         }
     }
 
-    /// Works, and meanwhile renews the lease where nobody else can: the client does not know it yet.
+    /// Runs `work`, and meanwhile renews a granted lease, because the client does not have its ID yet.
     async fn kept_alive<T>(self, member: &MemberHandle, work: impl Future<Output = T>) -> T {
         let Session::Granted { lease, ttl_secs } = self else { return work.await };
         tokio::select! {
@@ -159,11 +160,11 @@ impl Session {
         }
     }
 
-    /// Gives up what was claimed with it; `false` where that may yet succeed.
+    /// Withdraws the session's claim. Returns `false` if the attempt failed and should be retried.
     async fn has_left(self, member: &MemberHandle, place: Option<&Place>) -> bool {
         use RequestError as E;
         let left = match (self, place) {
-            // Whatever was attached to it, or would be by a claim whose outcome is not known, is gone with it.
+            // Revoking the lease deletes its keys, and also covers a claim whose outcome is unknown.
             (Session::Granted { lease, .. }, _) => ask(member, LeaseRevoke(lease)).await.map(drop),
             (Session::Given(_), Some(place)) => place.leave(member).await.map(drop),
             (Session::Given(_), None) => Ok(()),
@@ -179,12 +180,13 @@ async fn renew(member: &MemberHandle, lease: LeaseId, ttl_secs: u64) -> Infallib
     loop {
         let pause_ms = ttl_secs * 1_000 / RENEWALS_PER_TTL;
         member.clock.sleep_until(member.clock.now().plus_ms(pause_ms)).await;
-        // One that fails is tried again when the next is due; of a lease that is gone the claim tells.
+        // A failed renewal is retried at the next interval. An expired lease is detected through the claim's
+        // key.
         drop(ask(member, LeaseKeepAlive(lease)).await);
     }
 }
 
-/// A lease as etcd gives one to whoever comes without.
+/// Grants a lease for a client that supplied none, as etcd does.
 pub(super) async fn grant(member: &MemberHandle) -> Result<LeaseGrantResponse, RequestError> {
     let asked = LeaseGrantRequest { id: LeaseId(0), ttl_secs: SESSION_TTL_SECS };
     ask(member, asked).await.map(|granted| granted.response)

@@ -7,21 +7,22 @@ use crate::handle::MemberHandle;
 use bytes::Bytes;
 use detcd_engine::request::{LeaseId, RecordRef, Reply};
 
-/// A leadership, as its holder was told of it.
+/// Identifies a leadership, as returned to its holder.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Leadership {
-    /// Its key.
+    /// The leader's key.
     pub key: Bytes,
-    /// Of the key: with another one it is another's.
+    /// The key's create revision. A different one means a different leadership.
     pub create_revision: i64,
     /// The leader's lease.
     pub lease: LeaseId,
 }
 
-/// Waits until the candidate leads. Dropping the future gives up.
+/// Waits until the candidate is the leader. Dropping the future withdraws the candidacy.
 ///
 /// # Errors
-/// The claim went before its turn came, or a request was refused; then the claim is given up.
+/// Fails if the candidate's key is deleted before it is elected, or if a request is rejected. The candidacy
+/// is then withdrawn.
 pub async fn campaign(
     member: &MemberHandle,
     name: Bytes,
@@ -31,10 +32,10 @@ pub async fn campaign(
     claim(member, Claim { name, lease, value: Some(value), if_lost: Refusal::NotLeader }).await
 }
 
-/// Gives the leader's value anew. As in etcd a leadership without a lease gets one.
+/// Updates the leader's value. As in etcd, grants a lease if the leadership has none.
 ///
 /// # Errors
-/// `NotLeader` where the leadership has ended, or a request was refused.
+/// `NotLeader` if the leadership has ended, or the error of a rejected request.
 pub async fn proclaim(
     member: &MemberHandle,
     leadership: Leadership,
@@ -48,10 +49,10 @@ pub async fn proclaim(
     Place { key, create_revision }.put(member, value, lease).await?.ok_or(Refusal::NotLeader)
 }
 
-/// Ends a leadership. One that has ended stays so.
+/// Ends a leadership. Does nothing if it has already ended.
 ///
 /// # Errors
-/// A request was refused.
+/// Fails if the request is rejected.
 pub async fn resign(member: &MemberHandle, leadership: Leadership) -> Result<Reply<()>, Refusal> {
     let Leadership { key, create_revision, .. } = leadership;
     Ok(Place { key, create_revision }.leave(member).await?)
@@ -60,7 +61,7 @@ pub async fn resign(member: &MemberHandle, leadership: Leadership) -> Result<Rep
 /// The leader's key.
 ///
 /// # Errors
-/// `NoLeader` where nobody leads, or a request was refused.
+/// `NoLeader` if the election has no leader, or the error of a rejected request.
 pub async fn leader(member: &MemberHandle, name: &[u8]) -> Result<Reply<RecordRef>, Refusal> {
     let Reply { revision, term, response } = ask(member, Queue::of(name).first()).await?;
     let record = response.kvs.into_iter().next().ok_or(Refusal::NoLeader)?;

@@ -7,18 +7,19 @@ use bytes::Bytes;
 use detcd_engine::key_range::KeyRange;
 use detcd_engine::request::{DeleteRangeRequest, LeaseId, Reply, RequestError};
 
-/// Takes the lock of this name with a lease, and waits as long as it takes. Dropping the future gives up.
+/// Acquires the named lock with a lease, waiting indefinitely. Dropping the future withdraws the claim.
 ///
 /// # Errors
-/// The claim went before the lock was free, or a request was refused; then the claim is given up.
+/// Fails if the claim's key is deleted before the lock is free, or if a request is rejected. The claim is
+/// then withdrawn.
 pub async fn lock(member: &MemberHandle, name: Bytes, lease: LeaseId) -> Result<Acquired, Refusal> {
     claim(member, Claim { name, lease, value: None, if_lost: Refusal::SessionExpired }).await
 }
 
-/// Deletes the key of a lock. One that is not there is no fault.
+/// Releases a lock by deleting its key. A missing key is not an error.
 ///
 /// # Errors
-/// The key is empty, or the request was refused.
+/// Fails if the key is empty or the request is rejected.
 pub async fn unlock(member: &MemberHandle, key: Bytes) -> Result<Reply<()>, Refusal> {
     if key.is_empty() {
         return Err(RequestError::EmptyKey.into());

@@ -25,27 +25,28 @@ pub use election::{Leadership, campaign, leader, proclaim, resign};
 pub use lock::{lock, unlock};
 pub use observe::Observer;
 
-/// Why a recipe ended without what was asked for. The texts are etcd's.
+/// The error of a recipe. The messages are etcd's.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Refusal {
-    /// The member refused one of its requests.
+    /// The member rejected one of the recipe's requests.
     #[error(transparent)]
     Request(#[from] RequestError),
-    /// The claim to a lock went with its lease, or was deleted, before the lock was free.
+    /// The claim's key expired with its lease, or was deleted, before the lock was free.
     #[error("mutex: session is expired")]
     SessionExpired,
-    /// The leadership is another's now, or nobody's; or the candidate's claim went with its lease.
+    /// The leadership has ended, or the candidate's key expired with its lease.
     #[error("election: not leader")]
     NotLeader,
-    /// Nobody leads.
+    /// The election has no leader.
     #[error("election: no leader")]
     NoLeader,
-    /// The request does not say which leadership it is about.
+    /// The request does not specify a leadership.
     #[error("\"leader\" field must be provided")]
     LeaderMissing,
 }
 
-/// A watch of a recipe's was refused: its caller may not read there, or not any more.
+/// Converts the rejection of a recipe's watch, which means that the caller is not, or is no longer,
+/// authorized.
 fn refused(reason: WatchRefusal) -> RequestError {
     match reason {
         WatchRefusal::InvalidAuthToken => RequestError::InvalidAuthToken,
@@ -68,7 +69,7 @@ mod tests {
     use crate::wire::error::code;
 
     #[test]
-    fn a_watch_is_refused_for_the_reason_that_it_names() {
+    fn watch_refusal_maps_to_matching_request_error() {
         let about_its_caller =
             WatchRefusal::ALL.iter().filter(|reason| reason.to_string().starts_with("rpc"));
         for reason in about_its_caller {

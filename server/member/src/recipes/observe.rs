@@ -16,34 +16,35 @@ use std::collections::VecDeque;
 /// `DecodedEvent::kind` of a delete.
 const DELETE: i32 = 1;
 
-/// An election that is observed.
+/// Observes the leaders of one election.
 #[derive(Debug)]
 pub struct Observer {
     member: MemberHandle,
     queue: Queue,
     require_leader: bool,
-    /// `None` while it is not known who leads.
+    /// `None` while the leader is unknown.
     followed: Option<Followed>,
 }
 
-/// A leader's key, or the whole queue while nobody is in it.
+/// A watch on the leader's key, or on the whole queue while it is empty.
 #[derive(Debug)]
 struct Followed {
     watch: WatchStream,
-    /// Taken from the watch, and not yet told.
+    /// Events that were received from the watch but not yet returned.
     events: VecDeque<Reply<DecodedEvent>>,
 }
 
 impl Observer {
-    /// Begins with whoever leads. `require_leader` ends it when this member has known no leader of the cluster for long.
+    /// Starts with the current leader. With `require_leader`, fails after this member has had no Raft leader
+    /// for a prolonged time.
     pub fn new(member: MemberHandle, name: &[u8], require_leader: bool) -> Observer {
         Observer { member, queue: Queue::of(name), require_leader, followed: None }
     }
 
-    /// The next value of a leader.
+    /// Waits for the next value that a leader proclaims.
     ///
     /// # Errors
-    /// A request was refused, the member stops, or there is no leader of the cluster.
+    /// Fails if a request is rejected, the member stops, or the cluster has no Raft leader.
     pub async fn next(&mut self) -> Result<Reply<KeyValue>, Refusal> {
         loop {
             let Some(followed) = &mut self.followed else {
@@ -63,18 +64,19 @@ impl Observer {
         }
     }
 
-    /// Looks who leads; where nobody does, waits for the first who comes. Follows them from there on. `None` where
-    /// history was compacted meanwhile.
+    /// Finds the current leader, waiting for the first candidate if there is none, and starts watching its
+    /// key. Returns `None` if the history was compacted meanwhile.
     async fn look(&mut self) -> Result<Option<Reply<KeyValue>>, Refusal> {
         let Reply { revision, term, response } = ask(&self.member, self.queue.first()).await?;
         let found = match response.kvs.into_iter().next() {
             Some(record) => Reply { revision, term, response: KeyValue::of(record) },
             None => {
                 let mut nobody = self.follow(self.queue.range(), revision + 1);
-                // A put: nothing is there to be deleted.
+                // The event must be a put, because the queue is empty.
                 let Some(event) = nobody.next(&self.member).await? else { return Ok(None) };
                 let kv = event.response.kv.expect("an event has a key");
-                // What follows in the same batch is found again, from this revision on.
+                // Later events in the same batch are delivered again by the new watch, which starts after
+                // this revision.
                 Reply { revision: kv.mod_revision(), term: event.term, response: kv }
             }
         };
@@ -100,7 +102,7 @@ impl Observer {
 }
 
 impl Followed {
-    /// The next event; `None` where it is compacted away.
+    /// Returns the next event, or `None` if it has been compacted.
     async fn next(&mut self, member: &MemberHandle) -> Result<Option<Reply<DecodedEvent>>, RequestError> {
         loop {
             if let Some(event) = self.events.pop_front() {

@@ -16,7 +16,7 @@ use detcd_engine::request::{
 use detcd_engine::txn::check;
 use detcd_engine::watch::{WatchCreate, WatchInput, WatchResponse};
 
-/// All keys of one name.
+/// The keys of one lock or election.
 #[derive(Debug)]
 pub(super) struct Queue {
     prefix: Vec<u8>,
@@ -30,14 +30,14 @@ pub(super) struct Place {
     pub(super) create_revision: i64,
 }
 
-/// A claim as it was made, or found: a lease has one in each queue.
+/// A claim that was created or already existed. A lease has at most one in each queue.
 #[derive(Debug)]
 pub(super) struct Joined {
     pub(super) place: Place,
     pub(super) value: Bytes,
-    /// It was not there before.
+    /// Whether this call created the claim.
     pub(super) is_new: bool,
-    /// Nobody came before.
+    /// Whether the claim is at the front of the queue.
     pub(super) is_first: bool,
 }
 
@@ -49,7 +49,7 @@ impl Queue {
     /// Every key that begins with the prefix.
     pub(super) fn range(&self) -> KeyRange {
         let mut end = self.prefix.clone();
-        // It is the prefix's slash.
+        // Increment the prefix's trailing slash.
         *end.last_mut().expect("a prefix has a slash") += 1;
         KeyRange::Span { start: self.prefix.clone().into(), end: end.into() }
     }
@@ -59,13 +59,13 @@ impl Queue {
         [self.prefix.as_slice(), format!("{sign}{:x}", lease.0.unsigned_abs()).as_bytes()].concat().into()
     }
 
-    /// Of the one whose turn it is.
+    /// The request for the first key in the queue.
     pub(super) fn first(&self) -> RangeRequest {
         let (order, target) = (SortOrder::Ascend, SortTarget::Create);
         RangeRequest { order, target, limit: 1, ..RangeRequest::of(self.range()) }
     }
 
-    /// Of the one whose turn comes before that of `place`.
+    /// The request for the key just ahead of `place`.
     fn before(&self, place: &Place) -> RangeRequest {
         let (order, target) = (SortOrder::Descend, SortTarget::Create);
         let max_create_revision = place.create_revision - 1;
@@ -73,7 +73,7 @@ impl Queue {
         RangeRequest { order, target, limit: 1, max_create_revision, ..RangeRequest::of(self.range()) }
     }
 
-    /// Takes the place at the end that belongs to a lease, unless it has one already.
+    /// Appends a claim for `lease` to the queue, unless the lease already has one.
     pub(super) async fn join(
         &self,
         member: &MemberHandle,
@@ -96,8 +96,8 @@ impl Queue {
         Ok(Reply { revision, term, response: Joined { place, value, is_new, is_first } })
     }
 
-    /// Waits until nobody is before `place` any more. `None` where the claim has gone: both are seen by one read, so that
-    /// no claim is answered that was not there when its turn came.
+    /// Waits until `place` is first in the queue. Returns `None` if its key has been deleted. One read checks
+    /// both, so a claim that no longer exists is never granted.
     pub(super) async fn turn_of(
         &self,
         member: &MemberHandle,
@@ -120,7 +120,7 @@ impl Queue {
 }
 
 impl Place {
-    /// Puts another value; `None` where the claim has gone.
+    /// Updates the claim's value. Returns `None` if its key has been deleted.
     pub(super) async fn put(
         &self,
         member: &MemberHandle,
@@ -132,7 +132,7 @@ impl Place {
         Ok(response.succeeded.then_some(Reply { revision, term, response: () }))
     }
 
-    /// Gives the claim up. One that has gone stays so.
+    /// Withdraws the claim. Does nothing if its key has already been deleted.
     pub(super) async fn leave(&self, member: &MemberHandle) -> Result<Reply<()>, RequestError> {
         let delete = DeleteRangeRequest { range: KeyRange::One(self.key.clone()), prev_kv: false };
         let Reply { revision, term, .. } = self.do_if_there(member, TxnOp::DeleteRange(delete)).await?;
@@ -179,8 +179,8 @@ fn found(response: TxnResponse) -> [Option<RecordRef>; 2] {
     ranges.try_into().expect("both branches have two ranges")
 }
 
-/// Waits until one of these keys is deleted at `revision` or later; returns too where history is compacted away in which
-/// that may have happened.
+/// Waits until one of these keys is deleted at `revision` or later. Also returns if the history in which that
+/// may have happened has been compacted.
 async fn one_is_deleted(member: &MemberHandle, keys: [Bytes; 2], revision: i64) -> Result<(), RequestError> {
     let mut watch = member.open_watch(false);
     for key in keys {
@@ -210,7 +210,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn keys_are_named_as_etcd_names_them() {
+    fn key_names_match_etcd() {
         let queue = Queue::of(b"name");
         assert_eq!(queue.key(LeaseId(0x7f1)), "name/7f1");
         assert_eq!(queue.key(LeaseId(-1)), "name/-1");

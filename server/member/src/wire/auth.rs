@@ -3,11 +3,11 @@
 use crate::pb;
 use detcd_engine::request::{Access, AuthChange, Permission, RequestError};
 
-/// A permission to grant; `None` where the request carries none, which the engine refuses.
+/// Converts a request to grant a permission. A missing permission becomes `None`, which the engine rejects.
 ///
 /// # Errors
-/// `InvalidAuthMgmt` for a type of permission that this release does not know: etcd keeps such a one, and opens nothing
-/// by it.
+/// `InvalidAuthMgmt` for an unknown permission type. etcd instead stores such a permission, which grants
+/// nothing.
 pub fn grant_permission(request: pb::AuthRoleGrantPermissionRequest) -> Result<AuthChange, RequestError> {
     let permission = request.perm.map(|perm| {
         let access = Access::of_number(perm.perm_type).ok_or(RequestError::InvalidAuthMgmt)?;
@@ -16,13 +16,13 @@ pub fn grant_permission(request: pb::AuthRoleGrantPermissionRequest) -> Result<A
     Ok(AuthChange::RoleGrantPermission { role: request.name, permission: permission.transpose()? })
 }
 
-/// A permission to take away.
+/// Converts a request to revoke a permission.
 pub fn revoke_permission(request: pb::AuthRoleRevokePermissionRequest) -> AuthChange {
     let pb::AuthRoleRevokePermissionRequest { role, key, range_end } = request;
     AuthChange::RoleRevokePermission { role, key, range_end }
 }
 
-/// A role's permissions.
+/// Converts a role's permissions to protobuf.
 pub fn permissions(found: Vec<Permission>) -> Vec<pb::authpb::Permission> {
     let permission = |Permission { access, key, range_end }| pb::authpb::Permission {
         perm_type: i32::from(access.number()),
@@ -38,7 +38,7 @@ mod tests {
     use bytes::Bytes;
 
     #[test]
-    fn a_permission_survives_the_way_in_and_out() {
+    fn permission_round_trips() {
         for perm_type in 0..=2 {
             let (key, range_end) = (Bytes::from_static(b"a"), Bytes::from_static(b"\0"));
             let perm = pb::authpb::Permission { perm_type, key, range_end };
@@ -52,7 +52,7 @@ mod tests {
     }
 
     #[test]
-    fn an_unknown_type_is_refused_and_none_at_all_is_left_to_the_engine() {
+    fn unknown_type_is_rejected_and_missing_permission_is_left_to_engine() {
         let perm = pb::authpb::Permission { perm_type: 3, ..Default::default() };
         let request = pb::AuthRoleGrantPermissionRequest { name: "reader".to_owned(), perm: Some(perm) };
         assert_eq!(grant_permission(request.clone()), Err(RequestError::InvalidAuthMgmt));

@@ -6,7 +6,7 @@ use detcd_engine::ids::MemberId;
 use detcd_engine::membership::added_member_id;
 use detcd_engine::request::{Member, MembershipChange, RequestError};
 
-/// A new member. Its id is made of its URLs and of the time, in seconds since 1970.
+/// Converts a request to add a member. The ID is derived from its peer URLs and the Unix time in seconds.
 pub fn add_request(request: pb::MemberAddRequest, unix_secs: u64) -> Result<MembershipChange, RequestError> {
     let mut peer_urls = peer_urls(&request.peer_ur_ls)?;
     peer_urls.sort();
@@ -14,13 +14,14 @@ pub fn add_request(request: pb::MemberAddRequest, unix_secs: u64) -> Result<Memb
     Ok(MembershipChange::Add { id, peer_urls, is_learner: request.is_learner })
 }
 
-/// A member that its peers reach elsewhere.
+/// Converts a request to change a member's peer URLs.
 pub fn update_request(request: pb::MemberUpdateRequest) -> Result<MembershipChange, RequestError> {
     let peer_urls = peer_urls(&request.peer_ur_ls)?;
     Ok(MembershipChange::Update { id: MemberId(request.id), peer_urls })
 }
 
-/// At least one, and each leads somewhere. Flags may end a URL by a slash; here that is a path, and refused as one.
+/// Validates a non-empty list of peer URLs. Unlike in flags, a trailing slash counts as a path and is
+/// rejected.
 pub(crate) fn peer_urls(texts: &[String]) -> Result<Vec<String>, RequestError> {
     let urls = texts.iter().map(|text| match Url::parse(text.trim()) {
         Ok(url) if url.text == text.trim() => Ok(url.text),
@@ -30,7 +31,7 @@ pub(crate) fn peer_urls(texts: &[String]) -> Result<Vec<String>, RequestError> {
     if urls.is_empty() { Err(RequestError::MemberBadUrls) } else { Ok(urls) }
 }
 
-/// The members, and apart from them the one that was added.
+/// Builds the response to `MemberAdd`: all members and, separately, the added one.
 pub fn add_response(
     header: Option<pb::ResponseHeader>,
     added: MemberId,
@@ -41,7 +42,7 @@ pub fn add_response(
     pb::MemberAddResponse { header, member, members }
 }
 
-/// The members. The header of an answer about the cluster carries no revision.
+/// Converts a member list to protobuf. The header of a Cluster response carries no revision.
 pub fn listed(members: Vec<Member>) -> Vec<pb::Member> {
     let members = members.into_iter().map(|member| pb::Member {
         id: member.id.0,
@@ -69,14 +70,14 @@ mod tests {
     }
 
     #[test]
-    fn urls_of_a_new_member_are_trimmed_and_sorted() {
+    fn new_member_urls_are_trimmed_and_sorted() {
         let urls = [" unix:///run/b.sock", "http://b:2380\t", "https://[::1]:2380"];
         let sorted = ["http://b:2380", "https://[::1]:2380", "unix:///run/b.sock"];
         assert_eq!(added(&urls), Ok(sorted.map(str::to_owned).to_vec()));
     }
 
     #[test]
-    fn a_member_that_nobody_could_reach_is_refused() {
+    fn invalid_peer_urls_are_rejected() {
         for urls in [
             [].as_slice(),
             &[""],

@@ -14,7 +14,8 @@ use pb::request_op::Request as WireOp;
 use prost::encoding::{DecodeContext, WireType, message, skip_field};
 use prost::{DecodeError, Message, Oneof};
 
-/// prost allows 49 nested transactions, so its count starts again at each of the first this many. The log allows 200 in all.
+/// prost allows 49 nested transactions, so its recursion limit is reset at each of this many outer levels.
+/// The log allows 200 in all.
 const UNCOUNTED_DEPTH: u8 = 140;
 
 /// A request's bytes, which are valid protobuf with at most 189 nested transactions.
@@ -32,7 +33,7 @@ pub(super) struct Level {
     pub(super) failure: Vec<Bytes>,
 }
 
-/// An operation of which a nested transaction is one level.
+/// An operation in which a nested transaction is decoded only one level deep.
 #[derive(Clone, PartialEq, Oneof)]
 pub(super) enum LevelOp {
     #[prost(message, tag = "1")]
@@ -60,17 +61,17 @@ impl EncodedTxn {
     }
 }
 
-/// A compare of a level.
+/// Decodes one of a level's compares.
 pub(super) fn compare(encoded: Bytes) -> pb::Compare {
     pb::Compare::decode(encoded).expect(WALKED)
 }
 
-/// An operation of a level, or none if it is of no kind that there is.
+/// Decodes one of a level's operations. Returns `None` if its kind is missing or unknown.
 pub(super) fn operation(encoded: Bytes) -> Option<LevelOp> {
     LevelRequestOp::decode(encoded).expect(WALKED).request
 }
 
-/// What a client makes goes out in the same bytes.
+/// Encodes a client's request. The bytes on the wire are the same as for `pb::TxnRequest`.
 impl From<pb::TxnRequest> for EncodedTxn {
     fn from(request: pb::TxnRequest) -> EncodedTxn {
         EncodedTxn(Bytes::from(request.encode_to_vec()))
@@ -92,7 +93,7 @@ impl Message for EncodedTxn {
         self.0.len()
     }
 
-    /// Takes the whole buffer. To merge two messages is to decode one after the other.
+    /// Consumes the whole buffer. In protobuf, merging two messages is equivalent to concatenating them.
     fn merge(&mut self, mut buf: impl Buf) -> Result<(), DecodeError> {
         let encoded = buf.copy_to_bytes(buf.remaining());
         Walk::Txn(0).merge(encoded.clone())?;
@@ -115,8 +116,8 @@ impl Message for EncodedTxn {
     }
 }
 
-/// Goes through a message as `pb::TxnRequest` and `pb::RequestOp` do, with their errors, and keeps nothing. It counts the
-/// enclosing transactions.
+/// Validates a message as `pb::TxnRequest` and `pb::RequestOp` would, with the same errors, but stores
+/// nothing. The field is the number of enclosing transactions.
 #[derive(Clone, Copy, Debug, PartialEq)]
 enum Walk {
     Txn(u8),
@@ -183,7 +184,7 @@ mod tests {
     }
 
     #[test]
-    fn what_prost_refuses_is_refused_in_its_words_and_nothing_else() {
+    fn decode_errors_match_prost() {
         let put = field(2, &field(2, &field(1, b"k")));
         let table = [
             ("nothing", Vec::new()),
@@ -212,14 +213,14 @@ mod tests {
     }
 
     #[test]
-    fn nesting_is_limited_to_what_the_log_allows() {
+    fn nesting_is_limited_to_log_maximum() {
         let is_valid = |depth| EncodedTxn::decode(nested(depth).as_slice()).is_ok();
         assert_eq!([189, 190, 1000].map(is_valid), [true, false, false]);
         const { assert!(189 < detcd_engine::command::TXN_DEPTH_MAX) };
     }
 
     #[test]
-    fn a_merged_message_is_both() {
+    fn merge_concatenates_messages() {
         let (one, other) = (field(2, &[]), field(1, &field(3, b"k")));
         let mut merged = EncodedTxn::decode(one.as_slice()).unwrap();
         merged.merge(other.as_slice()).unwrap();

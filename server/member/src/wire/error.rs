@@ -4,10 +4,11 @@
 use detcd_engine::request::RequestError;
 use tonic::{Code, Status};
 
-/// etcd's code for a refusal (docs/etcd-notes.md#errors).
+/// etcd's gRPC code for an error (docs/etcd-notes.md#errors).
 ///
-/// Two come out as `Unknown`: etcd's server sends them in a form that carries no code
-/// (docs/etcd-notes.md#errors-without-a-code). Clients go by the text, and whoever goes by the code has seen `Unknown`.
+/// Some errors map to `Unknown`, because etcd's server sends them without a code
+/// (docs/etcd-notes.md#errors-without-a-code). Clients match on the text, and any that match on the code
+/// expect `Unknown`.
 pub fn code(error: RequestError) -> Code {
     use RequestError as E;
     match error {
@@ -41,7 +42,7 @@ pub fn code(error: RequestError) -> Code {
     }
 }
 
-/// A refusal as the client gets it.
+/// Converts an error to the gRPC status that the client receives.
 pub fn status(error: RequestError) -> Status {
     Status::new(code(error), error.to_string())
 }
@@ -50,7 +51,7 @@ pub fn status(error: RequestError) -> Status {
 mod tests {
     use super::*;
 
-    /// What has to do with users, of the table below.
+    /// The auth-related rows of the table below.
     fn of_users() -> Vec<(RequestError, Code, &'static str)> {
         use Code::*;
         use RequestError as E;
@@ -90,7 +91,7 @@ mod tests {
         ]
     }
 
-    /// What has to do with members, of the same table.
+    /// The membership-related rows of the table below.
     fn of_members() -> Vec<(RequestError, Code, &'static str)> {
         use Code::*;
         use RequestError as E;
@@ -124,7 +125,7 @@ mod tests {
 
     /// The table of docs/etcd-notes.md#errors.
     #[test]
-    fn every_refusal_has_the_code_and_text_of_etcd() {
+    fn every_error_has_etcd_code_and_text() {
         use Code::*;
         use RequestError as E;
         let table = [
@@ -133,7 +134,7 @@ mod tests {
             (E::ValueProvided, InvalidArgument, "etcdserver: value is provided"),
             (E::LeaseProvided, InvalidArgument, "etcdserver: lease is provided"),
             (E::TooManyOps, InvalidArgument, "etcdserver: too many operations in txn request"),
-            // Ours: etcd compares any number of keys.
+            // Specific to detcd: etcd compares any number of keys.
             (E::TooManyKeysCompared, InvalidArgument, "etcdserver: too many keys compared in txn request"),
             (E::DuplicateKey, InvalidArgument, "etcdserver: duplicate key given in txn request"),
             (E::InvalidSortOption, InvalidArgument, "etcdserver: invalid sort option"),

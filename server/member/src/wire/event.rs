@@ -20,10 +20,10 @@ pub struct DecodedEvent {
     /// 0 for a put, 1 for a delete.
     #[prost(int32, tag = "1")]
     pub kind: i32,
-    /// The key as the change left it; of a deletion the key and the mod revision alone.
+    /// The key after the change. For a delete, only the key and the mod revision are set.
     #[prost(message, optional, tag = "2")]
     pub kv: Option<KeyValue>,
-    /// The key before.
+    /// The key before the change.
     #[prost(message, optional, tag = "3")]
     pub prev_kv: Option<KeyValue>,
 }
@@ -39,7 +39,7 @@ impl Event {
         &self.0
     }
 
-    /// The fields.
+    /// Decodes the fields.
     pub fn decoded(&self) -> DecodedEvent {
         DecodedEvent::decode(self.0.clone()).expect("encoded by this file, or checked while it was merged")
     }
@@ -122,7 +122,7 @@ mod tests {
     }
 
     #[test]
-    fn a_batch_is_encoded_event_by_event() {
+    fn batch_is_encoded_per_event() {
         let encoded = encode_batch(&batch());
         let events: Vec<Event> = encoded.iter().cloned().map(Event::of_encoded).collect();
         let fields: Vec<DecodedEvent> = events.iter().map(Event::decoded).collect();
@@ -145,7 +145,7 @@ mod tests {
     }
 
     #[test]
-    fn an_event_that_is_nonsense_is_refused_when_it_is_received() {
+    fn malformed_event_fails_to_decode() {
         for nonsense in [b"\x12\x05\x0a".as_slice(), b"\x12\x02\x0a\x09", b"\x0a\x01k"] {
             assert!(Event::decode(nonsense).is_err(), "{nonsense:?}");
         }

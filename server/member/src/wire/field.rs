@@ -11,12 +11,12 @@ pub(super) fn put_int64(tag: u32, value: i64, buf: &mut impl BufMut) {
     }
 }
 
-/// Bytes that `put_int64` writes.
+/// The number of bytes that `put_int64` writes.
 pub(super) fn int64_len(tag: u32, value: i64) -> usize {
     if value == 0 { 0 } else { key_len(tag) + encoded_len_varint(value.cast_unsigned()) }
 }
 
-/// Writes a `bytes`.
+/// Writes a `bytes` field.
 pub(super) fn put_bytes(tag: u32, value: &[u8], buf: &mut impl BufMut) {
     if !value.is_empty() {
         encode_key(tag, WireType::LengthDelimited, buf);
@@ -25,7 +25,7 @@ pub(super) fn put_bytes(tag: u32, value: &[u8], buf: &mut impl BufMut) {
     }
 }
 
-/// Bytes that `put_bytes` writes.
+/// The number of bytes that `put_bytes` writes.
 pub(super) fn bytes_len(tag: u32, length: usize) -> usize {
     if length == 0 { 0 } else { key_len(tag) + encoded_len_varint(length as u64) + length }
 }

@@ -3,18 +3,18 @@
 use crate::pb;
 use detcd_engine::ids::{ClusterId, MemberId};
 
-/// What all headers of a member share.
+/// The fields that are the same in all of a member's response headers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Headers {
-    /// The cluster.
+    /// The cluster's ID.
     pub cluster: ClusterId,
-    /// The member that answers.
+    /// The responding member's ID.
     pub member: MemberId,
 }
 
 impl Headers {
-    /// A header: the store's current revision (whatever revision was read) and raft's term at this member. Answers
-    /// about the cluster carry revision 0.
+    /// Builds a header with the store's current revision, regardless of which revision was read, and this
+    /// member's Raft term. Responses about the cluster carry revision 0.
     pub fn at(self, revision: i64, term: u64) -> Option<pb::ResponseHeader> {
         Some(pb::ResponseHeader {
             cluster_id: self.cluster.0,
@@ -25,7 +25,7 @@ impl Headers {
     }
 }
 
-/// The header of an operation inside a transaction: etcd fills in the revision alone.
+/// The header of an operation inside a transaction. As in etcd, only the revision is set.
 pub(crate) fn within_txn(revision: i64) -> Option<pb::ResponseHeader> {
     Some(pb::ResponseHeader { revision, ..pb::ResponseHeader::default() })
 }

@@ -47,18 +47,18 @@ impl KeyValue {
         field::int64_len(6, record.lease().0)
     }
 
-    /// The record as it is.
+    /// Wraps a record without copying it.
     pub fn of(record: RecordRef) -> KeyValue {
         KeyValue(Repr::Record { record, keys_only: false })
     }
 
-    /// The record without its value, and without its lease: etcd 3.7 answers `keys_only` from its key index, which
-    /// knows no leases.
+    /// Wraps a record, omitting its value and its lease. etcd 3.7 serves `keys_only` from its key index,
+    /// which has no leases.
     pub fn keys_only(record: RecordRef) -> KeyValue {
         KeyValue(Repr::Record { record, keys_only: true })
     }
 
-    /// A key and its value, everything else 0.
+    /// Creates a key-value pair whose other fields are 0.
     pub fn of_pair(key: impl Into<Bytes>, value: impl Into<Bytes>) -> KeyValue {
         let fields = OwnFields { key: key.into(), value: value.into(), ..OwnFields::default() };
         KeyValue(Repr::Fields(Box::new(fields)))
@@ -76,11 +76,11 @@ impl KeyValue {
     pub fn mod_revision(&self) -> i64 {
         self.fields().mod_revision
     }
-    /// Counts the writes of this generation, from 1.
+    /// The number of writes in this generation of the key, starting at 1.
     pub fn version(&self) -> i64 {
         self.fields().version
     }
-    /// The value; empty where only keys were asked for.
+    /// The value, which is empty for a `keys_only` request.
     pub fn value(&self) -> &[u8] {
         self.fields().value
     }
@@ -111,7 +111,7 @@ impl KeyValue {
         }
     }
 
-    /// The fields as this message's own, to decode into.
+    /// Converts to owned fields, for decoding into.
     fn own_fields(&mut self) -> &mut OwnFields {
         if let Repr::Record { .. } = &self.0 {
             let fields = self.fields();
@@ -218,7 +218,8 @@ impl Message for KeyValue {
     }
 }
 
-/// Of a tombstone etcd sends the key and the mod revision alone; its other fields are 0 or empty in the record too.
+/// For a tombstone, etcd sends only the key and the mod revision. The record's other fields are already 0 or
+/// empty.
 fn record_fields(record: &RecordRef, keys_only: bool) -> Fields<'_> {
     let header = record.header();
     Fields {
@@ -260,7 +261,7 @@ mod tests {
         RecordRef::new(header, key, value)
     }
 
-    /// Each field at its default, small, and as large as it can be.
+    /// Records with default, small and maximum values in each field.
     fn records() -> Vec<RecordRef> {
         let long = vec![7; 70_000];
         let mut records = vec![RecordRef::tombstone(9, 0, b"gone")];
@@ -277,7 +278,7 @@ mod tests {
     }
 
     #[test]
-    fn a_record_is_encoded_as_prost_would() {
+    fn record_encoding_matches_prost() {
         for record in records() {
             for keys_only in [false, true] {
                 let derived = Derived {
@@ -299,22 +300,22 @@ mod tests {
     }
 
     #[test]
-    fn fields_may_come_in_any_order_and_unknown_ones_are_skipped() {
+    fn decode_accepts_any_field_order_and_skips_unknown_fields() {
         let pair = KeyValue::of_pair("k", "v");
         let shuffled = b"\x2a\x01v\x3a\x02??\x0a\x01k";
         assert_eq!(KeyValue::decode(shuffled.as_slice()), Ok(pair));
     }
 
     #[test]
-    fn what_is_merged_into_a_record_leaves_its_other_fields() {
+    fn merge_into_record_keeps_other_fields() {
         let mut merged = KeyValue::of(record(b"k", [2, 5, 3], b"v", 8));
         merged.merge(KeyValue::of_pair("", "w").encode_to_vec().as_slice()).unwrap();
         assert_eq!(merged, KeyValue::of(record(b"k", [2, 5, 3], b"w", 8)));
     }
 
-    /// A record's and one of fields of its own are the same message, to whoever compares, hashes or prints them.
+    /// The record-backed and owned representations compare, hash and print identically.
     #[test]
-    fn a_message_is_what_its_fields_are() {
+    fn representations_are_equivalent() {
         let of_record = KeyValue::of(record(b"k", [2, 5, 3], b"v", 8));
         let mut own =
             KeyValue::decode(of_record.encode_to_vec().as_slice()).expect("it was encoded just now");
@@ -334,7 +335,7 @@ mod tests {
     }
 
     #[test]
-    fn a_truncated_message_is_an_error() {
+    fn truncated_message_is_rejected() {
         let encoded = KeyValue::of_pair("key", "value").encode_to_vec();
         for length in [1, 2, 4, 6, 7, 11] {
             assert!(KeyValue::decode(&encoded[..length]).is_err(), "{length} bytes");

@@ -12,12 +12,12 @@ use detcd_engine::request::{
 };
 use tonic::Status;
 
-/// A (key, range_end) pair of the KV service, which wants a key.
+/// Parses a KV request's (key, range_end) pair. The key must not be empty.
 pub(super) fn key_range(key: Bytes, range_end: Bytes) -> Result<KeyRange, RequestError> {
     if key.is_empty() { Err(RequestError::EmptyKey) } else { Ok(KeyRange::parse(key, range_end)) }
 }
 
-/// Refuses an empty key, then sort orders and targets this release does not know.
+/// Converts a Range request. Rejects an empty key, and then an unknown sort order or target.
 pub fn range_request(request: pb::RangeRequest) -> Result<RangeRequest, RequestError> {
     let range = key_range(request.key, request.range_end)?;
     let order = match WireOrder::try_from(request.sort_order) {
@@ -50,11 +50,12 @@ pub fn range_request(request: pb::RangeRequest) -> Result<RangeRequest, RequestE
     })
 }
 
-/// As `range_request`; then refuses what would have to see all keys before it can answer with the first.
+/// Like `range_request`, but also rejects custom sort orders and revision filters, which RangeStream does not
+/// support.
 pub fn range_stream_request(request: pb::RangeRequest) -> Result<RangeRequest, Status> {
     let range = range_request(request).map_err(status)?;
     let is_in_key_order = match range.order {
-        // Whatever the target: etcd lets it through, and Range answers it.
+        // etcd accepts this with any target, and responds as Range would.
         SortOrder::None => true,
         SortOrder::Ascend => range.target == SortTarget::Key,
         SortOrder::Descend => false,
@@ -68,7 +69,7 @@ pub fn range_stream_request(request: pb::RangeRequest) -> Result<RangeRequest, S
     Ok(range)
 }
 
-/// The keys found. The records are not copied: they encode themselves into the frame.
+/// Builds a Range response. The records are not copied; they are encoded directly into the frame.
 pub fn range_response(header: Option<pb::ResponseHeader>, response: RangeResponse) -> pb::RangeResponse {
     let of: fn(RecordRef) -> KeyValue = if response.keys_only { KeyValue::keys_only } else { KeyValue::of };
     pb::RangeResponse {
@@ -79,7 +80,8 @@ pub fn range_response(header: Option<pb::ResponseHeader>, response: RangeRespons
     }
 }
 
-/// Refuses an empty key, then a value or lease next to the flag that says to keep the present one.
+/// Converts a Put request. Rejects an empty key, and then a value with `ignore_value` or a lease with
+/// `ignore_lease`.
 pub fn put_request(request: pb::PutRequest) -> Result<PutRequest, RequestError> {
     if request.key.is_empty() {
         return Err(RequestError::EmptyKey);
@@ -97,17 +99,17 @@ pub fn put_request(request: pb::PutRequest) -> Result<PutRequest, RequestError> 
     Ok(PutRequest { key: request.key, value, lease, prev_kv: request.prev_kv })
 }
 
-/// The key as it was.
+/// Builds a Put response.
 pub fn put_response(header: Option<pb::ResponseHeader>, prev_kv: Option<RecordRef>) -> pb::PutResponse {
     pb::PutResponse { header, prev_kv: prev_kv.map(KeyValue::of) }
 }
 
-/// Refuses an empty key.
+/// Converts a DeleteRange request. Rejects an empty key.
 pub fn delete_range_request(request: pb::DeleteRangeRequest) -> Result<DeleteRangeRequest, RequestError> {
     Ok(DeleteRangeRequest { range: key_range(request.key, request.range_end)?, prev_kv: request.prev_kv })
 }
 
-/// What was deleted.
+/// Builds a DeleteRange response.
 pub fn delete_range_response(
     header: Option<pb::ResponseHeader>,
     response: DeleteRangeResponse,
@@ -119,7 +121,7 @@ pub fn delete_range_response(
     }
 }
 
-/// As it is: which revisions can be compacted is the store's to say.
+/// Converts a Compact request. The store validates the revision.
 pub fn compact_request(request: pb::CompactionRequest) -> CompactRequest {
     CompactRequest { revision: request.revision, physical: request.physical }
 }
@@ -137,13 +139,13 @@ mod tests {
     }
 
     #[test]
-    fn a_range_without_a_key_is_refused_before_its_sort_option() {
+    fn empty_key_is_rejected_before_sort_option() {
         let request = pb::RangeRequest { sort_order: 9, range_end: Bytes::from_static(b"\0"), ..range("") };
         assert_eq!(range_request(request), Err(RequestError::EmptyKey));
     }
 
     #[test]
-    fn sort_options_beyond_the_known_are_refused() {
+    fn unknown_sort_options_are_rejected() {
         for (order, target, known) in [
             (0, 0, true),
             (2, 4, true),
@@ -160,7 +162,7 @@ mod tests {
     }
 
     #[test]
-    fn a_stream_is_of_keys_in_their_order_and_of_all_of_them() {
+    fn range_stream_rejects_custom_sorts_and_filters() {
         const SORT: &str = "RangeStream does not support custom sort orders";
         const FILTER: &str = "RangeStream does not support revision filters";
         let refusal = |request| range_stream_request(request).err().map(|status| status.message().to_owned());
@@ -190,7 +192,7 @@ mod tests {
     }
 
     #[test]
-    fn a_negative_limit_is_none() {
+    fn negative_limit_means_no_limit() {
         let request = range_request(pb::RangeRequest { limit: -3, ..range("a") }).unwrap();
         assert_eq!(request.limit, 0);
     }
@@ -218,7 +220,7 @@ mod tests {
     }
 
     #[test]
-    fn a_delete_wants_a_key() {
+    fn delete_requires_key() {
         let request = pb::DeleteRangeRequest { range_end: Bytes::from_static(b"\0"), ..Default::default() };
         assert_eq!(delete_range_request(request), Err(RequestError::EmptyKey));
     }

@@ -5,12 +5,12 @@ use detcd_engine::request::{
     LeaseGrantRequest, LeaseGrantResponse, LeaseId, LeaseTimeToLiveRequest, LeaseTimeToLiveResponse,
 };
 
-/// As it is: which TTLs and ids can be had is the member's to say.
+/// Converts a `LeaseGrant` request. The member validates the TTL and the ID.
 pub fn grant_request(request: pb::LeaseGrantRequest) -> LeaseGrantRequest {
     LeaseGrantRequest { id: LeaseId(request.id), ttl_secs: request.ttl }
 }
 
-/// The lease as created.
+/// Builds a `LeaseGrant` response.
 pub fn grant_response(
     header: Option<pb::ResponseHeader>,
     response: LeaseGrantResponse,
@@ -18,12 +18,12 @@ pub fn grant_response(
     pb::LeaseGrantResponse { header, id: response.id.0, ttl: response.ttl_secs, error: String::new() }
 }
 
-/// As it is.
+/// Converts a `LeaseTimeToLive` request.
 pub fn time_to_live_request(request: pb::LeaseTimeToLiveRequest) -> LeaseTimeToLiveRequest {
     LeaseTimeToLiveRequest { id: LeaseId(request.id), keys: request.keys }
 }
 
-/// What is left of the lease.
+/// Builds a `LeaseTimeToLive` response.
 pub fn time_to_live_response(
     header: Option<pb::ResponseHeader>,
     response: LeaseTimeToLiveResponse,
@@ -37,7 +37,7 @@ pub fn time_to_live_response(
     }
 }
 
-/// Every lease.
+/// Builds a `LeaseLeases` response.
 pub fn leases_response(header: Option<pb::ResponseHeader>, leases: Vec<LeaseId>) -> pb::LeaseLeasesResponse {
     let leases = leases.into_iter().map(|id| pb::LeaseStatus { id: id.0 }).collect();
     pb::LeaseLeasesResponse { header, leases }

@@ -7,11 +7,11 @@ use detcd_engine::ids::MemberId;
 use detcd_engine::release::Release;
 use detcd_engine::request::{Alarm, AlarmKind, AlarmRequest, DowngradeRequest, RequestError};
 
-/// The release of etcd this server behaves as. Clients parse it to learn what they may ask
+/// The etcd version that this server reports. Clients parse it to detect features
 /// (docs/etcd-notes.md#version).
 pub const ETCD_VERSION: &str = "3.7.5";
 
-/// What is asked of a downgrade.
+/// Converts a Downgrade request.
 ///
 /// # Errors
 /// `WrongDowngradeFormat`, `UnknownMethod`.
@@ -26,11 +26,11 @@ pub fn downgrade_request(request: &pb::DowngradeRequest) -> Result<DowngradeRequ
     }
 }
 
-/// `3.6`, or a version by semver.org, of which only that counts.
+/// Parses `major.minor`, or a full semantic version, of which only the major and minor numbers are used.
 fn parse_version(text: &str) -> Option<Release> {
     let numbers = text.split(['-', '+']).next()?;
     let numbers: Option<Vec<u64>> = numbers.split('.').map(|number| number.parse().ok()).collect();
-    // Larger ones are versions too, of no release.
+    // Larger numbers are valid too, but match no release.
     let number = |number: u64| u32::try_from(number).unwrap_or(u32::MAX);
     match numbers?.as_slice() {
         [major, minor] if !text.contains(['-', '+']) => {
@@ -41,13 +41,13 @@ fn parse_version(text: &str) -> Option<Release> {
     }
 }
 
-/// The cluster's version.
+/// Builds a Downgrade response with the cluster's version.
 pub fn downgrade_response(header: Option<pb::ResponseHeader>, version: Release) -> pb::DowngradeResponse {
     pb::DowngradeResponse { header, version: version.to_string() }
 }
 
-/// An alarm request; `None` where it concerns no alarm at all (kind NONE or unknown) and so changes and finds
-/// nothing, as in etcd.
+/// Converts an Alarm request. Returns `None` if it cannot match any alarm (kind NONE or unknown), in which
+/// case it changes and finds nothing, as in etcd.
 pub fn alarm_request(request: pb::AlarmRequest) -> Result<Option<AlarmRequest>, RequestError> {
     use pb::alarm_request::AlarmAction;
     let kind = match pb::AlarmType::try_from(request.alarm) {
@@ -67,7 +67,7 @@ pub fn alarm_request(request: pb::AlarmRequest) -> Result<Option<AlarmRequest>, 
     }
 }
 
-/// The alarms.
+/// Builds an Alarm response.
 pub fn alarm_response(header: Option<pb::ResponseHeader>, alarms: Vec<Alarm>) -> pb::AlarmResponse {
     let alarms = alarms
         .into_iter()
@@ -82,10 +82,10 @@ fn alarm_type(kind: AlarmKind) -> pb::AlarmType {
     }
 }
 
-/// Where the member stands.
+/// Builds a Status response.
 pub fn status_response(header: Option<pb::ResponseHeader>, status: Status) -> pb::StatusResponse {
     let no_leader = status.leader.is_none().then(|| RequestError::NoLeader.to_string());
-    // As Go prints the message: a field that is zero is left out.
+    // Formatted as Go prints the message, which omits zero fields.
     let alarms = status.alarms.iter().map(|alarm| {
         let member = Some(alarm.member.0).filter(|id| *id != 0).map(|id| format!("memberID:{id} "));
         format!("{}alarm:{}", member.unwrap_or_default(), alarm_type(alarm.kind).as_str_name())
@@ -93,7 +93,8 @@ pub fn status_response(header: Option<pb::ResponseHeader>, status: Status) -> pb
     pb::StatusResponse {
         header,
         version: ETCD_VERSION.to_owned(),
-        // etcd's size is that of a file, of which a compaction frees parts: so history is in use, and what is forgotten not.
+        // etcd reports the size of its file, in which compaction frees pages. So compacted data counts
+        // towards the size but is not in use, and history is both.
         db_size: occupied(status.state_bytes.saturating_add(status.forgotten_bytes)),
         leader: status.leader.map_or(0, |leader| leader.0),
         raft_index: status.committed,
@@ -111,18 +112,18 @@ pub fn status_response(header: Option<pb::ResponseHeader>, status: Status) -> pb
     }
 }
 
-/// The hash of a revision.
+/// Builds a `HashKV` response.
 pub fn hash_kv_response(header: Option<pb::ResponseHeader>, hash: KvHash) -> pb::HashKvResponse {
     let KvHash { crc, compacted_revision, revision } = hash;
     pb::HashKvResponse { header, hash: crc, compact_revision: compacted_revision, hash_revision: revision }
 }
 
-/// Of an empty store one byte: etcd's file is never empty, and etcdctl divides by its size.
+/// Reports at least one byte, because etcd's file is never empty and etcdctl divides by its size.
 fn occupied(bytes: u64) -> i64 {
     byte_count(bytes.max(1))
 }
 
-/// A quota that is switched off is the largest number there is.
+/// Saturates, so a disabled quota is reported as `i64::MAX`.
 fn byte_count(bytes: u64) -> i64 {
     i64::try_from(bytes).unwrap_or(i64::MAX)
 }
@@ -155,20 +156,20 @@ mod tests {
     }
 
     #[test]
-    fn an_empty_store_has_a_size() {
+    fn empty_store_has_nonzero_size() {
         let response = status_response(None, Status::default());
         assert_eq!((response.db_size, response.db_size_in_use), (1, 1));
     }
 
     #[test]
-    fn history_is_in_use_and_what_is_forgotten_is_not() {
+    fn size_in_use_includes_history_but_not_compacted_data() {
         let status = Status { state_bytes: 70, forgotten_bytes: 30, live_bytes: 20, ..Status::default() };
         let response = status_response(None, status);
         assert_eq!((response.db_size, response.db_size_in_use), (100, 70));
     }
 
     #[test]
-    fn status_names_a_missing_leader_and_every_alarm() {
+    fn status_reports_missing_leader_and_every_alarm() {
         let status = Status {
             alarms: vec![
                 Alarm { kind: AlarmKind::NoSpace, member: MemberId(10) },
@@ -185,7 +186,7 @@ mod tests {
     }
 
     #[test]
-    fn status_tells_where_the_member_stands() {
+    fn status_response_maps_all_fields() {
         let release = |minor| Release { major: 3, minor };
         let status = Status {
             leader: Some(MemberId(11)),
@@ -240,7 +241,7 @@ mod tests {
     }
 
     #[test]
-    fn versions_that_a_cluster_could_go_back_to() {
+    fn downgrade_versions_are_parsed() {
         let release = |major, minor| Some(Release { major, minor });
         for (text, expected) in [
             ("3.6", release(3, 6)),

@@ -13,8 +13,9 @@ use detcd_engine::request::{
     Compare, CompareOperand, CompareResult, RequestError, Txn, TxnOp, TxnOpResponse, TxnResponse,
 };
 
-/// A transaction whose lists hold at most `max_ops` each; a nested one has what its parent's longest list left.
-/// How deep they nest is bounded where the request came in.
+/// Converts a Txn request, whose lists may each hold at most `max_ops` items. A nested transaction's limit is
+/// its parent's minus the parent's longest list. The nesting depth is bounded earlier, when the request is
+/// decoded.
 pub fn txn_request(request: impl Into<EncodedTxn>, max_ops: usize) -> Result<Txn, RequestError> {
     level(request.into().level(), max_ops)
 }
@@ -30,7 +31,8 @@ fn level(level: Level, max_ops: usize) -> Result<Txn, RequestError> {
     Ok(Txn { compares, success, failure })
 }
 
-/// As `collect` would, but in a list of just the size: many nested lists of one would hold three spare places each.
+/// Like `collect`, but with exact capacity, because each of many nested one-element lists would waste three
+/// slots.
 fn all<T>(
     encoded: Vec<Bytes>,
     parse: impl Fn(Bytes) -> Result<T, RequestError>,
@@ -52,8 +54,8 @@ fn operation(encoded: Bytes, left: usize) -> Result<TxnOp, RequestError> {
     }
 }
 
-/// A result or target this release does not know compares as true; an operand of another target counts as 0 or
-/// empty. Both as in etcd.
+/// Converts a compare. As in etcd, an unknown result or target compares as true, and an operand that does not
+/// match the target counts as 0 or empty.
 fn compare(compare: pb::Compare) -> Result<Compare, RequestError> {
     let range = kv::key_range(compare.key, compare.range_end)?;
     let result = match WireResult::try_from(compare.result) {
@@ -81,8 +83,9 @@ fn compare(compare: pb::Compare) -> Result<Compare, RequestError> {
     Ok(Compare { range, result, operand })
 }
 
-/// What a transaction did. `header` is the outermost one's: etcd gives a nested transaction an empty header, and its
-/// operations the revision alone (docs/etcd-notes.md#headers-inside-a-transaction).
+/// Builds a Txn response. `header` applies only to the outermost transaction: etcd gives a nested one an
+/// empty header, and each operation a header with only the revision
+/// (docs/etcd-notes.md#headers-inside-a-transaction).
 pub fn txn_response(header: Option<pb::ResponseHeader>, response: TxnResponse) -> pb::TxnResponse {
     let responses = response
         .responses
@@ -130,7 +133,7 @@ mod tests {
     }
 
     #[test]
-    fn the_first_fault_in_the_order_of_etcd_is_named() {
+    fn first_error_is_reported_in_etcd_order() {
         let nameless = pb::Compare::default();
         let too_long = pb::TxnRequest {
             compare: vec![nameless.clone()],
@@ -155,7 +158,7 @@ mod tests {
     }
 
     #[test]
-    fn a_nested_txn_has_what_its_parent_left() {
+    fn nested_txn_gets_remaining_op_limit() {
         let request = |inner: usize| pb::TxnRequest {
             success: vec![put("a"), nested((0..inner).map(|_| put("b")).collect())],
             ..Default::default()
@@ -165,7 +168,7 @@ mod tests {
     }
 
     #[test]
-    fn compares_of_unknown_kinds_and_operands_are_kept_as_such() {
+    fn unknown_compare_kinds_and_operands_are_accepted() {
         let parse = |result, target, target_union| {
             let parsed =
                 compare(pb::Compare { result, target, key: "k".into(), target_union, ..Default::default() });
@@ -183,7 +186,7 @@ mod tests {
     }
 
     #[test]
-    fn headers_inside_a_txn_carry_the_revision_alone() {
+    fn inner_headers_carry_only_revision() {
         let inner = TxnResponse {
             succeeded: false,
             responses: vec![TxnOpResponse::Put { revision: 9, prev_kv: None }],

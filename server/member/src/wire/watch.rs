@@ -10,10 +10,10 @@ use detcd_engine::key_range::KeyRange;
 use detcd_engine::request::RequestError;
 use detcd_engine::watch::{WatchCreate, WatchInput, WatchResponse};
 
-/// Speaks of a watch that was refused, or of all watches of a stream.
+/// The watch ID in a response about a rejected watch, or about all watches of a stream.
 pub const NO_WATCH: WatchId = WatchId(-1);
 
-/// What a client asks on a watch stream; `None` for an empty message, which etcd passes over.
+/// Converts a watch request. Returns `None` for an empty message, which etcd ignores.
 pub fn watch_request(request: pb::WatchRequest) -> Option<WatchInput> {
     use pb::watch_request::RequestUnion;
     match request.request_union? {
@@ -23,7 +23,7 @@ pub fn watch_request(request: pb::WatchRequest) -> Option<WatchInput> {
     }
 }
 
-/// Alone among etcd's requests a watch may come without a key: it then starts at the first key there can be.
+/// Unlike other etcd requests, a watch may have an empty key. It then starts at the smallest possible key.
 fn create_request(create: pb::WatchCreateRequest) -> WatchCreate {
     use pb::watch_create_request::FilterType;
     let key = if create.key.is_empty() { Bytes::from_static(b"\0") } else { create.key };
@@ -40,7 +40,7 @@ fn create_request(create: pb::WatchCreateRequest) -> WatchCreate {
     }
 }
 
-/// A response as the client gets it, or the refusal that ends the stream.
+/// Converts a watch response, or returns the error that ends the stream.
 pub fn watch_response(
     headers: Headers,
     term: u64,
@@ -88,7 +88,7 @@ mod tests {
     }
 
     #[test]
-    fn a_watch_without_a_key_starts_at_the_first_there_can_be() {
+    fn empty_key_watches_from_smallest_key() {
         let create = create_request(pb::WatchCreateRequest {
             range_end: Bytes::from_static(b"\0"),
             filters: vec![1, 77],
@@ -99,7 +99,7 @@ mod tests {
     }
 
     #[test]
-    fn a_refused_watch_is_created_and_canceled_at_once() {
+    fn rejected_watch_is_created_and_canceled_at_once() {
         let refused = on_wire(WatchResponse::Rejected { revision: 5, reason: WatchRefusal::EmptyRange });
         assert_eq!((refused.watch_id, refused.created, refused.canceled), (-1, true, true));
         assert_eq!(refused.cancel_reason, "mvcc: watcher range is empty");
@@ -107,14 +107,14 @@ mod tests {
     }
 
     #[test]
-    fn a_compacted_watch_is_canceled_with_revision_0_and_no_reason() {
+    fn compacted_watch_is_canceled_with_revision_0_and_no_reason() {
         let compacted = on_wire(WatchResponse::Compacted { id: WatchId(4), compact_revision: 9 });
         assert_eq!((compacted.watch_id, compacted.canceled, compacted.compact_revision), (4, true, 9));
         assert_eq!((compacted.header.unwrap().revision, compacted.cancel_reason.as_str()), (0, ""));
     }
 
     #[test]
-    fn a_stream_without_a_leader_ends() {
+    fn no_leader_ends_stream() {
         let ended = watch_response(HEADERS, 3, WatchResponse::NoLeader);
         assert_eq!(ended, Err(RequestError::NoLeader));
     }

@@ -1,4 +1,4 @@
-//! The calls with which `detcd migrate` reads and sets the gate, and has a member bind etcd's addresses.
+//! The calls that `detcd migrate` uses to read and set the gate, and to make a member bind etcd's addresses.
 
 use super::{CallMetadata, Service};
 use crate::clock::steady_ms;
@@ -62,7 +62,7 @@ impl Service {
         let Some((_, files)) = self.member.diagnostics.host.get() else { return Ok(0) };
         let (dir, mut size_bytes) = (files.snap.with_file_name("values"), 0);
         for name in files.disk.list(&dir).await.context("list", &dir)? {
-            // A file may have been collected meanwhile.
+            // The file may have been garbage-collected since the listing.
             if !name.starts_with("reserve-")
                 && let Ok(file) = files.disk.open(&dir.join(name)).await
             {
@@ -72,7 +72,7 @@ impl Service {
         Ok(size_bytes)
     }
 
-    /// Reports each result of binding the addresses that differs from the last.
+    /// Streams the result of binding the addresses whenever it changes.
     pub(super) fn hold_addresses_for(
         &self,
         attempt: u32,

@@ -30,7 +30,7 @@ fn find<'a>(state: &'a StateView, name: &str) -> Result<Target<'a>, Status> {
     match named[..] {
         [member] => unfinished.retain(|found| [found.old, found.new].contains(&member.id)),
         [] if unfinished.iter().any(|found| is_id(found.old)) => unfinished.retain(|found| is_id(found.old)),
-        // The name left the cluster with the old member, and returns when the new one starts.
+        // The name disappeared with the old member's removal, and reappears when the new one starts.
         [] => unfinished.retain(|found| state.members()[&found.new].name.is_empty()),
         _ => {
             return Err(Status::invalid_argument(format!(
@@ -108,7 +108,7 @@ impl Service {
                 is_resumed: new_id == old.id,
             })
         };
-        // A new member that has started and then fallen silent needs a replacement itself.
+        // A new member that started and then became unreachable needs a replacement itself.
         let begun = match unfinished {
             Some(found) if old.incarnation.is_none() => {
                 return respond(found.old, found.new, final_urls(old));

@@ -5,7 +5,7 @@ use crate::metrics::{Bounds, Names};
 use detcd_engine::ids::MemberId;
 use prometheus::{Histogram, HistogramVec, IntCounterVec, IntGauge, IntGaugeVec};
 
-/// Labels are the senders' ids.
+/// Metrics of incoming snapshots, labelled by sender ID.
 #[derive(Clone, Debug)]
 pub(super) struct ArrivingMetrics {
     in_flight: IntGaugeVec,
@@ -17,7 +17,7 @@ pub(super) struct ArrivingMetrics {
     being_applied: IntGauge,
 }
 
-/// A snapshot on its way in. It has failed where this is dropped before it was said to be received.
+/// Tracks one incoming snapshot. Dropping it without calling `received` counts as a failure.
 #[derive(Debug)]
 pub(crate) struct Arriving {
     metrics: ArrivingMetrics,
@@ -68,7 +68,7 @@ impl ArrivingMetrics {
         }
     }
 
-    /// Its figures are there, at zero at first.
+    /// Initializes a peer's time series to zero.
     pub(super) fn knows(&self, from: &str) {
         self.in_flight.with_label_values(&[from]);
         self.receive.with_label_values(&[from]);
@@ -77,7 +77,7 @@ impl ArrivingMetrics {
         }
     }
 
-    /// The first piece came.
+    /// Starts tracking a snapshot when its first chunk arrives.
     pub(super) fn begin(&self, from: MemberId) -> Arriving {
         let from = [from.to_string()];
         self.in_flight.with_label_values(&from).inc();
@@ -87,19 +87,19 @@ impl ArrivingMetrics {
 }
 
 impl Arriving {
-    /// So much more of it was taken.
+    /// Counts the bytes of an accepted chunk.
     pub(crate) fn piece(&self, bytes: usize) {
         self.metrics.received_bytes.with_label_values(&self.from).inc_by(bytes as u64);
     }
 
-    /// All of it is durable, and the engine is about to take it.
+    /// Records that the snapshot is durable and about to be applied.
     pub(crate) fn saved(&mut self) {
         self.metrics.save.observe(self.began.elapsed().as_secs_f64());
         self.metrics.being_applied.inc();
         self.is_being_applied = true;
     }
 
-    /// The engine has it, or had as much already.
+    /// Records success: the engine has installed the snapshot, or was already up to date.
     pub(crate) fn received(mut self) {
         self.has_arrived = true;
     }

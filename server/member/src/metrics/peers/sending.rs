@@ -5,7 +5,7 @@ use detcd_engine::ids::MemberId;
 use prometheus::{HistogramVec, IntCounterVec, IntGaugeVec};
 use std::time::Duration;
 
-/// Labels are the receivers' ids.
+/// Metrics of outgoing snapshots, labelled by receiver ID.
 #[derive(Debug)]
 pub(crate) struct SendingMetrics {
     in_flight: IntGaugeVec,
@@ -47,7 +47,7 @@ impl SendingMetrics {
         }
     }
 
-    /// Its figures are there, at zero at first.
+    /// Initializes a peer's time series to zero.
     pub(super) fn knows(&self, to: &str) {
         self.in_flight.with_label_values(&[to]);
         self.send.with_label_values(&[to]);
@@ -56,17 +56,17 @@ impl SendingMetrics {
         }
     }
 
-    /// One is on its way to a member.
+    /// Records the start of a transfer.
     pub(crate) fn begin(&self, to: MemberId) {
         self.in_flight.with_label_values(&[to.to_string()]).inc();
     }
 
-    /// The member has acknowledged so much more of it.
+    /// Counts bytes that the receiver has acknowledged.
     pub(crate) fn acknowledged(&self, to: MemberId, bytes: usize) {
         self.acknowledged_bytes.with_label_values(&[to.to_string()]).inc_by(bytes as u64);
     }
 
-    /// It is no longer on its way.
+    /// Records the end of a transfer.
     pub(crate) fn end(&self, to: MemberId, has_arrived: bool, took: Duration) {
         let to = [to.to_string()];
         self.in_flight.with_label_values(&to).dec();

@@ -7,7 +7,8 @@ use std::collections::BTreeMap;
 
 /// When the table is full, its lighter half is evicted.
 const NAMES_MAX: usize = 1024;
-/// About the CPU time of a small request, and the bytes that add a microsecond (docs/performance.md#cpu-time).
+/// The approximate CPU time of a small request, and the number of bytes that add a microsecond
+/// (docs/performance.md#cpu-time).
 const REQUEST_US: u64 = 30;
 const BYTES_PER_US: u64 = 100;
 
@@ -17,7 +18,7 @@ impl Load {
         self.ranges + self.puts + self.deletes + self.txns + self.others
     }
 
-    /// The estimated CPU time in microseconds, which is the order of `ctl top`.
+    /// The estimated CPU time in microseconds, by which `ctl top` sorts.
     pub fn weight(&self) -> u64 {
         self.requests() * REQUEST_US
             + (self.received_bytes + self.sent_bytes).div_ceil(BYTES_PER_US)
@@ -42,7 +43,7 @@ impl Load {
 pub(super) struct Heaviest<K> {
     /// The load since a name was inserted, and the `floor` at that time.
     entries: BTreeMap<K, (Load, u64)>,
-    /// No evicted name weighed more.
+    /// An upper bound on the weight of any evicted name.
     floor: u64,
 }
 
@@ -77,7 +78,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_late_heavy_name_is_found_among_many_light_ones() {
+    fn late_heavy_name_is_found_among_many_light_ones() {
         let (mut table, put) = (Heaviest::default(), Load { puts: 1, ..Load::default() });
         for name in 1..200_000 {
             table.add(name % 50_000 + 1, &put);

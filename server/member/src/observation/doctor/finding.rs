@@ -1,8 +1,8 @@
-//! The names of the checks, and what all of them use to build findings.
+//! The names of the checks, and shared helpers for building findings.
 
 use crate::pb::detcdpb::{ExaminedMember, Finding, MemberReport};
 
-/// What is wrong now. Scripts depend on these names.
+/// The checks for current problems. Scripts depend on these names.
 pub const HEALTH_CHECKS: [&str; 17] = [
     "split_cluster",
     "no_quorum",
@@ -23,7 +23,7 @@ pub const HEALTH_CHECKS: [&str; 17] = [
     "slow_writes",
 ];
 
-/// What puts the cluster at risk.
+/// The checks for risks to the cluster.
 pub const SAFETY_CHECKS: [&str; 17] = [
     "no_fsync",
     "unsafe_flag",
@@ -54,7 +54,7 @@ impl Finding {
         Finding { check, area, is_critical: false, members: Vec::new(), cause, remedy }
     }
 
-    /// As [`Finding::warning`], for something that needs action now.
+    /// Like [`Finding::warning`], for a problem that needs immediate action.
     pub fn critical(check: &str, cause: &str, remedy: &str) -> Finding {
         Finding::warning(check, cause, remedy).critical_if(true)
     }
@@ -64,13 +64,13 @@ impl Finding {
         Finding { is_critical, ..self }
     }
 
-    /// Names a member that it concerns.
+    /// Adds an affected member.
     pub fn on(mut self, member: &str) -> Finding {
         self.members.push(member.to_owned());
         self
     }
 
-    /// The finding that members and clients both make when no member has a leader.
+    /// The finding for a cluster without a leader, which both members and clients report.
     pub fn no_quorum(cause: &str) -> Finding {
         let remedy = "start the members that are down, and check the network between the peer URLs; if a majority is \
                       lost for good, see docs/disaster-recovery.md#quorum-loss";
@@ -106,7 +106,7 @@ pub(super) fn reports(
     members.iter().filter_map(|member| Some((member, member.report.as_ref()?)))
 }
 
-/// Whether it sent a report or answered a ping.
+/// Whether a member sent a report or answered a ping.
 pub(super) fn is_running(member: &ExaminedMember, members: &[ExaminedMember]) -> bool {
     member.report.is_some()
         || member.is_earlier_release

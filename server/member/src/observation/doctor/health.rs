@@ -1,4 +1,4 @@
-//! The checks for what makes the cluster slow or unavailable now.
+//! Checks for current causes of slowness or unavailability.
 
 use super::finding::{count_voters, is_running, reports, size};
 use crate::observation::diagnostics::UNKNOWN_CALLER;
@@ -15,7 +15,7 @@ const CPU_WAIT_MS: u64 = 10;
 const QUEUE_MS: u64 = 20;
 const BUSY_PERCENT: u32 = 80;
 const EVALUATION_PERCENT: u32 = 50;
-/// A client that writes this much is reported, and one that writes a tenth of it if writes queue.
+/// A client that writes at this rate is reported. If writes are queueing, a tenth of it is enough.
 const BULK_BYTES_PER_SECOND: u64 = 10_000_000;
 /// Pings are a second apart, so a shorter interval can miss them on a slow link.
 const PINGS_MS: u64 = 2500;
@@ -30,7 +30,7 @@ fn worst_ms(timing: Option<Timing>) -> u64 {
     timing.map_or(0, |timing| timing.worst_us / 1000)
 }
 
-/// How much of a starved member's disk and network times may be its wait for the CPU.
+/// The part of a CPU-starved member's disk and network latency that may be due to waiting for the CPU.
 fn starvation_ms(report: &MemberReport) -> u64 {
     if typical_ms(report.cpu_wait) >= CPU_WAIT_MS { 2 * worst_ms(report.cpu_wait) } else { 0 }
 }
@@ -38,7 +38,7 @@ fn starvation_ms(report: &MemberReport) -> u64 {
 pub(super) fn check(members: &[ExaminedMember]) -> Vec<Finding> {
     let mut findings = availability(members);
     let settled_index = reports(members).map(|(_, report)| report.settled_index).max().unwrap_or(0);
-    // Their indexes cannot be compared.
+    // Indexes from different histories cannot be compared.
     let may_have_two_histories =
         reports(members).any(|(_, report)| report.has_conflict || report.has_corrupt_alarm);
     for (index, (member, report)) in reports(members).enumerate() {
@@ -141,7 +141,7 @@ fn damage(report: &MemberReport) -> Option<Finding> {
 fn disk(member: &ExaminedMember, report: &MemberReport) -> Option<Finding> {
     let (typical_ms, worst_ms, excused_ms) =
         (typical_ms(report.fsync), worst_ms(report.fsync), starvation_ms(report));
-    // An operation that outlasts the ones that have finished is not just slow.
+    // An operation that has run much longer than any completed one is hung, not just slow.
     if report.disk_wait_ms >= STALL_MS + worst_ms + excused_ms {
         let cause = format!("a disk operation has been running for {} ms", report.disk_wait_ms);
         let remedy = "check the device and the kernel log; if it does not recover, stop the member, and run `detcd recover join --force` with a working disk";
@@ -227,7 +227,7 @@ fn link(one: (&ExaminedMember, &MemberReport), other: (&ExaminedMember, &MemberR
     Some(finding.on(names[0]).on(names[1]))
 }
 
-/// A symptom, for when no check found a cause that is as severe.
+/// Reports slow or failing writes. This symptom is shown only if no check found a cause that is as severe.
 fn writes(report: &MemberReport) -> Option<Finding> {
     if report.write_error == Gate::REJECTION.to_string() {
         let remedy = "finish it with `detcd migrate --cutover`, or undo it with `--abort`";

@@ -43,7 +43,7 @@ impl Series {
     }
 }
 
-/// The typical value is the lower median, so that one hiccup is no finding.
+/// The typical value is the lower median, so that a single outlier does not cause a finding.
 fn timing(mut samples_us: Vec<u64>) -> Option<Timing> {
     samples_us.sort_unstable();
     Some(Timing { worst_us: *samples_us.last()?, typical_us: samples_us[(samples_us.len() - 1) / 2] })
@@ -67,7 +67,7 @@ impl TestWrites {
         let is_shadow = member.take_over().gate().is_some_and(|gate| gate.phase == Phase::Shadow);
         let member = if is_shadow { member.for_replay() } else { member.for_migration() };
         loop {
-            // A witness and a learner take no writes, and a full disk has no room to spare for them.
+            // Witnesses and learners accept no writes, and a full disk has no room to spare for them.
             let status = member.status();
             if !member.me.is_witness()
                 && !status.is_learner
@@ -173,7 +173,7 @@ async fn sample_metrics(member: &MemberHandle, interval_ms: u64) -> MemberReport
     }
     let [fsync, queue, apply] = series.map(|series| timing(series.means_us));
     memory_waiters.sort_unstable();
-    // The mean, because a throttled process is punctual until its quota is used up.
+    // Use the mean, because a throttled process sees no delay until its CPU quota is used up.
     let typical_us = delays_us.iter().sum::<u64>() / delays_us.len() as u64;
     MemberReport {
         settled_index,

@@ -14,7 +14,7 @@ const WARNING_PERCENT: u64 = 80;
 const CRITICAL_PERCENT: u64 = 95;
 const LOW_DISK_BYTES: u64 = 1_000_000_000;
 const CRITICAL_DISK_BYTES: u64 = 200_000_000;
-/// More than a report can be in transit.
+/// Longer than the transit time of any report.
 const CLOCK_SKEW_SECS: u64 = 5;
 const DAY_SECS: i64 = 86_400;
 
@@ -55,7 +55,7 @@ fn auth(members: &[ExaminedMember], newest: &MemberReport) -> Option<Finding> {
     (!newest.is_auth_enabled).then(|| Finding::warning("auth", &cause, remedy).critical_if(is_open))
 }
 
-/// Clients such as Kubernetes compact by themselves, so the flag alone decides nothing.
+/// Clients such as Kubernetes compact by themselves, so a missing flag alone is not a finding.
 fn compaction(members: &[ExaminedMember], newest: &MemberReport) -> Option<Finding> {
     if configurations(members).any(|(_, configuration)| compacts_on_pressure(configuration)) {
         return None;
@@ -147,7 +147,7 @@ pub fn expiry(certificate: &CertificateExpiry) -> Option<Finding> {
     let when = if *remaining_secs < 0 { format!("expired {left} ago") } else { format!("expires in {left}") };
     let cause = format!("certificate {subject:?} in {file} {when}");
     let remedy = "renew it, or rotate the CA; see docs/certificates.md";
-    // An expired CA beside its successor does no harm.
+    // An expired CA is harmless if its successor is present.
     let is_critical = if *remaining_secs < 0 { *is_required } else { *remaining_secs < 7 * DAY_SECS };
     (*remaining_secs < 30 * DAY_SECS)
         .then(|| Finding::warning("certificate_expiry", &cause, remedy).critical_if(is_critical))
@@ -176,7 +176,7 @@ fn fault_tolerance(members: &[ExaminedMember]) -> Option<Finding> {
     ))
 }
 
-/// Such as "100 on m1, m2; 200 on m3". `None` if all members have the same value.
+/// Formats differing values, such as "100 on m1, m2; 200 on m3". `None` if all members have the same value.
 fn differences(values: Vec<(&str, &str)>) -> Option<String> {
     let mut groups = BTreeMap::<&str, Vec<&str>>::new();
     values.into_iter().for_each(|(member, value)| groups.entry(value).or_default().push(member));

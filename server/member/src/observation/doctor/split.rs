@@ -31,7 +31,7 @@ fn are_separate(one: &DiagnoseResponse, other: &DiagnoseResponse) -> bool {
     let has_twin = |member: &ExaminedMember| {
         other.members.iter().filter(|twin| twin.id == member.id).any(|twin| {
             match (member.incarnation, twin.incarnation) {
-                // Release c29e6e2c reports none.
+                // Release c29e6e2c reports no incarnation.
                 (0, _) | (_, 0) => one.members.len() + other.members.len() == 2 && twin.name != member.name,
                 (own, twins) => own != twins,
             }
@@ -49,7 +49,8 @@ fn quorum(diagnosis: &DiagnoseResponse) -> Option<BTreeSet<u64>> {
     (2 * reported.len() > voters().count()).then_some(reported)
 }
 
-/// A finding if a lone member is configured as one of several, but was founded at an address that none of them has.
+/// A finding if a lone member is configured as one of several, but was bootstrapped at an address that none
+/// of them has.
 pub(super) fn from_configured(
     members: &[ExaminedMember],
     membership: &BTreeMap<MemberId, Member>,
@@ -83,7 +84,7 @@ mod tests {
     }
 
     #[test]
-    fn a_partition_is_no_split_but_a_second_quorum_or_directory_is() {
+    fn second_quorum_or_directory_is_split_but_partition_is_not() {
         let majority = diagnosis(&[(1, 7, false), (2, 8, true), (3, 9, true)]);
         for (other, is_split) in [
             (majority.clone(), false),

@@ -159,7 +159,7 @@ fn each_risk_gets_its_own_finding_and_no_other() {
 }
 
 #[test]
-fn the_manual_lists_every_check() {
+fn manual_lists_every_check() {
     let manual = include_str!("../../../../../docs/doctor.md");
     for check in HEALTH_CHECKS.iter().chain(&SAFETY_CHECKS) {
         assert!(manual.contains(&format!("| `{check}` |")), "{check}");

@@ -3,7 +3,7 @@ use detcd_engine::random::Random;
 
 /// The model is the time of every write. Odd seeds have outages.
 #[test]
-fn answers_are_never_wrong_and_are_precise_without_outages() {
+fn lookups_are_correct_and_precise_without_outages() {
     for seed in 0..4 {
         let (mut random, mut timeline) = (Random::new(seed), Timeline::default());
         let (mut written_ms, mut now_ms) = (vec![0], 0);
@@ -36,7 +36,7 @@ fn answers_are_never_wrong_and_are_precise_without_outages() {
 }
 
 #[test]
-fn the_oldest_marks_are_dropped_at_the_limit() {
+fn oldest_marks_are_dropped_at_limit() {
     let marks =
         (0..MARKS_MAX as i64).map(|revision| Mark { revision, first_ms: revision, last_ms: revision });
     let mut timeline =
@@ -55,7 +55,7 @@ fn example() -> Timeline {
 }
 
 #[test]
-fn a_lower_revision_discards_the_later_ones() {
+fn lower_revision_discards_later_marks() {
     let mut timeline = example();
     assert_eq!(timeline.revision_at(9500, 20_000), Ok(9));
     timeline.observe(7, 20_000, 20_000);
@@ -80,7 +80,7 @@ fn version_1_is_read_across_a_restart_and_any_damage_is_detected() {
 }
 
 #[test]
-fn version_2_keeps_when_the_archiver_is_due() {
+fn version_2_preserves_archive_deadline() {
     let (fixture, saved_ms) = (include_bytes!("version-2.bin"), 1_800_000_000_000);
     let timeline = Timeline { archive_due_ms: Some(12_000), ..example() };
     assert_eq!(timeline.encode(10_000, saved_ms), fixture);

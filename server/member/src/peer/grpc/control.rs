@@ -28,7 +28,7 @@ pub(super) struct Router {
     commit: u64,
 }
 
-/// Sends them.
+/// Sends the messages that the `Router` assigns to the connection.
 pub(super) struct Lane {
     messages: Outbox,
     is_open: Arc<AtomicBool>,
@@ -145,7 +145,7 @@ mod tests {
     use detcd_engine::raft::RaftMessage;
 
     #[test]
-    fn heartbeats_pass_the_log_unless_the_follower_lags() {
+    fn heartbeats_bypass_log_unless_follower_lags() {
         let (mut router, mut lane) = channel();
         lane.is_open.store(true, Ordering::Relaxed);
         for (kind, commit, is_control) in [

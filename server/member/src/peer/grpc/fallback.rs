@@ -83,7 +83,8 @@ pub(super) async fn receive(channel: Channel, prober: &Prober, link: &Link) -> R
                 let deliver = async {
                     let (mut parts, mut is_checked) = (Parts::default(), false);
                     while let Some(message) = frames.message().await? {
-                        // I36. The peer cannot tell a member that has moved from a copy of one that it cannot reach.
+                        // I36. The peer cannot distinguish a member that has moved from a copy of an
+                        // unreachable one.
                         if !std::mem::replace(&mut is_checked, true) && prober.may_be_copy(&channel).await {
                             return std::future::pending().await;
                         }

@@ -5,7 +5,7 @@ use prost::DecodeError;
 use prost::encoding::{DecodeContext, WireType, decode_key, decode_varint, skip_field};
 use tonic::Status;
 
-/// Four times the values that a member asks for at once.
+/// Four times the number of values that a member requests at once.
 const FIELDS_MAX: usize = 1024;
 /// The fields of `FetchRequest` that contain lists: `values` and `place`. No other request has a list below its top level.
 const FETCH_LISTS: &[u32] = &[4, 8];
@@ -13,7 +13,8 @@ const FETCH_LISTS: &[u32] = &[4, 8];
 /// Checks one encoded message of the peer call at `path`.
 ///
 /// # Errors
-/// It has too many fields. A malformed message passes if its valid start does, and the decoder then reports it.
+/// Fails if the message has too many fields. A malformed message passes if its valid prefix does, and the
+/// decoder then rejects it.
 pub fn check_field_count(path: &str, message: &[u8]) -> Result<(), Status> {
     let (nested, mut count) = (if path.ends_with("/Fetch") { FETCH_LISTS } else { &[] }, 0);
     _ = count_fields(message, nested, &mut count);

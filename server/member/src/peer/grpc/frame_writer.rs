@@ -25,7 +25,7 @@ use tokio::sync::{mpsc, oneshot};
 use tonic::transport::Channel;
 use tonic::{Request, Status, Streaming};
 
-/// A batch takes waiting messages until it has this size.
+/// Queued messages are added to a batch until it reaches this size.
 const BATCH_BYTES: usize = 32 * 1024;
 /// gRPC's compression flag and message length.
 const PREFIX_BYTES: usize = 5;
@@ -66,7 +66,8 @@ impl fmt::Debug for FrameBatches {
     }
 }
 
-/// The messages to one peer. It outlasts the calls, whose request bodies read it in turn.
+/// The queue of messages to one peer. It outlives the calls, whose request bodies read from it one after
+/// another.
 pub(super) struct Outbox(Arc<Mutex<mpsc::Receiver<PeerMessage>>>);
 
 /// Dropping it ends the request body.

@@ -9,7 +9,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use tonic::transport::Channel;
 use tracing::{info, warn};
 
-/// How often a lasting failure is logged.
+/// The interval between warnings about a persistent failure.
 const REPEAT_MS: u64 = 5000;
 
 #[derive(Debug)]

@@ -46,7 +46,8 @@ pub(super) struct Parts {
 }
 
 impl Parts {
-    /// Returns a frame once it is whole. `admit` gets the start of each frame and its length, before more of it is kept.
+    /// Returns a frame once it is complete. `admit` checks the start and length of each frame before the rest
+    /// is buffered.
     pub(super) fn push(
         &mut self,
         message: Frame,
@@ -109,7 +110,7 @@ mod tests {
     }
 
     #[test]
-    fn a_part_is_rejected_unless_it_continues_an_admitted_frame() {
+    fn part_must_continue_an_admitted_frame() {
         let first_of = |length| split_above(frame(length), 100, 70).next().expect("a part");
         assert_eq!(first_of(200).frame[..14], *b"dtpp\xc8\0\0\0\0\0\0\0\0\x01");
         let mut parts = Parts::default();

@@ -67,7 +67,7 @@ impl Prober {
         self.connect_expecting(url, self.dialer.setup_timeout()).await
     }
 
-    /// As `connect`, for a URL that has just gone silent and so gets less time.
+    /// Like `connect`, with a shorter timeout, for a URL that has just stopped responding.
     pub(super) async fn recheck(&self, url: &str) -> io::Result<Channel> {
         self.connect_expecting(url, self.dialer.response_timeout()).await
     }

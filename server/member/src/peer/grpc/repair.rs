@@ -47,7 +47,7 @@ impl StartingService {
         is_set.notify_one();
     }
 
-    /// Returns once there is something to serve, which is never in an ordinary start.
+    /// Returns once there is data to serve, which never happens in an ordinary start.
     pub async fn needed(&self) {
         let (_, is_set) = &*self.0;
         is_set.notified().await;
@@ -68,7 +68,7 @@ impl Repair for StartingService {
     }
 }
 
-/// Without this service, peers would take the member for a running one of an older release.
+/// Without this service, peers would mistake the member for a running one of an older release.
 #[tonic::async_trait]
 impl Probe for StartingService {
     async fn ping(&self, _: Request<PingRequest>) -> Result<Response<PingResponse>, Status> {

@@ -1,8 +1,8 @@
 //! Drops an acknowledgement that repeats the previous one.
 //!
-//! A leader announces each new commit index with an empty append. The follower's response tells it nothing, but is a
-//! quarter of the messages of a write. Raft tolerates the loss of any message, and a repetition is dropped only briefly,
-//! so the retry after a lost acknowledgement gets through.
+//! A leader announces each new commit index with an empty append. The follower's response carries no new
+//! information, but accounts for a quarter of the messages of a write. Raft tolerates the loss of any
+//! message, and repeats are dropped only briefly, so the retry after a lost acknowledgement gets through.
 
 use detcd_engine::peer_message::{PeerBody, PeerMessage};
 use detcd_engine::raft::RaftMessageKind;
@@ -11,7 +11,7 @@ use detcd_engine::time::Time;
 /// Below any practical heartbeat interval, at which a leader retries.
 const DROP_MS: u64 = 10;
 
-/// For one peer.
+/// The filter state for one peer.
 #[derive(Debug, Default)]
 pub(super) struct RepeatedAcks {
     /// The term and index of the last acknowledgement that was sent, and when.
@@ -41,7 +41,7 @@ mod tests {
     use detcd_engine::raft::RaftMessage;
 
     #[test]
-    fn only_a_prompt_repetition_of_a_successful_acknowledgement_is_dropped() {
+    fn only_prompt_repeat_of_successful_ack_is_dropped() {
         let mut acks = RepeatedAcks::default();
         for (now_ms, kind, term, index, reject, is_dropped) in [
             (0, AppendResponse, 1, 5, false, false),

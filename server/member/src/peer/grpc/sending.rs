@@ -93,7 +93,8 @@ impl PeerStream {
         self.metrics.forgets(inbox.me, peer);
     }
 
-    /// A ping from the peer, which has probably restarted, ends the wait. Pings are not authenticated, so the minimum applies.
+    /// Waits before reconnecting. A ping from the peer, which has probably restarted, ends the wait early.
+    /// Pings are not authenticated, so the minimum backoff still applies.
     async fn back_off(&self, backoff_ms: u64) {
         let now = self.clock.now();
         let pinged = async {
@@ -139,7 +140,7 @@ impl PeerStream {
             ended = receiving => Ended::of(ended),
             silence = control => Ended { cause: silence.to_string(), was_closed: false },
             () = writer.ended() => {
-                // The other side ends the call once it has read all.
+                // The peer ends the call once it has read all frames.
                 tokio::select! {
                     biased;
                     ended = call => Ended::of(ended.map(drop)),

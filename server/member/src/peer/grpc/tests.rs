@@ -1,4 +1,4 @@
-//! Messages from one member to others, over sockets of this machine.
+//! Tests of the gRPC transport over local sockets.
 
 use super::*;
 use crate::clock::RealClock;
@@ -20,25 +20,25 @@ use tokio::sync::oneshot;
 use tonic::transport::Server;
 use tonic::transport::server::TcpIncoming;
 
-/// Nobody listens there.
+/// A URL at which nothing listens.
 const DEAD: &str = "http://127.0.0.1:1";
 
-/// Far longer than anything takes.
+/// A generous timeout for any wait in these tests.
 const PATIENCE: Time = Time::from_ms(20_000);
 
-/// Asks until there is an answer.
+/// Polls until `ask` returns a value.
 async fn eventually<T>(what: &str, mut ask: impl FnMut() -> Option<T>) -> T {
     let clock = RealClock::start();
     loop {
         if let Some(answer) = ask() {
             return answer;
         }
-        assert!(clock.now() < PATIENCE, "waited in vain for {what}");
+        assert!(clock.now() < PATIENCE, "timed out waiting for {what}");
         clock.sleep_until(clock.now().plus_ms(2)).await;
     }
 }
 
-/// Another member, as far as others see of it: its URL, and what arrives there.
+/// Starts a peer service for member `id`. Returns its URL and the receivers of its messages.
 fn served(id: u64) -> (String, Arrived) {
     let (inbox, arrived) = inbox(id, &[member(1, &[DEAD])]);
     let incoming = TcpIncoming::bind("127.0.0.1:0".parse().expect("an address")).expect("a port");
@@ -51,7 +51,7 @@ fn served(id: u64) -> (String, Arrived) {
     (url, arrived)
 }
 
-/// Stands at zero. Sleeps of up to 80 ms end at once, and longer ones never.
+/// A clock that stays at zero. Sleeps of up to 80 ms complete immediately, and longer ones never do.
 #[derive(Debug)]
 struct ShortSleeps;
 
@@ -69,7 +69,7 @@ fn member(id: u64, urls: &[&str]) -> Member {
     Member::new(MemberId(id), urls.iter().map(|url| (*url).to_owned()).collect(), false)
 }
 
-/// Member 1's way to the others, and what its inbox and its metrics are told of it.
+/// Creates member 1's transport. Also returns its events and metrics.
 fn transport() -> (GrpcTransport, Arrived) {
     transport_by(Arc::new(RealClock::start()), Arc::new(DialPlain))
 }
@@ -85,7 +85,7 @@ fn transport_by(clock: Arc<dyn Clock>, dialer: Arc<dyn Dial>) -> (GrpcTransport,
 fn unreachable(told: &mut Arrived) -> Option<MemberId> {
     match told.inputs.try_recv().ok()? {
         Event::Input(Input::PeerUnreachable(member)) => Some(member),
-        other => panic!("{other:?} is not the transport's to say"),
+        other => panic!("unexpected event from the transport: {other:?}"),
     }
 }
 
@@ -97,7 +97,7 @@ fn number(arrived: &mut Arrived) -> Option<u64> {
     }
 }
 
-/// Sends until something arrives: what is sent while nobody is reached is lost.
+/// Resends until a message arrives, because messages are dropped while there is no connection.
 async fn reaches(transport: &GrpcTransport, other: &mut Arrived) {
     eventually("a message to arrive", || {
         transport.send(message(1, 2, 0));
@@ -114,7 +114,7 @@ fn measured(at: &Arrived, series: &str) -> u64 {
 }
 
 #[tokio::test]
-async fn a_member_is_reached_wherever_it_answers() {
+async fn member_is_reached_at_any_responding_url() {
     // Without head starts that expire, the choice does not depend on the machine's load.
     let (transport, mut told) = transport_by(Arc::new(ShortSleeps), Arc::new(DialPlain));
     let ((first, mut at_first), (second, mut at_second)) = (served(2), served(2));
@@ -122,7 +122,7 @@ async fn a_member_is_reached_wherever_it_answers() {
     reaches(&transport, &mut at_first).await;
     let is_active = "etcd_network_active_peers{Local=\"1\",Remote=\"2\"}";
     assert_eq!((unreachable(&mut told), measured(&told, is_active)), (None, 1));
-    // It stops, and ends what is open there.
+    // Stopping the member closes its open streams.
     drop(at_first);
     eventually("the end of the stream", || unreachable(&mut told)).await;
     reaches(&transport, &mut at_second).await;
@@ -131,7 +131,7 @@ async fn a_member_is_reached_wherever_it_answers() {
 }
 
 #[tokio::test]
-async fn nothing_is_lost_where_others_change_or_the_member_leaves() {
+async fn membership_changes_lose_no_messages() {
     let (transport, told) = transport();
     let (url, mut other) = served(2);
     let (me, member_2, member_3) = (member(1, &[DEAD]), member(2, &[&url]), member(3, &[DEAD]));
@@ -149,26 +149,26 @@ async fn nothing_is_lost_where_others_change_or_the_member_leaves() {
         transport.set_members(members);
     }
     for expected in 1..=30 {
-        let arrived = eventually("what was sent", || number(&mut other).filter(|number| *number > 0)).await;
+        let arrived = eventually("a message", || number(&mut other).filter(|number| *number > 0)).await;
         assert_eq!(arrived, expected);
     }
     eventually("the member to be forgotten", || (measured(&told, is_known) == 0).then_some(())).await;
 }
 
 #[tokio::test]
-async fn what_waits_for_a_member_is_bounded_and_what_is_lost_is_counted() {
+async fn send_queue_is_bounded_and_drops_are_counted() {
     let (transport, told) = transport();
     transport.set_members(&[member(2, &[DEAD])]);
     (0..QUEUE_MESSAGES as u64 + 10).for_each(|number| transport.send(message(1, 2, number)));
     let lost = "etcd_network_peer_sent_failures_total{To=\"2\"}";
     assert_eq!(measured(&told, lost), 10);
-    // Stale by the time that anybody answers.
+    // The queued messages are dropped as stale after the failed dial.
     let all = QUEUE_MESSAGES as u64 + 10;
-    eventually("all to be given up", || (measured(&told, lost) == all).then_some(())).await;
+    eventually("all messages to be dropped", || (measured(&told, lost) == all).then_some(())).await;
 }
 
 #[tokio::test]
-async fn a_detached_member_leaves_no_connection() {
+async fn detach_closes_connections() {
     let (transport, _told) = transport();
     let listener = TcpListener::bind("127.0.0.1:0").await.expect("a port");
     let url = format!("http://{}", listener.local_addr().expect("it is bound"));
@@ -181,7 +181,7 @@ async fn a_detached_member_leaves_no_connection() {
         biased;
         // Reset or closed.
         _ = connection.read_to_end(&mut rest) => {}
-        () = clock.sleep_until(PATIENCE) => panic!("waited in vain for the end of a connection"),
+        () = clock.sleep_until(PATIENCE) => panic!("timed out waiting for the connection to close"),
     }
 }
 
@@ -204,9 +204,9 @@ async fn snapshot_chunks_use_the_url_that_works_or_fail_with_the_cause() {
     }
 }
 
-/// It was removed, say, and asks why nobody hears it.
+/// For example, a removed member that has not yet learned of its removal.
 #[tokio::test]
-async fn whoever_is_no_member_is_answered_where_it_says_that_it_is() {
+async fn non_member_is_reached_at_announced_urls() {
     let (transport, _told) = transport();
     let (url, mut other) = served(2);
     transport.send(message(1, 2, 1));
@@ -219,18 +219,18 @@ async fn whoever_is_no_member_is_answered_where_it_says_that_it_is() {
 }
 
 #[tokio::test]
-async fn a_stream_that_breaks_is_counted_for_its_sender() {
+async fn broken_stream_is_counted_for_its_sender() {
     let (url, other) = served(2);
     let cluster = inbox(1, &[]).0.cluster();
     let too_large = vec![0; 5 << 20];
     let frames = [frame::encode(&message(1, 2, 0), cluster), too_large];
     let frames = frames.map(|frame| Frame { frame: frame.into(), urls: Vec::new() });
     let mut client = PeerClient::new(DialPlain.dial_lazily(&url).expect("a URL"));
-    client.messages(tokio_stream::iter(frames)).await.expect_err("tonic takes 4 MiB unless it is told more");
+    client.messages(tokio_stream::iter(frames)).await.expect_err("tonic's default limit is 4 MiB");
     assert_eq!(measured(&other, "etcd_network_peer_received_failures_total{From=\"1\"}"), 1);
 }
 
-/// Hands over each attempt to connect, which fails when it is dropped.
+/// A dialer that passes each connection attempt to the test. Dropping the attempt fails it.
 #[derive(Debug)]
 struct Unanswered(mpsc::UnboundedSender<oneshot::Sender<Channel>>);
 
@@ -247,7 +247,7 @@ impl Dial for Unanswered {
 }
 
 #[tokio::test]
-async fn a_member_that_is_away_is_dialed_ever_less_often_down_to_once_a_second() {
+async fn dial_backoff_doubles_up_to_one_second() {
     let (clock, (dialed, mut attempts)) = (Hasty::default(), mpsc::unbounded_channel());
     let (transport, _told) = transport_by(Arc::new(clock.clone()), Arc::new(Unanswered(dialed)));
     transport.set_members(&[member(2, &[DEAD])]);
@@ -258,7 +258,7 @@ async fn a_member_that_is_away_is_dialed_ever_less_often_down_to_once_a_second()
 }
 
 #[tokio::test]
-async fn a_ping_from_a_peer_ends_the_backoff() {
+async fn ping_from_peer_ends_backoff() {
     let (dialed, mut attempts) = mpsc::unbounded_channel();
     let (transport, _told) = transport_by(Arc::new(ShortSleeps), Arc::new(Unanswered(dialed)));
     let (inbox, members) = (transport.peers().inbox.clone().expect("it is attached"), [member(2, &[DEAD])]);
@@ -298,7 +298,7 @@ impl Dial for Failing {
 }
 
 #[tokio::test]
-async fn only_a_prompt_refusal_without_a_subscription_shows_that_a_process_is_gone() {
+async fn only_prompt_refusal_without_subscription_reports_process_gone() {
     use io::ErrorKind::{ConnectionRefused, ConnectionReset, Other, TimedOut};
     for (errors, is_subscribed, reported_at_ms) in [
         (vec![ConnectionRefused], false, Some(0)),
@@ -320,12 +320,12 @@ async fn only_a_prompt_refusal_without_a_subscription_shows_that_a_process_is_go
 }
 
 #[tokio::test]
-async fn few_strangers_are_dialed_at_a_time_and_each_of_them_once() {
+async fn dials_to_non_members_are_limited_and_deduplicated() {
     let (dialed, mut attempts) = mpsc::unbounded_channel();
     let (transport, _told) = transport_by(Arc::new(Standing::default()), Arc::new(Unanswered(dialed)));
     let inbox = transport.peers().inbox.clone().expect("it is attached");
     let mut attempts_to_answer = async |strangers: Vec<u64>| {
-        // Attempts that were dropped end.
+        // Let the tasks of dropped attempts exit.
         tokio::task::yield_now().await;
         for id in strangers {
             inbox.addresses.note(MemberId(id), vec![DEAD.to_owned()]);
@@ -338,7 +338,7 @@ async fn few_strangers_are_dialed_at_a_time_and_each_of_them_once() {
     let others = attempts_to_answer((2..30).collect()).await;
     assert_eq!((first.len(), others.len()), (1, STRANGERS_MAX - 1));
     drop(first);
-    assert_eq!(attempts_to_answer(vec![40, 41]).await.len(), 1, "in the place of the one that has ended");
+    assert_eq!(attempts_to_answer(vec![40, 41]).await.len(), 1, "only one slot was freed");
 }
 
 /// Accepts the log's stream and never reads it.
@@ -375,7 +375,7 @@ async fn control_messages_arrive_while_the_log_is_stalled() {
 }
 
 #[tokio::test]
-async fn a_ping_shows_whether_a_peer_joins_parts() {
+async fn ping_shows_whether_peer_joins_parts() {
     let incoming = TcpIncoming::bind("127.0.0.1:0".parse().expect("an address")).expect("a port");
     let old_url = format!("http://{}", incoming.local_addr().expect("it is bound"));
     let without_pings = PeerServer::new(PeerService::new(inbox(2, &[]).0));

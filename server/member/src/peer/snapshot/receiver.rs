@@ -42,11 +42,12 @@ use std::path::PathBuf;
 use std::sync::{Arc, Weak};
 use tokio::sync::{Mutex, mpsc, oneshot};
 
-/// A snapshot of which no piece came for so long is given up. Its sender gives up after ten attempts of 5 s at most.
+/// A transfer is aborted after this long without a chunk. The sender gives up after ten attempts of at most 5
+/// s.
 pub(super) const SILENT_MS_MAX: u64 = 60_000;
 
-/// One of which no piece came for so long is replaced by any other that the engine admits: a sender that is alive sends
-/// again after 5 s.
+/// After this long without a chunk, any other snapshot that the engine admits may replace the transfer. A
+/// live sender retries after 5 s.
 pub(super) const YIELDS_AFTER_MS: u64 = 10_000;
 
 /// The offset of an empty chunk that asks which values the receiver has. The acknowledgement's offset is this plus the
@@ -59,34 +60,34 @@ const PIPELINED_BYTES_MIN: usize = 128 * 1024;
 /// The temporary name of the manifest.
 const RECEIVED: &str = "received";
 
-/// What a receiver needs.
+/// The configuration and dependencies of a `Receiver`.
 #[derive(Debug)]
 pub(crate) struct ReceiverConfig {
     pub(crate) disk: Arc<dyn Disk>,
     pub(crate) clock: Arc<dyn Clock>,
-    /// Where snapshots are.
+    /// The snapshot directory.
     pub(crate) dir: PathBuf,
     pub(crate) store: Arc<ValueStore>,
-    /// The largest snapshot that is taken.
+    /// The size limit for a snapshot.
     pub(crate) bytes_max: u64,
-    /// `None` if nothing would start the member again.
+    /// `None` if nothing would restart the member after it exits.
     pub(crate) restarts: Option<Restarts>,
-    /// To the main loop.
+    /// Queries to the main loop.
     pub(crate) queries: mpsc::Sender<Query>,
     pub(crate) events: mpsc::UnboundedSender<Event>,
-    /// Told when the disk fails: the member ends, as for a log that cannot be written.
+    /// Receives disk errors, which stop the member just as a failed WAL write does.
     pub(crate) failed: mpsc::UnboundedSender<MemberError>,
     pub(crate) metrics: Arc<PeerMetrics>,
 }
 
-/// At most one snapshot at a time.
+/// Receives at most one snapshot at a time.
 #[derive(Debug)]
 pub(crate) struct Receiver {
     config: ReceiverConfig,
     current: Option<Incoming>,
-    /// How many have begun.
+    /// The number of transfers started so far.
     begun: u64,
-    /// The last one that arrived whole, with its length: its last answer may have been lost.
+    /// The last completed snapshot and its length, kept in case its final acknowledgement was lost.
     finished: Option<(MemberId, SnapshotMeta, u64)>,
     /// The announcement of a chunk that was acknowledged early and then failed.
     owed_refusal: Option<PeerMessage>,
@@ -95,20 +96,20 @@ pub(crate) struct Receiver {
 
 #[derive(Debug)]
 struct Incoming {
-    /// Counts up, to know this one again.
+    /// A sequence number that identifies this transfer.
     number: u64,
     from: MemberId,
-    /// The sender's when it announced this.
+    /// The sender's term when it announced the snapshot.
     term: u64,
     meta: SnapshotMeta,
     /// For the manifest.
     file: SnapshotWriter,
     import: Import,
     resume_revision: i64,
-    /// The sender has requested it.
+    /// Whether the sender has requested `resume_revision`.
     is_resuming: bool,
     received_bytes: u64,
-    /// When its last piece came.
+    /// When the last chunk arrived.
     heard_at: Time,
     measured: Arriving,
 }
@@ -126,10 +127,10 @@ impl Incoming {
 
 const REFUSAL: SnapshotAck = SnapshotAck { offset: 0, refused: true };
 
-/// Why a piece was not taken.
+/// Why a chunk was not accepted.
 enum Untaken {
     Refused(String),
-    /// As the engine has said already.
+    /// The engine rejected the snapshot, and has already reported why.
     RefusedByEngine,
     Disk(DiskError),
 }
@@ -164,13 +165,13 @@ impl Receiver {
         }
     }
 
-    /// The number of the snapshot that arrives.
+    /// The sequence number of the transfer in progress.
     pub(crate) fn arriving(&self) -> Option<u64> {
         self.current.as_ref().map(|incoming| incoming.number)
     }
 
-    /// Like `take`, but acknowledges a large chunk before it is decoded, so that the next one can arrive meanwhile.
-    /// Only the last acknowledgement promises anything.
+    /// Like `take`, but acknowledges a large chunk before it is decoded, so that the next one can arrive
+    /// meanwhile. Only the final acknowledgement guarantees durability.
     pub(crate) async fn take_pipelined(
         &mut self,
         message: PeerMessage,
@@ -190,12 +191,12 @@ impl Receiver {
         self.owed_refusal = self.take(message.clone(), chunk).await.refused.then_some(message);
     }
 
-    /// Takes a piece if it is the next one, and says how far it has come.
+    /// Accepts a chunk if it is the next one, and acknowledges with the offset received so far.
     pub(crate) async fn take(&mut self, message: PeerMessage, chunk: SnapshotChunk) -> SnapshotAck {
         let from = message.from;
         let untaken = match self.try_take(message, chunk).await {
             Ok(offset) => return SnapshotAck { offset, refused: false },
-            // Its sender tries again later.
+            // A full disk is not fatal. The sender retries later.
             Err(Untaken::Disk(error)) if error.is_no_room() => match self.discard().await {
                 Ok(()) => Untaken::Refused(error.to_string()),
                 Err(error) => Untaken::Disk(error),
@@ -209,7 +210,7 @@ impl Receiver {
                 }
             }
             Untaken::RefusedByEngine => {}
-            // A member that ends already has nobody to tell.
+            // The send fails only if the member is already stopping.
             Untaken::Disk(error) => drop(self.config.failed.send(error.into())),
         }
         REFUSAL
@@ -221,7 +222,8 @@ impl Receiver {
         };
         let meta = raft.snapshot.clone().ok_or("snapshot announcement has no snapshot metadata")?;
         let (from, term) = (message.from, raft.term);
-        // It may come once more, from its beginning: raft did not take it when it was whole, in a term gone by.
+        // A completed snapshot may be sent again from the start, if Raft ignored it because its term was
+        // stale.
         let arrives = self.current.as_ref().is_some_and(|now| now.is(from, term, &meta));
         if let Some((sender, finished, length)) = &self.finished
             && (*sender, finished) == (from, &meta)
@@ -267,7 +269,7 @@ impl Receiver {
         }
         let offset = chunk.offset + chunk.piece.len() as u64;
         let is_last = chunk.last;
-        // What goes wrong with a piece from here on ends its whole snapshot.
+        // From here on, an error in a chunk aborts the whole transfer.
         if let Err(reason) = self.push(chunk).await? {
             self.discard().await?;
             return Err(reason.into());
@@ -296,7 +298,7 @@ impl Receiver {
         }
     }
 
-    /// The engine knows who leads, and from which of its data directories.
+    /// Asks the engine to admit the snapshot, because only it knows the current leader and its incarnation.
     async fn may_come(&mut self, announcement: &PeerMessage) -> Result<(), Untaken> {
         let (answer, answered) = oneshot::channel();
         let query = Query::AdmitSnapshot { announcement: announcement.clone(), answer };
@@ -330,7 +332,7 @@ impl Receiver {
         Ok(())
     }
 
-    /// Adds a piece to what has come; the inner error is why the snapshot is no good.
+    /// Appends a chunk to the transfer. The inner error is the reason why the snapshot is invalid.
     async fn push(&mut self, chunk: SnapshotChunk) -> Result<Result<(), String>, DiskError> {
         let incoming = self.current.as_mut().expect("a piece is of a snapshot that arrives");
         let bytes_max = self.config.bytes_max;
@@ -361,7 +363,7 @@ impl Receiver {
         Err(error.into())
     }
 
-    /// All of it is here: the engine decides, and the log task names the file.
+    /// Offers the complete snapshot to the engine. If the engine accepts it, the log task renames the file.
     async fn hand_over(&mut self, message: PeerMessage, length: u64) -> Result<(), Untaken> {
         let Incoming { meta, file, import, from, mut measured, .. } =
             self.current.take().expect("it has just come whole");
@@ -380,7 +382,7 @@ impl Receiver {
         };
         received.adopt_history();
         let state = &received.state;
-        // Its files must stay until the manifest has its name, whatever the engine does with the state meanwhile.
+        // Pin the value files until the manifest is renamed, even if the engine drops the state before that.
         let _files = state.values().clone();
         let file = file.manifest(Checkpoint { meta: meta.clone(), state: state.view() }).await?;
         let name = SnapshotName::of(&meta);
@@ -423,7 +425,8 @@ impl Receiver {
         }
     }
 
-    /// Gives this one up if it has been silent for too long; otherwise when to look again.
+    /// Aborts transfer `number` if it has been idle for too long. Returns when to check again if it is still
+    /// running.
     async fn give_up_if_silent(&mut self, number: u64) -> Option<Time> {
         let incoming = self.current.as_ref().filter(|incoming| incoming.number == number)?;
         let (from, index) = (incoming.from, incoming.meta.index);
@@ -437,14 +440,14 @@ impl Receiver {
         tracing::warn!(member = %from, index, "aborted an incoming snapshot: no chunk received for a minute");
         probe!("snapshot_given_up");
         if let Err(error) = self.give_up().await {
-            // A member that ends already has nobody to tell.
+            // The send fails only if the member is already stopping.
             drop(self.config.failed.send(error.into()));
         }
         None
     }
 }
 
-/// Gives a snapshot up when no piece of it has come for too long. Ends with it.
+/// Aborts transfer `number` if no chunk arrives for too long. Returns once the transfer has ended.
 pub(crate) async fn give_up_when_idle(receiver: Weak<Mutex<Receiver>>, clock: Arc<dyn Clock>, number: u64) {
     let mut look_at = clock.now().plus_ms(SILENT_MS_MAX);
     loop {

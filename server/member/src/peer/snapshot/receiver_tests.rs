@@ -1,4 +1,4 @@
-//! What is left of a snapshot that arrived, and what was measured of it.
+//! Tests of receiving snapshots, and of the resulting files and metrics.
 
 use super::*;
 use crate::clock::RealClock;
@@ -15,7 +15,7 @@ use std::path::Path;
 use std::sync::atomic::{AtomicU64, Ordering};
 use tempfile::TempDir;
 
-/// The first state of a cluster as a leader's snapshot, whole in one piece.
+/// The announcement and the encoded snapshot of a cluster's initial state.
 fn snapshot() -> (PeerMessage, Vec<u8>) {
     let (meta, bytes) = first_state();
     (announcement(8, meta), bytes)
@@ -35,10 +35,10 @@ fn announcement(term: u64, meta: SnapshotMeta) -> PeerMessage {
     PeerMessage { from: MemberId(7), from_incarnation: Incarnation(1), to, to_incarnation: None, body }
 }
 
-/// There only while the engine decides.
+/// A gauge that is set only while the engine decides on a snapshot.
 const APPLIES: &str = "etcd_server_snapshot_apply_in_progress_total";
 
-/// Lets all in, and takes or refuses what is whole.
+/// Stands in for the engine: admits every snapshot, and installs or rejects it according to `takes`.
 async fn answer(mut asked: mpsc::Receiver<Query>, takes: bool, metrics: Metrics) {
     while let Some(query) = asked.recv().await {
         match query {
@@ -46,7 +46,7 @@ async fn answer(mut asked: mpsc::Receiver<Query>, takes: bool, metrics: Metrics)
             | Query::Inspection(_)
             | Query::Measurements(_)
             | Query::LaggingWatchers { .. } => unreachable!(),
-            Query::AdmitSnapshot { answer, .. } => answer.send(Ok(())).expect("somebody waits"),
+            Query::AdmitSnapshot { answer, .. } => answer.send(Ok(())).expect("the caller waits"),
             Query::InstallSnapshot { file, name, answer, .. } => {
                 let is_told = format!("{APPLIES} 1");
                 assert!(measured(&metrics).contains(&is_told), "{:?}", measured(&metrics));
@@ -56,13 +56,13 @@ async fn answer(mut asked: mpsc::Receiver<Query>, takes: bool, metrics: Metrics)
                 } else {
                     Fate::Refused(file)
                 };
-                answer.send(fate).expect("somebody waits");
+                answer.send(fate).expect("the caller waits");
             }
         }
     }
 }
 
-/// What was measured and is not zero, without the bounds of histograms and what only time tells.
+/// The non-zero snapshot metrics, without histogram buckets and sums, which depend on timing.
 fn measured(metrics: &Metrics) -> Vec<String> {
     let text = TextEncoder::new().encode_to_string(&metrics.registry().gather()).expect("names of ours");
     let is_about_it = |line: &&str| {
@@ -75,7 +75,7 @@ fn measured(metrics: &Metrics) -> Vec<String> {
     text.lines().filter(is_about_it).map(str::to_owned).collect()
 }
 
-/// On the real disk, and of any size.
+/// A receiver on the real disk, without a size limit.
 fn receiver(dir: &Path, clock: Arc<dyn Clock>, queries: mpsc::Sender<Query>, metrics: &Metrics) -> Receiver {
     Receiver::new(ReceiverConfig {
         disk: Arc::new(RealDisk::start(Arc::clone(&metrics.disk)).expect("a thread")),
@@ -91,7 +91,7 @@ fn receiver(dir: &Path, clock: Arc<dyn Clock>, queries: mpsc::Sender<Query>, met
     })
 }
 
-/// The answer to a whole snapshot, what is in the directory then, and what was measured.
+/// Delivers a snapshot in one chunk. Returns the acknowledgement, the directory listing and the metrics.
 fn deliver(bytes_max: impl Fn(u64) -> u64, takes: bool) -> (SnapshotAck, Vec<String>, Vec<String>) {
     let dir = tempfile::tempdir().expect("a directory");
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().expect("a runtime");
@@ -110,7 +110,7 @@ fn deliver(bytes_max: impl Fn(u64) -> u64, takes: bool) -> (SnapshotAck, Vec<Str
 }
 
 #[test]
-fn a_snapshot_has_its_name_once_it_is_taken_and_leaves_nothing_otherwise() {
+fn snapshot_file_is_renamed_if_installed_and_removed_otherwise() {
     let (ack, names, measured) = deliver(|length| length, true);
     assert!(!ack.refused, "{ack:?}");
     assert_eq!(names, ["0000000000000001-0000000000000001.snap"]);
@@ -121,12 +121,13 @@ fn a_snapshot_has_its_name_once_it_is_taken_and_leaves_nothing_otherwise() {
 }
 
 #[test]
-fn a_snapshot_that_is_too_large_is_refused_and_leaves_nothing() {
+fn oversized_snapshot_is_rejected_and_removed() {
     let failures = "etcd_network_snapshot_receive_failures{From=\"7\"} 1".to_owned();
     assert_eq!(deliver(|length| length - 1, true), (REFUSAL, Vec::new(), vec![failures]));
 }
 
-/// A receiver whose engine lets all in and takes what is whole; and how often it was asked whether it does.
+/// A receiver whose engine admits every snapshot. `taken` counts the complete snapshots offered to the
+/// engine.
 struct Receiving {
     receiver: Receiver,
     clock: Hasty,
@@ -148,10 +149,10 @@ impl Receiving {
                     | Query::Inspection(_)
                     | Query::Measurements(_)
                     | Query::LaggingWatchers { .. } => unreachable!(),
-                    Query::AdmitSnapshot { answer, .. } => answer.send(Ok(())).expect("somebody waits"),
+                    Query::AdmitSnapshot { answer, .. } => answer.send(Ok(())).expect("the caller waits"),
                     Query::InstallSnapshot { file, answer, .. } => {
                         told.fetch_add(1, Ordering::Relaxed);
-                        answer.send(Fate::NotNeeded(file)).expect("somebody waits");
+                        answer.send(Fate::NotNeeded(file)).expect("the caller waits");
                     }
                 }
             }
@@ -161,7 +162,7 @@ impl Receiving {
         Receiving { receiver, clock, taken, bytes, meta, _dir: dir }
     }
 
-    /// How far the snapshot has come; `None` where the piece is refused.
+    /// Sends a chunk. Returns the acknowledged offset, or `None` if the chunk is rejected.
     async fn take(&mut self, (term, index): (u64, u64), piece: std::ops::Range<usize>) -> Option<usize> {
         let chunk = SnapshotChunk {
             offset: piece.start as u64,
@@ -175,9 +176,9 @@ impl Receiving {
     }
 }
 
-/// Its sender asks again where an answer was lost, and goes on from what is answered.
+/// The sender retries after a lost acknowledgement, and continues from the acknowledged offset.
 #[tokio::test]
-async fn a_piece_that_comes_twice_is_taken_once() {
+async fn duplicate_chunk_is_applied_once() {
     let mut receiving = Receiving::starting();
     let (this, whole) = ((8, 1), receiving.bytes.len());
     let (third, half) = (whole / 3, whole / 2);
@@ -189,15 +190,16 @@ async fn a_piece_that_comes_twice_is_taken_once() {
         assert_eq!(receiving.take(this, half..whole).await, Some(whole));
         assert_eq!(receiving.taken.load(Ordering::Relaxed), 1);
     }
-    // Its leader sends it once more, from its beginning: what was taken then was of no use.
+    // The leader resends the snapshot from the start, because the first copy had no effect.
     assert_eq!(receiving.take(this, 0..half).await, Some(half));
     assert_eq!(receiving.take(this, half..whole).await, Some(whole));
     assert_eq!(receiving.taken.load(Ordering::Relaxed), 2);
 }
 
 #[tokio::test]
-async fn of_two_snapshots_the_later_one_arrives() {
-    // By term and index, and whether a piece of the second one is taken while the first one arrives.
+async fn newer_snapshot_supersedes_older() {
+    // The term and index of both snapshots, and whether the second is accepted while the first is in
+    // progress.
     for (first, second, is_taken) in
         [((8, 5), (8, 4), false), ((8, 5), (7, 9), false), ((8, 5), (8, 6), true), ((8, 5), (9, 1), true)]
     {
@@ -209,41 +211,41 @@ async fn of_two_snapshots_the_later_one_arrives() {
             is_taken.then_some(half),
             "{second:?} after {first:?}"
         );
-        // Whichever it is goes on.
+        // Only the winning transfer continues.
         let (stays, goes) = if is_taken { (second, first) } else { (first, second) };
         assert_eq!(receiving.take(stays, half..half + 1).await, Some(half + 1), "{stays:?}");
         assert_eq!(receiving.take(goes, half..half + 1).await, None, "{goes:?}");
     }
 }
 
-/// Whoever sent the later one may have ended.
+/// The sender of the newer snapshot may have crashed.
 #[tokio::test]
-async fn a_silent_snapshot_holds_up_no_other() {
+async fn idle_transfer_does_not_block_others() {
     let mut receiving = Receiving::starting();
     for place in 0..3 {
         assert_eq!(receiving.take((9, 5), place..place + 1).await, Some(place + 1));
         receiving.clock.pass(YIELDS_AFTER_MS - 1);
-        assert_eq!(receiving.take((8, 5), 0..1).await, None, "the other one was heard of");
+        assert_eq!(receiving.take((8, 5), 0..1).await, None, "the other transfer is still active");
     }
     receiving.clock.pass(1);
     assert_eq!(receiving.take((8, 5), 0..1).await, Some(1));
 }
 
-/// However long it takes: what counts is when its last piece came.
+/// The timeout counts from the last chunk, not from the start of the transfer.
 #[tokio::test]
-async fn a_slow_snapshot_is_not_given_up() {
+async fn slow_transfer_is_aborted_only_when_idle() {
     let _probe = detcd_engine::simulation::require_probe("snapshot_given_up");
     let mut receiving = Receiving::starting();
     for place in 0..3 {
         assert_eq!(receiving.take((8, 1), place..place + 1).await, Some(place + 1));
         receiving.clock.pass(SILENT_MS_MAX - 1);
-        let number = receiving.receiver.arriving().expect("one arrives");
+        let number = receiving.receiver.arriving().expect("a transfer is in progress");
         let look_at = receiving.receiver.give_up_if_silent(number).await;
         assert_eq!(look_at, Some(receiving.clock.now().plus_ms(1)));
     }
     receiving.clock.pass(1);
-    let number = receiving.receiver.arriving().expect("one arrives");
-    assert_eq!(receiving.receiver.give_up_if_silent(number + 1).await, None, "that is another one");
+    let number = receiving.receiver.arriving().expect("a transfer is in progress");
+    assert_eq!(receiving.receiver.give_up_if_silent(number + 1).await, None, "no such transfer");
     assert_eq!(receiving.receiver.arriving(), Some(number));
     assert_eq!(receiving.receiver.give_up_if_silent(number).await, None);
     assert_eq!(receiving.receiver.arriving(), None);

@@ -1,4 +1,4 @@
-//! Decides whether a member may restart to make room for a snapshot, without restarting for ever.
+//! Decides whether a member may restart to make room for a snapshot, and prevents restart loops.
 
 use detcd_engine::engine::Status;
 use detcd_engine::time::Time;

@@ -1,4 +1,4 @@
-//! What a sender does about answers that do not come, and about those that say something else than it expects.
+//! Tests of how the snapshot sender handles lost and unexpected acknowledgements.
 
 use super::receiver::{SILENT_MS_MAX, YIELDS_AFTER_MS};
 use super::*;
@@ -17,25 +17,25 @@ use detcd_engine::time::Time;
 use prometheus::TextEncoder;
 use std::sync::Mutex;
 
-/// What becomes of a piece.
+/// A fault that is injected for one chunk.
 #[derive(Clone, Copy, Debug, PartialEq)]
 enum Fate {
     Lost,
-    /// It arrives, and its answer does not.
+    /// The chunk arrives, but its acknowledgement is lost.
     AnswerLost,
-    /// No answer comes, and no word that none will.
+    /// The call hangs, without an acknowledgement or an error.
     Silent,
-    /// The receiver has started again, and has nothing.
+    /// The receiver has restarted and lost its data.
     Restarted,
     Refused,
-    /// The receiver is where no piece ends.
+    /// The receiver acknowledges an offset that is not a chunk boundary.
     Astray,
 }
 
-/// The way to a receiver that takes every piece which is the next one.
+/// A transport to a fake receiver that accepts chunks in order.
 #[derive(Debug, Default)]
 struct Way {
-    /// Of the pieces sent in this place; all others arrive.
+    /// The faults to inject, by send attempt. All other attempts succeed.
     fates: Vec<(usize, Fate)>,
     received: Mutex<Received>,
     clock: Hasty,
@@ -76,7 +76,7 @@ impl Transport for Way {
     }
 }
 
-/// A state of several pieces.
+/// A snapshot that takes several chunks.
 fn outgoing() -> OutgoingSnapshot {
     let (meta, state) = first_state(1);
     let mut member = MemoryMember::new(memory_member::config(1), &meta, &state);
@@ -104,14 +104,15 @@ fn outgoing() -> OutgoingSnapshot {
     OutgoingSnapshot { message, meta: meta_of(state), state: state.view() }
 }
 
-/// Whether it arrived, as the sender has it; what is there; and how many bytes are said to be acknowledged.
+/// Sends a snapshot with these faults. Returns whether the sender reported success, the receiver's state, and
+/// the metric of acknowledged bytes.
 async fn sent(fates: &[(usize, Fate)]) -> (bool, Received, usize) {
     let (outgoing, metrics) = (outgoing(), Metrics::new());
     let way = Arc::new(Way { fates: fates.to_vec(), ..Way::default() });
     let (transport, clock): (Arc<dyn Transport>, _) = (Arc::<Way>::clone(&way), Arc::new(way.clock.clone()));
     let loader = ValueStore::unused_by_test().loader(outgoing.state.store().values(), Caching::Bypass);
     let sending = send(outgoing, loader, memory_member::CLUSTER, transport, clock, &metrics.peers);
-    let has_arrived = in_time(sending).await.expect("memory is whole");
+    let has_arrived = in_time(sending).await.expect("memory is not corrupt");
     let text = TextEncoder::new().encode_to_string(&metrics.registry().gather()).expect("names of ours");
     let acknowledged =
         text.lines().find_map(|line| line.strip_prefix("detcd_snapshot_sent_bytes_total{To=\"2\"} "));
@@ -120,7 +121,7 @@ async fn sent(fates: &[(usize, Fate)]) -> (bool, Received, usize) {
 }
 
 #[tokio::test]
-async fn a_snapshot_arrives_whole_whatever_is_lost_on_its_way() {
+async fn snapshot_arrives_intact_despite_losses() {
     let whole = write_snapshot(outgoing().meta, outgoing().state);
     let pieces = sent(&[]).await.1.sent_at.len();
     assert!(pieces > 5, "only {pieces} pieces");
@@ -133,7 +134,7 @@ async fn a_snapshot_arrives_whole_whatever_is_lost_on_its_way() {
             assert!(acknowledged == whole.len() || is_twice, "{fate:?} at {place}: {acknowledged} bytes");
         }
     }
-    // Each piece is lost as often as it may be.
+    // Each chunk is lost the maximum tolerated number of times.
     let tries = ATTEMPTS_MAX as usize;
     let lost = (0..pieces * tries).filter(|place| (place + 1) % tries > 0).map(|place| (place, Fate::Lost));
     let (has_arrived, received, _) = sent(&lost.collect::<Vec<_>>()).await;
@@ -141,13 +142,13 @@ async fn a_snapshot_arrives_whole_whatever_is_lost_on_its_way() {
 }
 
 #[tokio::test]
-async fn a_snapshot_that_nobody_takes_is_given_up() {
+async fn transfer_is_aborted_if_unacknowledged_or_rejected() {
     for fate in [Fate::Lost, Fate::Silent] {
         let lost: Vec<_> = (1..100).map(|place| (place, fate)).collect();
         let (has_arrived, received, _) = sent(&lost).await;
         let at = &received.sent_at;
         assert_eq!((has_arrived, at.len()), (false, 1 + ATTEMPTS_MAX as usize), "{fate:?}");
-        // The receiver waits for longer, each time and in all.
+        // The receiver's timeouts exceed both each wait and their total.
         let waits = at.windows(2).skip(1).map(|two| two[1].ms_since(two[0]));
         assert!(waits.clone().all(|ms| (RETRY_MS..YIELDS_AFTER_MS).contains(&ms)), "{at:?}");
         assert!(waits.sum::<u64>() < SILENT_MS_MAX, "{at:?}");
