@@ -39,7 +39,7 @@ impl<'a> Audited<'a> {
 
     pub(crate) fn decided(&self, refusal: Option<&RequestError>) {
         match refusal {
-            Some(refusal) if is_about_rights(refusal) => self.audit.refused(&self.user, refusal),
+            Some(refusal) if is_auth_error(refusal) => self.audit.refused(&self.user, refusal),
             None if self.is_administrative => self.audit.served(&self.user),
             _ => {}
         }
@@ -67,7 +67,7 @@ fn administers(request: &Request) -> bool {
 }
 
 /// Whether the error is an authentication or authorization failure.
-pub(crate) fn is_about_rights(refusal: &RequestError) -> bool {
+pub(crate) fn is_auth_error(refusal: &RequestError) -> bool {
     matches!(
         refusal,
         RequestError::PermissionDenied

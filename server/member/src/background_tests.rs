@@ -101,7 +101,7 @@ impl Working {
     }
 
     /// Whether the metrics output contains this line.
-    fn has_measured(&self, line: &str) -> bool {
+    fn has_metric(&self, line: &str) -> bool {
         let text = TextEncoder::new().encode_to_string(&self.metrics.registry().gather());
         text.expect("names of ours").lines().any(|found| found == line)
     }
@@ -161,8 +161,8 @@ fn second_snapshot_to_member_cancels_first() {
         let (_, mut first) = working.members.piece().await;
         working.send(8, 2);
         first.closed().await;
-        assert!(working.has_measured("etcd_network_snapshot_send_failures{To=\"8\"} 1"));
-        assert!(working.has_measured("etcd_network_snapshot_send_inflights_total{To=\"8\"} 1"));
+        assert!(working.has_metric("etcd_network_snapshot_send_failures{To=\"8\"} 1"));
+        assert!(working.has_metric("etcd_network_snapshot_send_inflights_total{To=\"8\"} 1"));
         loop {
             let (chunk, answer) = working.members.piece().await;
             let ack = SnapshotAck { offset: chunk.offset + chunk.piece.len() as u64, refused: false };
@@ -176,8 +176,8 @@ fn second_snapshot_to_member_cancels_first() {
         let refusal = SnapshotAck { offset: 0, refused: true };
         working.members.piece().await.1.send(refusal).expect("the sender is waiting");
         assert_eq!(working.told().await, "SnapshotSent { to: 8, delivered: false }");
-        assert!(working.has_measured("etcd_network_snapshot_send_success{To=\"8\"} 1"));
-        assert!(working.has_measured("etcd_network_snapshot_send_inflights_total{To=\"8\"} 0"));
+        assert!(working.has_metric("etcd_network_snapshot_send_success{To=\"8\"} 1"));
+        assert!(working.has_metric("etcd_network_snapshot_send_inflights_total{To=\"8\"} 0"));
     });
 }
 

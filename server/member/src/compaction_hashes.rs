@@ -10,10 +10,10 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use tokio::sync::watch;
 
 /// The number of hashes cached, as in etcd. Those of the highest revisions are kept.
-const REMEMBERED_MAX: usize = 10;
+const CACHED_HASHES_MAX: usize = 10;
 /// Each scan pins the versions that its compaction removes in memory. A compaction that starts while this
 /// many scans are running is not cached.
-const COMPUTED_AT_ONCE_MAX: usize = 2;
+const CONCURRENT_SCANS_MAX: usize = 2;
 
 /// `None` while the scan is running.
 type Scanned = watch::Receiver<Option<Arc<Compaction>>>;
@@ -37,12 +37,12 @@ impl CompactionHashes {
             return;
         }
         let mut by_revision = self.lock();
-        if by_revision.values().filter(|hash| hash.borrow().is_none()).count() == COMPUTED_AT_ONCE_MAX {
+        if by_revision.values().filter(|hash| hash.borrow().is_none()).count() == CONCURRENT_SCANS_MAX {
             return;
         }
         let (done, hash) = watch::channel(None);
         by_revision.insert(revision, hash);
-        if by_revision.len() > REMEMBERED_MAX {
+        if by_revision.len() > CACHED_HASHES_MAX {
             by_revision.pop_first();
         }
         drop(by_revision);
@@ -167,7 +167,7 @@ mod tests {
             store.compact(revision).expect("the revision exists");
             hashes.remember(revision, store.before_compaction());
         }
-        assert_eq!(busy.waiting(), COMPUTED_AT_ONCE_MAX);
+        assert_eq!(busy.waiting(), CONCURRENT_SCANS_MAX);
     }
 
     #[tokio::test]

@@ -41,7 +41,7 @@ async fn token(member: &MemberHandle, name: String, password: String) -> Result<
     for _ in 0..TRIES_MAX {
         let known = ask(member, PasswordOf(name.clone())).await?.response;
         let (user, given, hash) = (name.clone(), Arc::clone(&password), known.hash);
-        on_a_thread(member, move |callers| callers.check_password(&user, &given, &hash)).await??;
+        on_password_thread(member, move |callers| callers.check_password(&user, &given, &hash)).await??;
         let letters = member.callers.passwords().token_letters();
         let checked = Authenticate {
             name: name.clone(),
@@ -65,7 +65,7 @@ async fn token(member: &MemberHandle, name: String, password: String) -> Result<
 pub(crate) async fn verify(member: &MemberHandle, name: &str, password: &str) -> bool {
     let Ok(known) = ask(member, PasswordOf(name.to_owned())).await else { return false };
     let password = password.to_owned();
-    on_a_thread(member, move |callers| callers.passwords().matches(&password, &known.response.hash)).await
+    on_password_thread(member, move |callers| callers.passwords().matches(&password, &known.response.hash)).await
         == Ok(true)
 }
 
@@ -74,11 +74,11 @@ pub(crate) async fn verify(member: &MemberHandle, name: &str, password: &str) ->
 /// # Errors
 /// Fails if the password is too long or the hashing queue is full.
 pub(crate) async fn hashed(member: &MemberHandle, password: String) -> Result<Secret, RequestError> {
-    on_a_thread(member, move |callers| callers.passwords().hash(&password)).await?
+    on_password_thread(member, move |callers| callers.passwords().hash(&password)).await?
 }
 
 /// Runs slow work on a password thread. The work is skipped if the future is dropped before it starts.
-async fn on_a_thread<T: Send + 'static>(
+async fn on_password_thread<T: Send + 'static>(
     member: &MemberHandle,
     work: impl FnOnce(&Callers) -> T + Send + 'static,
 ) -> Result<T, RequestError> {

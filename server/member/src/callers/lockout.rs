@@ -8,9 +8,9 @@ use detcd_engine::time::Time;
 use std::collections::BTreeMap;
 
 /// The number of consecutive failures allowed without a lockout, to tolerate typos.
-const FREE: u32 = 3;
+const FREE_FAILURES: u32 = 3;
 /// The duration of the first lockout.
-const FIRST_MS: u64 = 1_000;
+const FIRST_LOCKOUT_MS: u64 = 1_000;
 
 /// Tracks failed logins of existing users. Attempts for unknown users are not recorded.
 #[derive(Debug, Default)]
@@ -48,8 +48,8 @@ impl Lockout {
         let failures =
             self.by_user.entry(user.to_owned()).or_insert(Failures { in_a_row: 0, locked_until: now });
         failures.in_a_row = failures.in_a_row.saturating_add(1);
-        if let Some(further) = failures.in_a_row.checked_sub(FREE + 1) {
-            let lock_ms = FIRST_MS.saturating_mul(1 << further.min(32)).min(longest_ms);
+        if let Some(further) = failures.in_a_row.checked_sub(FREE_FAILURES + 1) {
+            let lock_ms = FIRST_LOCKOUT_MS.saturating_mul(1 << further.min(32)).min(longest_ms);
             failures.locked_until = now.plus_ms(lock_ms);
         }
     }

@@ -33,7 +33,7 @@ impl Service {
     ) -> Result<StreamedResponse, Status> {
         // A learner serves serializable reads, as in etcd.
         let metadata = match request.serializable {
-            true => self.call_metadata_at_any(metadata)?,
+            true => self.call_metadata_allowing_learner(metadata)?,
             false => self.call_metadata(metadata)?,
         };
         let range = kv::range_request(request).map_err(status)?;
@@ -101,7 +101,7 @@ impl Service {
         let ops_max = self.config.txn_ops_max;
         let txn = txn::txn_request(request, ops_max).and_then(|txn| check(txn, ops_max)).map_err(status)?;
         if !is_serializable(&txn) {
-            self.refuse_at_learner()?;
+            self.reject_on_learner()?;
         }
         Ok(self.call_outgoing(metadata, txn, txn::txn_response).await?)
     }

@@ -109,7 +109,7 @@ impl pb::maintenance_server::Maintenance for Service {
         &self,
         request: Request<pb::SnapshotRequest>,
     ) -> Result<Response<Self::SnapshotStream>, Status> {
-        let metadata = self.call_metadata_at_any(request.metadata())?;
+        let metadata = self.call_metadata_allowing_learner(request.metadata())?;
         // An archiver reports its own backups, and a migration's snapshot is not a backup.
         let diagnostics =
             (metadata.origin == Origin::Application).then(|| Arc::clone(&self.member.diagnostics));
@@ -140,7 +140,7 @@ impl pb::maintenance_server::Maintenance for Service {
         &self,
         request: Request<pb::DefragmentRequest>,
     ) -> Result<Response<pb::DefragmentResponse>, Status> {
-        let metadata = self.call_metadata_at_any(request.metadata())?;
+        let metadata = self.call_metadata_allowing_learner(request.metadata())?;
         self.administrator(metadata).await?;
         let now = self.member.status();
         tracing::info!(

@@ -105,23 +105,23 @@ impl Service {
     }
 
     /// Parses a call's metadata, and rejects the call on a learner. Calls that learners serve use
-    /// `call_metadata_at_any`.
+    /// `call_metadata_allowing_learner`.
     fn call_metadata(&self, metadata: &MetadataMap) -> Result<CallMetadata, Status> {
-        self.refuse_at_learner()?;
-        self.call_metadata_at_any(metadata)
+        self.reject_on_learner()?;
+        self.call_metadata_allowing_learner(metadata)
     }
 
     /// Like `call_metadata`, for a read. A learner serves a serializable read if `--learner-serves-reads` is
     /// set.
     fn read_metadata(&self, metadata: &MetadataMap, is_serializable: bool) -> Result<CallMetadata, Status> {
         if is_serializable && self.config.learner_serves_reads {
-            self.call_metadata_at_any(metadata)
+            self.call_metadata_allowing_learner(metadata)
         } else {
             self.call_metadata(metadata)
         }
     }
 
-    fn refuse_at_learner(&self) -> Result<(), Status> {
+    fn reject_on_learner(&self) -> Result<(), Status> {
         if self.member.is_learner() {
             return Err(wire::error::status(RequestError::NotSupportedForLearner));
         }
@@ -129,7 +129,7 @@ impl Service {
     }
 
     /// For a call that learners serve too. A witness returns a learner's error, after which etcd's client tries another endpoint.
-    fn call_metadata_at_any(&self, metadata: &MetadataMap) -> Result<CallMetadata, Status> {
+    fn call_metadata_allowing_learner(&self, metadata: &MetadataMap) -> Result<CallMetadata, Status> {
         if self.member.me.is_witness() {
             return Err(wire::error::status(RequestError::NotSupportedForLearner));
         }

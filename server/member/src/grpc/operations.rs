@@ -186,7 +186,7 @@ impl Operations for Service {
         &self,
         request: Request<DiagnoseRequest>,
     ) -> Result<Response<DiagnoseResponse>, Status> {
-        self.administrator(self.call_metadata_at_any(request.metadata())?).await?;
+        self.administrator(self.call_metadata_allowing_learner(request.metadata())?).await?;
         check_bounds("interval_ms", request.get_ref().interval_ms, doctor::INTERVALS_MS)?;
         tokio::select! {
             biased;
@@ -201,12 +201,12 @@ impl Operations for Service {
     ) -> Result<Response<RevisionAtResponse>, Status> {
         // Looked up first, because the age refers to the arrival of the request.
         let revision = self.revision_of_age(request.get_ref().age_ms);
-        self.somebody(self.call_metadata_at_any(request.metadata())?).await?;
+        self.somebody(self.call_metadata_allowing_learner(request.metadata())?).await?;
         Ok(Response::new(RevisionAtResponse { revision: revision? }))
     }
 
     async fn usage(&self, request: Request<UsageRequest>) -> Result<Response<UsageResponse>, Status> {
-        self.administrator(self.call_metadata_at_any(request.metadata())?).await?;
+        self.administrator(self.call_metadata_allowing_learner(request.metadata())?).await?;
         let request = request.into_inner();
         check_bounds("limit", request.limit, LIMITS)?;
         let (view, _held) =
@@ -216,7 +216,7 @@ impl Operations for Service {
     }
 
     async fn top(&self, request: Request<TopRequest>) -> Result<Response<Self::TopStream>, Status> {
-        let (metadata, request) = (self.call_metadata_at_any(request.metadata())?, request.into_inner());
+        let (metadata, request) = (self.call_metadata_allowing_learner(request.metadata())?, request.into_inner());
         check_bounds("interval_ms", request.interval_ms, INTERVALS_MS)?;
         let responses = stream::try_unfold((self.clone(), metadata), move |(service, metadata)| async move {
             let response = service.record_interval(metadata.clone(), request).await?;

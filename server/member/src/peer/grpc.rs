@@ -40,7 +40,7 @@ use link::{Link, cause};
 use parts::Parts;
 use probe::Prober;
 use repeated_acks::RepeatedAcks;
-use sending::{PeerStream, tell_stranger};
+use sending::{PeerStream, stream_to_stranger};
 use std::collections::BTreeMap;
 use std::error::Error;
 use std::fmt;
@@ -262,7 +262,7 @@ impl GrpcTransport {
             let (queue, messages) = mpsc::channel(STRANGER_QUEUE_MESSAGES);
             queue.try_send(message).expect("there is room for one");
             strangers.insert(to, queue);
-            self.spawn(tell_stranger(
+            self.spawn(stream_to_stranger(
                 urls,
                 Outbox::new(messages),
                 self.prober(to, inbox),

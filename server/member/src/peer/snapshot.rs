@@ -23,7 +23,7 @@ use receiver::RESUME_OFFSET;
 use std::sync::Arc;
 
 /// The timeout for a chunk's acknowledgement. Longer than any fsync of so little data.
-const ANSWER_MS: u64 = 5000;
+const ACK_TIMEOUT_MS: u64 = 5000;
 /// A large value is sent in several chunks, each of which fits a peer message and its timeout.
 const CHUNK_BYTES_MAX: usize = 4 * 1024 * 1024;
 /// The delay between attempts.
@@ -112,11 +112,11 @@ async fn answer(
     to: MemberId,
     chunk: SnapshotChunk,
 ) -> Result<SnapshotAck, String> {
-    let too_late = clock.sleep_until(clock.now().plus_ms(ANSWER_MS));
+    let too_late = clock.sleep_until(clock.now().plus_ms(ACK_TIMEOUT_MS));
     tokio::select! {
         biased;
         answer = transport.try_send_chunk(to, chunk) => answer,
-        () = too_late => Err(format!("no response from the peer within {ANSWER_MS} ms")),
+        () = too_late => Err(format!("no response from the peer within {ACK_TIMEOUT_MS} ms")),
     }
 }
 

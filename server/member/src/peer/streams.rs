@@ -11,7 +11,7 @@ use tokio::sync::oneshot;
 
 /// The number of streams with an unidentified sender that are allowed in addition to one per peer. Followers
 /// rarely send to each other, so their streams can stay unidentified.
-const UNNAMED_SPARE: usize = 2;
+const SPARE_UNIDENTIFIED_STREAMS: usize = 2;
 
 /// The open incoming streams. Cheap to clone.
 #[derive(Clone, Debug)]
@@ -57,7 +57,7 @@ impl Streams {
         open.last += 1;
         let number = open.last;
         open.streams.insert(number, Stream { from: None, _end });
-        open.keep_newest(None, others + UNNAMED_SPARE);
+        open.keep_newest(None, others + SPARE_UNIDENTIFIED_STREAMS);
         Place { streams: self.clone(), number, from: None, end }
     }
 

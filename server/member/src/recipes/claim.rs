@@ -20,9 +20,9 @@ const SESSION_TTL_SECS: i64 = 60;
 /// The number of renewals per TTL, as in etcd's clients.
 const RENEWALS_PER_TTL: u64 = 3;
 /// The maximum number of attempts to withdraw a claim. Without a quorum, each takes a full request timeout.
-const LEAVES_MAX: usize = 5;
+const WITHDRAW_ATTEMPTS_MAX: usize = 5;
 /// The delay between those attempts.
-const LEAVE_AGAIN_MS: u64 = 1_000;
+const WITHDRAW_RETRY_MS: u64 = 1_000;
 
 /// A request for a lock or leadership.
 #[derive(Debug)]
@@ -63,11 +63,11 @@ enum Session {
 /// Joins the queue and waits until the claim is first. Dropping the future withdraws the claim.
 pub(super) async fn claim(member: &MemberHandle, asked: Claim) -> Result<Acquired, Refusal> {
     let (caller, answer) = oneshot::channel();
-    tokio::spawn(answer_or_leave(member.clone(), asked, caller));
+    tokio::spawn(acquire_or_withdraw(member.clone(), asked, caller));
     answer.await.unwrap_or(Err(RequestError::Stopped.into()))
 }
 
-async fn answer_or_leave(
+async fn acquire_or_withdraw(
     member: MemberHandle,
     asked: Claim,
     mut caller: oneshot::Sender<Result<Acquired, Refusal>>,
@@ -104,11 +104,11 @@ async fn answer_or_leave(
     if let Some((caller, refusal)) = refused {
         drop(caller.send(Err(refusal)));
     }
-    for _ in 1..LEAVES_MAX {
+    for _ in 1..WITHDRAW_ATTEMPTS_MAX {
         if has_left {
             return;
         }
-        member.clock.sleep_until(member.clock.now().plus_ms(LEAVE_AGAIN_MS)).await;
+        member.clock.sleep_until(member.clock.now().plus_ms(WITHDRAW_RETRY_MS)).await;
         has_left = session.has_left(&member, place.as_ref()).await;
     }
 }

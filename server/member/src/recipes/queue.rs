@@ -114,7 +114,7 @@ impl Queue {
             }
             let Some(before) = before else { return Ok(Some(Reply { revision, term, response: () })) };
             let before = Bytes::copy_from_slice(before.key());
-            one_is_deleted(member, [place.key.clone(), before], revision + 1).await?;
+            wait_for_deletion(member, [place.key.clone(), before], revision + 1).await?;
         }
     }
 }
@@ -128,18 +128,18 @@ impl Place {
         lease: LeaseId,
     ) -> Result<Option<Reply<()>>, RequestError> {
         let Reply { revision, term, response } =
-            self.do_if_there(member, put(&self.key, value, lease)).await?;
+            self.apply_if_present(member, put(&self.key, value, lease)).await?;
         Ok(response.succeeded.then_some(Reply { revision, term, response: () }))
     }
 
     /// Withdraws the claim. Does nothing if its key has already been deleted.
     pub(super) async fn leave(&self, member: &MemberHandle) -> Result<Reply<()>, RequestError> {
         let delete = DeleteRangeRequest { range: KeyRange::One(self.key.clone()), prev_kv: false };
-        let Reply { revision, term, .. } = self.do_if_there(member, TxnOp::DeleteRange(delete)).await?;
+        let Reply { revision, term, .. } = self.apply_if_present(member, TxnOp::DeleteRange(delete)).await?;
         Ok(Reply { revision, term, response: () })
     }
 
-    async fn do_if_there(
+    async fn apply_if_present(
         &self,
         member: &MemberHandle,
         op: TxnOp,
@@ -181,7 +181,7 @@ fn found(response: TxnResponse) -> [Option<RecordRef>; 2] {
 
 /// Waits until one of these keys is deleted at `revision` or later. Also returns if the history in which that
 /// may have happened has been compacted.
-async fn one_is_deleted(member: &MemberHandle, keys: [Bytes; 2], revision: i64) -> Result<(), RequestError> {
+async fn wait_for_deletion(member: &MemberHandle, keys: [Bytes; 2], revision: i64) -> Result<(), RequestError> {
     let mut watch = member.open_watch(false);
     for key in keys {
         watch.send(WatchInput::Create(WatchCreate {

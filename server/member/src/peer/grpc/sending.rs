@@ -155,7 +155,7 @@ impl PeerStream {
 }
 
 /// Sends messages to a non-member for a short time: either it becomes a member, or there is little to send.
-pub(super) async fn tell_stranger(
+pub(super) async fn stream_to_stranger(
     urls: Vec<String>,
     messages: Outbox,
     prober: Prober,

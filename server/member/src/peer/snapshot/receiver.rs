@@ -44,7 +44,7 @@ use tokio::sync::{Mutex, mpsc, oneshot};
 
 /// A transfer is aborted after this long without a chunk. The sender gives up after ten attempts of at most 5
 /// s.
-pub(super) const SILENT_MS_MAX: u64 = 60_000;
+pub(super) const IDLE_TIMEOUT_MS: u64 = 60_000;
 
 /// After this long without a chunk, any other snapshot that the engine admits may replace the transfer. A
 /// live sender retries after 5 s.
@@ -119,7 +119,7 @@ impl Incoming {
         (self.from, self.term, &self.meta) == (from, term, meta)
     }
 
-    fn counts_more_than(&self, term: u64, meta: &SnapshotMeta, now: Time) -> bool {
+    fn supersedes(&self, term: u64, meta: &SnapshotMeta, now: Time) -> bool {
         let is_alive = now.ms_since(self.heard_at) < YIELDS_AFTER_MS;
         is_alive && (self.term, self.meta.index) > (term, meta.index)
     }
@@ -128,28 +128,28 @@ impl Incoming {
 const REFUSAL: SnapshotAck = SnapshotAck { offset: 0, refused: true };
 
 /// Why a chunk was not accepted.
-enum Untaken {
+enum ChunkError {
     Refused(String),
     /// The engine rejected the snapshot, and has already reported why.
     RefusedByEngine,
     Disk(DiskError),
 }
 
-impl From<String> for Untaken {
-    fn from(reason: String) -> Untaken {
-        Untaken::Refused(reason)
+impl From<String> for ChunkError {
+    fn from(reason: String) -> ChunkError {
+        ChunkError::Refused(reason)
     }
 }
 
-impl From<&str> for Untaken {
-    fn from(reason: &str) -> Untaken {
-        Untaken::Refused(reason.to_owned())
+impl From<&str> for ChunkError {
+    fn from(reason: &str) -> ChunkError {
+        ChunkError::Refused(reason.to_owned())
     }
 }
 
-impl From<DiskError> for Untaken {
-    fn from(error: DiskError) -> Untaken {
-        Untaken::Disk(error)
+impl From<DiskError> for ChunkError {
+    fn from(error: DiskError) -> ChunkError {
+        ChunkError::Disk(error)
     }
 }
 
@@ -197,26 +197,26 @@ impl Receiver {
         let untaken = match self.try_take(message, chunk).await {
             Ok(offset) => return SnapshotAck { offset, refused: false },
             // A full disk is not fatal. The sender retries later.
-            Err(Untaken::Disk(error)) if error.is_no_room() => match self.discard().await {
-                Ok(()) => Untaken::Refused(error.to_string()),
-                Err(error) => Untaken::Disk(error),
+            Err(ChunkError::Disk(error)) if error.is_no_room() => match self.discard().await {
+                Ok(()) => ChunkError::Refused(error.to_string()),
+                Err(error) => ChunkError::Disk(error),
             },
             Err(untaken) => untaken,
         };
         match untaken {
-            Untaken::Refused(reason) => {
+            ChunkError::Refused(reason) => {
                 if let Some(left_out) = self.refusals.due(self.config.clock.now()) {
                     tracing::warn!(member = %from, reason, left_out, "rejected a snapshot chunk");
                 }
             }
-            Untaken::RefusedByEngine => {}
+            ChunkError::RefusedByEngine => {}
             // The send fails only if the member is already stopping.
-            Untaken::Disk(error) => drop(self.config.failed.send(error.into())),
+            ChunkError::Disk(error) => drop(self.config.failed.send(error.into())),
         }
         REFUSAL
     }
 
-    async fn try_take(&mut self, message: PeerMessage, chunk: SnapshotChunk) -> Result<u64, Untaken> {
+    async fn try_take(&mut self, message: PeerMessage, chunk: SnapshotChunk) -> Result<u64, ChunkError> {
         let PeerBody::Raft(raft) = &message.body else {
             return Err("snapshot announcement is not a Raft message".into());
         };
@@ -234,7 +234,7 @@ impl Receiver {
             return Ok(*length);
         }
         let now = self.config.clock.now();
-        if let Some(other) = self.current.as_ref().filter(|other| other.counts_more_than(term, &meta, now)) {
+        if let Some(other) = self.current.as_ref().filter(|other| other.supersedes(term, &meta, now)) {
             probe!("snapshot_superseded");
             probe!("snapshot_of_deposed_leader_superseded", term < other.term);
             return Err(format!(
@@ -299,7 +299,7 @@ impl Receiver {
     }
 
     /// Asks the engine to admit the snapshot, because only it knows the current leader and its incarnation.
-    async fn may_come(&mut self, announcement: &PeerMessage) -> Result<(), Untaken> {
+    async fn may_come(&mut self, announcement: &PeerMessage) -> Result<(), ChunkError> {
         let (answer, answered) = oneshot::channel();
         let query = Query::AdmitSnapshot { announcement: announcement.clone(), answer };
         let asked = self.config.queries.send(query).await;
@@ -350,7 +350,7 @@ impl Receiver {
     }
 
     /// Requests a restart if the new index needs the memory of the old one.
-    async fn check_memory(&mut self) -> Result<(), Untaken> {
+    async fn check_memory(&mut self) -> Result<(), ChunkError> {
         let ReceiverConfig { disk, dir, clock, restarts, .. } = &self.config;
         let may_restart = restarts.as_ref().is_some_and(|restarts| restarts.are_allowed(clock.now()));
         if !may_restart || !self.current.as_ref().is_some_and(|incoming| incoming.import.lacks_memory()) {
@@ -364,7 +364,7 @@ impl Receiver {
     }
 
     /// Offers the complete snapshot to the engine. If the engine accepts it, the log task renames the file.
-    async fn hand_over(&mut self, message: PeerMessage, length: u64) -> Result<(), Untaken> {
+    async fn hand_over(&mut self, message: PeerMessage, length: u64) -> Result<(), ChunkError> {
         let Incoming { meta, file, import, from, mut measured, .. } =
             self.current.take().expect("it has just come whole");
         let state = match import.finish().await {
@@ -402,7 +402,7 @@ impl Receiver {
             Fate::Refused(file) => {
                 file.discard().await?;
                 probe!("snapshot_refused_whole");
-                return Err(Untaken::RefusedByEngine);
+                return Err(ChunkError::RefusedByEngine);
             }
         }
         measured.received();
@@ -427,10 +427,10 @@ impl Receiver {
 
     /// Aborts transfer `number` if it has been idle for too long. Returns when to check again if it is still
     /// running.
-    async fn give_up_if_silent(&mut self, number: u64) -> Option<Time> {
+    async fn give_up_if_idle(&mut self, number: u64) -> Option<Time> {
         let incoming = self.current.as_ref().filter(|incoming| incoming.number == number)?;
         let (from, index) = (incoming.from, incoming.meta.index);
-        let silent_until = incoming.heard_at.plus_ms(SILENT_MS_MAX);
+        let silent_until = incoming.heard_at.plus_ms(IDLE_TIMEOUT_MS);
         if self.config.queries.is_closed() {
             return None;
         }
@@ -449,11 +449,11 @@ impl Receiver {
 
 /// Aborts transfer `number` if no chunk arrives for too long. Returns once the transfer has ended.
 pub(crate) async fn give_up_when_idle(receiver: Weak<Mutex<Receiver>>, clock: Arc<dyn Clock>, number: u64) {
-    let mut look_at = clock.now().plus_ms(SILENT_MS_MAX);
+    let mut look_at = clock.now().plus_ms(IDLE_TIMEOUT_MS);
     loop {
         clock.sleep_until(look_at).await;
         let Some(receiver) = receiver.upgrade() else { return };
-        match receiver.lock().await.give_up_if_silent(number).await {
+        match receiver.lock().await.give_up_if_idle(number).await {
             Some(later) => look_at = later,
             None => return,
         }

@@ -238,15 +238,15 @@ async fn slow_transfer_is_aborted_only_when_idle() {
     let mut receiving = Receiving::starting();
     for place in 0..3 {
         assert_eq!(receiving.take((8, 1), place..place + 1).await, Some(place + 1));
-        receiving.clock.pass(SILENT_MS_MAX - 1);
+        receiving.clock.pass(IDLE_TIMEOUT_MS - 1);
         let number = receiving.receiver.arriving().expect("a transfer is in progress");
-        let look_at = receiving.receiver.give_up_if_silent(number).await;
+        let look_at = receiving.receiver.give_up_if_idle(number).await;
         assert_eq!(look_at, Some(receiving.clock.now().plus_ms(1)));
     }
     receiving.clock.pass(1);
     let number = receiving.receiver.arriving().expect("a transfer is in progress");
-    assert_eq!(receiving.receiver.give_up_if_silent(number + 1).await, None, "no such transfer");
+    assert_eq!(receiving.receiver.give_up_if_idle(number + 1).await, None, "no such transfer");
     assert_eq!(receiving.receiver.arriving(), Some(number));
-    assert_eq!(receiving.receiver.give_up_if_silent(number).await, None);
+    assert_eq!(receiving.receiver.give_up_if_idle(number).await, None);
     assert_eq!(receiving.receiver.arriving(), None);
 }

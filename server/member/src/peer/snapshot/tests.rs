@@ -1,6 +1,6 @@
 //! Tests of how the snapshot sender handles lost and unexpected acknowledgements.
 
-use super::receiver::{SILENT_MS_MAX, YIELDS_AFTER_MS};
+use super::receiver::{IDLE_TIMEOUT_MS, YIELDS_AFTER_MS};
 use super::*;
 use crate::clock::BoxFuture;
 use crate::clock::tests::{Hasty, in_time};
@@ -29,12 +29,12 @@ enum Fate {
     Restarted,
     Refused,
     /// The receiver acknowledges an offset that is not a chunk boundary.
-    Astray,
+    BadOffset,
 }
 
 /// A transport to a fake receiver that accepts chunks in order.
 #[derive(Debug, Default)]
-struct Way {
+struct FaultyTransport {
     /// The faults to inject, by send attempt. All other attempts succeed.
     fates: Vec<(usize, Fate)>,
     received: Mutex<Received>,
@@ -49,7 +49,7 @@ struct Received {
     sent_at: Vec<Time>,
 }
 
-impl Transport for Way {
+impl Transport for FaultyTransport {
     fn attach(&self, _: PeerInbox) {}
     fn set_members(&self, _: &[Member]) {}
     fn send(&self, _: PeerMessage) {}
@@ -70,7 +70,7 @@ impl Transport for Way {
             received.bytes.extend_from_slice(&chunk.piece);
             received.is_whole = chunk.last;
         }
-        let offset = received.bytes.len() as u64 + u64::from(fate == Some(Fate::Astray));
+        let offset = received.bytes.len() as u64 + u64::from(fate == Some(Fate::BadOffset));
         let ack = SnapshotAck { offset, refused: fate == Some(Fate::Refused) };
         Box::pin(std::future::ready((fate != Some(Fate::AnswerLost)).then_some(ack)))
     }
@@ -108,8 +108,8 @@ fn outgoing() -> OutgoingSnapshot {
 /// the metric of acknowledged bytes.
 async fn sent(fates: &[(usize, Fate)]) -> (bool, Received, usize) {
     let (outgoing, metrics) = (outgoing(), Metrics::new());
-    let way = Arc::new(Way { fates: fates.to_vec(), ..Way::default() });
-    let (transport, clock): (Arc<dyn Transport>, _) = (Arc::<Way>::clone(&way), Arc::new(way.clock.clone()));
+    let way = Arc::new(FaultyTransport { fates: fates.to_vec(), ..FaultyTransport::default() });
+    let (transport, clock): (Arc<dyn Transport>, _) = (Arc::<FaultyTransport>::clone(&way), Arc::new(way.clock.clone()));
     let loader = ValueStore::unused_by_test().loader(outgoing.state.store().values(), Caching::Bypass);
     let sending = send(outgoing, loader, memory_member::CLUSTER, transport, clock, &metrics.peers);
     let has_arrived = in_time(sending).await.expect("memory is not corrupt");
@@ -151,9 +151,9 @@ async fn transfer_is_aborted_if_unacknowledged_or_rejected() {
         // The receiver's timeouts exceed both each wait and their total.
         let waits = at.windows(2).skip(1).map(|two| two[1].ms_since(two[0]));
         assert!(waits.clone().all(|ms| (RETRY_MS..YIELDS_AFTER_MS).contains(&ms)), "{at:?}");
-        assert!(waits.sum::<u64>() < SILENT_MS_MAX, "{at:?}");
+        assert!(waits.sum::<u64>() < IDLE_TIMEOUT_MS, "{at:?}");
     }
-    for fate in [Fate::Refused, Fate::Astray] {
+    for fate in [Fate::Refused, Fate::BadOffset] {
         let (has_arrived, received, _) = sent(&[(2, fate)]).await;
         assert_eq!((has_arrived, received.sent_at.len()), (false, 3), "{fate:?}");
     }
