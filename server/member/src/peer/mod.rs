@@ -42,8 +42,8 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, oneshot};
 /// full speed has 4 MiB of appends in flight. Messages that do not fit are dropped, as when the queue is
 /// full.
 pub(crate) const WAITING_BYTES_MAX: usize = Limits::PEER_QUEUE_BYTES;
-/// The limit on the bytes of queued snapshot chunks. A leader sends one chunk at a time, of 256 KiB or one
-/// large value.
+/// The limit on the bytes of queued snapshot chunks. A leader sends one chunk at a time, of 256 KiB or,
+/// for a large value, up to 4 MiB.
 pub(crate) const WAITING_PIECES_BYTES_MAX: usize = Limits::PEER_QUEUE_BYTES;
 
 /// How far a frame may exceed `--max-request-bytes`, to allow for an entry's encoding and the entries before
